@@ -4,7 +4,7 @@ CARGO ?= cargo
 # Programs are started from here: `cargo run` selects one package, and would build the dependencies again.
 BUILT = $(or $(CARGO_TARGET_DIR),target)/release
 
-.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers bench bench-store deny clean
+.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers diff-api bench bench-store deny clean
 
 help: ## What can be made
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -59,6 +59,9 @@ calm: root build ## Elections that nobody needs in MINUTES=N at twice the load t
 test-peers: build ## Upstream's kubectl, kube-apiserver and etcdctl against and beside ours (needs Go; compiles them once)
 	tests/peers/build
 	$(CARGO) test --release --workspace --test peers
+
+diff-api: build ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
+	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
 
 bench: root build ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
 	bench/run $(if $(PEER),--peer)

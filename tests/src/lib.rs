@@ -1,6 +1,7 @@
 //! Real clusters for scenarios: members, nodes and clients as processes, on addresses of their own.
 //!
-//! Knows nothing of the crates it tests: it runs the `quorate` binary and unmodified clients, as a user does.
+//! Knows nothing of the crates it tests: it runs the `quorate` binary and unmodified clients, as a user does. Only the
+//! differential tester uses `quorate-api`, for the schemas that it derives its requests from and for protobuf.
 //!
 //! Start at [`cluster::Cluster`] (a running cluster), then [`scenario`] (what is shown on it, step by step).
 //!

@@ -29,8 +29,13 @@ pub struct Server {
 impl Server {
     /// kube-apiserver on etcd.
     pub fn kube_apiserver(programs: &Path, directory: &Path) -> Result<Self> {
+        Self::kube_apiserver_with(programs, directory, "")
+    }
+
+    /// kube-apiserver on etcd, with more flags, separated by spaces.
+    pub fn kube_apiserver_with(programs: &Path, directory: &Path, flags: &str) -> Result<Self> {
         let mut command = Command::new(tools::repository().join("tests/peers/serve"));
-        command.arg(directory).env("PEERS_BIN", programs);
+        command.arg(directory).env("PEERS_BIN", programs).env("FLAGS", flags);
         Self::start("kube-apiserver", directory, command)
     }
 
@@ -43,7 +48,12 @@ impl Server {
 
     /// `quorate up`; `runtime` is none where there is to be no node.
     pub fn quorate(directory: &Path, runtime: Option<Runtime>, flags: &[&str]) -> Result<Self> {
-        let mut command = Command::new(tools::quorate_binary()?);
+        Self::quorate_from(&tools::quorate_binary()?, directory, runtime, flags)
+    }
+
+    /// As [`Server::quorate`], with the binary given.
+    pub fn quorate_from(binary: &Path, directory: &Path, runtime: Option<Runtime>, flags: &[&str]) -> Result<Self> {
+        let mut command = Command::new(binary);
         command.args(["up", "--name", "alone", "--log-level", "warn"]);
         command.arg("--data-dir").arg(directory.join("data")).arg("--kubeconfig").arg(directory.join("kubeconfig"));
         command.args(["--listen", &format!("127.0.0.1:{}", free_port()?)]);

@@ -1,15 +1,13 @@
 //! Upstream's own kubectl, kube-apiserver, etcdctl and etcd, built by `tests/peers/build`: kubectl drives `quorate up`,
-//! etcdctl `quorate store`, and both servers answer beside ours.
+//! etcdctl `quorate store`, and kube-apiserver runs on our store.
 //!
 //! `cargo test --workspace --test peers -- NAME` runs the tests whose name contains NAME.
-#![expect(clippy::print_stdout, reason = "it reports to a person")]
 
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
 use quorate_tests::cluster::Runtime;
-use quorate_tests::differential::{cases, compare, judge};
 use quorate_tests::etcd;
 use quorate_tests::peer::{self, Server};
 use quorate_tests::runner::Runner;
@@ -17,7 +15,6 @@ use quorate_tests::scenario::verbs;
 
 const KUBECTL: [&str; 1] = ["kubectl"];
 const ETCD: [&str; 2] = ["etcd", "etcdctl"];
-const SERVERS: [&str; 3] = ["kubectl", "kube-apiserver", "etcd"];
 const ON_STORE: [&str; 3] = ["kubectl", "kube-apiserver", "etcdctl"];
 
 fn main() -> ExitCode {
@@ -25,7 +22,6 @@ fn main() -> ExitCode {
     if let Err(error) = kubectl_on_quorate(&mut runner) {
         runner.fail("kubectl on quorate", &error);
     }
-    test(&mut runner, "the same requests to kube-apiserver and to quorate", &SERVERS, side_by_side);
     etcdctl_on_quorate(&mut runner);
     test(&mut runner, "kube-apiserver on quorate store", &ON_STORE, etcd::apiserver::runs);
     runner.conclude()
@@ -61,23 +57,4 @@ fn etcdctl_on_quorate(runner: &mut Runner) {
     for (name, scenario) in etcd::group::SCENARIOS {
         test(runner, &format!("etcdctl {name}"), &ETCD, scenario);
     }
-}
-
-/// No controllers and no node on either side, so that nothing but the requests changes anything.
-fn side_by_side(programs: &Path, directory: &Path) -> Result<()> {
-    let without = ["--without", "scheduler,controllers,dns", "--legacy-apis", "false"];
-    let mut ours = Server::quorate(&directory.join("quorate"), None, &without)?;
-    let mut theirs = Server::kube_apiserver(programs, &directory.join("kube-apiserver"))?;
-    for server in [&mut ours, &mut theirs] {
-        let kubectl = server.kubectl(programs);
-        server.await_ready(&kubectl)?;
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let cases = cases::all();
-    let found = runtime.block_on(compare(&theirs.kubeconfig, &ours.kubeconfig, &cases))?;
-    println!("{} requests, {} differences", cases.len(), found.len());
-    let judged = judge(&found);
-    ours.process.stop_well()?;
-    theirs.process.stop_well()?;
-    judged
 }

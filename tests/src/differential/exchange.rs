@@ -1,48 +1,76 @@
-//! One request and its answer, without what no two servers share: uids, revisions, times.
+//! One request, and its answer as one JSON value: `status`, `headers`, `warnings`, `body`.
 
 use std::path::Path;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use http::Request;
 use http_body_util::BodyExt;
 use kube::client::Body;
 use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
+use quorate_api::codec::{canonicalize, protobuf};
+use quorate_api::patch::merge;
+use quorate_api::schema;
 use serde_json::{Map, Value, json};
 
-use super::cases::{Case, Who};
+use super::case::{Case, Who};
 
-/// Members whose values are random or tell a time; that they are there is compared, what they are is not.
-const OPAQUE: [&str; 11] = [
-    "uid",
-    "resourceVersion",
-    "creationTimestamp",
-    "deletionTimestamp",
-    "continue",
-    "lastTransitionTime",
-    "lastUpdateTime",
-    "lastHeartbeatTime",
-    "time",
-    "storageVersionHash",
-    "serverAddress",
+const ANSWER_DEADLINE: Duration = Duration::from_secs(40);
+const HEADERS: [&str; 9] = [
+    "allow",
+    "audit-id",
+    "cache-control",
+    "content-type",
+    "location",
+    "retry-after",
+    "x-content-type-options",
+    "x-kubernetes-pf-flowschema-uid",
+    "x-kubernetes-pf-prioritylevel-uid",
 ];
+/// A parameter that servers ignore: a watch that has it is read up to its first deletion, not until it times out.
+pub(super) const UNTIL_DELETED: &str = "until=deleted";
 
 /// A server, as each of the [`Who`] sees it.
-pub struct Clients {
+pub(super) struct Clients {
     administrator: kube::Client,
     anonymous: kube::Client,
     stranger: kube::Client,
 }
 
-impl std::fmt::Debug for Clients {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Clients").finish_non_exhaustive()
+/// What the server chose in earlier answers; see [`Case`].
+#[derive(Default)]
+pub(super) struct Chosen {
+    uid: String,
+    created: String,
+    revision: String,
+}
+
+impl Chosen {
+    /// Takes note of the answer to a write, and adds to it whether the resourceVersion has moved.
+    pub(super) fn note(&mut self, answer: &mut Value) {
+        let member = |name: &str| answer["body"]["metadata"][name].as_str().map(str::to_owned);
+        let (Some(uid), Some(revision)) = (member("uid"), member("resourceVersion")) else { return };
+        if answer["status"] == 201 {
+            self.uid = uid;
+            self.created.clone_from(&revision);
+        }
+        answer["revisionMoved"] = json!(revision != self.revision);
+        self.revision = revision;
+    }
+
+    fn fill(&self, text: &str) -> String {
+        if !text.contains('$') {
+            return text.to_owned();
+        }
+        text.replace("$UID", &self.uid).replace("$CREATED", &self.created).replace("$REVISION", &self.revision)
     }
 }
 
 impl Clients {
-    pub async fn open(kubeconfig: &Path) -> Result<Self> {
+    pub(super) async fn open(kubeconfig: &Path) -> Result<Self> {
         let file = Kubeconfig::read_from(kubeconfig)?;
-        let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+        let mut config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
+        config.default_retry = false;
         let with = |token: Option<&str>| {
             let mut config = config.clone();
             config.auth_info = AuthInfo::default();
@@ -56,129 +84,77 @@ impl Clients {
         })
     }
 
-    /// The answer as one JSON value: status, content type, warnings, body.
-    pub async fn send(&self, case: &Case) -> Result<Value> {
+    /// A missing or broken answer is one with status 0, which tells why.
+    pub(super) async fn send(&self, case: &Case, chosen: &Chosen) -> Value {
+        let sent = tokio::time::timeout(ANSWER_DEADLINE, self.fill_and_send(case, chosen)).await;
+        let sent = sent.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        sent.unwrap_or_else(|error| json!({"status": 0, "body": {"message": format!("no answer: {error:#}")}}))
+    }
+
+    async fn fill_and_send(&self, case: &Case, chosen: &Chosen) -> Result<Value> {
+        let body = match (&case.edits, std::str::from_utf8(&case.body)) {
+            (Some(from), Ok(change)) => {
+                let read = self.exchange(&Case::get("", from), from, Vec::new()).await?;
+                merge::apply(&read["body"], &chosen.fill(change).parse()?).to_string().into_bytes()
+            }
+            (None, Ok(text)) => chosen.fill(text).into_bytes(),
+            (_, Err(_binary)) => case.body.clone(),
+        };
+        self.exchange(case, &chosen.fill(&case.path), body).await
+    }
+
+    async fn exchange(&self, case: &Case, path: &str, body: Vec<u8>) -> Result<Value> {
         let client = match case.who {
             Who::Administrator => &self.administrator,
             Who::Anonymous => &self.anonymous,
             Who::Stranger => &self.stranger,
         };
-        let mut request = Request::builder().method(case.method.clone()).uri(case.path.as_str());
+        let mut request = Request::builder().method(case.method.clone()).uri(path);
         for (name, value) in &case.headers {
-            request = request.header(*name, *value);
+            request = request.header(name, value);
         }
-        let request = request.body(Body::from(case.body.clone()))?;
-        let answer = match client.send(request).await {
-            Ok(answer) => answer,
-            Err(error) => return Ok(json!({"noAnswer": error.to_string()})),
-        };
-        let (head, body) = answer.into_parts();
-        let body = body.collect().await.with_context(|| format!("{}: half an answer", case.name))?.to_bytes();
-        let header = |name: &str| -> Vec<String> {
+        let mut request = request.body(Body::from(body))?;
+        request.headers_mut().entry("user-agent").or_insert("tester/1".parse()?);
+        let (head, mut stream) = client.send(request).await?.into_parts();
+        let mut body = Vec::new();
+        while let Some(frame) = stream.frame().await {
+            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            let may_end = path.contains(UNTIL_DELETED) && body.ends_with(b"\n");
+            if may_end && String::from_utf8_lossy(&body).contains(r#""type":"DELETED""#) {
+                break;
+            }
+        }
+        let values = |name: &str| -> Vec<String> {
             let values = head.headers.get_all(name).iter();
             values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()
         };
-        Ok(json!({
-            "status": head.status.as_u16(),
-            "contentType": header("content-type"),
-            "warnings": header("warning"),
-            "body": comparable(&body),
-        }))
+        let present = HEADERS.into_iter().filter(|name| head.headers.contains_key(*name));
+        let headers: Map<_, _> = present.map(|name| (name.to_owned(), values(name).join(", ").into())).collect();
+        let mut answer = json!({"status": head.status.as_u16(), "headers": headers, "warnings": values("warning")});
+        answer["body"] = decoded(&body)?;
+        Ok(answer)
     }
 }
 
-/// JSON as it is, a stream of JSON (a watch) as an array, anything else as text.
-fn comparable(body: &[u8]) -> Value {
-    let documents: Result<Vec<Value>, _> = serde_json::Deserializer::from_slice(body).into_iter().collect();
-    let mut value = match documents {
-        Ok(mut one) if one.len() == 1 => one.remove(0),
-        Ok(stream) if !stream.is_empty() => Value::Array(stream),
-        _ => Value::String(String::from_utf8_lossy(body).into_owned()),
-    };
-    clean(&mut value);
-    value
+/// Code and message, unless the request succeeded.
+pub(super) fn refusal(answer: &Value) -> Option<String> {
+    let status = answer["status"].as_u64().unwrap_or_default();
+    let message = answer["body"]["message"].as_str().or(answer["body"].as_str()).unwrap_or_default();
+    (!(200..300).contains(&status)).then(|| format!("{status} {message}"))
 }
 
-fn clean(value: &mut Value) {
-    match value {
-        Value::Object(map) => {
-            // The Table's rows name their columns elsewhere, so ages are known by their form.
-            for (key, member) in map.iter_mut() {
-                match (key.as_str(), &*member) {
-                    (key, Value::String(_)) if OPAQUE.contains(&key) => *member = json!(format!("<{key}>")),
-                    ("cells", Value::Array(_)) => clean_cells(member),
-                    ("managedFields", Value::Array(_)) => clean_managers(member),
-                    _ => clean(member),
-                }
-            }
+/// JSON as it is, protobuf as the JSON it stands for, a stream of JSON (a watch) as an array, anything else as text.
+fn decoded(body: &[u8]) -> Result<Value> {
+    if body.starts_with(&protobuf::MAGIC) {
+        let (gvk, mut value) = protobuf::decode(body, None)?;
+        if let Some(schema) = schema::for_gvk(&gvk) {
+            canonicalize(schema, &mut value)?;
         }
-        Value::Array(items) => {
-            items.iter_mut().for_each(clean);
-            name_members(value);
-        }
-        Value::String(text) => clean_uids(text),
-        _ => {}
+        return Ok(value);
     }
-}
-
-/// A message may name the uid of an object.
-fn clean_uids(text: &mut String) {
-    let is_uid = |word: &str| {
-        let lengths: Vec<usize> = word.split('-').map(str::len).collect();
-        lengths == [8, 4, 4, 4, 12] && word.bytes().all(|b| b.is_ascii_hexdigit() || b == b'-')
-    };
-    let covered = |word: &str| {
-        let bare = word.trim_matches(|letter: char| !letter.is_ascii_alphanumeric());
-        if is_uid(bare) { word.replace(bare, "<uid>") } else { word.to_owned() }
-    };
-    let words: Vec<String> = text.split(' ').map(covered).collect();
-    let cleaned = words.join(" ");
-    *text = cleaned;
-}
-
-/// Managers of one second are in order of their names, so the order tells which writes fell into one.
-fn clean_managers(managers: &mut Value) {
-    for manager in managers.as_array_mut().into_iter().flatten() {
-        clean(manager);
-    }
-    if let Value::Array(managers) = managers {
-        managers.sort_by_key(Value::to_string);
-    }
-}
-
-fn clean_cells(cells: &mut Value) {
-    for cell in cells.as_array_mut().into_iter().flatten() {
-        let is_age = cell.as_str().and_then(|text| text.strip_suffix('s')).is_some_and(|n| n.parse::<u32>().is_ok());
-        if is_age {
-            *cell = json!("<age>");
-        }
-    }
-}
-
-/// Discovery documents by name: a list of groups, versions or resources becomes a map, so that a missing one is one
-/// difference; the order of groups and versions, which clients follow, stands beside it.
-fn name_members(value: &mut Value) {
-    let Value::Array(items) = &*value else { return };
-    let names: Option<Vec<String>> = items.iter().map(discovery_name).collect();
-    if let Some(names) = names.filter(|names| !names.is_empty()) {
-        let is_ordered = items.iter().all(|item| item.get("verbs").is_none());
-        let mut map: Map<String, Value> = names.iter().cloned().zip(items.iter().cloned()).collect();
-        if is_ordered {
-            map.insert("<order>".to_owned(), json!(names.join(" ")));
-        }
-        *value = Value::Object(map);
-    }
-}
-
-/// The name of a group, a version or a resource of either form of discovery; `None` for anything else.
-fn discovery_name(item: &Value) -> Option<String> {
-    // What is inside was cleaned before, so that a list of resources is a map by now.
-    let has = |key: &str| item.get(key).is_some_and(|member| member.is_array() || member.is_object());
-    let is_version = item.get("groupVersion").is_some() || item.get("version").is_some() && has("resources");
-    let is_discovery = has("verbs") || has("versions") || is_version;
-    let mut pointers = ["/metadata/name", "/name", "/resource", "/subresource", "/version"].into_iter();
-    let name = pointers.find_map(|pointer| item.pointer(pointer)?.as_str());
-    name.filter(|_| is_discovery).map(str::to_owned)
+    let text = String::from_utf8_lossy(body);
+    let parsed = text.parse::<Value>().or_else(|_| text.lines().map(str::parse::<Value>).collect());
+    Ok(parsed.unwrap_or_else(|_| text.into()))
 }
 
 #[cfg(test)]
@@ -186,28 +162,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_random_is_covered_and_the_rest_stays() {
-        let body =
-            br#"{"metadata":{"name":"a","uid":"1-2","resourceVersion":"7"},"rows":[{"cells":["a",1,"12s","1s ago"]}]}"#;
-        assert_eq!(
-            comparable(body),
-            json!({"metadata": {"name": "a", "uid": "<uid>", "resourceVersion": "<resourceVersion>"},
-                "rows": [{"cells": ["a", 1, "<age>", "1s ago"]}]})
-        );
-        let message = br#"{"message":"UID is (801ec6f1-68df-4d66-ad3e-e3952983d3af). Now"}"#;
-        assert_eq!(comparable(message), json!({"message": "UID is (<uid>). Now"}));
-        assert_eq!(comparable(b"404 page not found\n"), json!("404 page not found\n"));
-        assert_eq!(comparable(b"{\"type\":\"ADDED\"}\n{\"type\":\"DELETED\"}\n")[1]["type"], json!("DELETED"));
-    }
-
-    #[test]
-    fn discovery_is_compared_by_name() {
-        let body = br#"{"resources":[{"name":"pods","verbs":["get"]},{"name":"nodes","verbs":["get"]}]}"#;
-        assert_eq!(comparable(body)["resources"]["pods"]["verbs"], json!(["get"]));
-        let groups = br#"{"groups":[{"name":"b","versions":[{"groupVersion":"b/v1","version":"v1"}]},{"name":"a","versions":[]}]}"#;
-        assert_eq!(comparable(groups)["groups"]["<order>"], json!("b a"));
-        let at_once = br#"{"items":[{"metadata":{"name":"g"},"versions":[{"version":"v1","resources":[{"resource":"pods","verbs":[]}]}]}]}"#;
-        assert_eq!(comparable(at_once)["items"]["g"]["versions"]["v1"]["resources"]["pods"]["resource"], json!("pods"));
-        assert_eq!(comparable(groups)["groups"]["b"]["versions"]["v1"]["groupVersion"], json!("b/v1"));
+    fn a_body_is_a_document_a_stream_or_text() {
+        assert_eq!(decoded(b"{\n\"a\": 1}\n").unwrap(), json!({"a": 1}));
+        assert_eq!(decoded(b"{\"a\":1}\n{\"a\":2}\n").unwrap(), json!([{"a": 1}, {"a": 2}]));
+        assert_eq!(decoded(b"404 page not found\n").unwrap(), json!("404 page not found\n"));
     }
 }

@@ -1,0 +1,14 @@
+//! `quorate-diff`: the differential tester.
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use quorate_tests::answer;
+use quorate_tests::differential::{Options, run};
+
+fn main() -> ExitCode {
+    match run(&Options::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => answer::failure(error.as_ref(), &format!("quorate-diff: {error:#}")),
+    }
+}
