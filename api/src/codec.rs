@@ -1,4 +1,4 @@
-//! Bodies to values and back: JSON, YAML, protobuf, and the normal form that is stored.
+//! Bodies to values and back: JSON, YAML, protobuf, CBOR, and the normal form that is stored.
 //!
 //! Start at [`json::decode`]. A body is read in two steps. *Decoding* checks types, drops fields the kind does not have
 //! and reports them, and brings scalars into their normal form; it invents nothing, so that a patch or an applied
@@ -6,10 +6,13 @@
 //! bytes: it runs on the whole object after defaulting.
 
 mod canonical;
+pub mod cbor;
+mod extent;
 pub mod json;
 mod normal;
 pub mod protobuf;
 mod syntax;
+mod unicode;
 mod visit;
 pub mod yaml;
 
@@ -17,6 +20,7 @@ pub mod yaml;
 pub(crate) mod tests;
 
 pub use canonical::{canonicalize, canonicalize_map};
+pub use extent::Extent;
 pub use normal::base64_fault;
 
 use serde_json::Value;
@@ -25,6 +29,9 @@ use thiserror::Error;
 /// Objects and arrays inside each other. The deepest real bodies (schemas of custom resources) stay below 64. Readers of
 /// JSON that go no deeper than 127 must still find an object in a list or a watch.
 pub const MAX_DEPTH: usize = 120;
+/// Messages, and other objects that have a field, in one body. Each takes two bytes there and some 700 in memory; the
+/// largest real bodies have a few ten thousand.
+pub const MAX_OBJECTS: usize = 1 << 17;
 /// Unknown and duplicate fields reported of one body; further ones are dropped without a word.
 pub const MAX_STRICT_FINDINGS: usize = 100;
 /// A finding names where it is; a longer text is cut, so that many below one long name stay short.
@@ -64,11 +71,21 @@ pub enum DecodeError {
     Strict(Vec<String>),
     #[error("exceeded max depth")]
     TooDeep,
+    #[error("the body holds more than {MAX_OBJECTS} objects")]
+    TooManyObjects,
 }
 
 // === impl FieldValidation ===
 
 impl FieldValidation {
+    fn judge(self, value: Value, findings: Vec<String>) -> Result<Decoded, DecodeError> {
+        match self {
+            Self::Strict if !findings.is_empty() => Err(DecodeError::Strict(findings)),
+            Self::Strict | Self::Warn => Ok(Decoded { value, warnings: findings }),
+            Self::Ignore => Ok(Decoded { value, warnings: Vec::new() }),
+        }
+    }
+
     /// The query parameter's value; empty means the default.
     pub fn parse(text: &str) -> Option<Self> {
         match text {

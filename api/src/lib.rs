@@ -4,6 +4,7 @@
 //! ([`resource`]), what an object and its metadata look like ([`object`]), the value types with a grammar of their own
 //! ([`quantity`], [`time`], [`int_or_string`], [`selector`]), which nodes a pod may choose ([`placement`]) and what
 //! it takes there ([`requests`]), how a refusal is worded ([`status`], [`field`], [`validate`]), and of which release all of it is ([`level`]).
+//! Also the texts of a request that a stranger chooses: its path ([`route`]), its [`query`], a [`continuation`].
 //!
 //! **What it does not know.** No I/O, no clock, no randomness, no async runtime, no storage, no HTTP. A time is
 //! something to parse and print, never something to read from the machine.
@@ -20,7 +21,7 @@
 //! - Every row of the table names a kind with a schema, a plural and at least one version; no two rows serve one plural
 //!   or one kind in the same group-version; each leads to a row that stores its objects (`resource/tests.rs`).
 //! - Every message of the facts has a schema, and no field is lost (`schema/tests.rs`); what one codec writes, every
-//!   codec reads as the same value, and prost reads the protobuf (`codec/tests/golden.rs`, `codec/protobuf/tests.rs`).
+//!   codec reads as the same value, and prost reads the protobuf (`codec/tests/encodings.rs`, `codec/protobuf/tests.rs`).
 //! - The normal form of a normal form is itself (`codec/tests/canonical.rs`); patches obey their laws
 //!   (`patch/tests/`, `patch/strategic/tests.rs`).
 //! - Applying twice is applying once, and what an applier leaves out goes if nobody else owns it (`ownership/tests/properties.rs`).
@@ -32,10 +33,11 @@
 //! refusal: a constructor in [`status`] and its golden test.
 //!
 //! **Bounds.** Whatever length a user chooses is limited by a named constant beside the parser that reads it:
-//! [`codec::MAX_DEPTH`], [`patch::json_patch::MAX_OPERATIONS`], [`selector::LABEL_SELECTOR_MAX_BYTES`],
+//! [`codec::MAX_DEPTH`], [`codec::MAX_OBJECTS`], [`patch::json_patch::MAX_OPERATIONS`], [`selector::LABEL_SELECTOR_MAX_BYTES`],
 //! [`quantity::QUANTITY_MAX_DIGITS`], [`validate::ANNOTATIONS_MAX_BYTES`] and the like.
 
 pub mod codec;
+pub mod continuation;
 pub mod field;
 pub mod int_or_string;
 pub mod level;
@@ -45,9 +47,11 @@ pub mod ownership;
 pub mod patch;
 pub mod placement;
 pub mod quantity;
+pub mod query;
 pub mod quote;
 pub mod requests;
 pub mod resource;
+pub mod route;
 pub mod schema;
 pub mod selector;
 pub mod status;

@@ -3,9 +3,13 @@
 //!
 //! Start at [`for_gvk`], then [`Type`]. The table is read once, on first use, and lives as long as the process.
 
+mod constraints;
 mod read;
+pub mod sample;
 #[cfg(test)]
 mod tests;
+
+pub use constraints::Constraints;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -180,6 +184,11 @@ pub fn for_version_kind(api_version: &str, kind: &str) -> Option<&'static Type> 
     found.map(TypeRef::get)
 }
 
+/// The type of the built-in kind that an object names.
+pub fn of_value(object: &serde_json::Value) -> Option<&'static Type> {
+    for_version_kind(object["apiVersion"].as_str()?, object["kind"].as_str()?)
+}
+
 /// The type with an OpenAPI name: `io.k8s.api.core.v1.PodSpec`.
 pub fn named(name: &str) -> Option<&'static Type> {
     types().by_name.get(name).map(|found| found.get())
@@ -190,6 +199,11 @@ pub fn named(name: &str) -> Option<&'static Type> {
 impl Table {
     pub fn iter(&self) -> impl Iterator<Item = &Type> {
         self.types.iter()
+    }
+
+    /// The `apiVersion` of every package, served or not.
+    pub fn api_versions(&self) -> impl Iterator<Item = &'static str> {
+        self.by_version.keys().copied()
     }
 
     fn kind(&self, api_version: &str, kind: &str) -> Option<TypeRef> {

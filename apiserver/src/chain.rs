@@ -53,6 +53,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     let is_pretty = !is_long_running(&info) && !info.path.starts_with("/openapi") && pretty::is_wanted(&parts, &query);
     let is_head = parts.method == Method::HEAD;
     let may_compress = !is_head && !is_long_running(&info) && compress::is_wanted(&parts.headers);
+    let accept = parts.headers.get(http::header::ACCEPT).cloned();
     // The client sends such a body only when it is asked for.
     let waits_for_us = parts.headers.contains_key(EXPECT);
     let clock = server.env().clock.clone();
@@ -66,6 +67,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
         Err(panic) => (Err(panicked(panic.as_ref(), &audit_id)), Vec::new()),
     };
     let mut response = result.unwrap_or_else(|status| respond::status(&status));
+    respond::negotiate_status(&mut response, accept.as_ref());
     finish(&mut response, &audit_id, &warnings);
     let is_long = may_compress && compress::is_worth_it(&response);
     if is_pretty {

@@ -66,7 +66,7 @@ fn protobuf(body: &[u8], expected: &Gvk) -> Result<(Gvk, Value), Status> {
     })
 }
 
-/// JSON or YAML by the codec of `encoding`.
+/// JSON, YAML or CBOR by the codec of `encoding`.
 fn text(
     body: &[u8],
     encoding: Encoding,
@@ -75,6 +75,7 @@ fn text(
 ) -> Result<Decoded, DecodeError> {
     match encoding {
         Encoding::Yaml => codec::yaml::decode(body, schema, validation),
+        Encoding::Cbor => codec::cbor::decode(body, schema, validation),
         Encoding::Json | Encoding::Protobuf => codec::json::decode(body, schema, validation),
     }
 }
@@ -107,10 +108,14 @@ pub(crate) fn inconvertible(found: &Gvk, expected: &Gvk) -> Option<String> {
     if (&own.group, &own.kind) == (&wanted.group, &wanted.kind) {
         return None;
     }
-    // The group's short name, as in upstream's code.
-    let group = wanted.group.split('.').next().filter(|name| !name.is_empty()).unwrap_or("core");
+    let group = go_package(&wanted.group);
     let Gvk { version, kind, .. } = found;
     Some(format!("converting ({version}.{kind}) to ({group}.{}): unknown conversion", wanted.kind))
+}
+
+/// A group's short name, as in upstream's code.
+pub(crate) fn go_package(group: &str) -> &str {
+    group.split('.').next().filter(|name| !name.is_empty()).unwrap_or("core")
 }
 
 /// The answer to an object that is none of the kind.

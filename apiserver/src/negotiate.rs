@@ -1,43 +1,109 @@
 //! In which form an answer is wanted, and in which one a body came.
 
-use http::HeaderMap;
+pub(crate) mod accept;
+
 use http::header::{ACCEPT, CONTENT_TYPE};
-use quorate_api::status::Status;
+use http::{HeaderMap, HeaderValue};
+use quorate_api::codec::{cbor, json, protobuf, yaml};
+use quorate_api::name::Gvk;
+use quorate_api::resource::Resource;
+use quorate_api::schema;
+use quorate_api::status::{Details, Reason, Status};
+use serde_json::Value;
+
+use accept::{Alternative, alternatives};
 
 pub const JSON: &str = "application/json";
 pub const YAML: &str = "application/yaml";
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
-/// What an answer can be sent as.
-const ACCEPTED: [&str; 3] = [JSON, YAML, PROTOBUF];
-/// More alternatives in an Accept header are not looked at.
-const MAX_ALTERNATIVES: usize = 32;
+pub const CBOR: &str = "application/cbor";
+const PROTOBUF_STREAM: &str = "application/vnd.kubernetes.protobuf;stream=watch";
+const CBOR_STREAM: &str = "application/cbor-seq";
+pub(crate) const JSON_PATCH: &str = "application/json-patch+json";
+pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
+pub(crate) const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
+pub(crate) const APPLY_YAML: &str = "application/apply-patch+yaml";
+pub(crate) const APPLY_CBOR: &str = "application/apply-patch+cbor";
+
+// Each in the order in which upstream names them.
+pub(crate) const MEDIA_TYPES: [&str; 4] = [JSON, YAML, PROTOBUF, CBOR];
+pub(crate) const STREAM_TYPES: [&str; 3] = ["application/json;stream=watch", PROTOBUF_STREAM, CBOR_STREAM];
+pub(crate) const PATCH_TYPES: [&str; 5] = [JSON_PATCH, MERGE_PATCH, STRATEGIC_PATCH, APPLY_YAML, APPLY_CBOR];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Encoding {
     Json,
     Yaml,
     Protobuf,
+    Cbor,
 }
 
 impl Encoding {
+    pub const ALL: [Self; 4] = [Self::Json, Self::Yaml, Self::Protobuf, Self::Cbor];
+
     pub fn media_type(self) -> &'static str {
         match self {
             Self::Json => JSON,
             Self::Yaml => YAML,
             Self::Protobuf => PROTOBUF,
+            Self::Cbor => CBOR,
+        }
+    }
+
+    /// The content type of a watch; 406 for YAML, which has no form as a stream.
+    pub fn stream_type(self) -> Result<&'static str, Status> {
+        match self {
+            Self::Json => Ok(JSON),
+            Self::Yaml => Err(Status::not_acceptable(&STREAM_TYPES)),
+            Self::Protobuf => Ok(PROTOBUF_STREAM),
+            Self::Cbor => Ok(CBOR_STREAM),
         }
     }
 
     /// The encoding of a body with this content type; no header means JSON.
     pub fn of_body(headers: &HeaderMap) -> Result<Self, Status> {
-        let text = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or(JSON);
-        match media_type(text) {
-            "" | JSON => Ok(Self::Json),
-            YAML | "application/x-yaml" | "text/yaml" => Ok(Self::Yaml),
-            PROTOBUF => Ok(Self::Protobuf),
-            _ => Err(Status::unsupported_media_type(&ACCEPTED)),
+        let Some(header) = headers.get(CONTENT_TYPE).filter(|value| !value.is_empty()) else { return Ok(Self::Json) };
+        let named = media_type(header.to_str().unwrap_or_default());
+        let found = Self::ALL.into_iter().find(|encoding| encoding.media_type().eq_ignore_ascii_case(named));
+        found.ok_or_else(|| Status::unsupported_media_type(&MEDIA_TYPES))
+    }
+
+    /// The best one for an answer that has no other form.
+    pub(crate) fn accepted(accept: Option<&HeaderValue>) -> Option<Self> {
+        Self::accepted_as(accept, [""; 3])
+    }
+
+    /// The best one in which the answer is wanted as this group, version and kind.
+    pub(crate) fn accepted_as(accept: Option<&HeaderValue>, target: [&str; 3]) -> Option<Self> {
+        alternatives(accept).iter().filter(|wanted| wanted.target() == target).find_map(Self::of)
+    }
+
+    fn of(wanted: &Alternative<'_>) -> Option<Self> {
+        let encoding = Self::ALL.into_iter().find(|encoding| wanted.covers(encoding.media_type()))?;
+        let streams = wanted.parameter("stream").is_none_or(|stream| stream == "watch" && encoding != Self::Yaml);
+        (streams && wanted.parameter("sv").is_none_or(|version| version == "v1")).then_some(encoding)
+    }
+
+    /// Writes an object that names its kind; 406 if that has no form in protobuf.
+    pub fn encode(self, object: &Value) -> Result<Vec<u8>, Status> {
+        match self {
+            Self::Json => Ok(json::encode_canonical(object)),
+            Self::Yaml => Ok(yaml::encode(object)),
+            Self::Cbor => Ok(cbor::encode(object)),
+            Self::Protobuf => {
+                let (version, kind) = (object["apiVersion"].as_str(), object["kind"].as_str().unwrap_or_default());
+                // The discovery of the core group names no version.
+                let schema = schema::for_version_kind(version.unwrap_or("v1"), kind);
+                let schema = schema.ok_or_else(|| Status::not_acceptable(&[JSON, YAML, CBOR]))?;
+                let gvk = Gvk::from_type_fields(version.unwrap_or_default(), kind).map_err(Status::internal)?;
+                protobuf::encode(&gvk, schema, object).map_err(Status::internal)
+            }
         }
     }
+}
+
+pub(crate) fn not_acceptable() -> Status {
+    Status::not_acceptable(&MEDIA_TYPES)
 }
 
 /// The shape of an answer.
@@ -74,93 +140,51 @@ pub struct Output {
 impl Output {
     pub const PLAIN_JSON: Self = Self { form: Form::Object, encoding: Encoding::Json };
 
-    /// The best form that the caller accepts. JSON wins over protobuf wherever both are accepted, because stored bytes
-    /// are JSON. `convertible` is false for answers that are no API objects with metadata.
+    /// The best form that the caller accepts. `convertible` is false for answers that are no API objects with metadata.
     pub fn negotiate(headers: &HeaderMap, convertible: bool) -> Result<Self, Status> {
-        let mut alternatives = Vec::new();
-        for value in headers.get_all(ACCEPT) {
-            let text = value.to_str().map_err(|_not_text| Status::not_acceptable(&ACCEPTED))?;
-            alternatives.extend(text.split(',').map(str::trim).filter(|part| !part.is_empty()));
-        }
-        if alternatives.is_empty() {
-            return Ok(Self::PLAIN_JSON);
-        }
-        let mut ranked: Vec<(i32, Alternative<'_>)> = alternatives
-            .iter()
-            .take(MAX_ALTERNATIVES)
-            .map(|text| Alternative::parse(text))
-            .filter(|alternative| alternative.quality > 0)
-            .map(|alternative| (-alternative.quality, alternative))
-            .collect();
-        ranked.sort_by_key(|(rank, _)| *rank);
-        let chosen =
-            |protobuf: bool| ranked.iter().find_map(|(_, alternative)| alternative.output(convertible, protobuf));
-        chosen(false).or_else(|| chosen(true)).ok_or_else(|| Status::not_acceptable(&ACCEPTED))
-    }
-}
-
-struct Alternative<'a> {
-    media: &'a str,
-    form: &'a str,
-    group: &'a str,
-    version: &'a str,
-    /// In thousandths.
-    quality: i32,
-}
-
-impl<'a> Alternative<'a> {
-    fn parse(text: &'a str) -> Self {
-        let mut parts = text.split(';').map(str::trim);
-        let media = parts.next().unwrap_or_default();
-        let mut alternative = Self { media, form: "", group: "", version: "", quality: 1000 };
-        for (key, value) in parts.filter_map(|part| part.split_once('=')) {
-            match key.trim() {
-                "as" => alternative.form = value.trim(),
-                "g" => alternative.group = value.trim(),
-                "v" => alternative.version = value.trim(),
-                "q" => alternative.quality = quality(value.trim()),
-                _ => {}
-            }
-        }
-        alternative
+        let mut offers = alternatives(headers.get(ACCEPT)).into_iter().filter_map(|wanted| Self::of(&wanted));
+        offers.find(|output| convertible || output.form == Form::Object).ok_or_else(not_acceptable)
     }
 
-    fn output(&self, convertible: bool, protobuf: bool) -> Option<Output> {
-        let encoding = match self.media {
-            JSON | "*/*" | "application/*" => Encoding::Json,
-            YAML => Encoding::Yaml,
-            PROTOBUF if protobuf => Encoding::Protobuf,
+    fn of(wanted: &Alternative<'_>) -> Option<Self> {
+        let encoding = Encoding::of(wanted)?;
+        let (version, kind) = match wanted.target() {
+            ["", "", ""] => return Some(Self { form: Form::Object, encoding }),
+            ["meta.k8s.io", "v1", kind] => (MetaVersion::V1, kind),
+            ["meta.k8s.io", "v1beta1", kind] => (MetaVersion::V1Beta1, kind),
             _ => return None,
         };
-        let form = self.form(convertible)?;
-        // A table or partial object is made as JSON text and has no protobuf form here.
-        (encoding != Encoding::Protobuf || form == Form::Object).then_some(Output { form, encoding })
-    }
-
-    fn form(&self, convertible: bool) -> Option<Form> {
-        if self.form.is_empty() {
-            return Some(Form::Object);
-        }
-        if !convertible || self.group != "meta.k8s.io" {
-            return None;
-        }
-        let version = match self.version {
-            "v1" => MetaVersion::V1,
-            "v1beta1" => MetaVersion::V1Beta1,
+        let form = match (kind, encoding) {
+            ("Table", Encoding::Json | Encoding::Yaml) => Form::Table(version),
+            ("PartialObjectMetadata" | "PartialObjectMetadataList", _) => Form::Partial(version),
             _ => return None,
         };
-        match self.form {
-            "Table" => Some(Form::Table(version)),
-            "PartialObjectMetadata" | "PartialObjectMetadataList" => Some(Form::Partial(version)),
-            _ => None,
-        }
+        Some(Self { form, encoding })
     }
 }
 
-fn quality(text: &str) -> i32 {
-    #[expect(clippy::cast_possible_truncation, reason = "clamped to 0..=1000 before the cast")]
-    let thousandths = (text.parse::<f64>().unwrap_or(1.0).clamp(0.0, 1.0) * 1000.0) as i32;
-    thousandths
+/// 406 in the words of upstream's router, which looks at nothing but the types, ahead of any verb.
+pub(crate) fn check_route(headers: &HeaderMap, may_stream: bool) -> Result<(), Status> {
+    let produced = || MEDIA_TYPES.into_iter().chain(STREAM_TYPES.into_iter().filter(|_| may_stream));
+    if alternatives(headers.get(ACCEPT)).iter().any(|wanted| produced().any(|name| wanted.routes_to(name))) {
+        return Ok(());
+    }
+    let message =
+        format!("406: Not Acceptable\n\nAvailable representations: {}", produced().collect::<Vec<_>>().join(", "));
+    Err(Status::failure(Reason::NotAcceptable, message).with_details(Details::default()))
+}
+
+/// 406 if the metadata of one object are wanted of a list, or the other way round.
+pub(crate) fn check_number(headers: &HeaderMap, resource: &Resource, is_list: bool) -> Result<(), Status> {
+    let chosen = alternatives(headers.get(ACCEPT)).into_iter().find(|wanted| Output::of(wanted).is_some());
+    let (wanted, what, kind) = match (chosen.map(|wanted| wanted.target()), is_list) {
+        (Some([.., wanted @ "PartialObjectMetadata"]), true) => (wanted, "a list", &resource.list_kind),
+        (Some([.., wanted @ "PartialObjectMetadataList"]), false) => (wanted, "not a list", &resource.kind),
+        _ => return Ok(()),
+    };
+    let package = crate::decode::go_package(&resource.storage.group);
+    let message = format!("you requested {wanted}, but the requested object is {what} (*{package}.{kind})");
+    Err(Status::failure(Reason::NotAcceptable, message))
 }
 
 /// The type without its parameters.
@@ -170,8 +194,6 @@ pub fn media_type(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
-
     use super::*;
 
     fn check(accept: &str, expected: Option<(Form, Encoding)>) {
@@ -190,11 +212,14 @@ mod tests {
             "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json",
             Some((table, Encoding::Json)),
         );
-        check("application/vnd.kubernetes.protobuf,application/json", Some((Form::Object, Encoding::Json)));
+        check("application/vnd.kubernetes.protobuf,application/json", Some((Form::Object, Encoding::Protobuf)));
+        check("application/json;q=0.9,application/cbor;q=1", Some((Form::Object, Encoding::Cbor)));
+        check("*/*, application/yaml", Some((Form::Object, Encoding::Yaml)));
+        check("application/cbor;as=Table;v=v1;g=meta.k8s.io", None);
         check("application/vnd.kubernetes.protobuf", Some((Form::Object, Encoding::Protobuf)));
         check(
             "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json",
-            Some((partial, Encoding::Json)),
+            Some((partial, Encoding::Protobuf)),
         );
         check("*/*", Some((Form::Object, Encoding::Json)));
         check("application/yaml", Some((Form::Object, Encoding::Yaml)));

@@ -1,161 +1,186 @@
-//! OpenAPI v3: an index of hashed URLs and one document per group-version, with the paths that tell kubectl what the
-//! server validates, and the schemas behind `kubectl explain`.
+//! OpenAPI: one document of v2 over everything, and one of v3 for each group-version behind an index of hashed URLs; each
+//! as JSON and as protobuf. The paths tell kubectl what the server validates, the schemas are behind `kubectl explain`.
+//!
+//! Flow: registry rows → `routes` (what can be asked where) → `paths` and `schemas` in a [`Dialect`] → `gnostic`.
 
+mod descriptions;
+mod gnostic;
+mod parameters;
 mod paths;
+mod routes;
 mod schemas;
-pub(crate) mod v2;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, ETAG, EXPIRES, IF_NONE_MATCH, LOCATION};
+use http::header::{ACCEPT, CACHE_CONTROL, EXPIRES, LOCATION, VARY};
 use http::{HeaderValue, Response, StatusCode};
-use parking_lot::Mutex;
-use quorate_api::resource::Resource;
+use jiff::SignedDuration;
+use quorate_api::level::{MAJOR, MINOR};
 use quorate_api::status::Status;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
 
 use crate::body::Body;
 use crate::call::Call;
 use crate::discovery::hash;
-use crate::negotiate::JSON;
+use crate::negotiate::{JSON, accept};
 use crate::registry::{Registry, Row};
 use crate::respond;
 
-const ROOT: &str = "/openapi/v3";
-/// A document under its hash never changes.
-const IMMUTABLE: &str = "public, immutable";
-const HASH_LETTERS: usize = 32;
+const V2_PATH: &str = "/openapi/v2";
+const V3_ROOT: &str = "/openapi/v3";
+/// How long clients may keep a document that they asked for by its hash.
+const HASHED_LIFETIME: SignedDuration = SignedDuration::from_hours(365 * 24);
 
-pub(crate) fn handle(call: &Call) -> Result<Response<Body>, Status> {
-    if call.parts.method != http::Method::GET {
-        return Err(crate::verb::not_allowed());
-    }
-    let registry = call.server.registry();
-    let Some(path) = call.info.path.strip_prefix(ROOT) else { return Err(Status::unknown_resource()) };
-    match path.trim_matches('/') {
-        "" => Ok(respond::json(StatusCode::OK, &index(&call.server.config().git_commit, &registry))),
-        document => serve(call, &registry, document),
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Dialect {
+    V2,
+    V3,
 }
 
-/// The path of a group-version as the index and the URLs name it.
-fn document_path(row: &Row) -> String {
-    if row.resource.group.is_empty() { format!("api/{}", row.version) } else { format!("apis/{}", row.api_version) }
-}
+impl Dialect {
+    /// The media type of the answer. Most clients ask for protobuf by an older name with an `@`, which is none that they
+    /// could read in an answer.
+    fn negotiate(self, accept: Option<&HeaderValue>) -> Option<&'static str> {
+        let protobuf = match self {
+            Self::V2 => "application/com.github.proto-openapi.spec.v2.v1.0+protobuf",
+            Self::V3 => "application/com.github.proto-openapi.spec.v3.v1.0+protobuf",
+        };
+        let older = protobuf.replace(".v1.0", "@v1.0");
+        let offers = [(JSON, JSON), (protobuf, protobuf), (older.as_str(), protobuf)];
+        let offer = |wanted: &accept::Alternative<'_>| offers.iter().find(|(name, _)| wanted.covers(name));
+        accept::alternatives(accept).iter().find_map(offer).map(|(_, answered)| *answered)
+    }
 
-fn index(commit: &str, registry: &Registry) -> Value {
-    let mut paths = Map::new();
-    for row in registry.rows() {
-        let path = document_path(row);
-        if !paths.contains_key(&path) {
-            let url = format!("{ROOT}/{path}?hash={}", fingerprint(commit, registry, &path));
-            paths.insert(path, json!({"serverRelativeURL": url}));
+    fn reference(self, name: &str) -> Value {
+        match self {
+            Self::V2 => json!({"$ref": format!("#/definitions/{name}")}),
+            Self::V3 => json!({"$ref": format!("#/components/schemas/{name}")}),
         }
     }
-    json!({"paths": paths})
 }
 
-/// Changes whenever the document would: it depends on the rows, and on the build that its schemas were compiled into.
-fn fingerprint(commit: &str, registry: &Registry, path: &str) -> String {
-    fingerprint_of(commit, registry.rows().iter().map(|row| &**row).filter(|row| document_path(row) == path))
+/// The parts of the API that have a document of v3 each, by path: `apis/apps/v1` with its rows; `apis/apps`, `version`
+/// and the like with none.
+type Sections = BTreeMap<String, Vec<Arc<Row>>>;
+
+fn sections(registry: &Registry) -> Sections {
+    let mut sections: Sections = routes::FIXED.iter().map(|fixed| (fixed.path.to_owned(), Vec::new())).collect();
+    for row in registry.rows() {
+        let group = &row.resource.group;
+        let parent = if group.is_empty() { "api".to_owned() } else { format!("apis/{group}") };
+        sections.entry(format!("{parent}/{}", row.version)).or_default().push(Arc::clone(row));
+        sections.entry(parent).or_default();
+    }
+    sections
 }
 
-fn fingerprint_of<'a>(commit: &str, rows: impl Iterator<Item = &'a Row>) -> String {
-    let mut text = format!("{} {commit};", env!("CARGO_PKG_VERSION"));
-    for row in rows {
-        let Resource { plural, subresources, .. } = &*row.resource;
-        // Writing to a String cannot fail.
-        let _infallible = write!(text, "{}/{plural}/{subresources:?};", row.api_version);
-    }
-    hash(text.as_bytes())[..HASH_LETTERS].to_uppercase()
-}
-
-fn serve(call: &Call, registry: &Registry, path: &str) -> Result<Response<Body>, Status> {
-    let rows: Vec<&Row> = registry.rows().iter().map(|row| &**row).filter(|row| document_path(row) == path).collect();
-    if rows.is_empty() {
-        return Err(Status::unknown_resource());
-    }
-    let current = fingerprint(&call.server.config().git_commit, registry, path);
-    let asked = call.query.get("hash");
-    if !asked.is_empty() && asked != current {
-        return Ok(moved(&format!("{ROOT}/{path}?hash={current}")));
-    }
-    let tag = format!("\"{current}\"");
-    let known = call.parts.headers.get(IF_NONE_MATCH).and_then(|value| value.to_str().ok());
-    let mut response = if known == Some(tag.as_str()) {
-        respond::bytes(StatusCode::NOT_MODIFIED, JSON, "")
-    } else {
-        respond::bytes(StatusCode::OK, JSON, call.server.openapi().get(&current, || document(&rows).to_string().into()))
+pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
+    let mut sections = sections(&call.server.registry());
+    let commit = &call.server.config().git_commit;
+    let (dialect, path) = match call.info.path.as_str() {
+        V2_PATH => (Dialect::V2, ""),
+        V3_ROOT => return Ok(respond::json(StatusCode::OK, &index(commit, &sections))),
+        other => match other.strip_prefix(V3_ROOT).and_then(|rest| rest.strip_prefix('/')) {
+            Some(path) => (Dialect::V3, path),
+            None => return Ok(respond::unknown_path()),
+        },
     };
-    let headers = response.headers_mut();
-    if let Ok(value) = HeaderValue::from_str(&tag) {
-        headers.insert(ETAG, value);
+    sections.retain(|name, _| dialect == Dialect::V2 || name == path);
+    if sections.is_empty() {
+        return Response::builder().status(StatusCode::NOT_FOUND).body(Body::empty()).map_err(Status::internal);
     }
+    let Some(media_type) = dialect.negotiate(call.parts.headers.get(ACCEPT)) else {
+        let refusal = Response::builder().status(StatusCode::NOT_ACCEPTABLE).header(VARY, "Accept");
+        return refusal.body(Body::empty()).map_err(Status::internal);
+    };
+    let current = fingerprint(commit, path, sections.values().flatten());
+    let asked = if dialect == Dialect::V3 { call.query.get("hash") } else { "" };
+    if !asked.is_empty() && asked != current {
+        let mut moved = respond::bytes(StatusCode::MOVED_PERMANENTLY, media_type, "");
+        moved.headers_mut().insert(LOCATION, hashed_url(path, &current).parse().map_err(Status::internal)?);
+        return respond::tagged(&http::HeaderMap::new(), &current, moved);
+    }
+    let make = move || {
+        let document = document(dialect, &sections);
+        if media_type == JSON { document.to_string().into_bytes() } else { gnostic::encode(dialect, &document) }
+    };
+    let body = call.server.openapi().get(&current, media_type, make).await;
+    let mut response = respond::bytes(StatusCode::OK, media_type, body);
     if !asked.is_empty() {
-        headers.insert(CACHE_CONTROL, HeaderValue::from_static(IMMUTABLE));
-        headers.insert(EXPIRES, HeaderValue::from_static("Thu, 31 Dec 2099 23:59:59 GMT"));
+        let expires = (call.now() + HASHED_LIFETIME).strftime("%a, %d %b %Y %T GMT").to_string();
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
+        response.headers_mut().insert(EXPIRES, expires.parse().map_err(Status::internal)?);
     }
-    Ok(response)
+    respond::tagged(&call.parts.headers, &current, response)
 }
 
-/// Documents as they are sent. Each costs tens of milliseconds to make, and every kubectl asks for the same ones.
+fn hashed_url(path: &str, fingerprint: &str) -> String {
+    format!("{V3_ROOT}/{path}?hash={fingerprint}")
+}
+
+fn index(commit: &str, sections: &Sections) -> Value {
+    let entries = sections.iter().map(|(path, rows)| {
+        (path, json!({"serverRelativeURL": hashed_url(path, &fingerprint(commit, path, rows.iter()))}))
+    });
+    json!({"paths": entries.collect::<Value>()})
+}
+
+/// Changes whenever the document would, without making it: it depends on the rows, and on the build that its schemas were
+/// compiled into.
+fn fingerprint<'a>(commit: &str, path: &str, rows: impl Iterator<Item = &'a Arc<Row>>) -> String {
+    let rows: Vec<_> = rows.map(|row| (&row.api_version, &row.resource.plural, &row.resource.subresources)).collect();
+    hash(format!("{} {commit} {path} {rows:?}", env!("CARGO_PKG_VERSION")).as_bytes())
+}
+
+fn document(dialect: Dialect, sections: &Sections) -> Value {
+    let routes: Vec<routes::Route> = sections.iter().flat_map(|(path, rows)| routes::of(path, rows)).collect();
+    let rows: Vec<&Row> = sections.values().flatten().map(|row| &**row).collect();
+    let schemas = schemas::of(dialect, &routes, &rows);
+    let bearer = json!({"BearerToken": {
+        "type": "apiKey", "name": "authorization", "in": "header", "description": "A token, after the word Bearer.",
+    }});
+    let mut document = match dialect {
+        Dialect::V2 => json!({"swagger": "2.0", "securityDefinitions": bearer, "security": [{"BearerToken": []}]}),
+        Dialect::V3 => json!({"openapi": "3.0.0", "components": {"securitySchemes": bearer}}),
+    };
+    match dialect {
+        Dialect::V2 => document["definitions"] = Value::Object(schemas),
+        Dialect::V3 if schemas.is_empty() => {}
+        Dialect::V3 => document["components"]["schemas"] = Value::Object(schemas),
+    }
+    document["info"] = json!({"title": "Kubernetes", "version": format!("{MAJOR}.{MINOR}")});
+    document["paths"] = paths::of(dialect, &routes);
+    document
+}
+
+/// Documents as they are sent, by fingerprint and media type. Each costs tens of milliseconds and megabytes to make, so
+/// one is made at a time, beside the threads that answer requests.
 #[derive(Debug, Default)]
-pub(crate) struct Documents(Mutex<BTreeMap<String, Bytes>>);
+pub(crate) struct Documents(Arc<Mutex<BTreeMap<(String, &'static str), Bytes>>>);
 
 impl Documents {
-    /// More are not kept: there are fewer group-versions, and two forms of what is over all of them.
-    const MAX: usize = 128;
+    /// More are not kept: there are fewer than half as many sections.
+    const MAX: usize = 256;
 
-    fn get(&self, fingerprint: &str, make: impl FnOnce() -> Bytes) -> Bytes {
-        if let Some(made) = self.0.lock().get(fingerprint) {
+    async fn get(
+        &self,
+        fingerprint: &str,
+        media_type: &'static str,
+        make: impl FnOnce() -> Vec<u8> + Send + 'static,
+    ) -> Bytes {
+        let key = (fingerprint.to_owned(), media_type);
+        let mut known = Arc::clone(&self.0).lock_owned().await;
+        if let Some(made) = known.get(&key) {
             return made.clone();
         }
-        let made = make();
-        let mut known = self.0.lock();
         if known.len() >= Self::MAX {
             known.clear();
         }
-        known.insert(fingerprint.to_owned(), made.clone());
-        made
-    }
-}
-
-fn moved(location: &str) -> Response<Body> {
-    let mut response = respond::bytes(StatusCode::MOVED_PERMANENTLY, JSON, "");
-    if let Ok(value) = HeaderValue::from_str(location) {
-        response.headers_mut().insert(LOCATION, value);
-    }
-    response
-}
-
-fn document(rows: &[&Row]) -> Value {
-    let schemas = schemas::of(rows);
-    json!({
-        "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": quorate_api::level::release()},
-        "paths": paths::of(rows, &schemas),
-        "components": {
-            "schemas": schemas,
-            "securitySchemes": {"BearerToken": {"type": "apiKey", "name": "authorization", "in": "header", "description": "Bearer Token authentication"}},
-        },
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_document_is_made_once_and_named_by_its_build() {
-        let documents = Documents::default();
-        assert_eq!(documents.get("f", || Bytes::from("made")), "made");
-        assert_eq!(documents.get("f", || unreachable!("made twice")), "made");
-        let registry = Registry::built_in(quorate_api::resource::table(), false);
-        let of = |commit: &str, path: &str| fingerprint(commit, &registry, path);
-        assert_eq!(of("c1", "apis/apps/v1"), of("c1", "apis/apps/v1"));
-        assert_ne!(of("c1", "apis/apps/v1"), of("c2", "apis/apps/v1"), "another build may have other schemas");
-        assert_ne!(of("c1", "apis/apps/v1"), of("c1", "apis/batch/v1"));
+        quorate_env::blocking(move || known.entry(key).or_insert(make().into_boxed_slice().into()).clone()).await
     }
 }

@@ -2,12 +2,9 @@
 
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use quorate_api::codec;
 use quorate_api::object::Object;
-use quorate_api::schema;
 use quorate_api::status::Status;
 use quorate_raft_store::Revision;
-use serde_json::Value;
 
 use crate::body::Body;
 use crate::negotiate::{Encoding, Form, MetaVersion, Output};
@@ -123,23 +120,7 @@ pub(crate) fn encoded(code: StatusCode, encoding: Encoding, json: Vec<u8>) -> Re
     if encoding == Encoding::Json {
         return Ok(respond::bytes(code, encoding.media_type(), json));
     }
-    let body = match encoding {
-        Encoding::Json => json,
-        Encoding::Yaml => {
-            let value: Value = serde_json::from_slice(&json).map_err(Status::internal)?;
-            codec::yaml::encode(&value).map_err(Status::internal)?
-        }
-        Encoding::Protobuf => to_protobuf(&json)?,
-    };
-    Ok(respond::bytes(code, encoding.media_type(), body))
-}
-
-pub(crate) fn to_protobuf(json: &[u8]) -> Result<Vec<u8>, Status> {
-    let value: Value = serde_json::from_slice(json).map_err(Status::internal)?;
-    let object = Object::from_value(value).map_err(Status::internal)?;
-    let gvk = object.gvk().map_err(Status::internal)?;
-    let schema = schema::for_gvk(&gvk).ok_or_else(|| Status::not_acceptable(&["application/json"]))?;
-    codec::protobuf::encode(&gvk, schema, &object.into_value()).map_err(Status::internal)
+    respond::object(code, encoding, &serde_json::from_slice(&json).map_err(Status::internal)?)
 }
 
 /// Converts from the stored to the served version.

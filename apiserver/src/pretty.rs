@@ -4,13 +4,13 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
+use http::Response;
+use http::header::{ACCEPT, CONTENT_LENGTH, CONTENT_TYPE, USER_AGENT};
 use http::request::Parts;
-use http::{HeaderValue, Response};
 use http_body::Frame;
 
 use crate::body::{Body, BoxError};
-use crate::negotiate::JSON;
+use crate::negotiate::{JSON, accept, media_type};
 use crate::query::Query;
 
 /// Those who show what they get to people, as upstream has it.
@@ -19,6 +19,10 @@ const INDENT: &[u8] = b"  ";
 
 /// Whether this request's caller wants JSON indented.
 pub(crate) fn is_wanted(parts: &Parts, query: &Query) -> bool {
+    let accepted = accept::alternatives(parts.headers.get(ACCEPT));
+    if accepted.iter().find(|wanted| wanted.covers(JSON)).is_some_and(|json| json.parameter("pretty") == Some("1")) {
+        return true;
+    }
     match query.get("pretty") {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => true,
         "" => {
@@ -31,7 +35,7 @@ pub(crate) fn is_wanted(parts: &Parts, query: &Query) -> bool {
 
 /// Indents a response of JSON, as it goes.
 pub(crate) fn indented(response: Response<Body>) -> Response<Body> {
-    if response.headers().get(CONTENT_TYPE) != Some(&HeaderValue::from_static(JSON)) {
+    if response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).map(media_type) != Some(JSON) {
         return response;
     }
     let (mut parts, body) = response.into_parts();

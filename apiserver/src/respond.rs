@@ -1,13 +1,13 @@
 //! Responses: one place that turns values and `Status` into HTTP.
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderValue, Response, StatusCode};
+use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, RETRY_AFTER, VARY};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use quorate_api::status::Status;
 use serde_json::Value;
 
 use crate::body::Body;
-use crate::negotiate::JSON;
+use crate::negotiate::{Encoding, JSON};
 
 /// A response with a body of a known type.
 pub fn bytes(code: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Body> {
@@ -20,6 +20,25 @@ pub fn bytes(code: StatusCode, content_type: &'static str, body: impl Into<Bytes
 /// A JSON document.
 pub fn json(code: StatusCode, value: &Value) -> Response<Body> {
     bytes(code, JSON, value.to_string())
+}
+
+/// An object of the API that names its kind.
+pub fn object(code: StatusCode, encoding: Encoding, object: &Value) -> Result<Response<Body>, Status> {
+    Ok(bytes(code, encoding.media_type(), encoding.encode(object)?))
+}
+
+/// With an ETag; 304 without the body if the request says that its client has that.
+pub(crate) fn tagged(request: &HeaderMap, tag: &str, mut response: Response<Body>) -> Result<Response<Body>, Status> {
+    let tag = format!("\"{tag}\"");
+    let known = request.get(IF_NONE_MATCH).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if known.split(',').any(|known| known.trim().trim_start_matches("W/") == tag) {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+        *response.body_mut() = Body::empty();
+        response.headers_mut().remove(CONTENT_TYPE);
+    }
+    response.headers_mut().insert(ETAG, tag.parse().map_err(Status::internal)?);
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    Ok(response)
 }
 
 pub fn text(code: StatusCode, body: impl Into<Bytes>) -> Response<Body> {
@@ -40,5 +59,20 @@ pub fn status(status: &Status) -> Response<Body> {
     if let Some(seconds) = status.retry_after_seconds() {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
     }
+    response.extensions_mut().insert(status.clone());
     response
+}
+
+/// Turns an answer of [`status`] into the encoding that its caller accepts. It stays JSON if there is none: a refusal
+/// must not be hidden behind another.
+pub(crate) fn negotiate_status(response: &mut Response<Body>, accept: Option<&HeaderValue>) {
+    let Some(status) = response.extensions_mut().remove::<Status>() else { return };
+    let Some(encoding) = Encoding::accepted(accept).filter(|encoding| *encoding != Encoding::Json) else { return };
+    match serde_json::to_value(status).map_err(Status::internal).and_then(|status| encoding.encode(&status)) {
+        Ok(body) => {
+            *response.body_mut() = Body::full(body);
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(encoding.media_type()));
+        }
+        Err(error) => tracing::error!(%error, ?encoding, "writing a status"),
+    }
 }

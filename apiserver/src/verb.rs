@@ -24,7 +24,7 @@ use crate::body::Body;
 use crate::call::Call;
 use crate::registry::Row;
 use crate::review::Question;
-use crate::{paths, respond, review, subresource};
+use crate::{negotiate, paths, respond, review, subresource};
 
 /// Hands an authorized request to its verb.
 pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> {
@@ -45,6 +45,10 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if call.parts.method == http::Method::HEAD && call.info.subresource != "proxy" {
         return Err(not_allowed());
     }
+    // What is behind a stream or a proxy has types of its own.
+    if call.info.subresource.is_empty() || !crate::chain::is_long_running(&call.info) {
+        negotiate::check_route(&call.parts.headers, matches!(call.info.action.verb(), Some(Verb::List | Verb::Watch)))?;
+    }
     if !call.info.subresource.is_empty() {
         return subresource::dispatch(call, &row).await;
     }
@@ -53,6 +57,9 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     let at_a_name = !call.info.name.is_empty();
     if at_a_name == (verb == Verb::Create) && matches!(verb, Verb::Create | Verb::Update | Verb::Patch) {
         return Err(not_allowed());
+    }
+    if matches!(verb, Verb::Get | Verb::List) {
+        negotiate::check_number(&call.parts.headers, &row.resource, verb == Verb::List)?;
     }
     match verb {
         Verb::Get => get::handle(call, &row).await,

@@ -11,8 +11,8 @@ use quorate_api::name::GroupResource;
 use quorate_api::status::Status;
 use quorate_raft_store::{Change, Event, Revision};
 
-use crate::negotiate::{Encoding, Form, JSON, MetaVersion, Output};
-use crate::present::{Presenter, to_protobuf};
+use crate::negotiate::{Encoding, Form, MetaVersion};
+use crate::present::Presenter;
 use crate::storage::{Stored, StoredError};
 use crate::table;
 use crate::verb::selection::Selection;
@@ -22,7 +22,6 @@ use frames::{Frames, What};
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 /// About what a frame has around its object.
 const FRAME_BYTES: usize = 48;
-const PROTOBUF_STREAM: &str = "application/vnd.kubernetes.protobuf;stream=watch";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum EventKind {
@@ -58,15 +57,6 @@ pub(crate) fn transition(event: &Event, selection: &Selection) -> Result<Option<
         (Some(previous), None) => Some((EventKind::Deleted, previous.at(event.revision))),
         (None, None) => None,
     })
-}
-
-/// The content type of a stream of events; 406 if what is wanted has no form as a stream.
-pub(crate) fn content_type(output: Output) -> Result<&'static str, Status> {
-    match output.encoding {
-        Encoding::Json => Ok(JSON),
-        Encoding::Protobuf => Ok(PROTOBUF_STREAM),
-        Encoding::Yaml => Err(Status::not_acceptable(&[JSON, PROTOBUF_STREAM])),
-    }
 }
 
 /// Writes the frames of one watch.
@@ -181,10 +171,17 @@ impl Framer {
         out: &mut Vec<u8>,
         object: impl FnOnce(&mut Self, &mut Vec<u8>) -> Result<(), Status>,
     ) -> Result<(), Status> {
-        if self.presenter.output.encoding == Encoding::Protobuf {
+        let encoding = self.presenter.output.encoding;
+        if encoding != Encoding::Json {
             let mut json = Vec::new();
             object(self, &mut json)?;
-            out.extend(codec::protobuf::encode_watch_event(kind, &to_protobuf(&json)?));
+            let object = encoding.encode(&serde_json::from_slice(&json).map_err(Status::internal)?)?;
+            let frame = if encoding == Encoding::Cbor {
+                codec::cbor::encode_watch_event
+            } else {
+                codec::protobuf::encode_watch_event
+            };
+            out.extend(frame(kind, &object));
             return Ok(());
         }
         out.extend(b"{\"type\":\"");

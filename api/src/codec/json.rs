@@ -4,7 +4,7 @@ use serde::de::DeserializeSeed;
 use serde_json::Value;
 
 use super::visit::Session;
-use super::{DecodeError, Decoded, FieldValidation, syntax};
+use super::{DecodeError, Decoded, FieldValidation, syntax, unicode};
 use crate::schema::Type;
 
 /// Reads a body. With a schema, fields it does not have are dropped and reported; without one (custom resources)
@@ -14,6 +14,15 @@ pub fn decode(
     schema: Option<&'static Type>,
     validation: FieldValidation,
 ) -> Result<Decoded, DecodeError> {
+    match read(bytes, schema, validation) {
+        Err(DecodeError::Syntax(_)) if syntax::fault(bytes).is_none() => {
+            read(&unicode::repaired_json(bytes), schema, validation)
+        }
+        result => result,
+    }
+}
+
+fn read(bytes: &[u8], schema: Option<&'static Type>, validation: FieldValidation) -> Result<Decoded, DecodeError> {
     let session = Session::new(validation);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = session
@@ -29,9 +38,8 @@ fn malformed(bytes: &[u8], error: &serde_json::Error) -> DecodeError {
     if text.starts_with("recursion limit exceeded") {
         return DecodeError::TooDeep;
     }
-    // What keeps to the grammar and cannot be read all the same has a number or a text beyond what there is.
-    let beyond = if text.starts_with("number") { "number out of range" } else { "invalid Unicode in string literal" };
-    DecodeError::Syntax(syntax::fault(bytes).unwrap_or_else(|| beyond.to_owned()))
+    // What keeps to the grammar and cannot be read all the same has a number beyond what there is.
+    DecodeError::Syntax(syntax::fault(bytes).unwrap_or_else(|| "number out of range".to_owned()))
 }
 
 /// As [`decode`], for a value that is already parsed: the result of a patch.

@@ -54,7 +54,7 @@ fn integer(number: &Number, min: i64, max: i64) -> Result<Value, Refusal> {
 }
 
 /// A float without fraction is written as the integer it is, as Go does.
-fn whole(number: &Number) -> Number {
+pub(super) fn whole(number: &Number) -> Number {
     /// Every integer up to here is exact in a float.
     const EXACT: f64 = 9_007_199_254_740_992.0;
     match number.as_f64() {

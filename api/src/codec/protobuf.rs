@@ -13,10 +13,12 @@ mod tests;
 use serde_json::Value;
 use thiserror::Error;
 
-use super::MAX_DEPTH;
+use super::extent::{Extent, ObjectCount};
+use super::{DecodeError, FieldValidation, MAX_DEPTH, json};
 use crate::name::{BadGroupVersion, Gvk};
 use crate::schema::{self, Type};
-use wire::{Reader, WireError, Writer};
+use decode::Room;
+pub use wire::{Reader, WireError, WireValue, Writer};
 
 /// The first bytes of every body.
 pub const MAGIC: [u8; 4] = *b"k8s\0";
@@ -25,6 +27,7 @@ pub const MAGIC: [u8; 4] = *b"k8s\0";
 mod envelope {
     pub(super) const TYPE_META: u32 = 1;
     pub(super) const RAW: u32 = 2;
+    pub(super) const CONTENT_ENCODING: u32 = 3;
     pub(super) const CONTENT_TYPE: u32 = 4;
     pub(super) const API_VERSION: u32 = 1;
     pub(super) const KIND: u32 = 2;
@@ -59,8 +62,9 @@ pub enum ProtobufError {
     BadVersion(#[from] BadGroupVersion),
     #[error("{field}: {problem}")]
     BadValue { field: &'static str, problem: String },
-    #[error("exceeded max depth")]
-    TooDeep,
+    /// Beyond the bounds of every body, or a fault of JSON within it.
+    #[error("{0}")]
+    Decode(#[from] DecodeError),
 }
 
 /// A value that does not have its schema's types, so that it cannot be written.
@@ -76,10 +80,15 @@ pub struct EncodeError {
 ///
 /// The value carries `apiVersion` and `kind`, as a JSON body does.
 pub fn decode(bytes: &[u8], default: Option<&Gvk>) -> Result<(Gvk, Value), ProtobufError> {
-    decode_at(bytes, default, MAX_DEPTH)
+    let (gvk, value) = decode_at(bytes, default, Room::new(&ObjectCount::default()))?;
+    // Lists and JSON within the messages are levels too: what is stored must be readable as JSON.
+    if Extent::of(&value).depth > MAX_DEPTH {
+        return Err(DecodeError::TooDeep.into());
+    }
+    Ok((gvk, value))
 }
 
-/// Writes a body.
+/// Writes a body, byte for byte as upstream does.
 pub fn encode(gvk: &Gvk, schema: &'static Type, value: &Value) -> Result<Vec<u8>, EncodeError> {
     let mut out = Writer::new(MAGIC.to_vec());
     out.nested(envelope::TYPE_META, |out| {
@@ -87,6 +96,8 @@ pub fn encode(gvk: &Gvk, schema: &'static Type, value: &Value) -> Result<Vec<u8>
         out.bytes(envelope::KIND, gvk.kind.as_bytes());
     });
     out.try_nested(envelope::RAW, |out| encode::message(schema, value, out))?;
+    out.bytes(envelope::CONTENT_ENCODING, &[]);
+    out.bytes(envelope::CONTENT_TYPE, &[]);
     Ok(out.into_bytes())
 }
 
@@ -102,7 +113,7 @@ pub fn encode_watch_event(kind: &str, object: &[u8]) -> Vec<u8> {
     frame
 }
 
-fn decode_at(bytes: &[u8], default: Option<&Gvk>, depth: usize) -> Result<(Gvk, Value), ProtobufError> {
+fn decode_at(bytes: &[u8], default: Option<&Gvk>, room: Room<'_>) -> Result<(Gvk, Value), ProtobufError> {
     if bytes.is_empty() {
         return Err(ProtobufError::Empty);
     }
@@ -112,16 +123,26 @@ fn decode_at(bytes: &[u8], default: Option<&Gvk>, depth: usize) -> Result<(Gvk, 
     }
     let Envelope { version, kind, raw, content_type } = Envelope::read(body).map_err(ProtobufError::Envelope)?;
     let gvk = match default {
-        Some(default) if kind.is_empty() && version.is_empty() => default.clone(),
-        _ => Gvk::from_type_fields(version, kind)?,
+        Some(default) => {
+            let kind = if kind.is_empty() { &default.kind } else { kind };
+            if version.is_empty() {
+                default.group_version().with_kind(kind)
+            } else {
+                Gvk::from_type_fields(version, kind)?
+            }
+        }
+        None => Gvk::from_type_fields(version, kind)?,
     };
     let schema = schema::for_gvk(&gvk)
         .ok_or_else(|| ProtobufError::UnknownKind { version: gvk.api_version(), kind: gvk.kind.clone() })?;
-    let mut object =
-        if content_type == "application/json" { decode::json_object(raw)? } else { decode::root(schema, raw, depth)? };
-    object.insert("apiVersion".into(), Value::String(gvk.api_version()));
-    object.insert("kind".into(), Value::String(gvk.kind.clone()));
-    Ok((gvk, Value::Object(object)))
+    let mut object = if content_type == "application/json" {
+        room.admit(json::decode(raw, Some(schema), FieldValidation::Ignore)?.value)?
+    } else {
+        Value::Object(decode::root(schema, raw, room)?)
+    };
+    object["apiVersion"] = Value::String(gvk.api_version());
+    object["kind"] = Value::String(gvk.kind.clone());
+    Ok((gvk, object))
 }
 
 /// What is around a message.
@@ -137,11 +158,11 @@ impl<'a> Envelope<'a> {
     fn read(body: &'a [u8]) -> Result<Self, WireError> {
         let mut found = Self::default();
         let mut reader = Reader::new(body);
-        while let Some((number, value)) = reader.next()? {
+        while let Some((number, value)) = reader.next_field()? {
             match number {
                 envelope::TYPE_META => {
                     let mut names = Reader::new(value.bytes()?);
-                    while let Some((number, value)) = names.next()? {
+                    while let Some((number, value)) = names.next_field()? {
                         match number {
                             envelope::API_VERSION => found.version = value.text()?,
                             envelope::KIND => found.kind = value.text()?,

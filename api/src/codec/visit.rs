@@ -8,6 +8,7 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
+use super::extent::ObjectCount;
 use super::{DecodeError, Decoded, FieldValidation, MAX_DEPTH, MAX_FINDING_BYTES, MAX_STRICT_FINDINGS, normal};
 use crate::quote::clip;
 use crate::schema::{Field, FieldType, Shape, Type};
@@ -18,6 +19,7 @@ pub(super) struct Session {
     findings: RefCell<Findings>,
     failure: RefCell<Option<DecodeError>>,
     depth: Cell<usize>,
+    objects: ObjectCount,
 }
 
 #[derive(Default)]
@@ -66,7 +68,13 @@ pub(super) struct Place<'a> {
 
 impl Session {
     pub(super) fn new(validation: FieldValidation) -> Self {
-        Self { validation, findings: RefCell::default(), failure: RefCell::default(), depth: Cell::new(0) }
+        Self {
+            validation,
+            findings: RefCell::default(),
+            failure: RefCell::default(),
+            depth: Cell::new(0),
+            objects: ObjectCount::default(),
+        }
     }
 
     pub(super) fn root(&self, schema: Option<&'static Type>) -> Place<'_> {
@@ -79,12 +87,7 @@ impl Session {
     }
 
     pub(super) fn finish(self, value: Value) -> Result<Decoded, DecodeError> {
-        let findings = self.findings.into_inner().ordered;
-        match self.validation {
-            FieldValidation::Strict if !findings.is_empty() => Err(DecodeError::Strict(findings)),
-            FieldValidation::Strict | FieldValidation::Warn => Ok(Decoded { value, warnings: findings }),
-            FieldValidation::Ignore => Ok(Decoded { value, warnings: Vec::new() }),
-        }
+        self.validation.judge(value, self.findings.into_inner().ordered)
     }
 
     fn report(&self, problem: &str, parent: Path<'_>, name: &str) {
@@ -98,6 +101,10 @@ impl Session {
                 findings.ordered.push(text);
             }
         }
+    }
+
+    fn count<E: Error>(&self, is_counted: bool) -> Result<(), E> {
+        self.objects.add(usize::from(is_counted)).map_err(|reason| self.stop(reason))
     }
 
     fn stop<E: Error>(&self, reason: DecodeError) -> E {
@@ -231,6 +238,7 @@ impl Place<'_> {
             let value = map.next_value_seed(place)?;
             object.insert(name, value);
         }
+        self.session.count(true)?;
         object.retain(|_, value| !value.is_null());
         Ok(Value::Object(object))
     }
@@ -251,6 +259,7 @@ impl Place<'_> {
             let value = map.next_value_seed(place)?;
             object.insert(name, value);
         }
+        self.session.count(!object.is_empty())?;
         Ok(Value::Object(object))
     }
 
@@ -294,11 +303,13 @@ impl<'de> Visitor<'de> for Place<'_> {
     }
 
     fn visit_unit<E: Error>(self) -> Result<Value, E> {
-        Ok(self.null())
+        let value = self.null();
+        self.session.count(value.is_object())?;
+        Ok(value)
     }
 
     fn visit_none<E: Error>(self) -> Result<Value, E> {
-        Ok(self.null())
+        self.visit_unit()
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<Value, E> {

@@ -1,55 +1,50 @@
-//! YAML bodies: the first document, read as the JSON it stands for.
+//! YAML in upstream's dialect (1.1, as go-yaml v2 has it): the first document is read as the JSON it stands for, and
+//! values are written byte for byte as kube-apiserver writes them.
 
 mod fault;
+mod read;
+mod scalar;
+#[cfg(test)]
+mod tests;
+mod write;
 
-use serde::de::DeserializeSeed;
-use serde_saphyr::{DuplicateKeyPolicy, Error};
+pub use write::encode;
 
-use super::visit::Session;
-use super::{DecodeError, Decoded, FieldValidation, MAX_DEPTH};
+use super::{DecodeError, Decoded, FieldValidation, json};
 use crate::schema::Type;
 
-/// Reads a body; as [`super::json::decode`]. Scalars are read as YAML 1.1 has them, as upstream does: `yes` is true,
-/// `0644` is octal. Most bodies that say they are YAML are JSON (`kubectl apply` sends them), so that is tried first.
+/// Reads a body; as [`json::decode`], but keys that stand twice are told by their line, ahead of unknown fields.
 pub fn decode(
     bytes: &[u8],
     schema: Option<&'static Type>,
     validation: FieldValidation,
 ) -> Result<Decoded, DecodeError> {
+    let Decoded { value, warnings: repeated } = document(bytes)?;
+    let Decoded { value, warnings: unknown } = match schema {
+        Some(_) => json::check(value, schema, FieldValidation::Warn)?,
+        None => Decoded { value, warnings: Vec::new() },
+    };
+    let mut findings = match validation {
+        FieldValidation::Strict if !repeated.is_empty() => vec![repeated_keys(&repeated)],
+        _ => repeated,
+    };
+    findings.extend(unknown);
+    validation.judge(value, findings)
+}
+
+/// The one error that upstream makes of all the warnings about keys that stand twice.
+pub fn repeated_keys(warnings: &[String]) -> String {
+    format!("yaml: unmarshal errors:\n  {}", warnings.join("\n  "))
+}
+
+fn document(bytes: &[u8]) -> Result<Decoded, DecodeError> {
+    // Most bodies that say they are YAML are JSON (`kubectl apply` sends them), which is read many times faster.
     if bytes.trim_ascii_start().starts_with(b"{") {
-        match super::json::decode(bytes, schema, validation) {
-            // A YAML flow mapping begins the same way.
-            Err(DecodeError::Syntax(_)) => {}
+        match json::decode(bytes, None, FieldValidation::Strict) {
+            // A flow mapping begins the same way, and only the reader of YAML knows lines.
+            Err(DecodeError::Syntax(_) | DecodeError::Strict(_)) => {}
             result => return result,
         }
     }
-    let session = Session::new(validation);
-    // Aliases, anchors and nodes stay within the library's own budget.
-    let options = serde_saphyr::options! {
-        budget: serde_saphyr::budget! { max_depth: MAX_DEPTH },
-        // Repeated keys are the session's to report.
-        duplicate_keys: DuplicateKeyPolicy::LastWins,
-        legacy_octal_numbers: true,
-        with_snippet: false,
-    };
-    let mut first = None;
-    let read = serde_saphyr::with_deserializer_from_slice_with_options(bytes, options, |deserializer| {
-        first = Some(session.root(schema).deserialize(deserializer)?);
-        Ok(())
-    });
-    match read {
-        // What follows the first document is nobody's, as upstream has it.
-        Ok(()) | Err(Error::MultipleDocuments { .. }) => session.finish(first.unwrap_or_default()),
-        Err(error) => Err(session.stopped().unwrap_or_else(|| fault::explain(&error, bytes))),
-    }
-}
-
-/// A value that has no YAML form; none that was read from a body is such.
-#[derive(Debug, thiserror::Error)]
-#[error("writing YAML: {0}")]
-pub struct EncodeError(String);
-
-/// Writes a document.
-pub fn encode(value: &serde_json::Value) -> Result<Vec<u8>, EncodeError> {
-    serde_saphyr::to_string(value).map(String::into_bytes).map_err(|error| EncodeError(error.to_string()))
+    read::document(bytes)
 }

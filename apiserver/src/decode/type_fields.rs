@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_api::codec::{self, FieldValidation};
+use quorate_api::codec::{self, DecodeError, FieldValidation};
 use quorate_api::name::{GroupVersion, Gvk};
 use quorate_api::object::json_type;
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, Visitor};
@@ -29,6 +29,12 @@ impl TypeFields {
                     let whole = codec::json::decode(body, None, FieldValidation::Ignore).map_err(|why| fault(&why))?;
                     Found::in_value(&whole.value)
                 }
+            },
+            Encoding::Cbor => match codec::cbor::decode(body, None, FieldValidation::Ignore) {
+                Ok(whole) => Found::in_value(&whole.value),
+                // Well-formed: it is refused as an object of its kind.
+                Err(DecodeError::BadScalar(_)) => return Ok(Self::default()),
+                Err(why) => return Err(format!("unable to determine group/version/kind: {why}")),
             },
             Encoding::Yaml => {
                 let whole = codec::yaml::decode(body, None, FieldValidation::Ignore).map_err(|why| why.to_string())?;

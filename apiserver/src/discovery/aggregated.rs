@@ -1,67 +1,103 @@
-//! `apidiscovery.k8s.io/v2`: everything in one document.
+//! `apidiscovery.k8s.io/v2`: everything in one document. Fields stand in upstream's order, so that equal documents have
+//! equal ETags.
 
-use quorate_api::resource::Subresource;
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+use serde::Serialize;
 
 use super::legacy::{aliases, group_names, group_versions, verbs};
 use crate::registry::{Registry, Row};
 
-pub(super) fn core(registry: &Registry) -> Value {
-    list(vec![group(registry, "")])
+/// Without `apiVersion` and `kind`.
+#[derive(Serialize)]
+pub(super) struct List<'a> {
+    metadata: BTreeMap<&'a str, String>,
+    items: Vec<Group<'a>>,
 }
 
-pub(super) fn groups(registry: &Registry) -> Value {
-    list(group_names(registry).iter().map(|name| group(registry, name)).collect())
+#[derive(Serialize)]
+struct Group<'a> {
+    metadata: BTreeMap<&'a str, String>,
+    versions: Vec<Version<'a>>,
 }
 
-fn list(items: Vec<Value>) -> Value {
-    json!({"kind": "APIGroupDiscoveryList", "apiVersion": "apidiscovery.k8s.io/v2", "metadata": {}, "items": items})
+#[derive(Serialize)]
+struct Version<'a> {
+    #[serde(rename = "version")]
+    name: String,
+    resources: Vec<Entry<'a>>,
+    freshness: &'a str,
 }
 
-fn group(registry: &Registry, name: &str) -> Value {
-    let versions: Vec<Value> = group_versions(registry, name)
-        .iter()
-        .map(|version| {
-            let rows = registry.rows().iter().filter(|row| row.resource.group == name && row.version == *version);
-            let mut resources: Vec<Value> = rows.map(|row| resource(row)).collect();
-            resources.sort_by(|a, b| a["resource"].as_str().cmp(&b["resource"].as_str()));
-            json!({"version": version, "resources": resources, "freshness": "Current"})
-        })
-        .collect();
-    let metadata = if name.is_empty() { json!({}) } else { json!({"name": name}) };
-    json!({"metadata": metadata, "versions": versions})
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Entry<'a> {
+    resource: &'a str,
+    response_kind: ResponseKind<'a>,
+    scope: &'a str,
+    singular_resource: &'a str,
+    verbs: Vec<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    short_names: Option<&'a Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    categories: Option<&'a Vec<String>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    subresources: Vec<Part<'a>>,
 }
 
-fn resource(row: &Row) -> Value {
-    let resource = &row.resource;
-    let mut value = json!({
-        "resource": resource.plural,
-        "responseKind": response_kind(row, &resource.kind, &resource.group, &row.version),
-        "scope": if resource.namespaced() { "Namespaced" } else { "Cluster" },
-        "singularResource": resource.singular,
-        "verbs": verbs(&resource.verbs),
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Part<'a> {
+    subresource: &'a str,
+    response_kind: ResponseKind<'a>,
+    verbs: Vec<&'a str>,
+}
+
+/// Group and version are empty where they are those of the list; readers fill them in.
+#[derive(Serialize)]
+struct ResponseKind<'a> {
+    group: &'a str,
+    version: &'a str,
+    kind: &'a str,
+}
+
+pub(super) fn core(registry: &Registry) -> List<'_> {
+    List { metadata: BTreeMap::new(), items: vec![group(registry, "")] }
+}
+
+pub(super) fn groups(registry: &Registry) -> List<'_> {
+    List { metadata: BTreeMap::new(), items: group_names(registry).iter().map(|name| group(registry, name)).collect() }
+}
+
+fn group<'a>(registry: &'a Registry, name: &str) -> Group<'a> {
+    let versions = group_versions(registry, name).into_iter().map(|version| {
+        let rows = registry.rows().iter().filter(|row| row.resource.group == name && row.version == version);
+        let mut resources: Vec<Entry<'_>> = rows.map(|row| entry(row)).collect();
+        resources.sort_by_key(|entry| entry.resource);
+        Version { name: version, resources, freshness: "Current" }
     });
-    for (field, names) in aliases(row) {
-        value[field] = json!(names);
-    }
-    if !resource.subresources.is_empty() {
-        value["subresources"] = resource.subresources.iter().map(|part| subresource(row, part)).collect();
-    }
-    value
+    let metadata = (!name.is_empty()).then(|| ("name", name.to_owned())).into_iter().collect();
+    Group { metadata, versions: versions.collect() }
 }
 
-fn subresource(row: &Row, part: &Subresource) -> Value {
-    let version = if part.kind.version.is_empty() { &row.version } else { &part.kind.version };
-    json!({
-        "subresource": part.name,
-        "responseKind": response_kind(row, &part.kind.kind, &part.kind.group, version),
-        "verbs": verbs(&part.verbs),
-    })
-}
-
-/// Group and version stand there only where they are not those of the list; readers fill them in.
-fn response_kind(row: &Row, kind: &str, group: &str, version: &str) -> Value {
-    let is_own = (group, version) == (row.resource.group.as_str(), row.version.as_str());
-    let (group, version) = if is_own { ("", "") } else { (group, version) };
-    json!({"group": group, "version": version, "kind": kind})
+fn entry(row: &Row) -> Entry<'_> {
+    let resource = &row.resource;
+    let alias = |wanted| aliases(row).find(|(field, _)| *field == wanted).map(|(_, names)| names);
+    let parts = resource.subresources.iter().map(|part| {
+        let (group, version) = (part.kind.group.as_str(), part.kind.version.as_str());
+        let is_own = group == resource.group && (version.is_empty() || version == row.version);
+        let (group, version) = if is_own { ("", "") } else { (group, version) };
+        let response_kind = ResponseKind { group, version, kind: &part.kind.kind };
+        Part { subresource: &part.name, response_kind, verbs: verbs(&part.verbs) }
+    });
+    Entry {
+        resource: &resource.plural,
+        response_kind: ResponseKind { group: "", version: "", kind: &resource.kind },
+        scope: if resource.namespaced() { "Namespaced" } else { "Cluster" },
+        singular_resource: &resource.singular,
+        verbs: verbs(&resource.verbs),
+        short_names: alias("shortNames"),
+        categories: alias("categories"),
+        subresources: parts.collect(),
+    }
 }

@@ -1,7 +1,11 @@
 //! The lists that came before aggregated discovery: APIVersions, APIGroupList, APIGroup, APIResourceList.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use quorate_api::name::Gvk;
 use quorate_api::resource::{Subresource, Verb};
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 
 use crate::registry::{Registry, Row};
 
@@ -84,8 +88,17 @@ fn resource_and_parts(row: &Row) -> Vec<Value> {
     for (field, names) in aliases(row) {
         own[field] = json!(names);
     }
+    // Only what is stored can be watched.
+    if resource.allows(Verb::Watch) {
+        own["storageVersionHash"] = storage_version_hash(&resource.storage).into();
+    }
     let parts = resource.subresources.iter().map(|part| part_of(row, part));
     std::iter::once(own).chain(parts).collect()
+}
+
+/// Changes with the version in which objects are stored; migrators look at it.
+fn storage_version_hash(Gvk { group, version, kind }: &Gvk) -> String {
+    STANDARD.encode(&Sha256::digest(format!("{group}/{version}/{kind}"))[..8])
 }
 
 /// Short names and categories; old APIs have none, or clients would find each of them twice.

@@ -1,203 +1,212 @@
-//! Schemas with descriptions, from the types of the k8s-openapi dependency; kinds, list types and merge keys are ours.
+//! The schemas of a document, from the same table by which bodies are read and merged.
 
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
-
-use quorate_api::schema::{self, ListKind};
-use schemars::SchemaGenerator;
-use schemars::generate::SchemaSettings;
+use quorate_api::name::Gvk;
+use quorate_api::schema::{self, Field, FieldType, ListKind, Presence, Shape, Type};
 use serde_json::{Map, Value, json};
 
+use super::Dialect;
+use super::descriptions::Descriptions;
+use super::routes::Route;
 use crate::registry::Row;
 
-/// Registers a type, and all that it refers to, with the generator.
-type Register = fn(&mut SchemaGenerator);
+pub(super) const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.";
+pub(super) const VERSION_INFO: &str = "io.k8s.apimachinery.pkg.version.Info";
+const KINDS: &str = "x-kubernetes-group-version-kind";
 
-macro_rules! types {
-    ($($path:path),* $(,)?) => {
-        [$((<$path as schemars::JsonSchema>::schema_name().into_owned(), register::<$path> as Register)),*]
-    };
-}
-
-fn register<T: schemars::JsonSchema>(generator: &mut SchemaGenerator) {
-    generator.subschema_for::<T>();
-}
-
-/// Schema name → how to get it.
-static TYPES: LazyLock<BTreeMap<String, Register>> = LazyLock::new(|| {
-    BTreeMap::from(types![
-        k8s_openapi::api::core::v1::Binding,
-        k8s_openapi::api::core::v1::ComponentStatus,
-        k8s_openapi::api::core::v1::ConfigMap,
-        k8s_openapi::api::core::v1::Endpoints,
-        k8s_openapi::api::core::v1::Event,
-        k8s_openapi::api::core::v1::LimitRange,
-        k8s_openapi::api::core::v1::Namespace,
-        k8s_openapi::api::core::v1::Node,
-        k8s_openapi::api::core::v1::PersistentVolumeClaim,
-        k8s_openapi::api::core::v1::PersistentVolume,
-        k8s_openapi::api::core::v1::Pod,
-        k8s_openapi::api::core::v1::PodTemplate,
-        k8s_openapi::api::core::v1::ReplicationController,
-        k8s_openapi::api::core::v1::ResourceQuota,
-        k8s_openapi::api::core::v1::Secret,
-        k8s_openapi::api::core::v1::ServiceAccount,
-        k8s_openapi::api::core::v1::Service,
-        k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService,
-        k8s_openapi::api::apps::v1::ControllerRevision,
-        k8s_openapi::api::apps::v1::DaemonSet,
-        k8s_openapi::api::apps::v1::Deployment,
-        k8s_openapi::api::apps::v1::ReplicaSet,
-        k8s_openapi::api::apps::v1::StatefulSet,
-        k8s_openapi::api::events::v1::Event,
-        k8s_openapi::api::authentication::v1::SelfSubjectReview,
-        k8s_openapi::api::authentication::v1::TokenReview,
-        k8s_openapi::api::authorization::v1::LocalSubjectAccessReview,
-        k8s_openapi::api::authorization::v1::SelfSubjectAccessReview,
-        k8s_openapi::api::authorization::v1::SelfSubjectRulesReview,
-        k8s_openapi::api::authorization::v1::SubjectAccessReview,
-        k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler,
-        k8s_openapi::api::autoscaling::v1::HorizontalPodAutoscaler,
-        k8s_openapi::api::batch::v1::CronJob,
-        k8s_openapi::api::batch::v1::Job,
-        k8s_openapi::api::certificates::v1::CertificateSigningRequest,
-        k8s_openapi::api::networking::v1::IngressClass,
-        k8s_openapi::api::networking::v1::Ingress,
-        k8s_openapi::api::networking::v1::IPAddress,
-        k8s_openapi::api::networking::v1::NetworkPolicy,
-        k8s_openapi::api::networking::v1::ServiceCIDR,
-        k8s_openapi::api::policy::v1::PodDisruptionBudget,
-        k8s_openapi::api::rbac::v1::ClusterRoleBinding,
-        k8s_openapi::api::rbac::v1::ClusterRole,
-        k8s_openapi::api::rbac::v1::RoleBinding,
-        k8s_openapi::api::rbac::v1::Role,
-        k8s_openapi::api::storage::v1::CSIDriver,
-        k8s_openapi::api::storage::v1::CSINode,
-        k8s_openapi::api::storage::v1::CSIStorageCapacity,
-        k8s_openapi::api::storage::v1::StorageClass,
-        k8s_openapi::api::storage::v1::VolumeAttachment,
-        k8s_openapi::api::storage::v1::VolumeAttributesClass,
-        k8s_openapi::api::admissionregistration::v1::MutatingAdmissionPolicy,
-        k8s_openapi::api::admissionregistration::v1::MutatingAdmissionPolicyBinding,
-        k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration,
-        k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy,
-        k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicyBinding,
-        k8s_openapi::api::admissionregistration::v1::ValidatingWebhookConfiguration,
-        k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
-        k8s_openapi::api::scheduling::v1::PriorityClass,
-        k8s_openapi::api::coordination::v1::Lease,
-        k8s_openapi::api::node::v1::RuntimeClass,
-        k8s_openapi::api::discovery::v1::EndpointSlice,
-        k8s_openapi::api::resource::v1::DeviceClass,
-        k8s_openapi::api::resource::v1::ResourceClaim,
-        k8s_openapi::api::resource::v1::ResourceClaimTemplate,
-        k8s_openapi::api::resource::v1::ResourceSlice,
-        k8s_openapi::api::flowcontrol::v1::FlowSchema,
-        k8s_openapi::api::flowcontrol::v1::PriorityLevelConfiguration,
-        k8s_openapi::api::policy::v1::Eviction,
-        k8s_openapi::api::autoscaling::v1::Scale,
-        k8s_openapi::api::authentication::v1::TokenRequest,
-        k8s_openapi::apimachinery::pkg::apis::meta::v1::Status,
-        k8s_openapi::apimachinery::pkg::apis::meta::v1::DeleteOptions,
-        k8s_openapi::apimachinery::pkg::apis::meta::v1::Patch,
-    ])
-});
-
-/// What every document holds beside its own kinds.
-const ALWAYS: [&str; 3] = [
-    "io.k8s.apimachinery.pkg.apis.meta.v1.Status",
-    "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions",
-    "io.k8s.apimachinery.pkg.apis.meta.v1.Patch",
-];
-
-pub(super) fn of(rows: &[&Row]) -> Value {
-    let mut generator = SchemaSettings::openapi3().into_generator();
-    for name in wanted(rows).iter().chain(&ALWAYS.map(str::to_owned)) {
-        if let Some(register) = TYPES.get(name) {
-            register(&mut generator);
-        }
+/// What the routes refer to, and what that refers to.
+pub(super) fn of(dialect: Dialect, routes: &[Route], rows: &[&Row]) -> Map<String, Value> {
+    let mut schemas = Schemas { dialect, made: Map::new() };
+    for name in routes.iter().flat_map(|route| route.body.iter().chain(&route.answer)) {
+        match schema::named(name) {
+            Some(of) => schemas.message(of),
+            None if name == VERSION_INFO => schemas.define(name, version_info()),
+            None => schemas.define(name, json!({"type": "object"})),
+        };
     }
-    let mut schemas: Map<String, Value> = generator.take_definitions(true).into_iter().collect();
+    let mut made = schemas.made;
+    // An old name of a kind shares the schema of a newer one.
     for row in rows {
-        serve_old_kind_as_todays(&mut schemas, row);
-        mark_kind(&mut schemas, row);
-    }
-    for (name, schema) in &mut schemas {
-        mark_lists(name, schema);
-        demand_no_metadata(schema);
-    }
-    Value::Object(schemas)
-}
-
-/// The types of the dependency always have metadata, so it says that objects must: clients may leave it out.
-fn demand_no_metadata(schema: &mut Value) {
-    let Some(required) = schema.get_mut("required").and_then(Value::as_array_mut) else { return };
-    required.retain(|name| name != "metadata");
-    if required.is_empty()
-        && let Some(schema) = schema.as_object_mut()
-    {
-        schema.remove("required");
-    }
-}
-
-fn wanted(rows: &[&Row]) -> Vec<String> {
-    let own = rows.iter().flat_map(|row| [row.message.clone(), row.storage_message.clone()]);
-    let parts = rows.iter().flat_map(|row| row.resource.subresources.iter().map(|part| part.message.clone()));
-    own.chain(parts).collect()
-}
-
-/// Kinds of removed group-versions have no type of their own any more: their stored form explains them.
-fn serve_old_kind_as_todays(schemas: &mut Map<String, Value>, row: &Row) {
-    if !schemas.contains_key(&row.message)
-        && let Some(today) = schemas.get(&row.storage_message).cloned()
-    {
-        schemas.insert(row.message.clone(), today);
-    }
-}
-
-fn mark_kind(schemas: &mut Map<String, Value>, row: &Row) {
-    let kind = json!({"group": row.resource.group, "version": row.version, "kind": row.resource.kind});
-    if let Some(Value::Object(schema)) = schemas.get_mut(&row.message) {
-        let kinds = schema.entry("x-kubernetes-group-version-kind").or_insert_with(|| json!([]));
-        if let Some(kinds) = kinds.as_array_mut().filter(|kinds| !kinds.contains(&kind)) {
-            kinds.push(kind);
+        let (mark, kinds) = (kind_mark(&row.gvk()), made.get_mut(&row.message).and_then(|of| of.get_mut(KINDS)));
+        if let Some(kinds) = kinds.and_then(Value::as_array_mut).filter(|kinds| !kinds.contains(&mark)) {
+            kinds.push(mark);
         }
     }
+    let descriptions = Descriptions::of(made.keys(), rows);
+    for (name, schema) in &mut made {
+        descriptions.add_to(name, schema);
+        let properties = schema.get_mut("properties").and_then(Value::as_object_mut);
+        for property in properties.into_iter().flatten().filter_map(|(_, property)| property.as_object_mut()) {
+            match dialect {
+                // Older clients refuse a default beside a reference, so upstream's v2 has none at all.
+                Dialect::V2 => drop(property.remove("default")),
+                Dialect::V3 => wrap_reference(property),
+            }
+        }
+    }
+    made
 }
 
-/// How lists and maps merge, from the schema table.
-fn mark_lists(name: &str, schema: &mut Value) {
-    let (Some(kind), Some(properties)) =
-        (schema::named(name), schema.get_mut("properties").and_then(Value::as_object_mut))
-    else {
-        return;
-    };
-    for (field_name, property) in properties {
-        if let (Some(field), Some(property)) = (kind.field(field_name), property.as_object_mut()) {
-            property.extend(merge_marks(field));
+pub(super) fn kind_mark(kind: &Gvk) -> Value {
+    json!({"group": kind.group, "version": kind.version, "kind": kind.kind})
+}
+
+struct Schemas {
+    dialect: Dialect,
+    made: Map<String, Value>,
+}
+
+impl Schemas {
+    /// Returns a reference to it.
+    fn define(&mut self, name: &str, schema: Value) -> Value {
+        self.made.insert(name.to_owned(), schema);
+        self.dialect.reference(name)
+    }
+
+    /// Returns a reference to it.
+    fn message(&mut self, of: &'static Type) -> Value {
+        if self.made.contains_key(of.name) {
+            return self.dialect.reference(of.name);
         }
+        // A type may contain itself.
+        self.made.insert(of.name.to_owned(), Value::Null);
+        let mut schema = json!({"type": "object"});
+        for field in &of.fields {
+            schema["properties"][field.name] = self.property(of, field);
+        }
+        if of.has_type_meta {
+            schema["properties"]["apiVersion"] = json!({"type": "string"});
+            schema["properties"]["kind"] = json!({"type": "string"});
+        }
+        if of.has_type_meta || of.short_name() == "WatchEvent" {
+            schema[KINDS] = kinds(of).iter().map(kind_mark).collect();
+        }
+        if of.atomic {
+            schema["x-kubernetes-map-type"] = "atomic".into();
+        }
+        if let Some(constraints) = of.constraints() {
+            if !constraints.required.is_empty() {
+                schema["required"] = json!(constraints.required);
+            }
+            if let Some(unions) = constraints.unions.and_then(|json| json.parse().ok()) {
+                schema["x-kubernetes-unions"] = unions;
+            }
+        }
+        self.define(of.name, schema)
+    }
+
+    fn property(&mut self, of: &Type, field: &Field) -> Value {
+        let mut element = self.element(of, field.of);
+        if let Some(values) = of.constraints().and_then(|constraints| constraints.enums.get(field.name)) {
+            element["enum"] = json!(values);
+        }
+        let mut property = match field.shape {
+            Shape::List => json!({"type": "array", "items": element}),
+            Shape::Map => json!({"type": "object", "additionalProperties": element}),
+            Shape::One => element,
+        };
+        mark_merging(field, &mut property);
+        if let Some(default) = default(field) {
+            property["default"] = default;
+        }
+        property
+    }
+
+    fn element(&mut self, owner: &Type, of: FieldType) -> Value {
+        let formatted = |kind, format| json!({"type": kind, "format": format});
+        let either = |one, other| match self.dialect {
+            Dialect::V2 => json!({"type": "string"}),
+            Dialect::V3 => json!({"oneOf": [{"type": one}, {"type": other}]}),
+        };
+        let own = owner.name.trim_end_matches(owner.short_name());
+        let (package, name, schema) = match of {
+            FieldType::String | FieldType::Duration => return json!({"type": "string"}),
+            FieldType::Bool => return json!({"type": "boolean"}),
+            FieldType::Int32 => return formatted("integer", "int32"),
+            FieldType::Int64 => return formatted("integer", "int64"),
+            FieldType::Double => return formatted("number", "double"),
+            FieldType::Bytes => return formatted("string", "byte"),
+            FieldType::Strings => return json!({"type": "array", "items": {"type": "string"}}),
+            FieldType::Message(of) => return self.message(of.get()),
+            FieldType::Quantity => ("io.k8s.apimachinery.pkg.api.resource.", "Quantity", either("string", "number")),
+            FieldType::IntOrString => {
+                let mut schema = either("integer", "string");
+                schema["format"] = "int-or-string".into();
+                ("io.k8s.apimachinery.pkg.util.intstr.", "IntOrString", schema)
+            }
+            FieldType::Time => (META, "Time", formatted("string", "date-time")),
+            FieldType::MicroTime => (META, "MicroTime", formatted("string", "date-time")),
+            FieldType::Object => ("io.k8s.apimachinery.pkg.runtime.", "RawExtension", json!({"type": "object"})),
+            FieldType::Raw if own == META => (META, "FieldsV1", json!({"type": "object"})),
+            FieldType::Raw => (own, "JSON", json!({})),
+            FieldType::SchemaOrArray(_) => (own, "JSONSchemaPropsOrArray", json!({})),
+            FieldType::SchemaOrBool(_) => (own, "JSONSchemaPropsOrBool", json!({})),
+            FieldType::SchemaOrStrings(_) => (own, "JSONSchemaPropsOrStringArray", json!({})),
+        };
+        self.define(&format!("{package}{name}"), schema)
     }
 }
 
-fn merge_marks(field: &schema::Field) -> Map<String, Value> {
-    let mut marks = Map::new();
+/// Every kind that is read by this type. The machinery's own groups are no part of what is served.
+fn kinds(of: &'static Type) -> Vec<Gvk> {
+    let reads =
+        |version: &&str| schema::for_version_kind(version, of.short_name()).is_some_and(|found| found.name == of.name);
+    let all = schema::types()
+        .api_versions()
+        .filter(reads)
+        .filter_map(|version| Gvk::from_type_fields(version, of.short_name()).ok());
+    let mut kinds: Vec<Gvk> =
+        all.filter(|kind| !matches!(&*kind.group, "meta.k8s.io" | "apidiscovery.k8s.io")).collect();
+    kinds.sort();
+    kinds
+}
+
+/// What is declared, else the zero that Go prints for a field that was left out.
+fn default(field: &Field) -> Option<Value> {
+    match (field.default, field.presence, field.shape, field.of) {
+        (Some(json), ..) => json.parse().ok(),
+        (_, Presence::Pointer, ..) | (_, _, Shape::List | Shape::Map, _) => None,
+        (.., FieldType::Message(_)) => Some(json!({})),
+        (_, Presence::Always, _, FieldType::String) => Some("".into()),
+        (_, Presence::Always, _, FieldType::Bool) => Some(false.into()),
+        (_, Presence::Always, _, FieldType::Int32 | FieldType::Int64 | FieldType::Double) => Some(0.into()),
+        _ => None,
+    }
+}
+
+fn mark_merging(field: &Field, property: &mut Value) {
+    let word = if field.shape == Shape::List { "x-kubernetes-list-type" } else { "x-kubernetes-map-type" };
     match field.list {
         ListKind::Unset => {}
-        ListKind::Atomic => drop(marks.insert("x-kubernetes-list-type".to_owned(), "atomic".into())),
-        ListKind::Set => drop(marks.insert("x-kubernetes-list-type".to_owned(), "set".into())),
-        ListKind::Map(keys) => {
-            marks.insert("x-kubernetes-list-type".to_owned(), "map".into());
-            marks.insert("x-kubernetes-list-map-keys".to_owned(), json!(keys));
-        }
+        ListKind::Atomic => property[word] = "atomic".into(),
+        ListKind::Set => property[word] = "set".into(),
+        ListKind::Map(keys) => (property[word], property["x-kubernetes-list-map-keys"]) = ("map".into(), json!(keys)),
     }
     let patch = &field.patch;
     let strategies = [(patch.merge, "merge"), (patch.replace, "replace"), (patch.retain_keys, "retainKeys")];
     let strategies: Vec<&str> = strategies.iter().filter(|(set, _)| *set).map(|(_, name)| *name).collect();
     if !strategies.is_empty() {
-        marks.insert("x-kubernetes-patch-strategy".to_owned(), strategies.join(",").into());
+        property["x-kubernetes-patch-strategy"] = strategies.join(",").into();
     }
     if let Some(key) = patch.merge_key {
-        marks.insert("x-kubernetes-patch-merge-key".to_owned(), key.into());
+        property["x-kubernetes-patch-merge-key"] = key.into();
     }
-    marks
+}
+
+/// In v3 nothing counts that stands beside a reference.
+fn wrap_reference(property: &mut Map<String, Value>) {
+    if property.len() > 1
+        && let Some(reference) = property.remove("$ref")
+    {
+        property.insert("allOf".to_owned(), json!([{"$ref": reference}]));
+    }
+}
+
+/// The answer of `/version`, which is no message of the API.
+fn version_info() -> Value {
+    let required =
+        ["major", "minor", "gitVersion", "gitCommit", "gitTreeState", "buildDate", "goVersion", "compiler", "platform"];
+    let optional = ["emulationMajor", "emulationMinor", "minCompatibilityMajor", "minCompatibilityMinor"];
+    let always = required.map(|name| (name, json!({"type": "string", "default": ""})));
+    let properties: Value = always.into_iter().chain(optional.map(|name| (name, json!({"type": "string"})))).collect();
+    json!({"type": "object", "required": required, "properties": properties})
 }

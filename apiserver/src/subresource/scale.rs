@@ -27,7 +27,7 @@ use crate::registry::display::{AGE, NAME, age, integer};
 use crate::registry::strategy::Column;
 use crate::storage::{Stored, stored_status};
 use crate::table::{self, Include};
-use crate::verb::apply::{APPLY_PATCH, Configuration, patch_media, set_managers};
+use crate::verb::apply::{Configuration, is_apply, set_managers};
 use crate::verb::options::WriteOptions;
 use crate::verb::patch::{Patch, refused};
 use crate::verb::update::check_path;
@@ -73,7 +73,7 @@ async fn put(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response<B
 async fn patch(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(&call.query, "PatchOptions")?;
     let kind = scale_kind();
-    let is_apply = patch_media(call) == APPLY_PATCH;
+    let is_apply = is_apply(call);
     WriteOptions::check_patch(&call.query, is_apply)?;
     if is_apply {
         let wanted = Configuration::read(call, kind, options.field_validation).await?;

@@ -19,6 +19,7 @@ use crate::admission::{AdmissionRequest, Operation, TOKEN_SECONDS};
 use crate::authenticate::jwt::{self, Audiences, Bound, Claims, ISSUER, Reference};
 use crate::body::Body;
 use crate::call::Call;
+use crate::negotiate::Output;
 use crate::pki::TokenKey;
 use crate::registry::Row;
 use crate::storage::{Home, Storage, stored_status};
@@ -38,6 +39,7 @@ const MAX_AUDIENCES: usize = 64;
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(&call.query, "CreateOptions")?;
+    let output = Output::negotiate(&call.parts.headers, false)?;
     let body = call.read_body().await?;
     let request = decode::object(call, &body, &Gvk::new(GROUP, "v1", KIND), options.field_validation)?;
     let admission = AdmissionRequest {
@@ -56,7 +58,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         call.server.pki().ok_or_else(|| Status::service_unavailable("this server has no key to sign tokens with"))?;
     let issuer = Issuer { key: pki.tokens(), storage: call.server.storage(), env: call.server.env() };
     let answer = issuer.create(&call.info.namespace, &call.info.name, request).await?;
-    Ok(respond::json(StatusCode::CREATED, &answer.into_value()))
+    respond::object(StatusCode::CREATED, output.encoding, &answer.into_value())
 }
 
 /// What is needed to issue a token.

@@ -1,7 +1,7 @@
 //! PATCH by server-side apply: a configuration laid over the newest state.
 
 use http::header::CONTENT_TYPE;
-use quorate_api::codec::{self, DecodeError, FieldValidation, MAX_FINDING_BYTES};
+use quorate_api::codec::{self, Decoded, FieldValidation, MAX_FINDING_BYTES};
 use quorate_api::name::Gvk;
 use quorate_api::object::Object;
 use quorate_api::ownership::{self, Applied, ApplyError, Conflicts, Managed, Versions, Write};
@@ -14,11 +14,9 @@ use serde_json::{Map, Value};
 use super::update::check_path;
 use super::write::owners::{MANAGED_FIELDS, Served, served};
 use crate::call::Call;
-use crate::negotiate::media_type;
+use crate::negotiate::{APPLY_CBOR, APPLY_YAML, media_type};
 use crate::present::to_stored;
 use crate::registry::{Row, owned};
-
-pub(crate) const APPLY_PATCH: &str = "application/apply-patch+yaml";
 
 /// What somebody wants, as they wrote it.
 #[derive(Debug)]
@@ -37,12 +35,21 @@ pub(crate) fn patch_media(call: &Call) -> String {
     media_type(text).to_owned()
 }
 
+pub(crate) fn is_apply(call: &Call) -> bool {
+    matches!(patch_media(call).as_str(), APPLY_YAML | APPLY_CBOR)
+}
+
 impl Configuration {
     /// Reads the body, which has to be of `kind`.
     pub(crate) async fn read(call: &mut Call, kind: Gvk, validation: FieldValidation) -> Result<Self, Status> {
         let body = call.read_body().await?;
-        let undecodable = |error: DecodeError| Status::bad_request(format!("error encoding patch: {error}"));
-        let value = codec::yaml::decode(&body, None, FieldValidation::Ignore).map_err(undecodable)?.value;
+        let (decoded, step) = if patch_media(call) == APPLY_CBOR {
+            (codec::cbor::decode(&body, None, FieldValidation::Warn), "decoding")
+        } else {
+            (codec::yaml::decode(&body, None, FieldValidation::Warn), "encoding")
+        };
+        let Decoded { value, warnings } =
+            decoded.map_err(|error| Status::bad_request(format!("error {step} patch: {error}")))?;
         let value = match value {
             Value::Null => Value::Object(Map::new()),
             value @ Value::Object(_) => value,
@@ -54,12 +61,13 @@ impl Configuration {
                 )));
             }
         };
-        let repeated = match codec::yaml::decode(&body, None, validation) {
-            Ok(decoded) => Ok(decoded.warnings),
-            Err(DecodeError::Strict(found)) => {
-                Err(Status::bad_request(format!("error strict decoding patch: {}", found.join(", "))))
-            }
-            Err(other) => return Err(undecodable(other)),
+        let repeated = match validation {
+            FieldValidation::Strict if !warnings.is_empty() => Err(Status::bad_request(format!(
+                "error strict decoding patch: error converting YAML to JSON: {}",
+                codec::yaml::repeated_keys(&warnings)
+            ))),
+            FieldValidation::Strict | FieldValidation::Warn => Ok(warnings),
+            FieldValidation::Ignore => Ok(Vec::new()),
         };
         let force = call.query.has("force") && call.query.flag("force");
         Ok(Self { value, kind, force, manager: call.query.get("fieldManager").to_owned(), repeated })

@@ -12,7 +12,7 @@ use quorate_api::schema::{self, Type};
 use quorate_api::status::{Details, Reason, Status};
 use serde_json::{Map, Value};
 
-use super::apply::{APPLY_PATCH, Configuration, patch_media};
+use super::apply::{Configuration, is_apply, patch_media};
 use super::get::presenter;
 use super::options::WriteOptions;
 use super::update::check_path;
@@ -20,12 +20,9 @@ use super::write::{Create, Part, Writer};
 use crate::body::Body;
 use crate::call::Call;
 use crate::decode;
+use crate::negotiate::{JSON_PATCH, PATCH_TYPES, STRATEGIC_PATCH};
 use crate::present::{to_served, to_stored};
 use crate::registry::Row;
-
-const JSON_PATCH: &str = "application/json-patch+json";
-const MERGE_PATCH: &str = "application/merge-patch+json";
-const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
 
 /// A patch that was read.
 #[derive(Debug)]
@@ -41,7 +38,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
 
 pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(&call.query, "PatchOptions")?;
-    let is_apply = patch_media(call) == APPLY_PATCH;
+    let is_apply = is_apply(call);
     WriteOptions::check_patch(&call.query, is_apply)?;
     let presenter = presenter(call, row)?;
     if is_apply {
@@ -98,13 +95,10 @@ impl Patch {
     /// Reads the body by its content type. Without a schema a strategic patch has no meaning.
     pub(crate) async fn read(call: &mut Call, schema: Option<&'static Type>) -> Result<Self, Status> {
         let media = patch_media(call);
-        let accepted: &[&str] = if schema.is_some() {
-            &[JSON_PATCH, MERGE_PATCH, STRATEGIC_PATCH, APPLY_PATCH]
-        } else {
-            &[JSON_PATCH, MERGE_PATCH, APPLY_PATCH]
-        };
+        let mut accepted = PATCH_TYPES.to_vec();
+        accepted.retain(|name| schema.is_some() || *name != STRATEGIC_PATCH);
         if !accepted.contains(&media.as_str()) {
-            return Err(Status::unsupported_media_type(accepted));
+            return Err(Status::unsupported_media_type(&accepted));
         }
         let body = call.read_body().await?;
         let decoded = codec::json::decode(&body, None, FieldValidation::Ignore).map_err(|error| match error {

@@ -51,7 +51,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let options = WatchOptions::parse(&call.query)?;
     let selection = Selection::parse(call, row)?;
     let presenter = presenter(call, row)?;
-    let content_type = crate::watch::content_type(presenter.output)?;
+    let content_type = presenter.output.encoding.stream_type()?;
     let limit = options.timeout.unwrap_or_else(|| call.server.env().random.jitter(MIN_WATCH, 1.0));
     let consistency = options.consistency();
     let after = match options.revision {

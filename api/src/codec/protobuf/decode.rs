@@ -8,7 +8,8 @@ use serde_json::{Map, Number, Value};
 use super::wire::{Reader, WireError, WireValue};
 use super::{MAGIC, ProtobufError, decode_at};
 use crate::codec::canonical::is_absent;
-use crate::codec::{normal, syntax};
+use crate::codec::extent::{Extent, ObjectCount};
+use crate::codec::{DecodeError, FieldValidation, MAX_DEPTH, json, normal, unicode};
 use crate::schema::{Field, FieldType, Shape, Target, Type};
 use crate::time::{MicroTime, Time};
 
@@ -34,23 +35,35 @@ mod small {
     pub(super) const MAP_VALUE: u32 = 2;
 }
 
-pub(super) fn root(of: &'static Type, bytes: &[u8], depth: usize) -> Result<Map<String, Value>, ProtobufError> {
-    let mut object = Map::new();
-    message(of, bytes, &mut object, depth)?;
-    Ok(object)
+/// What is left of the bounds of one body.
+#[derive(Clone, Copy)]
+pub(super) struct Room<'a> {
+    depth: usize,
+    objects: &'a ObjectCount,
 }
 
-/// JSON within protobuf: an object, or nothing at all.
-pub(super) fn json_object(bytes: &[u8]) -> Result<Map<String, Value>, ProtobufError> {
-    if bytes.is_empty() {
-        return Ok(Map::new());
+impl<'a> Room<'a> {
+    pub(super) fn new(objects: &'a ObjectCount) -> Self {
+        Self { depth: MAX_DEPTH, objects }
     }
-    serde_json::from_slice(bytes).map_err(|_error| not_json("raw", bytes))
+
+    /// Within one more message.
+    fn below(self) -> Result<Self, DecodeError> {
+        self.objects.add(1)?;
+        Ok(Self { depth: self.depth.checked_sub(1).ok_or(DecodeError::TooDeep)?, ..self })
+    }
+
+    /// Counts a value that was read from JSON.
+    pub(super) fn admit(self, value: Value) -> Result<Value, ProtobufError> {
+        self.objects.add(Extent::of(&value).objects)?;
+        Ok(value)
+    }
 }
 
-fn not_json(field: &'static str, bytes: &[u8]) -> ProtobufError {
-    let problem = syntax::fault(bytes).unwrap_or_else(|| "a JSON object is wanted".to_owned());
-    ProtobufError::BadValue { field, problem }
+pub(super) fn root(of: &'static Type, bytes: &[u8], room: Room<'_>) -> Result<Map<String, Value>, ProtobufError> {
+    let mut object = Map::new();
+    message(of, bytes, &mut object, room)?;
+    Ok(object)
 }
 
 /// Adds the fields of one message. A field that occurs twice merges or wins by protobuf's rules.
@@ -58,16 +71,16 @@ fn message(
     of: &'static Type,
     bytes: &[u8],
     object: &mut Map<String, Value>,
-    depth: usize,
+    room: Room<'_>,
 ) -> Result<(), ProtobufError> {
-    let depth = depth.checked_sub(1).ok_or(ProtobufError::TooDeep)?;
+    let room = room.below()?;
     let mut reader = Reader::new(bytes);
-    while let Some((number, value)) = reader.next()? {
+    while let Some((number, value)) = reader.next_field()? {
         match of.wire_target(number) {
-            Some(Target::Embedded(inner)) => message(inner.get(), value.bytes()?, object, depth)?,
+            Some(Target::Embedded(inner)) => message(inner.get(), value.bytes()?, object, room)?,
             Some(Target::Field(at)) => {
                 let of = &of.fields[usize::from(at)];
-                field(of, value, object, depth).map_err(|error| named(error, of))?;
+                field(of, value, object, room).map_err(|error| named(error, of))?;
             }
             // A newer client's field: as with JSON, what the type does not have is dropped.
             None => {}
@@ -87,12 +100,12 @@ fn field(
     field: &'static Field,
     value: WireValue<'_>,
     object: &mut Map<String, Value>,
-    depth: usize,
+    room: Room<'_>,
 ) -> Result<(), ProtobufError> {
     match field.shape {
         Shape::One => {
             let before = object.remove(field.name);
-            let value = element(field, value, before, depth)?;
+            let value = element(field, value, before, room)?;
             if !is_absent(field, &value) {
                 object.insert(field.name.to_owned(), value);
             }
@@ -100,14 +113,14 @@ fn field(
         Shape::List => {
             let list = object.entry(field.name).or_insert_with(|| Value::Array(Vec::new()));
             if let Value::Array(list) = list {
-                if packed(field, value, list)? {
+                if packed(field, value, list, room)? {
                     return Ok(());
                 }
-                list.push(filled(field, element(field, value, None, depth)?));
+                list.push(filled(field, element(field, value, None, room)?));
             }
         }
         Shape::Map => {
-            let (key, value) = map_entry(field, value.bytes()?, depth)?;
+            let (key, value) = map_entry(field, value.bytes()?, room)?;
             let map = object.entry(field.name).or_insert_with(|| Value::Object(Map::new()));
             if let Value::Object(map) = map {
                 map.insert(key, value);
@@ -118,19 +131,24 @@ fn field(
 }
 
 /// Scalars of a list may stand packed in one field; true if they did.
-fn packed(field: &'static Field, value: WireValue<'_>, list: &mut Vec<Value>) -> Result<bool, ProtobufError> {
+fn packed(
+    field: &'static Field,
+    value: WireValue<'_>,
+    list: &mut Vec<Value>,
+    room: Room<'_>,
+) -> Result<bool, ProtobufError> {
     let WireValue::Bytes(bytes) = value else { return Ok(false) };
     let mut reader = Reader::new(bytes);
     match field.of {
         FieldType::Bool | FieldType::Int32 | FieldType::Int64 => {
             while !reader.is_empty() {
-                list.push(element(field, WireValue::Varint(reader.varint()?), None, 1)?);
+                list.push(element(field, WireValue::Varint(reader.varint()?), None, room)?);
             }
             Ok(true)
         }
         FieldType::Double => {
             while !reader.is_empty() {
-                list.push(element(field, WireValue::Fixed64(reader.fixed64()?), None, 1)?);
+                list.push(element(field, WireValue::Fixed64(reader.fixed64()?), None, room)?);
             }
             Ok(true)
         }
@@ -143,13 +161,13 @@ fn filled(field: &Field, value: Value) -> Value {
     if value.is_null() { normal::zero(field.of) } else { value }
 }
 
-fn map_entry(field: &'static Field, bytes: &[u8], depth: usize) -> Result<(String, Value), ProtobufError> {
+fn map_entry(field: &'static Field, bytes: &[u8], room: Room<'_>) -> Result<(String, Value), ProtobufError> {
     let (mut key, mut found) = ("", Value::Null);
     let mut reader = Reader::new(bytes);
-    while let Some((number, value)) = reader.next()? {
+    while let Some((number, value)) = reader.next_field()? {
         match number {
             small::MAP_KEY => key = value.text()?,
-            small::MAP_VALUE => found = element(field, value, Some(found), depth)?,
+            small::MAP_VALUE => found = element(field, value, Some(found), room)?,
             _ => {}
         }
     }
@@ -161,10 +179,10 @@ fn element(
     field: &'static Field,
     value: WireValue<'_>,
     before: Option<Value>,
-    depth: usize,
+    room: Room<'_>,
 ) -> Result<Value, ProtobufError> {
     Ok(match field.of {
-        FieldType::String => Value::from(value.text()?),
+        FieldType::String => Value::String(unicode::lossy(value.bytes()?)),
         FieldType::Bool => Value::Bool(value.varint()? != 0),
         FieldType::Int32 => Value::from(int32(value.varint()?)),
         FieldType::Int64 => Value::from(value.varint()?.cast_signed()),
@@ -173,19 +191,19 @@ fn element(
         FieldType::Quantity | FieldType::Duration => small_text(field, value.bytes()?)?,
         FieldType::Time | FieldType::MicroTime => time(field, value.bytes()?)?,
         FieldType::IntOrString => int_or_string(value.bytes()?)?,
-        FieldType::Raw => raw(field, value.bytes()?, false, depth)?,
-        FieldType::Object => raw(field, value.bytes()?, true, depth)?,
+        FieldType::Raw => raw(value.bytes()?, false, room)?,
+        FieldType::Object => raw(value.bytes()?, true, room)?,
         FieldType::Strings => strings(value.bytes()?, small::ITEMS)?,
         FieldType::Message(of) => {
             let mut object = match before {
                 Some(Value::Object(object)) => object,
                 _ => Map::new(),
             };
-            message(of.get(), value.bytes()?, &mut object, depth)?;
+            message(of.get(), value.bytes()?, &mut object, room)?;
             Value::Object(object)
         }
         FieldType::SchemaOrBool(_) | FieldType::SchemaOrArray(_) | FieldType::SchemaOrStrings(_) => {
-            schema_or(field.of, value.bytes()?, depth)?
+            schema_or(field.of, value.bytes()?, room)?
         }
     })
 }
@@ -215,7 +233,7 @@ fn small_text(field: &Field, bytes: &[u8]) -> Result<Value, ProtobufError> {
     let mut text = "";
     let mut nanos = 0;
     let mut reader = Reader::new(bytes);
-    while let Some((number, value)) = reader.next()? {
+    while let Some((number, value)) = reader.next_field()? {
         if number == small::TEXT {
             match value {
                 WireValue::Varint(value) => nanos = value.cast_signed(),
@@ -234,7 +252,7 @@ fn small_text(field: &Field, bytes: &[u8]) -> Result<Value, ProtobufError> {
 fn time(field: &Field, bytes: &[u8]) -> Result<Value, ProtobufError> {
     let (mut seconds, mut nanos) = (0, 0);
     let mut reader = Reader::new(bytes);
-    while let Some((number, value)) = reader.next()? {
+    while let Some((number, value)) = reader.next_field()? {
         match number {
             small::SECONDS => seconds = value.varint()?.cast_signed(),
             small::NANOS => nanos = int32(value.varint()?),
@@ -246,16 +264,20 @@ fn time(field: &Field, bytes: &[u8]) -> Result<Value, ProtobufError> {
     }
     let timestamp = Timestamp::new(seconds, nanos)
         .map_err(|error| ProtobufError::BadValue { field: field.name, problem: error.to_string() })?;
-    Ok(Value::String(match field.of {
-        FieldType::MicroTime => MicroTime::from_timestamp(timestamp).to_string(),
-        _ => Time::from_timestamp(timestamp).to_string(),
-    }))
+    // Years before 0 have no text that could be read again.
+    scalar(
+        field,
+        Value::String(match field.of {
+            FieldType::MicroTime => MicroTime::from_timestamp(timestamp).to_string(),
+            _ => Time::from_timestamp(timestamp).to_string(),
+        }),
+    )
 }
 
 fn int_or_string(bytes: &[u8]) -> Result<Value, ProtobufError> {
     let (mut is_string, mut number, mut text) = (false, 0, "");
     let mut reader = Reader::new(bytes);
-    while let Some((tag, value)) = reader.next()? {
+    while let Some((tag, value)) = reader.next_field()? {
         match tag {
             small::IS_STRING => is_string = value.varint()? == 1,
             small::INT => number = int32(value.varint()?),
@@ -266,10 +288,10 @@ fn int_or_string(bytes: &[u8]) -> Result<Value, ProtobufError> {
     Ok(if is_string { Value::from(text) } else { Value::from(number) })
 }
 
-fn raw(field: &Field, bytes: &[u8], object: bool, depth: usize) -> Result<Value, ProtobufError> {
+fn raw(bytes: &[u8], object: bool, room: Room<'_>) -> Result<Value, ProtobufError> {
     let mut content: &[u8] = &[];
     let mut reader = Reader::new(bytes);
-    while let Some((number, value)) = reader.next()? {
+    while let Some((number, value)) = reader.next_field()? {
         if number == small::RAW {
             content = value.bytes()?;
         }
@@ -278,25 +300,25 @@ fn raw(field: &Field, bytes: &[u8], object: bool, depth: usize) -> Result<Value,
         return Ok(Value::Null);
     }
     if object && content.starts_with(&MAGIC) {
-        let depth = depth.checked_sub(1).ok_or(ProtobufError::TooDeep)?;
-        return decode_at(content, None, depth).map(|(_, value)| value);
+        let room = room.below()?;
+        return decode_at(content, None, room).map(|(_, value)| value);
     }
-    serde_json::from_slice(content).map_err(|_error| not_json(field.name, content))
+    room.admit(json::decode(content, None, FieldValidation::Ignore)?.value)
 }
 
 fn strings(bytes: &[u8], items: u32) -> Result<Value, ProtobufError> {
     let mut texts = Vec::new();
     let mut reader = Reader::new(bytes);
-    while let Some((number, value)) = reader.next()? {
+    while let Some((number, value)) = reader.next_field()? {
         if number == items {
-            texts.push(Value::from(value.text()?));
+            texts.push(Value::String(unicode::lossy(value.bytes()?)));
         }
     }
     Ok(Value::Array(texts))
 }
 
 /// A schema, or what may stand in its place.
-fn schema_or(of: FieldType, bytes: &[u8], depth: usize) -> Result<Value, ProtobufError> {
+fn schema_or(of: FieldType, bytes: &[u8], room: Room<'_>) -> Result<Value, ProtobufError> {
     let (schema, schema_number) = match of {
         FieldType::SchemaOrBool(schema) => (schema, small::BOOL_SCHEMA),
         FieldType::SchemaOrArray(schema) | FieldType::SchemaOrStrings(schema) => (schema, small::SCHEMA),
@@ -304,16 +326,18 @@ fn schema_or(of: FieldType, bytes: &[u8], depth: usize) -> Result<Value, Protobu
     };
     let (mut found, mut others, mut allows) = (None, Vec::new(), false);
     let mut reader = Reader::new(bytes);
-    while let Some((number, value)) = reader.next()? {
+    while let Some((number, value)) = reader.next_field()? {
         match (number, of) {
             (small::ALLOWS, FieldType::SchemaOrBool(_)) => allows = value.varint()? != 0,
             (number, _) if number == schema_number => {
-                found = Some(root(schema.get(), value.bytes()?, depth)?);
+                found = Some(root(schema.get(), value.bytes()?, room)?);
             }
             (small::ALTERNATIVES, FieldType::SchemaOrArray(_)) => {
-                others.push(Value::Object(root(schema.get(), value.bytes()?, depth)?));
+                others.push(Value::Object(root(schema.get(), value.bytes()?, room)?));
             }
-            (small::ALTERNATIVES, FieldType::SchemaOrStrings(_)) => others.push(Value::from(value.text()?)),
+            (small::ALTERNATIVES, FieldType::SchemaOrStrings(_)) => {
+                others.push(Value::String(unicode::lossy(value.bytes()?)))
+            }
             _ => {}
         }
     }

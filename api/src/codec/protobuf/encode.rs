@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::EncodeError;
 use super::wire::Writer;
 use crate::codec::normal;
-use crate::schema::{Field, FieldType, Shape, Target, Type};
+use crate::schema::{Field, FieldType, Presence, Shape, Target, Type};
 
 /// Writes the fields of `value`; those its type does not have are left out.
 pub(super) fn message(of: &'static Type, value: &Value, out: &mut Writer) -> Result<(), EncodeError> {
@@ -22,7 +22,7 @@ fn fields(of: &'static Type, object: &Map<String, Value>, out: &mut Writer) -> R
     for wire in &of.wire {
         match wire.target {
             Target::Embedded(inner) => {
-                out.try_nested_unless_empty(wire.number, |out| fields(inner.get(), object, out))?;
+                out.try_nested(wire.number, |out| fields(inner.get(), object, out))?;
             }
             Target::Field(at) => {
                 let field = &of.fields[usize::from(at)];
@@ -63,6 +63,7 @@ impl Place {
 
 fn whole_field(place: Place, value: &Value, out: &mut Writer) -> Result<(), EncodeError> {
     match (place.field.shape, value) {
+        (Shape::One, Value::Null) if place.field.presence != Presence::Pointer => zero(place, out),
         (_, Value::Null) => Ok(()),
         (Shape::One, value) => element(place, place.number, value, out),
         (Shape::List, Value::Array(elements)) => {
@@ -76,6 +77,16 @@ fn whole_field(place: Place, value: &Value, out: &mut Writer) -> Result<(), Enco
         }),
         (Shape::List | Shape::Map, other) => Err(place.unexpected(other)),
     }
+}
+
+/// Go writes what is no pointer, slice or map, be it set or not.
+fn zero(place: Place, out: &mut Writer) -> Result<(), EncodeError> {
+    match place.field.of {
+        FieldType::Bytes | FieldType::Strings => {}
+        FieldType::String | FieldType::Raw | FieldType::Object => out.bytes(place.number, &[]),
+        of => return element(place, place.number, &normal::zero(of), out),
+    }
+    Ok(())
 }
 
 fn element(place: Place, number: u32, value: &Value, out: &mut Writer) -> Result<(), EncodeError> {
@@ -168,9 +179,7 @@ fn time(place: Place, number: u32, value: &Value, out: &mut Writer) -> Result<()
     };
     out.nested(number, |out| {
         out.varint(1, seconds.cast_unsigned());
-        if rest > 0 && place.field.of == FieldType::MicroTime {
-            out.varint(2, rest);
-        }
+        out.varint(2, if place.field.of == FieldType::MicroTime { rest } else { 0 });
     });
     Ok(())
 }
@@ -181,6 +190,7 @@ fn int_or_string(place: Place, number: u32, value: &Value, out: &mut Writer) -> 
     match value {
         Value::String(text) => out.nested(number, |out| {
             out.varint(1, 1);
+            out.varint(2, 0);
             out.bytes(3, text.as_bytes());
         }),
         other => {
@@ -188,6 +198,7 @@ fn int_or_string(place: Place, number: u32, value: &Value, out: &mut Writer) -> 
             out.nested(number, |out| {
                 out.varint(1, 0);
                 out.varint(2, integer);
+                out.bytes(3, &[]);
             });
         }
     }

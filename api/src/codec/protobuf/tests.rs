@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use super::*;
 use crate::codec::canonicalize;
-use crate::codec::tests::{kind, random};
-use crate::schema::{self, Shape};
+use crate::codec::tests::kind;
+use crate::schema::{self, Shape, sample};
 
 fn canonical(of: &'static Type, mut value: Value) -> Value {
     canonicalize(of, &mut value).unwrap();
@@ -24,8 +24,12 @@ fn raw(of: &'static Type, value: &Value) -> Vec<u8> {
     out.into_bytes()
 }
 
+fn root(of: &'static Type, bytes: &[u8]) -> Result<Map<String, Value>, ProtobufError> {
+    decode::root(of, bytes, Room::new(&ObjectCount::default()))
+}
+
 fn read(of: &'static Type, bytes: &[u8]) -> Value {
-    canonical(of, Value::Object(decode::root(of, bytes, MAX_DEPTH).unwrap()))
+    canonical(of, Value::Object(root(of, bytes).unwrap()))
 }
 
 /// What the oracle, of release 1.35, does not know yet.
@@ -75,7 +79,7 @@ fn without_newer(of: &'static Type, value: &mut Value) {
 
 /// What we write, prost reads; what it writes again, we read as the same value.
 fn through_prost<M: Message + Default>(of: &'static Type, seed: u64) -> Result<(), TestCaseError> {
-    let mut value = canonical(of, random::object(of, seed));
+    let mut value = canonical(of, sample::object(of, seed));
     let theirs = M::decode(raw(of, &value).as_slice()).unwrap();
     let mut again = read(of, &theirs.encode_to_vec());
     without_newer(of, &mut again);
@@ -109,7 +113,7 @@ proptest! {
     #[test]
     fn every_type_comes_back(seed in any::<u64>()) {
         for of in schema::types().iter().skip((seed % 11) as usize).step_by(11) {
-            let value = canonical(of, random::object(of, seed));
+            let value = canonical(of, sample::object(of, seed));
             prop_assert_eq!(read(of, &raw(of, &value)), value, "{}", of.name);
         }
     }
@@ -117,7 +121,7 @@ proptest! {
     #[test]
     fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
         let pod = kind("v1", "Pod");
-        drop(decode::root(pod, &bytes, MAX_DEPTH));
+        drop(root(pod, &bytes));
         drop(decode(&[&MAGIC[..], &bytes].concat(), None));
         drop(decode(&bytes, None));
     }
@@ -126,7 +130,7 @@ proptest! {
     fn damaged_bodies_never_panic(seed in any::<u64>(), at in any::<usize>(), byte in any::<u8>(), cut in any::<usize>()) {
         let gvk = Gvk::new("", "v1", "Pod");
         let pod = kind("v1", "Pod");
-        let mut bytes = encode(&gvk, pod, &canonical(pod, random::object(pod, seed))).unwrap();
+        let mut bytes = encode(&gvk, pod, &canonical(pod, sample::object(pod, seed))).unwrap();
         let length = bytes.len();
         bytes[at % length] = byte;
         drop(decode(&bytes, None));
@@ -136,16 +140,11 @@ proptest! {
 
 #[test]
 fn the_envelope_names_the_kind() {
-    let gvk = Gvk::new("apps", "v1", "Deployment");
-    let of = kind("apps/v1", "Deployment");
-    let bytes = encode(&gvk, of, &json!({"metadata": {"name": "a"}, "spec": {"replicas": 0}})).unwrap();
-    assert_eq!(
-        decode(&bytes, None).unwrap(),
-        (
-            gvk,
-            json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "a"}, "spec": {"replicas": 0}})
-        )
-    );
+    let gvk = Gvk::new("apps", "v1", "DeleteOptions");
+    let options = json!({"apiVersion": "apps/v1", "kind": "DeleteOptions", "gracePeriodSeconds": 0});
+    let bytes = encode(&gvk, kind("v1", "DeleteOptions"), &options).unwrap();
+    assert_eq!(bytes, b"k8s\0\n\x18\n\x07apps/v1\x12\rDeleteOptions\x12\x02\x08\0\x1a\0\x22\0");
+    assert_eq!(decode(&bytes, None), Ok((gvk, options)));
 }
 
 #[test]
@@ -190,8 +189,8 @@ fn nesting_is_bounded() {
         out.bytes(28, &bytes);
         bytes = out.into_bytes();
     }
-    assert_eq!(decode::root(schema, &bytes, MAX_DEPTH), Err(ProtobufError::TooDeep));
-    assert_eq!(decode::root(of, &[], MAX_DEPTH), Ok(Map::new()));
+    assert_eq!(root(schema, &bytes), Err(DecodeError::TooDeep.into()));
+    assert_eq!(root(of, &[]), Ok(Map::new()));
 }
 
 #[test]
@@ -207,10 +206,10 @@ fn values_of_the_wrong_type_are_not_written() {
 #[test]
 fn a_watch_frame_holds_its_object() {
     let gvk = Gvk::new("", "v1", "ConfigMap");
-    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "b"}});
+    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}, "data": {"a": "b"}});
     let body = encode(&gvk, kind("v1", "ConfigMap"), &object).unwrap();
     let frame = encode_watch_event("ADDED", &body);
     assert_eq!(u32::from_be_bytes(frame[..4].try_into().unwrap()) as usize, frame.len() - 4);
-    let event = decode::root(kind("v1", "WatchEvent"), &frame[4..], MAX_DEPTH).unwrap();
+    let event = root(kind("v1", "WatchEvent"), &frame[4..]).unwrap();
     assert_eq!(Value::Object(event), json!({"type": "ADDED", "object": object}));
 }

@@ -26,12 +26,13 @@ const FIXED32: u8 = 5;
 const MAX_VARINT_BYTES: usize = 10;
 
 /// The fields of one message, in the order they stand.
-pub(super) struct Reader<'a> {
+#[derive(Debug)]
+pub struct Reader<'a> {
     rest: &'a [u8],
 }
 
-#[derive(Clone, Copy)]
-pub(super) enum WireValue<'a> {
+#[derive(Clone, Copy, Debug)]
+pub enum WireValue<'a> {
     Varint(u64),
     Fixed64(u64),
     /// No field of the API is one; met only to be skipped.
@@ -42,12 +43,12 @@ pub(super) enum WireValue<'a> {
 // === impl Reader ===
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(bytes: &'a [u8]) -> Self {
+    pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// The next field; `None` at the end of the message.
-    pub(super) fn next(&mut self) -> Result<Option<(u32, WireValue<'a>)>, WireError> {
+    pub fn next_field(&mut self) -> Result<Option<(u32, WireValue<'a>)>, WireError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -140,38 +141,39 @@ impl<'a> WireValue<'a> {
 }
 
 /// Messages being written.
-pub(super) struct Writer {
+#[derive(Debug)]
+pub struct Writer {
     out: Vec<u8>,
 }
 
 // === impl Writer ===
 
 impl Writer {
-    pub(super) fn new(out: Vec<u8>) -> Self {
+    pub fn new(out: Vec<u8>) -> Self {
         Self { out }
     }
 
-    pub(super) fn into_bytes(self) -> Vec<u8> {
+    pub fn into_bytes(self) -> Vec<u8> {
         self.out
     }
 
-    pub(super) fn varint(&mut self, number: u32, value: u64) {
+    pub fn varint(&mut self, number: u32, value: u64) {
         self.tag(number, VARINT);
         self.raw_varint(value);
     }
 
-    pub(super) fn fixed64(&mut self, number: u32, value: u64) {
+    pub fn fixed64(&mut self, number: u32, value: u64) {
         self.tag(number, FIXED64);
         self.out.extend_from_slice(&value.to_le_bytes());
     }
 
-    pub(super) fn bytes(&mut self, number: u32, bytes: &[u8]) {
+    pub fn bytes(&mut self, number: u32, bytes: &[u8]) {
         self.tag(number, BYTES);
         self.raw_varint(bytes.len() as u64);
         self.out.extend_from_slice(bytes);
     }
 
-    pub(super) fn nested(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
+    pub fn nested(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
         let written: Result<(), std::convert::Infallible> = self.try_nested(number, |out| {
             write(out);
             Ok(())
@@ -199,26 +201,6 @@ impl Writer {
             let mut prefix = Self { out: Vec::with_capacity(MAX_VARINT_BYTES) };
             prefix.raw_varint(length as u64);
             self.out.splice(at..=at, prefix.out);
-        }
-        Ok(())
-    }
-
-    /// As [`Writer::try_nested`], but a message without content leaves no trace.
-    pub(super) fn try_nested_unless_empty<E>(
-        &mut self,
-        number: u32,
-        write: impl FnOnce(&mut Self) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let before = self.out.len();
-        let mut empty = true;
-        self.try_nested(number, |out| {
-            let start = out.out.len();
-            write(out)?;
-            empty = out.out.len() == start;
-            Ok(())
-        })?;
-        if empty {
-            self.out.truncate(before);
         }
         Ok(())
     }

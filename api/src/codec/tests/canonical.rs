@@ -3,8 +3,9 @@
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::{kind, random};
+use super::kind;
 use crate::codec::{DecodeError, canonicalize, json};
+use crate::schema::sample;
 use crate::schema::{self, Type};
 
 fn canonical(schema: &'static Type, mut value: Value) -> Result<Value, DecodeError> {
@@ -105,7 +106,7 @@ proptest! {
     #[test]
     fn the_normal_form_is_its_own(seed in any::<u64>()) {
         for schema in schema::types().iter().skip((seed % 7) as usize).step_by(7) {
-            let once = canonical(schema, random::object(schema, seed)).unwrap();
+            let once = canonical(schema, sample::object(schema, seed)).unwrap();
             prop_assert_eq!(&canonical(schema, once.clone()).unwrap(), &once, "{}", schema.name);
         }
     }

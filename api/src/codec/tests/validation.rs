@@ -141,7 +141,7 @@ fn yaml_is_validated_alike() {
                 \x20 template:\n    metadata:\n      labels: {app: \"1\"}\n";
     let schema = Some(kind("apps/v1", "Deployment"));
     let decoded = yaml::decode(text.as_bytes(), schema, FieldValidation::Warn).unwrap();
-    assert_eq!(decoded.warnings, [r#"unknown field "spec.foo""#, r#"duplicate field "spec.paused""#]);
+    assert_eq!(decoded.warnings, [r#"line 7: key "paused" already set in map"#, r#"unknown field "spec.foo""#]);
     assert_eq!(
         decoded.value,
         json!({"apiVersion": "apps/v1", "kind": "Deployment",

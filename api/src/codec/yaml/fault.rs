@@ -1,7 +1,6 @@
 //! What is wrong with a text that is no YAML, in the words of upstream's parser and with the lines as it counts them.
 
-use serde_saphyr::granit_parser::ErrorKind;
-use serde_saphyr::{Error, ExternalMessageSource, Location, budget::BudgetBreach};
+use serde_saphyr::granit_parser::{ErrorKind, ScanError};
 
 use crate::codec::DecodeError;
 
@@ -26,43 +25,12 @@ enum Line {
     EndOfMany,
 }
 
-pub(super) fn explain(error: &Error, text: &[u8]) -> DecodeError {
-    let (words, line) = match error {
-        Error::AliasError { error, .. } => return explain(error, text),
-        Error::ExternalMessage { source, .. } => match &**source {
-            ExternalMessageSource::Parser(fault) if *fault.kind() == ErrorKind::RecursionLimitExceeded => {
-                return DecodeError::TooDeep;
-            }
-            ExternalMessageSource::Parser(fault) => syntax(fault.kind()),
-            _ => ("the document cannot be read", Line::Same),
-        },
-        Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => return DecodeError::TooDeep,
-        Error::Budget { breach: BudgetBreach::Events { .. } | BudgetBreach::Nodes { .. }, .. } => {
-            ("document has too many parts", Line::Hidden)
-        }
-        Error::Budget { .. }
-        | Error::AliasReplayLimitExceeded { .. }
-        | Error::AliasExpansionLimitExceeded { .. }
-        | Error::AliasReplayStackDepthExceeded { .. }
-        | Error::AliasReplayCounterOverflow { .. } => ("document contains excessive aliasing", Line::Hidden),
-        Error::NonFiniteFloat { value, .. } => return DecodeError::Syntax(non_finite(value)),
-        Error::UnknownAnchor { location } => {
-            return DecodeError::Syntax(format!("yaml: unknown anchor '{}' referenced", anchor(text, location)));
-        }
-        Error::RecursiveReferencesRequireWeakTypes { .. } => ("anchor value contains itself", Line::Hidden),
-        Error::MergeValueNotMapOrSeqOfMaps { .. } => {
-            ("map merge requires map or sequence of maps as the value", Line::Hidden)
-        }
-        Error::InvalidBinaryBase64 { .. } => ("!!binary value contains invalid base64 data", Line::Hidden),
-        Error::InvalidScalar { .. } | Error::InvalidBooleanStrict { .. } => {
-            ("cannot decode a value as its tag wants it", Line::Same)
-        }
-        // Nothing but keys is read as a string here.
-        Error::Unexpected { .. } | Error::NullIntoString { .. } => ("invalid map key", Line::Same),
-        Error::InvalidUtf8Input => ("invalid UTF-8", Line::Hidden),
-        _ => ("the document cannot be read", Line::Same),
-    };
-    let at = error.location().and_then(|location| i64::try_from(location.line()).ok()).unwrap_or_default();
+pub(super) fn explain(error: &ScanError, text: &[u8]) -> DecodeError {
+    if *error.kind() == ErrorKind::RecursionLimitExceeded {
+        return DecodeError::TooDeep;
+    }
+    let (words, line) = syntax(error.kind());
+    let at = i64::try_from(error.marker().line()).unwrap_or_default();
     let ends = text.split(|byte| *byte == b'\n').count() - 1;
     let ends = i64::try_from(ends).unwrap_or(i64::MAX);
     let shown = match line {
@@ -132,25 +100,6 @@ fn syntax(kind: &ErrorKind) -> (&'static str, Line) {
     }
 }
 
-/// The name at the place of an alias.
-fn anchor(text: &[u8], at: &Location) -> String {
-    let text = String::from_utf8_lossy(text);
-    let index = |number: u64| usize::try_from(number).unwrap_or_default().saturating_sub(1);
-    let line = text.lines().nth(index(at.line())).unwrap_or_default();
-    let name = line.chars().skip(index(at.column())).skip_while(|letter| *letter == '*');
-    name.take_while(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '-')).collect()
-}
-
-/// Go's words for a number that JSON does not have.
-fn non_finite(value: &str) -> String {
-    let number = match value.as_bytes() {
-        [b'-', ..] => "-Inf",
-        _ if value.eq_ignore_ascii_case(".nan") => "NaN",
-        _ => "+Inf",
-    };
-    format!("json: unsupported value: {number}")
-}
-
 #[cfg(test)]
 mod tests {
     use crate::codec::{FieldValidation, yaml};
@@ -207,7 +156,7 @@ mod tests {
             ("~: x", "yaml: invalid map key"),
             ("{a: 1}: x", "yaml: invalid map key"),
             ("a: &a [*a]", "yaml: anchor value contains itself"),
-            ("a: !!int x", "yaml: cannot decode a value as its tag wants it"),
+            ("a: !!int x", "yaml: cannot decode !!str `x` as a !!int"),
         ] {
             let error = yaml::decode(text.as_bytes(), None, FieldValidation::Warn).unwrap_err();
             assert_eq!(error.to_string(), expected, "{text:?}");

@@ -3,8 +3,8 @@ use serde_json::{Value, json};
 
 use super::apply;
 use crate::codec::canonicalize;
-use crate::codec::tests::random;
 use crate::patch::PatchError;
+use crate::schema::sample;
 use crate::schema::{self, Type};
 
 fn pod_spec() -> &'static Type {
@@ -234,7 +234,7 @@ fn malformed_patches_are_refused() {
 }
 
 fn object(schema: &'static Type, seed: u64) -> Value {
-    let mut value = random::object(schema, seed);
+    let mut value = sample::object(schema, seed);
     canonicalize(schema, &mut value).unwrap();
     value
 }

@@ -1,4 +1,5 @@
-//! Random objects of any built-in type, drawn from its schema.
+//! Objects of any built-in type, drawn from its schema: input for property tests and fuzzers. They have the right
+//! types and seldom make sense.
 
 use serde_json::{Map, Value, json};
 
@@ -7,63 +8,89 @@ use crate::schema::{Field, FieldType, Shape, Type};
 /// Nesting of generated messages; types that contain themselves end here.
 const MAX_LEVELS: usize = 7;
 
+/// Texts of the grammars that fields have, and of none.
+const TEXTS: [&str; 16] = [
+    "",
+    "a",
+    "b",
+    "default",
+    "ü\u{1f600}\n\"",
+    "x-y.z",
+    "example.com/a",
+    "*",
+    "/",
+    "../a",
+    "10.0.0.1",
+    "fd00::/64",
+    "1",
+    "*/5 * * * *",
+    "None",
+    "https://a:1/b",
+];
+const KEYS: [&str; 6] = ["a", "cpu", "memory", "storage", "hugepages-2Mi", "example.com/a"];
+
 /// An object with each field given or left out by chance, the same for the same seed.
-pub(crate) fn object(of: &'static Type, seed: u64) -> Value {
-    Value::Object(Draw(seed).message(of, MAX_LEVELS))
+pub fn object(of: &'static Type, mut seed: u64) -> Value {
+    // SplitMix64.
+    drawn(of, &mut || {
+        seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        mixed.to_be_bytes()[0]
+    })
 }
 
-/// SplitMix64.
-struct Draw(u64);
+/// An object by one byte of `choices` for each decision. Zeros leave out all that is left.
+pub fn drawn(of: &'static Type, choices: &mut dyn FnMut() -> u8) -> Value {
+    Value::Object(Draw(choices).message(of, MAX_LEVELS))
+}
 
-impl Draw {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
+struct Draw<'a>(&'a mut dyn FnMut() -> u8);
 
-    fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+impl Draw<'_> {
+    fn below(&mut self, bound: usize) -> usize {
+        usize::from(self.0()) % bound
     }
 
     fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
-        choices[usize::try_from(self.below(choices.len() as u64)).unwrap()].clone()
+        choices[self.below(choices.len())].clone()
     }
 
     fn message(&mut self, of: &'static Type, levels: usize) -> Map<String, Value> {
         // Large types stay small enough: some eight fields on the average.
-        let chance = (of.fields.len() as u64 / 8).max(2);
+        let chance = (of.fields.len() / 8).max(2);
         of.fields
             .iter()
             .filter_map(|field| {
-                let given = levels > 0 && self.below(chance) == 0;
-                given.then(|| (field.name.to_owned(), self.field(field, levels - 1)))
+                let given = levels > 0 && self.below(chance) == 1;
+                let allowed = of.constraints().and_then(|constraints| constraints.enums.get(field.name));
+                let texts = allowed.map_or(&TEXTS[..], Vec::as_slice);
+                given.then(|| (field.name.to_owned(), self.field(field, texts, levels - 1)))
             })
             .collect()
     }
 
-    fn field(&mut self, field: &'static Field, levels: usize) -> Value {
+    fn field(&mut self, field: &'static Field, texts: &[&str], levels: usize) -> Value {
         match field.shape {
-            Shape::One => self.element(field, levels),
-            Shape::List => (0..self.below(3)).map(|_| self.element(field, levels)).collect(),
+            Shape::One => self.element(field, texts, levels),
+            Shape::List => (0..self.below(3)).map(|_| self.element(field, texts, levels)).collect(),
             Shape::Map => {
-                let entries = (0..self.below(3)).map(|at| (format!("k{at}"), self.element(field, levels)));
+                let entries =
+                    (0..self.below(3)).map(|_| (self.pick(&KEYS).to_owned(), self.element(field, texts, levels)));
                 Value::Object(entries.collect())
             }
         }
     }
 
-    fn element(&mut self, field: &'static Field, levels: usize) -> Value {
+    fn element(&mut self, field: &'static Field, texts: &[&str], levels: usize) -> Value {
         match field.of {
-            FieldType::String => self.pick(&["", "a", "ü\u{1f600}\n\"", "default", "x-y.z"]).into(),
+            FieldType::String => self.pick(texts).into(),
             FieldType::Bool => (self.below(2) == 0).into(),
             FieldType::Int32 => self.pick(&[0, 1, -1, 80, i32::MAX, i32::MIN]).into(),
             FieldType::Int64 => self.pick(&[0, 1, -1, 30, i64::MAX, i64::MIN]).into(),
             FieldType::Double => self.pick(&[json!(0), json!(1.5), json!(-3), json!(1e300)]),
             FieldType::Bytes => self.pick(&["", "AA==", "aGVsbG8=", "/+8="]).into(),
-            FieldType::Quantity => self.pick(&["0", "1", "500m", "1Gi", "128Mi", "1500m", "100k"]).into(),
+            FieldType::Quantity => self.pick(&["0", "1", "500m", "1Gi", "128Mi", "1500m", "100k", "-1", "9e18"]).into(),
             FieldType::Time => {
                 self.pick(&["2026-11-30T17:45:00Z", "1970-01-01T00:00:00Z", "1969-12-31T23:59:59Z"]).into()
             }

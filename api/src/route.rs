@@ -1,9 +1,7 @@
 //! Reads a path and method as a request for a resource, as upstream's request info does.
 
-use http::Method;
-use quorate_api::resource::Verb;
-
 use crate::query::Query;
+use crate::resource::Verb;
 
 /// What a request does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,15 +51,15 @@ impl Action {
         }
     }
 
-    fn on_path(method: &Method) -> Self {
-        match *method {
-            Method::DELETE => Self::Path(PathMethod::Delete),
-            Method::GET => Self::Path(PathMethod::Get),
-            Method::HEAD => Self::Path(PathMethod::Head),
-            Method::OPTIONS => Self::Path(PathMethod::Options),
-            Method::PATCH => Self::Path(PathMethod::Patch),
-            Method::POST => Self::Path(PathMethod::Post),
-            Method::PUT => Self::Path(PathMethod::Put),
+    fn on_path(method: &str) -> Self {
+        match method {
+            "DELETE" => Self::Path(PathMethod::Delete),
+            "GET" => Self::Path(PathMethod::Get),
+            "HEAD" => Self::Path(PathMethod::Head),
+            "OPTIONS" => Self::Path(PathMethod::Options),
+            "PATCH" => Self::Path(PathMethod::Patch),
+            "POST" => Self::Path(PathMethod::Post),
+            "PUT" => Self::Path(PathMethod::Put),
             _ => Self::Unknown,
         }
     }
@@ -87,7 +85,8 @@ pub struct RequestInfo {
 const NAMESPACE_SUBRESOURCES: [&str; 2] = ["status", "finalize"];
 
 impl RequestInfo {
-    pub fn parse(method: &Method, path: &str, query: &Query) -> Self {
+    pub fn parse(method: &impl AsRef<str>, path: &str, query: &Query) -> Self {
+        let method = method.as_ref();
         let mut info = Self { path: path.to_owned(), action: Action::on_path(method), ..Self::default() };
         let segments: Vec<&str> = path.trim_matches('/').split('/').collect();
         let rest = match segments.as_slice() {
@@ -162,13 +161,13 @@ fn decoded(segment: &str) -> String {
 }
 
 /// What a method means on a resource.
-fn resource_verb(method: &Method) -> Option<Verb> {
-    match *method {
-        Method::POST => Some(Verb::Create),
-        Method::GET | Method::HEAD => Some(Verb::Get),
-        Method::PUT => Some(Verb::Update),
-        Method::PATCH => Some(Verb::Patch),
-        Method::DELETE => Some(Verb::Delete),
+fn resource_verb(method: &str) -> Option<Verb> {
+    match method {
+        "POST" => Some(Verb::Create),
+        "GET" | "HEAD" => Some(Verb::Get),
+        "PUT" => Some(Verb::Update),
+        "PATCH" => Some(Verb::Patch),
+        "DELETE" => Some(Verb::Delete),
         _ => None,
     }
 }
@@ -179,7 +178,6 @@ mod tests {
 
     fn check(method: &str, uri: &str, expected: &str) {
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
-        let method = Method::from_bytes(method.as_bytes()).unwrap();
         let info = RequestInfo::parse(&method, path, &Query::parse(query));
         let text = format!(
             "{} {} ns={} r={} n={} s={} rest={} {}",

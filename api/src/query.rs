@@ -4,8 +4,9 @@ use std::borrow::Cow;
 use std::num::{IntErrorKind, ParseIntError};
 
 use percent_encoding::percent_decode_str;
-use quorate_api::quote::quote;
-use quorate_api::status::Status;
+
+use crate::quote::quote;
+use crate::status::Status;
 
 /// More parameters than any client sends; the rest is not looked at.
 const MAX_PARAMETERS: usize = 256;
