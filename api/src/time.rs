@@ -111,6 +111,7 @@ impl From<MicroTime> for String {
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 const NANOS_PER_MICRO: i128 = 1_000;
+const YEAR_ZERO: Timestamp = Timestamp::constant(-62_167_219_200, 0);
 const MICRO_DIGITS: usize = 6;
 const NANO_DIGITS: usize = 9;
 /// The length of `2006-01-02T15:04:05`.
@@ -158,7 +159,8 @@ fn rfc3339(text: &str) -> Option<(Timestamp, usize)> {
     let kept = digits.min(NANO_DIGITS);
     let dot = usize::from(digits > 0);
     let exact = format!("{}{}", &text[..DATE_TIME + dot + kept], &text[offset..]);
-    exact.parse().ok().map(|timestamp| (timestamp, digits))
+    // An offset may lead before the year 0, which has no text in UTC that could be read again.
+    exact.parse().ok().filter(|timestamp| *timestamp >= YEAR_ZERO).map(|timestamp| (timestamp, digits))
 }
 
 #[cfg(test)]

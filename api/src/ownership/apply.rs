@@ -159,10 +159,9 @@ impl Attempt<'_> {
 
     /// Puts back what somebody else owns, or this manager still names.
     fn add_back_owned(&self, merged: &Value, mut pruned: Value, version: &str, managed: &Managed) -> Value {
-        let mut owned_in: BTreeMap<&str, FieldSet> = BTreeMap::new();
+        let mut owned_in: BTreeMap<&str, Vec<FieldSet>> = BTreeMap::new();
         for (_, owned) in managed.iter() {
-            let fields = owned_in.entry(&owned.api_version).or_default();
-            *fields = fields.union(&owned.fields);
+            owned_in.entry(&owned.api_version).or_default().push(owned.fields.clone());
         }
         // The version of the last apply first: an object that lacks a field that it needs may not convert.
         let own = owned_in.remove_entry(version);
@@ -171,7 +170,7 @@ impl Attempt<'_> {
             let convert = |object: &Value| self.convert(object.as_object()?, version, other).map(Value::Object);
             let (Some(whole), Some(part)) = (convert(merged), convert(&pruned)) else { continue };
             let named = |set: &FieldSet| with_named_fields(set, Some(shape));
-            let kept = named(&paths_of(&part, shape)).union(&named(&owned));
+            let kept = named(&paths_of(&part, shape)).union(&named(&owned.into_iter().collect()));
             let kept = remove(&whole, &named(&paths_of(&whole, shape)).difference(&kept), shape);
             if let Some(kept) = kept.as_object().and_then(|kept| self.convert(kept, other, version)) {
                 pruned = Value::Object(kept);

@@ -151,9 +151,10 @@ impl Managed {
             time(one).cmp(&time(other)).then_with(|| one.cmp(other))
         });
         let mut first_of_version: BTreeMap<String, Manager> = BTreeMap::new();
+        let mut gathered: BTreeMap<Manager, Vec<FieldSet>> = BTreeMap::new();
         for manager in updaters {
             if left <= MAX_UPDATE_MANAGERS {
-                return;
+                break;
             }
             let version = manager.api_version.clone();
             let Some(first) = first_of_version.get(&version) else {
@@ -167,14 +168,17 @@ impl Managed {
                 self.0.insert(bucket.clone(), owned);
             }
             let Some(owned) = self.0.remove(&manager) else { continue };
-            if let Some(bucket) = self.0.get_mut(&bucket) {
-                bucket.fields = bucket.fields.union(&owned.fields);
-                bucket.time = owned.time;
+            if let Some(ancient) = self.0.get_mut(&bucket) {
+                ancient.time = owned.time;
+                gathered.entry(bucket).or_default().push(owned.fields);
             } else {
                 // The bucket itself is among the oldest.
                 self.0.insert(bucket, owned);
             }
             left -= 1;
+        }
+        for (bucket, sets) in gathered {
+            self.0.entry(bucket).and_modify(|ancient| ancient.fields.absorb(sets.into_iter().collect()));
         }
     }
 }

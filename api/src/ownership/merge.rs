@@ -33,7 +33,8 @@ pub(super) fn merge(live: &Value, config: &Value, shape: Shape) -> Value {
 }
 
 pub(super) fn merge_maps(live: &Map<String, Value>, config: &Map<String, Value>, shape: Shape) -> Map<String, Value> {
-    let mut merged = live.clone();
+    let untouched = live.iter().filter(|(name, _)| !config.contains_key(*name));
+    let mut merged: Map<String, Value> = untouched.map(|(name, value)| (name.clone(), value.clone())).collect();
     for (name, value) in config {
         let value = match live.get(name) {
             Some(live) => merge(live, value, shape.child(name).unwrap_or(Shape::Deduced)),

@@ -215,14 +215,11 @@ impl FieldSet {
         }
     }
 
+    /// Costs what the smaller one holds: one change is compared with each of any number of managers.
     pub fn intersection(&self, other: &Self) -> Self {
-        self.combine(other, |one, other| {
-            let (one, other) = (one?, other?);
-            Some(Node {
-                element: one.element.clone(),
-                member: one.member && other.member,
-                below: one.below.intersection(&other.below),
-            })
+        let (few, many) = if self.nodes.len() <= other.nodes.len() { (self, other) } else { (other, self) };
+        few.map_nodes(&|element, member, below| {
+            many.find(element).map(|node| (member && node.member, below.intersection(&node.below))).unwrap_or_default()
         })
     }
 
@@ -282,6 +279,13 @@ impl FieldSet {
             prefix.pop();
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// The union of many at once; one by one, each would copy all before it.
+impl FromIterator<Self> for FieldSet {
+    fn from_iter<I: IntoIterator<Item = Self>>(sets: I) -> Self {
+        Self::of_nodes(sets.into_iter().flat_map(|set| set.nodes).collect())
     }
 }
 

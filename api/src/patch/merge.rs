@@ -4,23 +4,23 @@ use serde_json::{Map, Value};
 
 /// The current value with the patch merged in: objects merge, `null` removes, everything else replaces.
 pub fn apply(current: &Value, patch: &Value) -> Value {
+    merged(current.clone(), patch)
+}
+
+/// Takes the value, or each level would copy all that is below it.
+fn merged(current: Value, patch: &Value) -> Value {
     let Value::Object(changes) = patch else { return patch.clone() };
-    let mut merged = match current {
-        Value::Object(fields) => fields.clone(),
+    let mut fields = match current {
+        Value::Object(fields) => fields,
         _ => Map::new(),
     };
     for (name, change) in changes {
-        match (change, merged.get_mut(name)) {
-            (Value::Null, _) => {
-                merged.remove(name);
-            }
-            (_, Some(field)) => *field = apply(field, change),
-            (_, None) => {
-                merged.insert(name.clone(), apply(&Value::Null, change));
-            }
+        let before = fields.remove(name).unwrap_or_default();
+        if !change.is_null() {
+            fields.insert(name.clone(), merged(before, change));
         }
     }
-    Value::Object(merged)
+    Value::Object(fields)
 }
 
 /// The smallest merge patch that turns one value into the other; exact unless `to` holds a `null` in an object, which

@@ -62,6 +62,7 @@ proptest! {
     #[test]
     fn sets_obey_their_algebra(a in sets(), b in sets(), c in sets()) {
         prop_assert_eq!(a.union(&b), b.union(&a));
+        prop_assert_eq!([&a, &b, &c].into_iter().cloned().collect::<FieldSet>(), a.union(&b).union(&c));
         let mut both = a.clone();
         both.absorb(b.clone());
         prop_assert_eq!(both, a.union(&b));
