@@ -336,7 +336,7 @@ fn schema_or(of: FieldType, bytes: &[u8], room: Room<'_>) -> Result<Value, Proto
                 others.push(Value::Object(root(schema.get(), value.bytes()?, room)?));
             }
             (small::ALTERNATIVES, FieldType::SchemaOrStrings(_)) => {
-                others.push(Value::String(unicode::lossy(value.bytes()?)))
+                others.push(Value::String(unicode::lossy(value.bytes()?)));
             }
             _ => {}
         }

@@ -117,9 +117,9 @@ impl Writer {
             }
             // Without quotes it would be read as a merge.
             if key == "<<" {
-                self.push("\"<<\"")
+                self.push("\"<<\"");
             } else {
-                self.text(key, None)
+                self.text(key, None);
             }
             self.push(":");
             match value {
