@@ -122,6 +122,15 @@ pub(crate) struct ApiFlags {
     /// Parts to leave out, so that upstream's can take their place.
     #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
     pub without: Vec<Part>,
+    /// Light requests served at once; with --max-mutating-requests-inflight, the seats that the priority levels share.
+    #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u16).range(1..))]
+    pub max_requests_inflight: u16,
+    /// Added to --max-requests-inflight, as by kube-apiserver.
+    #[arg(long, value_name = "N", default_value_t = 200)]
+    pub max_mutating_requests_inflight: u16,
+    /// The deadline of each request that is not a watch or a stream; its answer must be read within as long.
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = crate::flags::duration)]
+    pub request_timeout: std::time::Duration,
     /// How long requests are still served after SIGTERM while `/readyz` fails already, for balancers to look elsewhere.
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = crate::flags::duration)]
     pub shutdown_delay_duration: std::time::Duration,

@@ -20,7 +20,7 @@ use tokio::net::TcpListener;
 use crate::cli::{ApiFlags, Part};
 use crate::etcd_api::EtcdApi;
 use crate::leader_parts::{self, LeaderParts};
-use crate::{flags, places, sealing, shutdown, version};
+use crate::{flags, open_files, places, sealing, shutdown, version};
 
 /// The tenth address of the service network is DNS's, by custom.
 const DNS_HOST: u32 = 10;
@@ -111,6 +111,7 @@ impl ControlPlane {
         env: &Env,
     ) -> anyhow::Result<Self> {
         let cluster = settings(flags, membership.advertise)?;
+        anyhow::ensure!(!flags.request_timeout.is_zero(), "--request-timeout must be more than 0, such as 60s");
         flags::tls_sans(&flags.tls_san)?;
         check_pki_is_there(flags, &membership)?;
         places::create_private_dir(&membership.data_dir)?;
@@ -134,6 +135,9 @@ impl ControlPlane {
             metrics: metrics.clone(),
             git_commit: version::COMMIT.to_owned(),
             build_date: version::DATE.to_owned(),
+            seats: u32::from(flags.max_requests_inflight) + u32::from(flags.max_mutating_requests_inflight),
+            request_timeout: flags.request_timeout,
+            max_connections: open_files::connections(listeners.len())?,
         };
         let server = Server::open(config, store.clone(), env.clone(), api.clone())?;
         bootstrap::start(&server, &api);

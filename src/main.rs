@@ -14,6 +14,7 @@ mod flags;
 mod leader_parts;
 mod logging;
 mod node_agent;
+mod open_files;
 mod pace;
 mod places;
 mod sealing;
@@ -76,6 +77,7 @@ fn causes(error: &anyhow::Error) -> String {
 
 /// `notes` are about where flags were found.
 fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
+    open_files::raise()?;
     match command {
         Command::Up(flags) => command::up::run(&flags),
         Command::Server(flags) => command::server::run(&flags),

@@ -8,6 +8,7 @@
 mod client;
 pub(crate) mod controller_roles;
 mod endpoints;
+mod flow_control;
 mod objects;
 mod policy;
 pub(crate) mod roles;
@@ -140,7 +141,11 @@ async fn work(server: &Server, term: u64) {
         }
         clock.sleep(backoff.next_delay()).await;
     };
-    tokio::join!(endpoints::keep(server, &client), ledger::check::keep(server, &fence));
+    tokio::join!(
+        endpoints::keep(server, &client),
+        ledger::check::keep(server, &fence),
+        flow_control::keep(server, &client)
+    );
 }
 
 async fn begin(server: &Server, term: u64) -> Result<(Client, Fence), Status> {
@@ -159,6 +164,7 @@ async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Stat
     let mut all = policy::objects();
     all.extend(objects::all(settings, pki));
     ensure(client, all).await?;
+    flow_control::restore(client).await?;
     let put = Op::Put { key: mark(), value: Bytes::from_static(b"1"), ttl: None };
     let transaction = Transaction { compares: vec![fence.compare()], then: vec![put], numbering: Numbering::PerObject };
     server.storage().commit(transaction).await.map(drop)

@@ -15,6 +15,7 @@ use quorate_api::validate;
 use crate::attributes::Attributes;
 use crate::body::{RequestBody, Unread};
 use crate::chain::stages::Stages;
+use crate::fairness::Class;
 use crate::fence::Fence;
 use crate::identity::Identity;
 use crate::query::Query;
@@ -43,6 +44,8 @@ pub struct Call {
     /// The request id, in logs and in the `Audit-Id` header.
     pub audit_id: String,
     pub(crate) stages: Arc<Stages>,
+    /// Its FlowSchema and priority level, once they are known.
+    pub(crate) class: Option<Arc<Class>>,
 }
 
 impl Call {
@@ -64,6 +67,7 @@ impl Call {
             body,
             identity: Identity::default(),
             fence: None,
+            class: None,
             warnings: Warnings::default(),
             audit_id,
         }

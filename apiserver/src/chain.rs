@@ -1,15 +1,16 @@
 //! The path of every request, read from top to bottom:
 //!
-//! request id → request info → panics become 500 → deadline → caught up? → authenticate → impersonate → room? →
+//! request id → request info → panics become 500 → deadline → caught up? → authenticate → impersonate → fairness →
 //! authorize → verb → `Status` for every refusal → warnings and headers → indented, compressed → rest of the body → metrics
 //! and the slow log.
 
-mod deadline;
+pub(crate) mod deadline;
 pub(crate) mod gate;
 pub(crate) mod observe;
 pub(crate) mod stages;
 
 use std::panic::AssertUnwindSafe;
+use std::time::Duration;
 
 use futures::FutureExt;
 use http::header::{CONTENT_LENGTH, EXPECT};
@@ -22,6 +23,7 @@ use tracing::Instrument;
 use crate::attributes::Decision;
 use crate::authenticate::impersonate::impersonate;
 use crate::authorize::message;
+use crate::backup::SNAPSHOT_PATH;
 use crate::body::{Body, RequestBody, Unread};
 use crate::call::Call;
 use crate::fence::Fence;
@@ -58,17 +60,14 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     let waits_for_us = parts.headers.contains_key(EXPECT);
     let clock = server.env().clock.clone();
     let unread = Unread::new(body);
-    let call = Call::new(server, info, query, parts, unread.clone(), audit_id.clone());
+    let mut call = Call::new(server, info, query, parts, unread.clone(), audit_id.clone());
     let observation = Observation::begin(&call);
     let span = observation.span();
-    let guarded = AssertUnwindSafe(within_deadline(call)).catch_unwind().instrument(span);
-    let (result, warnings) = match guarded.await {
-        Ok(answer) => answer,
-        Err(panic) => (Err(panicked(panic.as_ref(), &audit_id)), Vec::new()),
-    };
+    let guarded = AssertUnwindSafe(within_deadline(&mut call)).catch_unwind().instrument(span);
+    let result = guarded.await.unwrap_or_else(|panic| Err(panicked(panic.as_ref(), &audit_id)));
     let mut response = result.unwrap_or_else(|status| respond::status(&status));
     respond::negotiate_status(&mut response, accept.as_ref());
-    finish(&mut response, &audit_id, &warnings);
+    finish(&mut response, &mut call);
     let is_long = may_compress && compress::is_worth_it(&response);
     if is_pretty {
         response = pretty::indented(response);
@@ -92,30 +91,21 @@ fn without_body(response: Response<Body>) -> Response<Body> {
     Response::from_parts(parts, Body::empty())
 }
 
-type Answer = (Result<Response<Body>, Status>, Vec<String>);
-
-async fn within_deadline(mut call: Call) -> Answer {
+async fn within_deadline(call: &mut Call) -> Result<Response<Body>, Status> {
+    const MESSAGE: &str = "request did not complete within requested timeout - context deadline exceeded";
     let server = call.server.clone();
+    let most = server.config().request_timeout;
     if is_long_running(&call.info) {
-        let result = authenticated(&mut call).await;
-        let warnings = call.warnings.take();
-        return (result, warnings);
+        return authenticated(call, most).await;
     }
-    let limit = match deadline::of(&call.query) {
-        Ok(limit) => limit,
-        Err(status) => return (Err(status), Vec::new()),
-    };
-    let worked = async {
-        let result = authenticated(&mut call).await;
-        (result, call.warnings.take())
-    };
-    server.env().clock.timeout(limit, worked).await.unwrap_or_else(|_elapsed| {
-        const MESSAGE: &str = "request did not complete within requested timeout - context deadline exceeded";
-        (Err(Status::timeout(MESSAGE, 0)), Vec::new())
+    let limit = deadline::of(&call.query, most)?;
+    server.env().clock.timeout(limit, authenticated(call, limit)).await.unwrap_or_else(|_elapsed| {
+        call.stages.pass(Stage::Terminated);
+        Err(Status::timeout(MESSAGE, 0))
     })
 }
 
-async fn authenticated(call: &mut Call) -> Result<Response<Body>, Status> {
+async fn authenticated(call: &mut Call, deadline: Duration) -> Result<Response<Body>, Status> {
     gate::caught_up(call).await?;
     if let Some(trusted) = call.parts.extensions.get::<Trusted>() {
         call.identity = trusted.identity.clone();
@@ -131,15 +121,37 @@ async fn authenticated(call: &mut Call) -> Result<Response<Body>, Status> {
         tracing::debug!(by = call.identity.user, as_user = assumed.user, "impersonation");
         call.identity = assumed;
     }
-    let place = call.server.turnstile().enter(call).await?;
+    seated(call, deadline).await
+}
+
+/// A watch holds its seats until it is set up, any other request until its answer is sent; streams of pods need none.
+async fn seated(call: &mut Call, deadline: Duration) -> Result<Response<Body>, Status> {
+    let is_watch = call.info.action == Action::Resource(Verb::Watch);
+    if is_long_running(&call.info) && !is_watch {
+        return authorized(call).boxed().await;
+    }
+    call.stages.pass(Stage::Queued);
+    let server = call.server.clone();
+    let mut seat = match server.fairness().enter(call, deadline).await {
+        Ok(seat) => seat,
+        Err(too_many) => {
+            call.stages.pass(Stage::Terminated);
+            return Ok(too_many.response());
+        }
+    };
+    call.stages.pass(Stage::Seated);
+    // On the heap: in one piece with all stages around it, it is too deep a type for the compiler.
+    let response = seat.run(authorized(call).boxed()).await?;
+    Ok(if is_watch { response } else { response.map(|body| body.holding(seat)) })
+}
+
+async fn authorized(call: &mut Call) -> Result<Response<Body>, Status> {
     let attributes = call.attributes();
-    if let Decision::Deny { reason } = authorizer.authorize(&attributes).await {
+    if let Decision::Deny { reason } = call.server.authorizer().authorize(&attributes).await {
         return Err(message::forbidden(&attributes, &reason));
     }
     call.stages.pass(Stage::Authorized);
-    // On the heap: in one piece with all stages around it, it is too deep a type for the compiler.
-    let response = verb::dispatch(call).boxed().await?;
-    Ok(response.map(|body| body.holding(place)))
+    verb::dispatch(call).await
 }
 
 /// Requests that change nothing.
@@ -164,15 +176,23 @@ fn audit_id(server: &Server, parts: &http::request::Parts) -> String {
     }
 }
 
-fn finish(response: &mut Response<Body>, audit_id: &str, warnings: &[String]) {
+fn finish(response: &mut Response<Body>, call: &mut Call) {
+    // A snapshot takes as long as the store is large.
+    let is_stream = is_long_running(&call.info) || call.info.path == SNAPSHOT_PATH;
+    if !is_stream || call.stages.passed(Stage::Authorized).is_none() {
+        response.extensions_mut().insert(deadline::ReadWithin(call.server.config().request_timeout));
+    }
     let headers = response.headers_mut();
-    if let Ok(id) = HeaderValue::from_str(audit_id) {
+    if let Some(class) = &call.class {
+        class.tell(headers);
+    }
+    if let Ok(id) = HeaderValue::from_str(&call.audit_id) {
         headers.insert(AUDIT_ID, id);
     }
     if !headers.contains_key(http::header::CACHE_CONTROL) {
         headers.insert(http::header::CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));
     }
-    for warning in warnings {
+    for warning in call.warnings.take() {
         let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
         let clean: String = quoted.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
         if let Ok(value) = HeaderValue::from_bytes(format!("299 - \"{clean}\"").as_bytes()) {

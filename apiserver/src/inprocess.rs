@@ -15,7 +15,7 @@ use crate::fence::Fence;
 use crate::identity::{self, Identity};
 use crate::server::Server;
 
-const API_SERVER_AGENT: &str = "kube-apiserver";
+pub(crate) const API_SERVER_AGENT: &str = "kube-apiserver";
 const NODE_AGENT: &str = "kubelet";
 
 /// Requests pass the whole chain; only authentication is replaced by the identity given here.

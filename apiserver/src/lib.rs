@@ -23,6 +23,8 @@
 //!   what they do not hold (`tests/it/identity.rs`).
 //! - A member answers nothing that it has not confirmed with the quorum since it started, and makes no write a second
 //!   time whose fate it does not know (`chain/gate.rs`, `verb/write/commit.rs`, `tests/it/members.rs`).
+//! - No flood, slow reader or silent connection keeps heartbeats, elections or other users waiting (`fairness.rs`,
+//!   `serve.rs`, `tests/it/fairness.rs`, `tests/it/hostile.rs`).
 //! - A streamed answer that is cut short is broken off, never ended (`body.rs`).
 //! - Streams of pods pass byte for byte between client and node, or as messages of a WebSocket that say the same
 //!   (`nodes.rs`, `nodes/channels.rs`, `tests/it/streams.rs`).
@@ -37,7 +39,7 @@
 //! **Tasks.** Add a kind: a strategy in `registry/` and its line in `registry/kinds.rs`. Add a subresource: a door in
 //! `subresource/door.rs`, or a file beside it. Add an authenticator or an admission plugin: see those modules' heads.
 //!
-//! **Bounds.** Requests in flight `chain/gate.rs`; bodies [`call::MAX_BODY_BYTES`]; connections, streams and time-outs in
+//! **Bounds.** Requests in flight and in queues `fairness/rules.rs`; bodies [`call::MAX_BODY_BYTES`]; connections, streams and time-outs in
 //! `serve.rs`; chunks in flight of one response `body::STREAM_CHUNKS`; lists in `verb/list.rs`; streams to nodes and their
 //! time-outs in `nodes.rs`, messages of clients in `nodes/websocket.rs`; retries beside each loop.
 
@@ -53,6 +55,7 @@ mod chain;
 mod compress;
 mod decode;
 mod discovery;
+mod fairness;
 pub mod fence;
 mod follow;
 pub mod founding;
@@ -86,5 +89,5 @@ pub use fence::Fence;
 pub use identity::Identity;
 pub use inprocess::InProcess;
 pub use quorate_api::{query, route};
-pub use serve::CLOSE_DEADLINE;
+pub use serve::{CLOSE_DEADLINE, MAX_CONNECTIONS};
 pub use server::{Config, OpenError, Server};

@@ -1,37 +1,47 @@
 //! The API server's own metrics, under upstream's names; the registry they are in is shared with the other parts.
 
+mod storage;
+
+use prometheus::core::Collector;
 use prometheus::{
     Encoder, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
-const REQUEST_LABELS: [&str; 8] =
-    ["verb", "dry_run", "group", "version", "resource", "subresource", "scope", "component"];
-const LONG_RUNNING_LABELS: [&str; 7] = ["verb", "group", "version", "resource", "subresource", "scope", "component"];
-const ABORT_LABELS: [&str; 6] = ["verb", "group", "version", "resource", "subresource", "scope"];
-const BUCKETS: [f64; 18] =
-    [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0];
+use crate::server::Server;
+use storage::StorageMetrics;
 
-#[derive(Clone, Debug)]
+/// What a request is about.
+const ABOUT: &[&str] = &["verb", "group", "version", "resource", "subresource", "scope", "component"];
+const WATCHED: &[&str] = &["group", "version", "resource"];
+/// Upstream's, which dashboards and alerts name, and three below them.
+const SECONDS: &[f64] = &[
+    0.0005, 0.001, 0.0025, 0.005, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0,
+    10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
+];
+const RESPONSE_BYTES: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
+const EVENT_BYTES: &[f64] = &[1024.0, 2048.0, 4096.0, 8192.0, 16_384.0, 32_768.0, 65_536.0, 131_072.0];
+
+/// What each one counts is said where it is registered.
+#[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
     pub(crate) requests: IntCounterVec,
     pub(crate) latency: HistogramVec,
+    pub(crate) sli_latency: HistogramVec,
+    pub(crate) response_sizes: HistogramVec,
     pub(crate) inflight: IntGaugeVec,
-    /// Transactions that lost a race and ran again, by verb.
-    pub(crate) retries: IntCounterVec,
-    /// Requests that live as long as their client wants, by what they are about.
     pub(crate) long_running: IntGaugeVec,
-    /// Requests whose caller went away before the answer.
     pub(crate) aborted: IntCounterVec,
-    /// Requests refused because too many were in flight, by kind.
-    pub(crate) rejected: IntCounterVec,
-    /// Watches ended because their client did not read.
+    pub(crate) terminations: IntCounterVec,
+    pub(crate) deprecated: IntGaugeVec,
+    pub(crate) handshake_errors: IntCounter,
+    pub(crate) watch_events: IntCounterVec,
+    pub(crate) watch_event_sizes: HistogramVec,
     pub(crate) terminated: IntCounterVec,
-    /// Requests judged by a view that could not be waited for.
+    pub(crate) storage: StorageMetrics,
+    pub(crate) retries: IntCounterVec,
     pub(crate) unheard: IntCounter,
-    /// Amounts in which a node's ledger differed from its pods.
     pub(crate) ledger_differences: IntCounter,
-    /// Tasks of this process that panicked.
     panics: IntGauge,
 }
 
@@ -41,88 +51,96 @@ pub struct Metrics {
 pub struct MetricsError(#[from] prometheus::Error);
 
 impl Metrics {
-    pub fn register(registry: Registry) -> Result<Self, MetricsError> {
-        let with_code: Vec<&str> = REQUEST_LABELS.into_iter().chain(["code"]).collect();
-        let requests = IntCounterVec::new(
-            Opts::new("apiserver_request_total", "Requests, by verb, resource and response code."),
-            &with_code,
-        )?;
-        let latency = HistogramVec::new(
-            HistogramOpts::new("apiserver_request_duration_seconds", "Time to answer a request that is not a watch.")
-                .buckets(BUCKETS.to_vec()),
-            &REQUEST_LABELS,
-        )?;
-        let inflight = IntGaugeVec::new(
-            Opts::new("apiserver_current_inflight_requests", "Requests being handled, by kind."),
-            &["request_kind"],
-        )?;
-        let retries = IntCounterVec::new(
-            Opts::new("quorate_apiserver_transaction_retries_total", "Writes that lost a race and ran again."),
-            &["verb"],
-        )?;
-        let long_running = IntGaugeVec::new(
-            Opts::new("apiserver_longrunning_requests", "Watches, logs and streams being served."),
-            &LONG_RUNNING_LABELS,
-        )?;
-        let aborted = IntCounterVec::new(
-            Opts::new("apiserver_request_aborts_total", "Requests whose caller went away before the answer."),
-            &ABORT_LABELS,
-        )?;
-        let rejected = IntCounterVec::new(
-            Opts::new("apiserver_dropped_requests_total", "Requests answered 429 because too many were in flight."),
-            &["request_kind"],
-        )?;
-        let terminated = IntCounterVec::new(
-            Opts::new("apiserver_terminated_watchers_total", "Watches ended because their client did not read."),
-            &["group", "resource"],
-        )?;
-        let unheard = IntCounter::new(
-            "quorate_apiserver_view_waits_refused_total",
-            "Requests judged by a view that had too many waiting for it.",
-        )?;
-        let ledger_differences = IntCounter::new(
-            "quorate_apiserver_ledger_differences_total",
-            "Amounts in which a node's ledger differed from its pods, and was put right. Should stay 0.",
-        )?;
-        let panics = IntGauge::new("quorate_task_panics_total", "Tasks of this process that panicked.")?;
-        registry.register(Box::new(long_running.clone()))?;
-        registry.register(Box::new(aborted.clone()))?;
-        registry.register(Box::new(rejected.clone()))?;
-        registry.register(Box::new(terminated.clone()))?;
-        registry.register(Box::new(unheard.clone()))?;
-        registry.register(Box::new(ledger_differences.clone()))?;
-        registry.register(Box::new(panics.clone()))?;
-        registry.register(Box::new(requests.clone()))?;
-        registry.register(Box::new(latency.clone()))?;
-        registry.register(Box::new(inflight.clone()))?;
-        registry.register(Box::new(retries.clone()))?;
+    pub fn register(registry: &Registry) -> Result<Self, MetricsError> {
+        let (make, own) = (Maker { registry, prefix: "apiserver_" }, Maker { registry, prefix: "quorate_apiserver_" });
+        let with = |more: &[&'static str]| [ABOUT, more].concat();
+        let deprecated = ["group", "version", "resource", "subresource", "removed_release"];
         Ok(Self {
-            registry,
-            requests,
-            latency,
-            inflight,
-            retries,
-            long_running,
-            aborted,
-            rejected,
-            terminated,
-            unheard,
-            ledger_differences,
-            panics,
+            requests: make.counters("request_total", "Answered requests.", &with(&["dry_run", "code"]))?,
+            latency: make.histograms(
+                "request_duration_seconds",
+                "Time to an answer's end.",
+                &with(&["dry_run"]),
+                SECONDS,
+            )?,
+            sli_latency: make.histograms("request_sli_duration_seconds", "The same without queues.", ABOUT, SECONDS)?,
+            response_sizes: make.histograms("response_sizes", "Bytes of answers to reads.", ABOUT, RESPONSE_BYTES)?,
+            inflight: make.gauges("current_inflight_requests", "Requests being handled.", &["request_kind"])?,
+            long_running: make.gauges("longrunning_requests", "Watches, logs and streams being served.", ABOUT)?,
+            aborted: make.counters("request_aborts_total", "Requests whose caller went away.", &ABOUT[..6])?,
+            terminations: make.counters("request_terminations_total", "Shed or timed out.", &with(&["code"]))?,
+            deprecated: make.gauges("requested_deprecated_apis", "1 for each that was asked for.", &deprecated)?,
+            handshake_errors: make.counter("tls_handshake_errors_total", "Connections lost in their handshake.")?,
+            watch_events: make.counters("watch_events_total", "Events sent to watchers.", WATCHED)?,
+            watch_event_sizes: make.histograms("watch_events_sizes", "Their bytes.", WATCHED, EVENT_BYTES)?,
+            terminated: make.counters(
+                "terminated_watchers_total",
+                "Watches that were not read.",
+                &["group", "resource"],
+            )?,
+            storage: StorageMetrics::register(registry)?,
+            retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,
+            unheard: own.counter("view_waits_refused_total", "Requests judged by a view with too many waiting.")?,
+            ledger_differences: own.counter(
+                "ledger_differences_total",
+                "Amounts in which a node's ledger differed from its pods, and was put right. Should stay 0.",
+            )?,
+            panics: own.registered(IntGauge::new("quorate_task_panics_total", "Tasks that panicked.")?)?,
+            registry: registry.clone(),
         })
     }
 
-    pub fn registry(&self) -> &Registry {
-        &self.registry
-    }
-
     /// All metrics of the process, in Prometheus' text format.
-    pub(crate) fn text(&self, store: &Registry) -> Result<Vec<u8>, MetricsError> {
+    pub(crate) async fn text(&self, server: &Server) -> Result<Vec<u8>, MetricsError> {
         self.panics.set(i64::try_from(quorate_env::scope::panics()).unwrap_or(i64::MAX));
+        let of_store = server.storage().store().metrics().gather();
+        self.storage.refresh(server, &of_store).await;
         let mut out = Vec::new();
         let encoder = TextEncoder::new();
         encoder.encode(&self.registry.gather(), &mut out)?;
-        encoder.encode(&store.gather(), &mut out)?;
+        encoder.encode(&of_store, &mut out)?;
         Ok(out)
+    }
+}
+
+/// Makes and registers metrics whose names begin alike.
+pub(crate) struct Maker<'a> {
+    pub(crate) registry: &'a Registry,
+    pub(crate) prefix: &'static str,
+}
+
+impl Maker<'_> {
+    fn registered<M: Collector + Clone + 'static>(&self, metric: M) -> Result<M, MetricsError> {
+        self.registry.register(Box::new(metric.clone()))?;
+        Ok(metric)
+    }
+
+    fn options(&self, name: &str, help: &str) -> Opts {
+        Opts::new(format!("{}{name}", self.prefix), help)
+    }
+
+    fn counter(&self, name: &str, help: &str) -> Result<IntCounter, MetricsError> {
+        self.registered(IntCounter::with_opts(self.options(name, help))?)
+    }
+
+    pub(crate) fn counters(&self, name: &str, help: &str, labels: &[&str]) -> Result<IntCounterVec, MetricsError> {
+        self.registered(IntCounterVec::new(self.options(name, help), labels)?)
+    }
+
+    pub(crate) fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> Result<IntGaugeVec, MetricsError> {
+        self.registered(IntGaugeVec::new(self.options(name, help), labels)?)
+    }
+
+    pub(crate) fn histograms(
+        &self,
+        name: &str,
+        help: &str,
+        labels: &[&str],
+        buckets: &[f64],
+    ) -> Result<HistogramVec, MetricsError> {
+        self.registered(HistogramVec::new(
+            HistogramOpts::from(self.options(name, help)).buckets(buckets.to_vec()),
+            labels,
+        )?)
     }
 }

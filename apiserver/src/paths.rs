@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::authenticate::jwt::ISSUER;
 use crate::body::Body;
 use crate::call::Call;
+use crate::server::Server;
 use crate::{backup, discovery, health, join, membership, openapi, respond};
 
 pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
@@ -24,7 +25,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
             Err(crate::verb::not_allowed())
         }
         "version" => Ok(version(call)),
-        "metrics" => metrics(call),
+        "metrics" => metrics(&call.server).await,
         ".well-known" if path.trim_end_matches('/') == "/.well-known/openid-configuration" => issuer(call),
         "openid" if path.trim_end_matches('/') == "/openid/v1/jwks" => token_keys(call),
         "api" | "apis" => discovery::handle(call),
@@ -128,7 +129,7 @@ fn cached(mut response: Response<Body>) -> Response<Body> {
     response
 }
 
-fn metrics(call: &Call) -> Result<Response<Body>, Status> {
-    let text = call.server.metrics().text(&call.server.storage().store().metrics()).map_err(Status::internal)?;
+async fn metrics(server: &Server) -> Result<Response<Body>, Status> {
+    let text = server.metrics().text(server).await.map_err(Status::internal)?;
     Ok(respond::bytes(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text))
 }

@@ -3,32 +3,38 @@
 //! Shutdown: [`Server::begin_drain`] (unready, still serving) → [`Server::close`] (no new connections, watches end,
 //! requests in flight finish) → [`Server::serve`] returns when the last connection is gone or [`CLOSE_DEADLINE`] is over.
 
+mod overdue;
+
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, HOST};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::sys::socket::{setsockopt, sockopt};
-use quorate_env::Scope;
+use quorate_env::{Clock, Scope};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio_rustls::TlsAcceptor;
 
 use crate::body::{Body, request_body};
+use crate::chain::deadline::ReadWithin;
 use crate::identity::Peer;
 use crate::respond;
 use crate::server::Server;
 
-/// More connections wait in the kernel's backlog.
-const MAX_CONNECTIONS: usize = 16_384;
+/// The default of [`crate::Config::max_connections`].
+pub const MAX_CONNECTIONS: u32 = 32_768;
 /// Streams a client may have open on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 1_000;
 /// A client may give up so many requests at once, and keep its connection.
@@ -40,7 +46,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a client to send a request's head.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long requests in flight may take to finish at shutdown.
-pub const CLOSE_DEADLINE: Duration = Duration::from_secs(10);
+pub const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// After accept failed (out of file descriptors), wait before trying again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// HTTP/2 windows: large enough that a list is not limited by round trips on a fast network.
@@ -62,7 +68,11 @@ impl Server {
             tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             let acceptor = TlsAcceptor::from(Arc::new(tls));
             let scope = self.requests().child("connections");
-            let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+            let most = self.config().max_connections as usize;
+            let slots = Arc::new(Semaphore::new(most));
+            // Only the latest connections may be without a request, so that silent ones never fill more than half.
+            #[expect(clippy::collection_is_never_read, reason = "a connection notices when its entry is dropped")]
+            let mut latest = VecDeque::new();
             loop {
                 let next = async {
                     let slot = Arc::clone(&slots).acquire_owned().await;
@@ -77,8 +87,11 @@ impl Server {
                 match accepted {
                     Ok((stream, address)) => {
                         let connection = Connection { server: self.clone(), acceptor: acceptor.clone(), address };
+                        let (place, displaced) = oneshot::channel();
+                        latest.push_front(place);
+                        latest.truncate(most.div_ceil(2));
                         scope.spawn_until_cancelled("connection", async move {
-                            connection.run(stream).await;
+                            connection.run(stream, displaced).await;
                             drop(slot);
                         });
                     }
@@ -94,7 +107,7 @@ impl Server {
     }
 
     async fn finish(&self, scope: &Scope, slots: &Arc<Semaphore>) {
-        let all = u32::try_from(MAX_CONNECTIONS).unwrap_or(u32::MAX);
+        let all = self.config().max_connections;
         let ended = self.env().clock.timeout(CLOSE_DEADLINE, slots.acquire_many(all)).await;
         if ended.is_err() {
             tracing::warn!("connections did not end in time, closing them");
@@ -111,19 +124,32 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run(self, stream: TcpStream) {
+    async fn run(self, stream: TcpStream, displaced: oneshot::Receiver<Infallible>) {
+        let clock = &self.server.env().clock;
+        let has_asked = AtomicBool::new(false);
+        let silent = async {
+            tokio::select! {
+                _ = displaced => {}
+                () = clock.sleep(self.server.config().request_timeout) => {}
+            }
+            !has_asked.load(Ordering::Relaxed)
+        };
+        tokio::select! {
+            () = overdue::until_due(clock.clone(), self.speak(stream, &has_asked).boxed()) => {}
+            true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
+        }
+    }
+
+    async fn speak(&self, stream: TcpStream, has_asked: &AtomicBool) {
         if let Err(error) = set_options(&stream) {
             tracing::debug!(address = %self.address, %error, "setting socket options");
         }
         let handshake = self.server.env().clock.timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream)).await;
-        let stream = match handshake {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => {
+        let stream = match handshake.unwrap_or_else(|_elapsed| Err(std::io::ErrorKind::TimedOut.into())) {
+            Ok(stream) => stream,
+            Err(error) => {
+                self.server.metrics().handshake_errors.inc();
                 tracing::debug!(address = %self.address, %error, "TLS handshake failed");
-                return;
-            }
-            Err(_elapsed) => {
-                tracing::debug!(address = %self.address, "TLS handshake took too long");
                 return;
             }
         };
@@ -134,14 +160,10 @@ impl Connection {
         let service = service_fn(move |mut request: Request<Incoming>| {
             let server = server.clone();
             request.extensions_mut().insert(peer.clone());
-            async move {
-                Ok::<_, Infallible>(match misplaced(&request) {
-                    Some(why) => bad_request(why),
-                    None => server.handle(request.map(request_body)).await,
-                })
-            }
+            has_asked.store(true, Ordering::Relaxed);
+            answer(server, request).boxed()
         });
-        let builder = builder();
+        let builder = builder(&self.server.env().clock);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {
@@ -155,6 +177,17 @@ impl Connection {
             tracing::debug!(address = %self.address, %error, "connection ended");
         }
     }
+}
+
+async fn answer(server: Server, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    // In HTTP/1.1 the task still has the deadline of the answer before.
+    overdue::set(None);
+    let response = match misplaced(&request) {
+        Some(why) => bad_request(why),
+        None => server.handle(request.map(request_body)).await,
+    };
+    overdue::set(response.extensions().get().map(|ReadWithin(limit)| server.env().clock.now() + *limit));
+    Ok(response)
 }
 
 /// What HTTP/1.1 forbids about the host of a request, in the words of Go's server.
@@ -186,8 +219,8 @@ fn set_options(stream: &TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-fn builder() -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+fn builder(clock: &Clock) -> auto::Builder<overdue::Streams> {
+    let mut builder = auto::Builder::new(overdue::Streams(clock.clone()));
     builder
         .http1()
         .timer(TokioTimer::new())

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
@@ -16,7 +17,8 @@ use crate::authenticate::Authenticator;
 use crate::authorize::Authorizer;
 use crate::body::{Body, RequestBody};
 use crate::bootstrap::Settings;
-use crate::chain::{self, gate::Turnstile};
+use crate::chain;
+use crate::fairness::{self, Fairness};
 use crate::fence::{Fence, FenceError};
 use crate::follow::Source;
 use crate::identity::Identity;
@@ -48,6 +50,12 @@ pub struct Config {
     pub git_commit: String,
     /// When, in RFC 3339; empty if not known.
     pub build_date: String,
+    /// What the priority levels share: as many light requests are served at once.
+    pub seats: u32,
+    /// What is not long-running is answered within this time, and its answer must be read within as much.
+    pub request_timeout: Duration,
+    /// Connections of one listener; further ones wait in the kernel's backlog.
+    pub max_connections: u32,
 }
 
 impl Default for Config {
@@ -60,6 +68,9 @@ impl Default for Config {
             metrics: prometheus::Registry::new(),
             git_commit: String::new(),
             build_date: String::new(),
+            seats: fairness::DEFAULT_SEATS,
+            request_timeout: chain::deadline::DEFAULT,
+            max_connections: crate::serve::MAX_CONNECTIONS,
         }
     }
 }
@@ -90,7 +101,7 @@ struct Shared {
     admission: Admission,
     metrics: Metrics,
     nodes: Nodes,
-    turnstile: Turnstile,
+    fairness: Arc<Fairness>,
     openapi: Documents,
     frames: Frames,
     draining: AtomicBool,
@@ -101,12 +112,13 @@ struct Shared {
 impl Server {
     pub fn open(config: Config, store: Store, env: Env, scope: Scope) -> Result<Self, OpenError> {
         let storage = Storage::new(store);
-        let metrics = Metrics::register(config.metrics.clone())?;
+        let metrics = Metrics::register(&config.metrics)?;
         let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
         let namespaces = Namespaces::start(source);
         let registry = Registry::built_in(quorate_api::resource::table(), config.legacy_apis);
         let authenticator = Authenticator::new(config.pki.as_ref(), &storage, &env)?;
         let authorizer = Authorizer::start(source);
+        let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
         let admission = Admission::new(storage.clone(), authorizer.clone(), env.clone());
         let closing = scope.token().child_token();
         let requests = scope.part("requests");
@@ -121,7 +133,7 @@ impl Server {
             admission,
             metrics,
             nodes,
-            turnstile: Turnstile::default(),
+            fairness,
             openapi: Documents::default(),
             frames: Frames::default(),
             draining: AtomicBool::new(false),
@@ -251,9 +263,8 @@ impl Server {
         &self.0.frames
     }
 
-    /// The bound on requests in flight.
-    pub(crate) fn turnstile(&self) -> &Turnstile {
-        &self.0.turnstile
+    pub(crate) fn fairness(&self) -> &Arc<Fairness> {
+        &self.0.fairness
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {

@@ -9,7 +9,7 @@ use quorate_api::status::{Reason, Status};
 use serde_json::Value;
 use tower::Service;
 
-use crate::inprocess::InProcess;
+use crate::inprocess::{API_SERVER_AGENT, InProcess};
 
 /// Where an object is served.
 #[derive(Clone, Debug)]
@@ -44,11 +44,26 @@ impl Place {
 #[derive(Clone, Debug)]
 pub(super) struct Client {
     service: InProcess,
+    manager: &'static str,
 }
 
 impl Client {
     pub(super) fn new(service: InProcess) -> Self {
-        Self { service }
+        Self { service, manager: API_SERVER_AGENT }
+    }
+
+    /// The same client, whose changes belong to the field manager `name`.
+    pub(super) fn as_manager(&self, name: &'static str) -> Self {
+        Self { service: self.service.clone(), manager: name }
+    }
+
+    /// Server-side apply, with force. That the object is gone is as good.
+    pub(super) async fn apply_status(&self, place: &Place, object: &Value) -> Result<(), Status> {
+        let path = format!("{}/status?force=true&fieldManager={}", place.path(), self.manager);
+        match self.send(Method::PATCH, &path, Some(object)).await {
+            Err(status) if !status.is(Reason::NotFound) => Err(status),
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn get(&self, place: &Place) -> Result<Option<Value>, Status> {
@@ -94,10 +109,12 @@ impl Client {
 
     async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Status> {
         let bytes = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
+        let kind = if method == Method::PATCH { "application/apply-patch+yaml" } else { "application/json" };
         let request = Request::builder()
             .method(method)
             .uri(path)
-            .header(http::header::CONTENT_TYPE, "application/json")
+            .header(http::header::CONTENT_TYPE, kind)
+            .header(http::header::USER_AGENT, self.manager)
             .body(Full::new(bytes))
             .map_err(Status::internal)?;
         let response = match self.service.clone().call(request).await {

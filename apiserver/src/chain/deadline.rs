@@ -7,17 +7,22 @@ use quorate_api::status::Status;
 
 use crate::query::Query;
 
-/// What is not long-running is answered within this time; a caller can only ask for less.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Upstream's default of `--request-timeout`.
+pub(crate) const DEFAULT: Duration = Duration::from_secs(60);
 
-pub(super) fn of(query: &Query) -> Result<Duration, Status> {
+/// Marks an answer that its client must have read within so long.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReadWithin(pub(crate) Duration);
+
+/// A caller can only ask for less than `most`.
+pub(super) fn of(query: &Query, most: Duration) -> Result<Duration, Status> {
     let text = query.get("timeout");
     if text.is_empty() {
-        return Ok(REQUEST_TIMEOUT);
+        return Ok(most);
     }
     match duration(text) {
-        Ok(limit) if limit.is_zero() => Ok(REQUEST_TIMEOUT),
-        Ok(limit) => Ok(limit.min(REQUEST_TIMEOUT)),
+        Ok(limit) if limit.is_zero() => Ok(most),
+        Ok(limit) => Ok(limit.min(most)),
         Err(why) => Err(Status::bad_request(format!("invalid timeout specified in the request URL - time: {why}"))),
     }
 }

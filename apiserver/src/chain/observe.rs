@@ -1,180 +1,187 @@
 //! What is measured and logged of a request.
 
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use http::Response;
+use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::{Response, StatusCode};
+use http_body::{Frame, SizeHint};
 use prometheus::IntGauge;
 use quorate_api::resource::Verb;
 use tracing::Span;
 
-use super::stages::Stages;
-use crate::body::Body;
+use super::stages::{Stage, Stages};
+use crate::body::{Body, BoxError};
 use crate::call::Call;
-use crate::metrics::Metrics;
+use crate::registry::Row;
 use crate::route::{Action, PathMethod, RequestInfo};
+use crate::server::Server;
 
 /// Slower requests are logged with what they were and where the time went.
 const SLOW_REQUEST: Duration = Duration::from_millis(500);
 const COMPONENT: &str = "apiserver";
 
-/// Counts a request from its beginning until its body has been sent, or nobody wants it any more.
-struct InFlight(Vec<IntGauge>);
-
-impl InFlight {
-    fn of(gauges: Vec<IntGauge>) -> Self {
-        for gauge in &gauges {
-            gauge.inc();
-        }
-        Self(gauges)
-    }
-}
-
-impl Drop for InFlight {
-    fn drop(&mut self) {
-        for gauge in &self.0 {
-            gauge.dec();
-        }
-    }
-}
-
-/// One request under observation. Dropped before its end it counts as aborted.
+/// One request under observation, until its answer has been sent or nobody wants it any more.
 pub(crate) struct Observation {
-    metrics: Metrics,
+    server: Server,
     stages: Arc<Stages>,
     verb: &'static str,
-    group: String,
-    version: String,
-    resource: String,
+    /// Only rows that exist become label values: what callers make up must not grow the metrics.
+    row: Option<Arc<Row>>,
     subresource: String,
     scope: &'static str,
     dry_run: &'static str,
-    long_running: bool,
+    kind: Kind,
     uri: String,
     audit_id: String,
-    /// Taken over by the body of the answer.
-    in_flight: Option<InFlight>,
+    /// None until there is an answer; dropped without one the request counts as aborted.
+    code: Option<StatusCode>,
+    sent_bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    ReadOnly,
+    Mutating,
+    LongRunning,
 }
 
 impl Observation {
     pub(crate) fn begin(call: &Call) -> Self {
-        let (info, server) = (&call.info, &call.server);
-        let mut observation = Self {
-            metrics: server.metrics().clone(),
+        let info = &call.info;
+        let row = call.server.registry().row(&info.group_version(), &info.resource).cloned();
+        let has_subresource = row.as_ref().is_some_and(|row| row.subresource(&info.subresource).is_some());
+        let observation = Self {
+            server: call.server.clone(),
             stages: Arc::clone(&call.stages),
-            verb: metric_verb(info),
-            group: String::new(),
-            version: String::new(),
-            resource: String::new(),
-            subresource: String::new(),
-            scope: "",
-            dry_run: "",
-            long_running: super::is_long_running(info),
+            verb: metric_verb(call),
+            subresource: if has_subresource { info.subresource.clone() } else { String::new() },
+            scope: if row.is_some() { scope(info) } else { "" },
+            dry_run: if row.is_some() && call.query.has("dryRun") { "All" } else { "" },
+            row,
+            kind: match (super::is_long_running(info), super::is_read(info)) {
+                (true, _) => Kind::LongRunning,
+                (false, true) => Kind::ReadOnly,
+                (false, false) => Kind::Mutating,
+            },
             uri: loggable(call),
             audit_id: call.audit_id.clone(),
-            in_flight: None,
+            code: None,
+            sent_bytes: 0,
         };
-        // Only rows that exist become label values: what callers make up must not grow the metrics.
-        if let Some(row) = server.registry().row(&info.group_version(), &info.resource) {
-            observation.group.clone_from(&info.group);
-            observation.version.clone_from(&info.version);
-            observation.resource.clone_from(&info.resource);
-            observation.scope = scope(info);
-            if call.query.has("dryRun") {
-                observation.dry_run = "All";
-            }
-            if row.subresource(&info.subresource).is_some() {
-                observation.subresource.clone_from(&info.subresource);
-            }
-        }
-        observation.in_flight = Some(InFlight::of(observation.gauges(info)));
+        observation.in_flight().inc();
         observation
     }
 
-    fn gauges(&self, info: &RequestInfo) -> Vec<IntGauge> {
-        let kind = if self.long_running {
-            "longRunning"
-        } else if super::is_read(info) {
-            "readOnly"
-        } else {
-            "mutating"
-        };
-        let mut gauges = vec![self.metrics.inflight.with_label_values(&[kind])];
-        if self.long_running {
-            let [group, version, resource, subresource] = self.what();
-            let labels = [self.verb, group, version, resource, subresource, self.scope, COMPONENT];
-            gauges.push(self.metrics.long_running.with_label_values(&labels));
+    fn in_flight(&self) -> IntGauge {
+        let metrics = self.server.metrics();
+        match self.kind {
+            Kind::ReadOnly => metrics.inflight.with_label_values(&["readOnly"]),
+            Kind::Mutating => metrics.inflight.with_label_values(&["mutating"]),
+            Kind::LongRunning => metrics.long_running.with_label_values(&self.about()),
         }
-        gauges
     }
 
-    fn what(&self) -> [&str; 4] {
-        [&self.group, &self.version, &self.resource, &self.subresource]
+    fn about(&self) -> [&str; 7] {
+        let names = self.row.as_ref().map(|row| [&*row.resource.group, &row.version, &row.resource.plural]);
+        let [group, version, resource] = names.unwrap_or_default();
+        [self.verb, group, version, resource, &self.subresource, self.scope, COMPONENT]
     }
 
     pub(crate) fn span(&self) -> Span {
         tracing::info_span!("request", audit_id = self.audit_id, verb = self.verb, uri = self.uri)
     }
 
-    /// Counts the answer. Its body may keep streaming after this, and holds the request's place among those in flight.
+    /// Counts the answer; its time and size are counted when its body ends.
     pub(crate) fn end(mut self, response: Response<Body>) -> Response<Body> {
-        let took = self.stages.took();
-        let code = response.status().as_u16();
-        let [group, version, resource, subresource] = self.what();
-        let labels = [self.verb, self.dry_run, group, version, resource, subresource, self.scope, COMPONENT];
-        let code_text = code.to_string();
-        let [verb, dry_run, .., component] = labels;
-        self.metrics
-            .requests
-            .with_label_values(&[
-                verb,
-                dry_run,
-                group,
-                version,
-                resource,
-                subresource,
-                self.scope,
-                component,
-                &code_text,
-            ])
-            .inc();
-        if !self.long_running {
-            self.metrics.latency.with_label_values(&labels).observe(took.as_secs_f64());
-            if took >= SLOW_REQUEST {
-                tracing::warn!(
-                    audit_id = self.audit_id,
-                    verb = self.verb,
-                    uri = self.uri,
-                    code,
-                    took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-                    stages = self.stages.describe(),
-                    "slow request"
-                );
-            }
+        let code = response.status();
+        self.code = Some(code);
+        let (metrics, about) = (self.server.metrics(), self.about());
+        metrics.requests.with_label_values(&[&about[..], &[self.dry_run, code.as_str()]].concat()).inc();
+        if self.stages.passed(Stage::Terminated).is_some() {
+            metrics.terminations.with_label_values(&[&about[..], &[code.as_str()]].concat()).inc();
         }
+        if self.row.as_ref().is_some_and(|row| row.deprecation().is_some()) {
+            let [_, group, version, resource, subresource, ..] = about;
+            metrics.deprecated.with_label_values(&[group, version, resource, subresource, ""]).set(1);
+        }
+        let (took, code) = (self.stages.took(), code.as_u16());
         tracing::debug!(audit_id = self.audit_id, verb = self.verb, uri = self.uri, code, ?took, "request");
-        match self.in_flight.take() {
-            Some(in_flight) => response.map(|body| body.holding(in_flight)),
-            None => response,
+        response.map(|body| Body::boxed(Observed { body, observation: self }))
+    }
+
+    fn sent(&self, code: StatusCode) {
+        let (metrics, about, took) = (self.server.metrics(), self.about(), self.stages.took());
+        metrics.latency.with_label_values(&[&about[..], &[self.dry_run]].concat()).observe(took.as_secs_f64());
+        let worked = took.saturating_sub(self.stages.queued());
+        metrics.sli_latency.with_label_values(&about).observe(worked.as_secs_f64());
+        if self.kind == Kind::ReadOnly {
+            let bytes = u32::try_from(self.sent_bytes).unwrap_or(u32::MAX);
+            metrics.response_sizes.with_label_values(&about).observe(bytes.into());
+        }
+        // Time in a queue is left to the metrics: a flood must not flood the log too.
+        if worked >= SLOW_REQUEST {
+            tracing::warn!(
+                audit_id = self.audit_id,
+                verb = self.verb,
+                uri = self.uri,
+                code = code.as_u16(),
+                took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+                stages = self.stages.describe(),
+                "slow request"
+            );
         }
     }
 }
 
 impl Drop for Observation {
     fn drop(&mut self) {
-        if self.in_flight.is_none() {
-            return;
+        self.in_flight().dec();
+        match self.code {
+            Some(_) if self.kind == Kind::LongRunning => {}
+            Some(code) => self.sent(code),
+            None => {
+                let [labels @ .., _component] = self.about();
+                self.server.metrics().aborted.with_label_values(&labels).inc();
+                let stages = self.stages.describe();
+                tracing::debug!(
+                    audit_id = self.audit_id,
+                    verb = self.verb,
+                    uri = self.uri,
+                    stages,
+                    "the caller went away"
+                );
+            }
         }
-        let [group, version, resource, subresource] = self.what();
-        let labels = [self.verb, group, version, resource, subresource, self.scope];
-        self.metrics.aborted.with_label_values(&labels).inc();
-        tracing::debug!(
-            audit_id = self.audit_id,
-            verb = self.verb,
-            uri = self.uri,
-            stages = self.stages.describe(),
-            "the caller went away"
-        );
+    }
+}
+
+struct Observed {
+    body: Body,
+    observation: Observation,
+}
+
+impl http_body::Body for Observed {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(context);
+        if let Poll::Ready(Some(Ok(frame))) = &polled {
+            self.observation.sent_bytes += frame.data_ref().map_or(0, Bytes::len);
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 
@@ -185,7 +192,9 @@ fn loggable(call: &Call) -> String {
 }
 
 /// As upstream's metrics name it: streams that take over the connection are one verb whatever their method.
-fn metric_verb(info: &RequestInfo) -> &'static str {
+fn metric_verb(call: &Call) -> &'static str {
+    let info = &call.info;
+    let is_apply = |kind: &http::HeaderValue| kind.as_bytes().starts_with(b"application/apply-patch+");
     if info.is_resource && matches!(info.subresource.as_str(), "attach" | "exec" | "portforward" | "proxy") {
         return "CONNECT";
     }
@@ -195,15 +204,16 @@ fn metric_verb(info: &RequestInfo) -> &'static str {
         Action::Resource(Verb::Watch) => "WATCH",
         Action::Resource(Verb::Create) | Action::Path(PathMethod::Post) => "POST",
         Action::Resource(Verb::Update) | Action::Path(PathMethod::Put) => "PUT",
+        Action::Resource(Verb::Patch) if call.parts.headers.get(CONTENT_TYPE).is_some_and(is_apply) => "APPLY",
         Action::Resource(Verb::Patch) | Action::Path(PathMethod::Patch) => "PATCH",
         Action::Resource(Verb::Delete) | Action::Path(PathMethod::Delete) => "DELETE",
-        Action::Resource(Verb::DeleteCollection) => "DELETECOLLECTION",
+        Action::Resource(Verb::DeleteCollection) => "DELETE",
         Action::Path(PathMethod::Head | PathMethod::Options) | Action::Unknown => "OTHER",
     }
 }
 
 fn scope(info: &RequestInfo) -> &'static str {
-    if !info.name.is_empty() {
+    if !info.name.is_empty() || info.action == Action::Resource(Verb::Create) {
         "resource"
     } else if info.namespace.is_empty() {
         "cluster"

@@ -11,18 +11,25 @@ use quorate_env::clock::Instant;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     Authenticated,
+    Queued,
+    Seated,
     Authorized,
     Decoded,
     Admitted,
     Committed,
+    /// Shed, or past its deadline.
+    Terminated,
 }
 
-const STAGES: [(Stage, &str); 5] = [
+const STAGES: [(Stage, &str); 8] = [
     (Stage::Authenticated, "authenticated"),
+    (Stage::Queued, "queued"),
+    (Stage::Seated, "seated"),
     (Stage::Authorized, "authorized"),
     (Stage::Decoded, "decoded"),
     (Stage::Admitted, "admitted"),
     (Stage::Committed, "committed"),
+    (Stage::Terminated, "terminated"),
 ];
 
 /// When each point was last passed, in microseconds since the request's start.
@@ -46,6 +53,17 @@ impl Stages {
         let micros = u64::try_from(self.took().as_micros()).unwrap_or(u64::MAX);
         // Zero means that it was not passed.
         self.passed[stage as usize].store(micros.max(1), Ordering::Relaxed);
+    }
+
+    /// When a point was passed, since the request's start.
+    pub(crate) fn passed(&self, stage: Stage) -> Option<Duration> {
+        Some(Duration::from_micros(self.passed[stage as usize].load(Ordering::Relaxed))).filter(|time| !time.is_zero())
+    }
+
+    /// The time that the request has spent waiting for seats.
+    pub(crate) fn queued(&self) -> Duration {
+        let left = self.passed(Stage::Seated).or(self.passed(Stage::Terminated)).unwrap_or_default();
+        self.passed(Stage::Queued).map_or(Duration::ZERO, |entered| left.saturating_sub(entered))
     }
 
     /// `authenticated=0.1ms authorized=0.2ms …`, each since the request's start.

@@ -1,37 +1,32 @@
 //! The kinds of the flowcontrol group: which requests wait in which queue.
 
+mod level;
+mod schema;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
+use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use serde_json::Value;
 
-use super::defaulting::{default_value, ensure, with};
+use super::defaulting::{default_number, default_value, ensure, with};
 use super::display::{AGE, NAME, NONE, age, field, items_at, name, number_at, or, text, text_at};
 use super::int_or_percent::shown;
 use super::rules::{At, Errors};
 use super::strategy::{Generation, Strategy};
+use crate::fairness::defaults;
 
 const PRECEDENCE: i64 = 1000;
 const SHARES: i64 = 30;
-const MAX_PRECEDENCE: i64 = 10_000;
-const TYPES: &[&str] = &["Exempt", "Limited"];
 
 pub(crate) static FLOW_SCHEMA: Strategy = Strategy {
-    default: |schema| default_value(ensure(schema.as_map_mut(), "spec"), "matchingPrecedence", PRECEDENCE),
-    validate_create: |schema| {
-        let mut errors = Errors::default();
-        let spec = At::top(schema, "spec");
-        let precedence = spec.field("matchingPrecedence");
-        if precedence.number() <= 0 {
-            errors.invalid_value(&precedence, precedence.number(), "must be a positive value");
-        } else if precedence.number() > MAX_PRECEDENCE {
-            errors.invalid(&precedence, format!("must not be greater than {MAX_PRECEDENCE}"));
-        }
-        let level = spec.field("priorityLevelConfiguration").field("name");
-        if level.is_empty() {
-            errors.required(&level, "must reference a priority level");
-        }
-        errors.into_vec()
-    },
+    default: |schema| default_number(ensure(schema.as_map_mut(), "spec"), "matchingPrecedence", PRECEDENCE),
+    validate_create: schema::validate,
+    validate_update: |new, _| schema::validate(new),
+    validate_status,
     columns: &[
         NAME,
         text("PriorityLevel", "The level its requests belong to."),
@@ -44,6 +39,23 @@ pub(crate) static FLOW_SCHEMA: Strategy = Strategy {
     generation: Generation::OnSpecChange,
     ..Strategy::DEFAULT
 };
+
+fn validate_status(new: &Object, _old: &Object) -> Vec<FieldError> {
+    let (mut errors, mut seen) = (Errors::default(), BTreeSet::new());
+    for kind in At::top(new, "status").field("conditions").items().map(|condition| condition.field("type")) {
+        if !seen.insert(kind.text()) {
+            errors.duplicate_value(&kind, kind.text());
+        }
+        errors.need(&kind);
+    }
+    errors.into_vec()
+}
+
+/// The spec that `object` must have, if it has the name of a mandatory one among `defaults`.
+fn fixed_spec<'a>(object: &Object, defaults: &'a [Value]) -> Option<&'a Value> {
+    let found = defaults.iter().find(|default| defaults::name(default) == object.name());
+    found.filter(|_| defaults::is_mandatory(object.name())).map(|default| &default["spec"])
+}
 
 fn schema_cells(schema: &Object, now: Timestamp) -> Vec<Value> {
     let conditions = items_at(schema, "/status/conditions");
@@ -60,21 +72,9 @@ fn schema_cells(schema: &Object, now: Timestamp) -> Vec<Value> {
 
 pub(crate) static PRIORITY_LEVEL: Strategy = Strategy {
     default: default_level,
-    validate_create: |level| {
-        let mut errors = Errors::default();
-        let spec = At::top(level, "spec");
-        errors.one_of(&spec.field("type"), TYPES);
-        match spec.field("type").text() {
-            "Limited" if !spec.field("limited").is_set() => {
-                errors.required(&spec.field("limited"), "must not be empty when type is Limited");
-            }
-            "Exempt" if spec.field("limited").is_set() => {
-                errors.forbidden(&spec.field("limited"), "must be nil if the type is not Limited");
-            }
-            _ => {}
-        }
-        errors.into_vec()
-    },
+    validate_create: level::validate,
+    validate_update: |new, _| level::validate(new),
+    validate_status,
     columns: &[
         NAME,
         text("Type", "Whether its requests are limited."),
@@ -91,13 +91,17 @@ pub(crate) static PRIORITY_LEVEL: Strategy = Strategy {
 
 fn default_level(level: &mut Object) {
     let spec = ensure(level.as_map_mut(), "spec");
+    with(spec, "exempt", |exempt| {
+        default_value(exempt, "nominalConcurrencyShares", 0);
+        default_value(exempt, "lendablePercent", 0);
+    });
     with(spec, "limited", |limited| {
         default_value(limited, "nominalConcurrencyShares", SHARES);
         default_value(limited, "lendablePercent", 0);
         with(limited, "limitResponse", |response| {
             with(response, "queuing", |queuing| {
                 for (name, value) in [("queues", 64), ("handSize", 8), ("queueLengthLimit", 50)] {
-                    default_value(queuing, name, value);
+                    default_number(queuing, name, value);
                 }
             });
         });

@@ -11,9 +11,47 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 use crate::world::{CONFIG_MAPS, World};
 
-async fn metric(world: &World, line: &str) -> Option<String> {
+pub(crate) async fn metric(world: &World, line: &str) -> Option<String> {
     let text = String::from_utf8(world.get("/metrics").await.expect(200).body.to_vec()).unwrap();
     text.lines().find_map(|own| own.strip_prefix(line)).map(|value| value.trim().to_owned())
+}
+
+/// Waits until a series has a value.
+pub(crate) async fn await_metric(world: &World, line: &str, value: &str) {
+    let clock = &world.server.env().clock;
+    let reached = async {
+        while metric(world, line).await.as_deref() != Some(value) {
+            clock.sleep(Duration::from_millis(50)).await;
+        }
+    };
+    let is_reached = clock.timeout(Duration::from_secs(60), reached).await.is_ok();
+    assert!(is_reached, "{line} is {:?}, not {value}", metric(world, line).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn requests_watches_and_storage_are_counted_under_upstreams_names() {
+    let world = World::new().await;
+    world.config_map("c", &serde_json::json!({})).await.expect(201);
+    let size = world.get(&format!("{CONFIG_MAPS}/c")).await.expect(200).body.len();
+    world.get(CONFIG_MAPS).await.expect(200);
+    let event = world.get(&format!("{CONFIG_MAPS}?watch=1&timeoutSeconds=1")).await.expect(200).body.len();
+    let get = r#"{component="apiserver",group="",resource="configmaps",scope="resource",subresource="",verb="GET",version="v1"}"#;
+    let watched = r#"{group="",resource="configmaps",version="v1"}"#;
+    let stored = |operation| format!(r#"{{group="",operation="{operation}",resource="configmaps"}}"#);
+    for (name, labels, value) in [
+        ("apiserver_request_sli_duration_seconds_count", get, 1),
+        ("apiserver_response_sizes_sum", get, size),
+        ("apiserver_watch_events_total", watched, 1),
+        ("apiserver_watch_events_sizes_sum", watched, event),
+        ("apiserver_storage_objects", r#"{resource="configmaps"}"#, 1),
+        ("apiserver_storage_objects", r#"{resource="deployments.apps"}"#, 0),
+        ("apiserver_resource_objects", r#"{group="",resource="namespaces"}"#, 1),
+        ("etcd_requests_total", &stored("create"), 1),
+        ("etcd_requests_total", &stored("list"), 1),
+        ("etcd_request_duration_seconds_count", &stored("get"), 1),
+    ] {
+        assert_eq!(metric(&world, &format!("{name}{labels}")).await, Some(value.to_string()), "{name}{labels}");
+    }
 }
 
 const WATCHES: &str = "apiserver_longrunning_requests{component=\"apiserver\",group=\"\",resource=\"configmaps\",\
@@ -22,17 +60,14 @@ const WATCHES: &str = "apiserver_longrunning_requests{component=\"apiserver\",gr
 #[tokio::test(start_paused = true)]
 async fn a_watch_is_in_flight_until_it_ends() {
     let world = World::new().await;
-    let in_flight = "apiserver_current_inflight_requests{request_kind=\"longRunning\"}";
     let response = world.open(&format!("{CONFIG_MAPS}?watch=1"), &[]).await;
     assert_eq!(response.status(), 200);
-    assert_eq!(metric(&world, in_flight).await.as_deref(), Some("1"));
     assert_eq!(metric(&world, WATCHES).await.as_deref(), Some("1"));
     drop(response);
-    assert_eq!(metric(&world, in_flight).await.as_deref(), Some("0"));
     assert_eq!(metric(&world, WATCHES).await.as_deref(), Some("0"));
     let short = world.open(&format!("{CONFIG_MAPS}?watch=1&timeoutSeconds=1"), &[]).await;
     short.into_body().collect().await.unwrap();
-    assert_eq!(metric(&world, in_flight).await.as_deref(), Some("0"));
+    assert_eq!(metric(&world, WATCHES).await.as_deref(), Some("0"));
 }
 
 #[tokio::test(start_paused = true)]

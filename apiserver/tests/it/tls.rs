@@ -23,10 +23,18 @@ const AGES: jiff::SignedDuration = jiff::SignedDuration::from_hours(24 * 400);
 
 /// A ready server on a port of its own; it reads its time from `env`, and shows a certificate that is valid today.
 pub(crate) async fn served(dir: &Path, env: Env) -> (Arc<Pki>, std::net::SocketAddr, Scope, World) {
+    served_with(dir, env, Config::default()).await
+}
+
+pub(crate) async fn served_with(
+    dir: &Path,
+    env: Env,
+    config: Config,
+) -> (Arc<Pki>, std::net::SocketAddr, Scope, World) {
     let pki = Arc::new(Pki::open_or_create(dir, &Env::real()).unwrap());
     let scope = Scope::root("test");
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-    let config = Config { pki: Some(Arc::new(Pki::open(dir, &env).unwrap())), ..Config::default() };
+    let config = Config { pki: Some(Arc::new(Pki::open(dir, &env).unwrap())), ..config };
     let server = Server::open(config, store, env.clone(), scope.child("api")).unwrap();
     bootstrap::start(&server, &scope.child("bootstrap"));
     let ready = async {
@@ -75,7 +83,7 @@ pub(crate) async fn connect_as(
 }
 
 /// The status line's code and the body of one GET, with or without a client certificate.
-async fn get(pki: &Pki, address: std::net::SocketAddr, client: Option<&Leaf>, path: &str) -> (u16, String) {
+pub(crate) async fn get(pki: &Pki, address: std::net::SocketAddr, client: Option<&Leaf>, path: &str) -> (u16, String) {
     ask(pki, address, client, path, "").await
 }
 

@@ -66,6 +66,11 @@ impl Writer<'_> {
         op: Op,
         guards: Guards,
     ) -> Result<Step<Revision>, Refused> {
+        let operation = match (&object, &op) {
+            (_, Op::Delete { .. }) => "delete",
+            (Compare::Absent { .. }, _) => "create",
+            _ => "update",
+        };
         let fence = self.call.fence.as_ref();
         let fenced = usize::from(fence.is_some());
         let spaced = usize::from(namespace.is_some());
@@ -76,7 +81,11 @@ impl Writer<'_> {
             then: [op].into_iter().chain(guards.ops).collect(),
             numbering: Numbering::PerObject,
         };
-        let outcome = self.call.server.storage().commit(transaction).await.map_err(Refused::ByStore)?;
+        let server = &self.call.server;
+        let outcome = server
+            .measured(operation, self.row, server.storage().commit(transaction))
+            .await
+            .map_err(Refused::ByStore)?;
         self.call.stages.pass(Stage::Committed);
         match &outcome {
             Outcome::Committed { revision, results } => {

@@ -1,0 +1,104 @@
+//! Clients that do not ask, do not finish asking, or do not read, over real connections.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use http::Request;
+use http_body_util::{BodyExt, Empty};
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate_apiserver::Config;
+use quorate_apiserver::pki::Pki;
+use quorate_env::{Env, Scope};
+use serde_json::json;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::requests::await_metric;
+use crate::tls::{connect, connect_as, get, served_with};
+use crate::world::CONFIG_MAPS;
+
+const SEATED: &str =
+    r#"apiserver_flowcontrol_current_executing_requests{flow_schema="global-default",priority_level="global-default"}"#;
+const DEADLINE: Duration = Duration::from_secs(50);
+
+/// An administrator's connection whose streams each take little before they are read.
+async fn http2(pki: &Pki, address: SocketAddr, scope: &Scope) -> SendRequest<Empty<Bytes>> {
+    let stream = TokioIo::new(connect_as(pki, address, Some(&pki.admin().unwrap()), &["h2"]).await);
+    let handshake = Builder::new(TokioExecutor::new()).initial_stream_window_size(1024).handshake(stream).await;
+    let (sender, connection) = handshake.unwrap();
+    scope.spawn_until_cancelled("connection", async move { connection.await.unwrap_or_default() });
+    sender
+}
+
+fn request(query: &str) -> Request<Empty<Bytes>> {
+    Request::get(format!("https://kubernetes{CONFIG_MAPS}?{query}")).body(Empty::new()).unwrap()
+}
+
+#[tokio::test]
+async fn whoever_stalls_is_left_at_the_deadline() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let config = Config { request_timeout: Duration::from_secs(5), ..Config::default() };
+    let (pki, address, scope, world) = served_with(&home.path().join("pki"), env.clone(), config).await;
+    world.namespace("a").await;
+    for index in 0..16 {
+        world.config_map(&format!("c{index}"), &json!({"k": "x".repeat(1_000_000)})).await.expect(201);
+    }
+    let admin = pki.admin().unwrap();
+    let mut stalled = Vec::new();
+    let head = format!("{CONFIG_MAPS} HTTP/1.1\r\nHost: kubernetes\r\n");
+    let half_a_body = format!("POST {head}Content-Type: application/json\r\nContent-Length: 9\r\n\r\n{{");
+    for sent in [String::new(), format!("GET {head}"), half_a_body, format!("GET {head}\r\n")] {
+        let mut stream = connect(&pki, address, Some(&admin)).await;
+        stream.write_all(sent.as_bytes()).await.unwrap();
+        stalled.push(stream);
+    }
+    let mut sender = http2(&pki, address, &scope).await;
+    let watch = sender.send_request(request("watch=1&fieldSelector=metadata.name%3Dlate")).await.unwrap();
+    let list = sender.send_request(request("")).await.unwrap();
+    assert_eq!(get(&pki, address, Some(&admin), "/api/v1/namespaces").await.0, 200);
+
+    await_metric(&world, SEATED, "0").await;
+    assert!(list.collect().await.is_err(), "its stream was reset");
+    world.config_map("late", &json!({})).await.expect(201);
+    assert!(watch.into_body().frame().await.unwrap().is_ok(), "the watch on the same connection goes on");
+    for (mut stream, begin) in stalled.into_iter().zip(["", "", "HTTP/1.1 504", "HTTP/1.1 200"]) {
+        let mut received = Vec::new();
+        drop(env.clock.timeout(DEADLINE, stream.read_to_end(&mut received)).await.expect("the server closes it"));
+        assert_eq!(String::from_utf8_lossy(&received[..received.len().min(12)]), begin);
+        assert!(received.len() < 16_000_000);
+    }
+    scope.cancel();
+}
+
+#[tokio::test]
+async fn silent_connections_and_idle_watches_keep_nobody_out() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let config = Config { max_connections: 16, request_timeout: 10 * DEADLINE, ..Config::default() };
+    let (pki, address, scope, world) = served_with(&home.path().join("pki"), env.clone(), config).await;
+    world.namespace("a").await;
+    let mut watches = Vec::new();
+    for _ in 0..3 {
+        let mut sender = http2(&pki, address, &scope).await;
+        for _ in 0..9 {
+            watches.extend(join_all((0..100).map(|_| sender.send_request(request("watch=1")))).await);
+        }
+    }
+    let served = async {
+        let mut silent = Vec::new();
+        for _ in 0..32 {
+            silent.push((TcpStream::connect(address).await.unwrap(), connect(&pki, address, None).await));
+        }
+        get(&pki, address, Some(&pki.admin().unwrap()), CONFIG_MAPS).await.0
+    };
+    assert_eq!(env.clock.timeout(DEADLINE, served).await.unwrap(), 200);
+    await_metric(&world, SEATED, "0").await;
+    world.config_map("c", &json!({})).await.expect(201);
+    for watch in watches {
+        let first = watch.unwrap().into_body().frame().await.unwrap().unwrap().into_data().unwrap();
+        assert!(first.starts_with(b"{"), "{first:?}");
+    }
+    scope.cancel();
+}
