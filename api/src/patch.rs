@@ -9,6 +9,7 @@ pub mod strategic;
 #[cfg(test)]
 mod tests;
 
+use serde_json::Value;
 use thiserror::Error;
 
 /// Why a patch was not applied.
@@ -20,10 +21,13 @@ pub enum PatchError {
     /// A patch that asks for something its format does not allow (400).
     #[error("{0}")]
     Invalid(String),
+    /// A strategic patch that cannot be merged; upstream gives these no reason (500).
+    #[error("{0}")]
+    Unmergeable(String),
     /// More operations than allowed (413).
     #[error("The allowed maximum operations in a JSON patch is {max}, got {found}")]
     TooManyOperations { max: usize, found: usize },
-    /// The copies of a patch would grow the object too far (413).
+    /// The copies of a patch would grow the object too far (422).
     #[error("Unable to complete the copy, the accumulated size increase of copy is {found}, exceeding the limit {max}")]
     CopiesTooLarge { max: usize, found: usize },
     /// The patch does not fit the current value (422).
@@ -39,8 +43,23 @@ impl PatchError {
     pub fn code(&self) -> u16 {
         match self {
             Self::Malformed(_) | Self::Invalid(_) => 400,
-            Self::TooManyOperations { .. } | Self::CopiesTooLarge { .. } => 413,
-            Self::DoesNotApply(_) | Self::TestFailed { .. } => 422,
+            Self::TooManyOperations { .. } => 413,
+            Self::DoesNotApply(_) | Self::TestFailed { .. } | Self::CopiesTooLarge { .. } => 422,
+            Self::Unmergeable(_) => 500,
+        }
+    }
+}
+
+/// A value as Go prints it: `map[a:[x 1] b:<nil>]`.
+pub fn go_text(value: &Value) -> String {
+    match value {
+        Value::Null => "<nil>".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Bool(_) | Value::Number(_) => value.to_string(),
+        Value::Array(items) => format!("[{}]", items.iter().map(go_text).collect::<Vec<_>>().join(" ")),
+        Value::Object(map) => {
+            let pairs: Vec<String> = map.iter().map(|(key, value)| format!("{key}:{}", go_text(value))).collect();
+            format!("map[{}]", pairs.join(" "))
         }
     }
 }

@@ -38,6 +38,8 @@ pub struct Field {
     /// The type of the value, or of each element of a list or map.
     pub of: FieldType,
     pub presence: Presence,
+    /// Go writes `null` where it is unset: a time that is no pointer, a pointer or a list without `omitempty`.
+    pub(crate) is_null_when_unset: bool,
     pub list: ListKind,
     pub patch: Patch,
     /// The declared default, as JSON text.

@@ -487,10 +487,16 @@ fn classify(error: kube::Error) -> Failure {
     }
     match status.code {
         409 => Failure::Conflict(status.message.clone()),
+        422 if names_another_uid(&status) => Failure::Conflict(status.message.clone()),
         429 | 500 => Failure::Busy(status.message.clone()),
         408 | 501..=599 => Failure::FateUnknown(status.message.clone()),
         _ => Failure::Refused(status.message.clone()),
     }
+}
+
+/// A patch that carries the uid of an object since replaced is refused as a change of the uid.
+fn names_another_uid(status: &Status) -> bool {
+    status.details.iter().flat_map(|details| &details.causes).any(|cause| cause.field == "metadata.uid")
 }
 
 fn names_ending_namespace(status: &Status) -> bool {

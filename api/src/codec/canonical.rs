@@ -7,7 +7,7 @@ use crate::schema::{Field, FieldType, Presence, Shape, Type};
 
 /// Brings a built-in object into its normal form, the one Go's types would print: scalars normalised, fields the type
 /// does not have dropped, zero values dropped where they mean "absent", fields that are always printed added with
-/// their zero value. `null` counts as absent. Values kept as they are (`RawExtension` and the like) are not touched.
+/// their zero value or `null`, which counts as absent. Values kept as they are (`RawExtension` and the like) are not touched.
 ///
 /// It runs after defaulting, which must see what the user left out. A zero is kept where Go has a pointer: `replicas: 0`.
 pub fn canonicalize(schema: &'static Type, value: &mut Value) -> Result<(), DecodeError> {
@@ -41,14 +41,16 @@ fn message(of: &'static Type, object: &mut Map<String, Value>, root: bool, depth
         let Some(field) = fields.next_if(|field| field.name == name) else {
             return !value.is_null() && type_meta && matches!(name.as_str(), "apiVersion" | "kind");
         };
-        if value.is_null() {
+        // Upstream stores protobuf, in which an empty list is no list.
+        let is_empty_list = field.shape == Shape::List && value.as_array().is_some_and(Vec::is_empty);
+        if value.is_null() || (is_empty_list && field.is_null_when_unset) {
             print(field);
             return false;
         }
         if outcome.is_ok() {
             outcome = whole_field(of, field, value, depth);
         }
-        !is_absent(field, value)
+        field.is_null_when_unset || !is_absent(field, value)
     });
     outcome?;
     fields.for_each(print);
@@ -138,9 +140,9 @@ pub(super) fn is_absent(field: &Field, value: &Value) -> bool {
 fn always_printed(field: &Field) -> Option<Value> {
     let message = field.shape == Shape::One && matches!(field.of, FieldType::Message(_) | FieldType::Quantity);
     match (field.presence, field.shape) {
+        _ if field.is_null_when_unset => Some(Value::Null),
         (Presence::Always | Presence::OmitEmpty, Shape::One) if message => Some(normal::zero(field.of)),
         (Presence::Always, Shape::One) => Some(normal::zero(field.of)).filter(is_plain),
-        // Go prints `null`; an empty list means the same to every client, and some refuse the null.
         (Presence::Always, Shape::List) => Some(Value::Array(Vec::new())),
         (Presence::Always, Shape::Map) => Some(Value::Object(Map::new())),
         (Presence::Pointer | Presence::OmitEmpty | Presence::OmitZero, _) => None,

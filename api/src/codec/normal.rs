@@ -110,6 +110,7 @@ pub(super) fn type_meta(name: &str) -> Option<&'static Field> {
             shape: Shape::One,
             of: FieldType::String,
             presence: Presence::OmitEmpty,
+            is_null_when_unset: false,
             list: ListKind::Unset,
             patch: Patch { merge: false, replace: false, retain_keys: false, merge_key: None },
             default: None,

@@ -94,7 +94,7 @@ impl<'a> Operation<'a> {
                 path.replace(document, value.clone())
             }
             Self::Test { path, value } => {
-                let found = path.find(document).unwrap_or(&Value::Null);
+                let found = path.value_in(document, "test")?;
                 if same(found, value.unwrap_or(&Value::Null)) {
                     Ok(())
                 } else {
@@ -116,7 +116,7 @@ impl<'a> Operation<'a> {
                 path.insert(document, value, "move")
             }
             Self::Copy { from, path } => {
-                let value = from.take_copy(document)?;
+                let value = from.value_in(document, "copy")?.clone();
                 *copied += value.to_string().len();
                 if *copied > MAX_COPY_BYTES {
                     return Err(PatchError::CopiesTooLarge { max: MAX_COPY_BYTES, found: *copied });
@@ -131,8 +131,8 @@ impl<'a> Operation<'a> {
 fn text<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<&'a str, PatchError> {
     match fields.get(name) {
         Some(Value::String(text)) => Ok(text),
-        Some(_) => Err(PatchError::Malformed(format!("\"{name}\" of a JSON patch operation must be a string"))),
-        None => Err(PatchError::Malformed(format!("a JSON patch operation has no \"{name}\""))),
+        Some(_) => Err(PatchError::DoesNotApply(format!("\"{name}\" of a JSON patch operation must be a string"))),
+        None => Err(PatchError::DoesNotApply(format!("a JSON patch operation has no \"{name}\""))),
     }
 }
 
@@ -218,14 +218,14 @@ impl<'a> Pointer<'a> {
     }
 
     /// A field that is not there counts as null.
-    fn take_copy(&self, document: &Value) -> Result<Value, PatchError> {
+    fn value_in<'d>(&self, document: &'d Value, operation: &str) -> Result<&'d Value, PatchError> {
         if let Some(found) = self.find(document) {
-            return Ok(found.clone());
+            return Ok(found);
         }
         let parents = self.tokens.split_last().map_or(&[][..], |(_, parents)| parents);
         match Self::find_at(parents, document) {
-            Some(Value::Object(_)) => Ok(Value::Null),
-            Some(_) | None => Err(self.missing("copy")),
+            Some(Value::Object(_)) => Ok(&Value::Null),
+            Some(_) | None => Err(self.missing(operation)),
         }
     }
 
@@ -269,13 +269,8 @@ impl<'a> Pointer<'a> {
 
 /// An index below `length`; negative ones count back from it.
 fn index(token: &str, length: usize) -> Option<usize> {
-    let digits = token.strip_prefix('-').unwrap_or(token);
-    let plain = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    if !plain || (digits.len() > 1 && digits.starts_with('0')) {
-        return None;
-    }
-    let number: usize = digits.parse().ok()?;
-    let at = if token.starts_with('-') { length.checked_sub(number)? } else { number };
+    let number: isize = token.parse().ok()?;
+    let at = if number < 0 { length.checked_add_signed(number)? } else { number.unsigned_abs() };
     (at < length).then_some(at)
 }
 

@@ -1,6 +1,6 @@
 //! Strategic merge patch: a merge patch that knows which lists merge, and by which field.
 //!
-//! Directives: `$patch: replace|delete|merge` in an object or a list element, `$retainKeys`,
+//! Directives: `$patch: replace|delete` in an object or a list element, `$retainKeys`,
 //! `$deleteFromPrimitiveList/FIELD` and `$setElementOrder/FIELD` beside a field. Merged lists keep the patch's order for
 //! what the patch names and the current order for the rest ([`order`]).
 
@@ -11,13 +11,13 @@ mod tests;
 
 use serde_json::{Map, Value};
 
-use super::PatchError;
+use super::{PatchError, go_text};
 use crate::schema::{Field, FieldType, Shape, Type};
 
 const PATCH: &str = "$patch";
 const RETAIN_KEYS: &str = "$retainKeys";
-const DELETE_FROM_LIST: &str = "$deleteFromPrimitiveList/";
-const ELEMENT_ORDER: &str = "$setElementOrder/";
+const DELETE_FROM_LIST: &str = "$deleteFromPrimitiveList";
+const ELEMENT_ORDER: &str = "$setElementOrder";
 
 /// The current value with the patch merged in. Fields the schema does not have merge as in a plain merge patch; the
 /// check of the result reports them.
@@ -55,22 +55,36 @@ fn merge_object(current: &mut Map<String, Value>, patch: &Map<String, Value>, of
             current.clear();
             return Ok(());
         }
-        Directive::Replace => current.clear(),
+        Directive::Replace => {
+            current.clone_from(patch);
+            current.remove(PATCH);
+            return Ok(());
+        }
     }
     retain_keys(current, patch)?;
+    let mut deletions = Vec::new();
     for (name, change) in patch {
-        if let Some(field) = name.strip_prefix(DELETE_FROM_LIST) {
-            list::delete_scalars(current, field, change)?;
-        } else if !name.starts_with('$') {
-            merge_field(current, name, change, patch, of)?;
-        } else if let Some(field) = name.strip_prefix(ELEMENT_ORDER) {
+        if let Some(field) = directed_field(name, DELETE_FROM_LIST, "primitive")? {
+            deletions.push((field, change));
+        } else if let Some(field) = directed_field(name, ELEMENT_ORDER, "setElementOrder")? {
             // Beside a list of the same patch, the list's own merge orders it.
             if !patch.contains_key(field) {
                 merge_field(current, field, &Value::Array(Vec::new()), patch, of)?;
             }
+        } else if name != RETAIN_KEYS {
+            merge_field(current, name, change, patch, of)?;
         }
     }
+    for (field, scalars) in deletions {
+        list::delete_scalars(current, field, scalars);
+    }
     Ok(())
+}
+
+/// The field in `DIRECTIVE/FIELD`; `list` is what a refusal calls the directive.
+fn directed_field<'a>(name: &'a str, directive: &str, list: &str) -> Result<Option<&'a str>, PatchError> {
+    let malformed = || PatchError::Invalid(format!("invalid patch format of {list} list"));
+    name.strip_prefix(directive).map(|rest| rest.strip_prefix('/').ok_or_else(malformed)).transpose()
 }
 
 fn merge_field(
@@ -106,7 +120,7 @@ fn merge_field(
             current.insert(name.to_owned(), Value::Object(merged));
         }
         Value::Array(change) => {
-            let order = patch.get(&format!("{ELEMENT_ORDER}{name}"));
+            let order = patch.get(&format!("{ELEMENT_ORDER}/{name}"));
             let merges = field.is_some_and(|field| field.shape == Shape::List && field.patch.merge);
             if let Some(field) = field.filter(|_| merges) {
                 if let Some(Value::Array(before)) = current.get_mut(name) {
@@ -117,6 +131,8 @@ fn merge_field(
                 }
             } else if patch.contains_key(name) {
                 current.insert(name.to_owned(), Value::Array(change.clone()));
+            } else if let (Some(field), Some(Value::Array(before))) = (field, current.get_mut(name)) {
+                *before = list::merge(std::mem::take(before), &[], order, field)?;
             }
         }
         Value::Bool(_) | Value::Number(_) | Value::String(_) => {
@@ -138,17 +154,19 @@ fn taken(value: &Value) -> Option<Value> {
 }
 
 fn taken_fields(fields: &Map<String, Value>) -> Map<String, Value> {
-    let own = fields.iter().filter(|(name, value)| !name.starts_with('$') && !value.is_null());
+    let own = fields.iter().filter(|(_, value)| !value.is_null());
     own.filter_map(|(name, value)| Some((name.clone(), taken(value)?))).collect()
 }
 
 fn directive(patch: &Map<String, Value>) -> Result<Directive, PatchError> {
     match patch.get(PATCH) {
         None => Ok(Directive::Merge),
-        Some(Value::String(text)) if text == "merge" => Ok(Directive::Merge),
         Some(Value::String(text)) if text == "replace" => Ok(Directive::Replace),
         Some(Value::String(text)) if text == "delete" => Ok(Directive::Delete),
-        Some(other) => Err(PatchError::Invalid(format!("unknown patch type: {other}"))),
+        Some(other) => {
+            let (other, map) = (go_text(other), go_text(&patch.clone().into()));
+            Err(PatchError::Unmergeable(format!("unknown patch type: {other} in map: {map}")))
+        }
     }
 }
 

@@ -110,11 +110,20 @@ fn row(line: &'static str, resolve: &mut impl FnMut(&str) -> Option<TypeRef>) ->
         flags if flags.contains('o') => Presence::OmitEmpty,
         _ => Presence::Always,
     };
+    let of = field_type(element, resolve)?;
+    let is_null_when_unset = match (presence, shape) {
+        (Presence::Pointer, _) => !flags.contains(['o', 'z']),
+        (Presence::Always | Presence::OmitEmpty, Shape::One) => matches!(of, FieldType::Time | FieldType::MicroTime),
+        // The server never leaves the items of a list kind unset.
+        (Presence::Always, _) => name != "items",
+        (Presence::OmitEmpty | Presence::OmitZero, _) => false,
+    };
     let field = Field {
         name,
         shape,
-        of: field_type(element, resolve)?,
+        of,
         presence,
+        is_null_when_unset,
         list: list_kind(list),
         patch: patch_of(patch),
         default: Some(default).filter(|text| !text.is_empty()),

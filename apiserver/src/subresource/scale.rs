@@ -29,7 +29,7 @@ use crate::storage::{Stored, stored_status};
 use crate::table::{self, Include};
 use crate::verb::apply::{Configuration, is_apply, set_managers};
 use crate::verb::options::WriteOptions;
-use crate::verb::patch::{Patch, refused};
+use crate::verb::patch::Patch;
 use crate::verb::update::check_path;
 use crate::verb::write::owners::{self, managers_of};
 use crate::verb::write::{Part, Writer};
@@ -71,27 +71,20 @@ async fn put(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response<B
 }
 
 async fn patch(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response<Body>, Status> {
-    let options = WriteOptions::parse(&call.query, "PatchOptions")?;
     let kind = scale_kind();
     let is_apply = is_apply(call);
-    WriteOptions::check_patch(&call.query, is_apply)?;
+    let options = WriteOptions::of_patch(&call.query, is_apply)?;
     if is_apply {
         let wanted = Configuration::read(call, kind, options.field_validation).await?;
         let writer = Writer::of_path(call, row, options.dry_run).with_managers_as_given();
         let written = writer.update(Part::Main, &|old| applied(call, row, old, &wanted), None).await?;
         return shown.respond(written.stored());
     }
-    let patch = Patch::read(call, schema::for_gvk(&kind)).await?;
+    let patch = Patch::read(call, schema::for_gvk(&kind), options.field_validation).await?;
     let writer = Writer::of_path(call, row, options.dry_run).with_managers_as_given();
     let transform = |old: &Object| {
-        let current = scale_of(old)?;
-        let patched = patch.apply(&current).map_err(|error| refused(&error))?;
-        let checked = codec::json::check(patched, schema::for_gvk(&kind), options.field_validation);
-        let checked = checked.map_err(|error| patch.unfit(&current, &patch.wording(&error)))?;
-        for warning in checked.warnings {
-            call.warnings.add(warning);
-        }
-        let scale = Object::from_value(checked.value).map_err(|error| Status::bad_request(error.to_string()))?;
+        let mut scale = patch.applied_to(&scale_of(old)?, schema::for_gvk(&kind), call)?;
+        check_path(call, row, &mut scale)?;
         updated(call, row, old, &scale)
     };
     let written = writer.update(Part::Main, &transform, None).await?;

@@ -102,7 +102,7 @@ impl Configuration {
                 format!("uid mismatch: the provided object specified uid {uid}, and no existing object was found");
             return Err(Status::conflict(&row.group_resource, &call.info.name, why));
         }
-        check_place(call, row, &mut object)?;
+        check_path(call, row, &mut object)?;
         set_managers(&mut object, &applied.managed);
         to_stored(row, &mut object);
         Ok(object)
@@ -171,15 +171,6 @@ pub(crate) fn set_managers(object: &mut Object, managed: &Managed) {
     };
 }
 
-/// The object is the one that the path names, and where it says.
-fn check_place(call: &Call, row: &Row, object: &mut Object) -> Result<(), Status> {
-    if row.namespaced() && object.namespace().is_some_and(|own| own != call.info.namespace) {
-        let message = "the namespace of the provided object does not match the namespace sent on the request";
-        return Err(Status::bad_request(message));
-    }
-    check_path(call, row, object)
-}
-
 fn type_of(value: &Value) -> (String, String) {
     let text = |field| value.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     (text("apiVersion"), text("kind"))
@@ -192,7 +183,7 @@ fn go_kind(api_version: &str, kind: &str) -> String {
 }
 
 /// What upstream has no reason for.
-fn failed(message: String) -> Status {
+pub(super) fn failed(message: String) -> Status {
     Status::failure(Reason::Unknown, message).with_code(500)
 }
 

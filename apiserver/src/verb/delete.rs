@@ -1,5 +1,7 @@
 //! DELETE of one object: at once, gracefully, or when its finalizers are done.
 
+mod unreadable;
+
 use std::sync::Arc;
 
 use http::{Response, StatusCode};
@@ -34,6 +36,9 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let options = DeleteOptions::read(call).await?;
     let dry_run = options.is_dry_run() || call.query.get("dryRun") == "All";
     let writer = Writer::of_path(call, row, dry_run);
+    if options.is_unsafe() {
+        return Ok(respond::status(&unreadable::delete(&writer).await?));
+    }
     let outcome = writer.delete(&options).await?;
     let orphans_refused = options.orphan_dependents == Some(false);
     match outcome {
@@ -65,6 +70,8 @@ pub(crate) enum Deletion {
 enum Plan {
     Remove,
     Mark(Object),
+    /// A graceful deletion without grace: watchers see the object marked before they see it go.
+    MarkAndRemove(Object),
     Nothing,
 }
 
@@ -90,7 +97,7 @@ impl Writer<'_> {
         let storage = self.call.server.storage();
         let found = storage.get(&self.row.home, self.namespace, self.name, consistency).await?;
         let stored = found.ok_or_else(|| Status::not_found(&self.row.group_resource, self.name))?;
-        let old = stored.object().map_err(stored_status)?;
+        let old = self.at_this_level(&stored)?;
         self.delete_guarded(options, &stored, &old, Guards::default(), &|_| Ok(())).await
     }
 
@@ -106,20 +113,42 @@ impl Writer<'_> {
         self.check_preconditions(options.preconditions.as_ref(), old)?;
         let request = self.admission(Operation::Delete, self.name, Some(old));
         self.call.server.admission().validate(&request, None).await?;
-        match self.plan(old, options) {
+        let plan = self.plan(old, options);
+        let stays = matches!(plan, Plan::Mark(_));
+        match plan {
             Plan::Nothing => Ok(Step::Done(Deletion::Pending(stored.clone()))),
             Plan::Remove => {
                 let guards = self.guards(None, Some(old)).await?.and(further);
                 let step = self.remove_guarded(stored, None, guards).await?;
                 step.map(|written| Ok(Deletion::Gone(into_stored(written))))
             }
-            Plan::Mark(mut new) => {
+            Plan::Mark(mut new) | Plan::MarkAndRemove(mut new) => {
                 also(&mut new)?;
+                let mut new = self.canonical(new)?;
                 let guards = self.guards(Some(&mut new), Some(old)).await?.and(further);
-                let step = self.replace(stored, &new, guards).await?;
-                step.map(|written| Ok(Deletion::Begun(into_stored(written))))
+                match self.replace(stored, &new, guards).await? {
+                    Step::Done(marked) if !stays => self.remove_marked(into_stored(marked), new).await.map(Step::Done),
+                    step => step.map(|written| Ok(Deletion::Begun(into_stored(written)))),
+                }
             }
         }
+    }
+
+    /// Any write to an object without grace or finalizers removes it, so a lost race may have done the work.
+    async fn remove_marked(&self, mut stored: Stored, mut marked: Object) -> Result<Deletion, Refused> {
+        for _attempt in 0..DELETE_ATTEMPTS {
+            if let Step::Done(written) = self.remove(&stored, &marked, None).await? {
+                return Ok(Deletion::Gone(into_stored(written)));
+            }
+            let newest = self.call.server.storage().get_key(stored.key.clone(), Consistency::Linearizable).await?;
+            let Some(newest) = newest else { return Ok(Deletion::Gone(stored)) };
+            let object = newest.object().map_err(stored_status)?;
+            if object.uid() != marked.uid() {
+                return Ok(Deletion::Gone(stored));
+            }
+            (stored, marked) = (newest, object);
+        }
+        Err(Refused::ByStore(self.contended("delete")))
     }
 
     fn check_preconditions(&self, preconditions: Option<&Preconditions>, old: &Object) -> Result<(), Status> {
@@ -155,9 +184,13 @@ impl Writer<'_> {
         let held = !new.finalizers().is_empty() || (strategy.holds_deletion)(&new);
         match grace {
             Some(seconds) if seconds > 0 || held => mark_graceful(&mut new, old, now, seconds),
-            _ if !held => return Plan::Remove,
+            Some(_) => {
+                mark_graceful(&mut new, old, now, 0);
+                return Plan::MarkAndRemove(new);
+            }
+            None if !held => return Plan::Remove,
             // Held by finalizers only.
-            _ => mark(&mut new, now),
+            None => mark(&mut new, now),
         }
         (strategy.mark_deleting)(&mut new);
         if new == *old { Plan::Nothing } else { Plan::Mark(new) }

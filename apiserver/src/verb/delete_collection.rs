@@ -35,6 +35,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let limit = list::limit(call)?;
     let snapshot = Snapshot::of_list(&call.query, limit)?;
     let options = DeleteOptions::read(call).await?;
+    options.check_for_collection()?;
     let dry_run = options.is_dry_run() || call.query.get("dryRun") == "All";
     reach(&call.server, snapshot.consistency()).await?;
     if let Snapshot::Continue(continuation) = &snapshot {

@@ -18,11 +18,20 @@ pub(crate) struct WriteOptions {
 }
 
 impl WriteOptions {
-    /// `kind` names the options in refusals: `CreateOptions`, `UpdateOptions`, `PatchOptions`.
+    /// `kind` names the options in refusals: `CreateOptions`, `UpdateOptions`.
     pub(crate) fn parse(query: &Query, kind: &'static str) -> Result<Self, Status> {
+        Self::checked(query, kind, validate::field_manager(query.get("fieldManager"), &FieldPath::new("fieldManager")))
+    }
+
+    /// Only a server-side apply may force, and it needs a manager.
+    pub(crate) fn of_patch(query: &Query, is_apply: bool) -> Result<Self, Status> {
+        let force = query.has("force").then(|| query.flag("force"));
+        Self::checked(query, "PatchOptions", validate::patch_options(is_apply, query.get("fieldManager"), force))
+    }
+
+    fn checked(query: &Query, kind: &'static str, mut errors: Vec<FieldError>) -> Result<Self, Status> {
         let dry_runs: Vec<String> = query.all("dryRun").map(str::to_owned).collect();
-        let mut errors = validate::dry_run(&dry_runs, &FieldPath::new("dryRun"));
-        errors.extend(validate::field_manager(query.get("fieldManager"), &FieldPath::new("fieldManager")));
+        errors.extend(validate::dry_run(&dry_runs, &FieldPath::new("dryRun")));
         let text = query.get("fieldValidation");
         errors.extend(validate::field_validation(text, &FieldPath::new("fieldValidation")));
         refuse(errors, kind)?;
@@ -30,17 +39,11 @@ impl WriteOptions {
     }
 }
 
-impl WriteOptions {
-    /// Only a server-side apply may force, and it needs a manager.
-    pub(crate) fn check_patch(query: &Query, is_apply: bool) -> Result<(), Status> {
-        let force = query.has("force").then(|| query.flag("force"));
-        refuse(validate::patch_options(is_apply, query.get("fieldManager"), force), "PatchOptions")
-    }
-}
-
 fn refuse(errors: Vec<FieldError>, kind: &'static str) -> Result<(), Status> {
     if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&GroupKind::new("meta.k8s.io", kind), "", &errors)) }
 }
+
+const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
 /// What a delete may ask for, from its body or its query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -51,6 +54,7 @@ pub(crate) struct DeleteOptions {
     pub(crate) orphan_dependents: Option<bool>,
     pub(crate) propagation_policy: Option<String>,
     dry_run: Option<Vec<String>>,
+    ignore_store_read_error_with_cluster_breaking_potential: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -80,6 +84,12 @@ impl DeleteOptions {
         if query.has("orphanDependents") {
             self.orphan_dependents = Some(query.flag("orphanDependents"));
         }
+        let [uid, resource_version] =
+            ["uid", "resourceVersion"].map(|name| query.has(name).then(|| query.get(name).to_owned()));
+        if uid.is_some() || resource_version.is_some() {
+            self.preconditions = Some(Preconditions { uid, resource_version });
+        }
+        self.ignore_store_read_error_with_cluster_breaking_potential = query.has(UNSAFE) && query.flag(UNSAFE);
         self.dry_run = Some(query.all("dryRun").map(str::to_owned).collect());
         Ok(())
     }
@@ -87,7 +97,32 @@ impl DeleteOptions {
     fn check(&self) -> Result<(), Status> {
         let propagation = self.propagation_policy.as_deref();
         let dry_runs = self.dry_run.as_deref().unwrap_or_default();
-        refuse(validate::delete_options(self.orphan_dependents, propagation, dry_runs), "DeleteOptions")
+        let mut errors = validate::delete_options(self.orphan_dependents, propagation, dry_runs);
+        let given = [
+            ("propagationPolicy", propagation.is_some()),
+            ("orphanDependents", self.orphan_dependents.is_some()),
+            ("gracePeriodSeconds", self.grace_period_seconds.is_some()),
+            ("preconditions", self.preconditions.is_some()),
+        ];
+        for (name, _) in given.iter().filter(|(_, is_given)| *is_given && self.is_unsafe()) {
+            errors.push(FieldError::invalid(
+                &FieldPath::new(UNSAFE),
+                true,
+                format!("cannot be set together with .{name}"),
+            ));
+        }
+        refuse(errors, "DeleteOptions")
+    }
+
+    /// Asks to delete an object that cannot be read, past admission and finalizers.
+    pub(crate) fn is_unsafe(&self) -> bool {
+        self.ignore_store_read_error_with_cluster_breaking_potential
+    }
+
+    pub(crate) fn check_for_collection(&self) -> Result<(), Status> {
+        let why = "is not allowed with DELETECOLLECTION, try again after removing the option";
+        let error = self.is_unsafe().then(|| FieldError::invalid(&FieldPath::new(UNSAFE), true, why));
+        refuse(error.into_iter().collect(), "DeleteOptions")
     }
 
     pub(crate) fn is_dry_run(&self) -> bool {

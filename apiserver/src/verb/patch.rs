@@ -7,7 +7,8 @@ use quorate_api::codec::{self, DecodeError, FieldValidation};
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::GroupKind;
 use quorate_api::object::Object;
-use quorate_api::patch::{PatchError, json_patch, merge, strategic};
+use quorate_api::patch::{PatchError, go_text, json_patch, merge, strategic};
+use quorate_api::quote::{clip, quote};
 use quorate_api::schema::{self, Type};
 use quorate_api::status::{Details, Reason, Status};
 use serde_json::{Map, Value};
@@ -26,7 +27,15 @@ use crate::registry::Row;
 
 /// A patch that was read.
 #[derive(Debug)]
-pub(crate) enum Patch {
+pub(crate) struct Patch {
+    change: Change,
+    validation: FieldValidation,
+    /// Duplicate and unknown fields of the patch itself; they are told together with those of its result.
+    findings: Vec<String>,
+}
+
+#[derive(Debug)]
+enum Change {
     Json(Value),
     Merge(Value),
     Strategic(Value, &'static Type),
@@ -37,9 +46,8 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
 }
 
 pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result<Response<Body>, Status> {
-    let options = WriteOptions::parse(&call.query, "PatchOptions")?;
     let is_apply = is_apply(call);
-    WriteOptions::check_patch(&call.query, is_apply)?;
+    let options = WriteOptions::of_patch(&call.query, is_apply)?;
     let presenter = presenter(call, row)?;
     if is_apply {
         let wanted = Configuration::read(call, row.gvk(), options.field_validation).await?;
@@ -52,48 +60,45 @@ pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result
     }
     // A kind that is only a name of old for another has that one's fields.
     let schema = schema::for_gvk(&row.gvk()).or_else(|| schema::for_gvk(&row.resource.storage));
-    let patch = Patch::read(call, schema).await?;
+    let patch = Patch::read(call, schema, options.field_validation).await?;
     let writer = Writer::of_path(call, row, options.dry_run);
-    let transform = |old: &Object| patched(call, row, &patch, old, options.field_validation);
+    let transform = |old: &Object| patched(call, row, &patch, old);
     let written = writer.update(part, &transform, None).await?;
     presenter.respond(written.code(), written.stored())
 }
 
 /// The stored object with the patch applied in the served version.
-fn patched(call: &Call, row: &Row, patch: &Patch, old: &Object, validation: FieldValidation) -> Result<Object, Status> {
+fn patched(call: &Call, row: &Row, patch: &Patch, old: &Object) -> Result<Object, Status> {
     let mut served = old.clone();
     to_served(row, &mut served);
     let gvk = row.gvk();
     let current = served.into_value();
-    let value = patch.apply(&current).map_err(|error| refused(&error))?;
-    let checked = codec::json::check(value, schema::for_gvk(&gvk), validation);
-    let checked = checked.map_err(|error| patch.unfit(&current, &patch.wording(&error)))?;
-    for warning in checked.warnings {
-        call.warnings.add(warning);
-    }
-    let mut object = Object::from_value(checked.value).map_err(|error| Status::bad_request(error.to_string()))?;
-    if let Patch::Strategic(..) = patch {
+    let mut object = patch.applied_to(&current, schema::for_gvk(&gvk), call)?;
+    let is_untyped = object.api_version().is_empty() && object.kind().is_empty();
+    if is_untyped || matches!(patch.change, Change::Strategic(..)) {
         // It is merged into an object of the kind, whatever it says of itself.
         object.set_gvk(&gvk);
     }
     if object.api_version() != row.api_version || object.kind() != gvk.kind {
-        let found = object.gvk().map_err(|error| patch.unfit(&current, &error.to_string()))?;
+        let found = object.gvk().map_err(|error| patch.change.unfit(&current, &error.to_string()))?;
         let why = decode::inconvertible(&found, &gvk).unwrap_or_else(|| {
             let (found, expected) = (found.group_version(), gvk.group_version());
             format!("the API version in the data ({found}) does not match the expected API version ({expected})")
         });
-        return Err(patch.unfit(&current, &why));
+        return Err(patch.change.unfit(&current, &why));
     }
-    if call.info.subresource.is_empty() {
-        check_path(call, row, &mut object)?;
-    }
+    check_path(call, row, &mut object)?;
     to_stored(row, &mut object);
     Ok(object)
 }
 
 impl Patch {
     /// Reads the body by its content type. Without a schema a strategic patch has no meaning.
-    pub(crate) async fn read(call: &mut Call, schema: Option<&'static Type>) -> Result<Self, Status> {
+    pub(crate) async fn read(
+        call: &mut Call,
+        schema: Option<&'static Type>,
+        validation: FieldValidation,
+    ) -> Result<Self, Status> {
         let media = patch_media(call);
         let mut accepted = PATCH_TYPES.to_vec();
         accepted.retain(|name| schema.is_some() || *name != STRATEGIC_PATCH);
@@ -101,13 +106,61 @@ impl Patch {
             return Err(Status::unsupported_media_type(&accepted));
         }
         let body = call.read_body().await?;
-        let decoded = codec::json::decode(&body, None, FieldValidation::Ignore).map_err(|error| match error {
+        let decoded = codec::json::decode(&body, None, gathering(validation)).map_err(|error| match error {
             DecodeError::Syntax(_) => Status::bad_request("invalid JSON patch"),
             other => Status::bad_request(format!("error decoding patch: {other}")),
-        });
-        Self::of(&media, decoded?.value, schema)
+        })?;
+        let (change, mut findings) = (Change::of(&media, decoded.value, schema)?, decoded.warnings);
+        if let Change::Json(Value::Array(operations)) = &change
+            && validation != FieldValidation::Ignore
+        {
+            findings.extend(unknown_members(operations));
+            for finding in &mut findings {
+                finding.insert_str(0, "json patch ");
+            }
+        }
+        Ok(Self { change, validation, findings })
     }
 
+    /// The patched object, checked against `schema` as the request's field validation has it.
+    pub(crate) fn applied_to(
+        &self,
+        current: &Value,
+        schema: Option<&'static Type>,
+        call: &Call,
+    ) -> Result<Object, Status> {
+        let unfit = |error: DecodeError| self.change.unfit(current, &self.change.wording(&error));
+        let value = self.change.apply(current).map_err(|error| refused(&error))?;
+        let checked = codec::json::check(value, schema, gathering(self.validation)).map_err(unfit)?;
+        let findings: Vec<String> = self.findings.iter().cloned().chain(checked.warnings).collect();
+        if self.validation == FieldValidation::Strict && !findings.is_empty() {
+            return Err(unfit(DecodeError::Strict(findings)));
+        }
+        for finding in findings {
+            call.warnings.add(finding);
+        }
+        Object::from_value(checked.value).map_err(|error| Status::bad_request(error.to_string()))
+    }
+}
+
+/// A strict refusal waits until the findings of both the patch and its result are known.
+fn gathering(validation: FieldValidation) -> FieldValidation {
+    if validation == FieldValidation::Strict { FieldValidation::Warn } else { validation }
+}
+
+fn unknown_members(operations: &[Value]) -> impl Iterator<Item = String> {
+    let unknown = operations.iter().enumerate().flat_map(|(index, operation)| {
+        let names = operation.as_object().into_iter().flat_map(Map::keys);
+        names
+            .filter(|name| !["op", "path", "from", "value"].contains(&name.as_str()))
+            .map(move |name| format!("[{index}].{name}"))
+    });
+    unknown
+        .take(codec::MAX_STRICT_FINDINGS)
+        .map(|path| format!("unknown field {}", quote(&clip(path, codec::MAX_FINDING_BYTES))))
+}
+
+impl Change {
     /// A patch is a list of operations or an object; `null` stands for an empty one in two of the languages.
     fn of(media: &str, value: Value, schema: Option<&'static Type>) -> Result<Self, Status> {
         const OBJECT: &str = "map[string]interface {}";
@@ -138,7 +191,7 @@ impl Patch {
     }
 
     /// What is wrong with the result. Upstream reads that of a strategic patch by a converter, which has its own words.
-    pub(crate) fn wording(&self, error: &DecodeError) -> String {
+    fn wording(&self, error: &DecodeError) -> String {
         match (self, error) {
             (Self::Strategic(..), DecodeError::WrongType { found, expected, .. }) => converter_text(found, expected),
             _ => error.to_string(),
@@ -147,7 +200,7 @@ impl Patch {
 
     /// The refusal of a patch that makes of `current` what is no object of the kind. As upstream's it names no object,
     /// and shows what was to be read.
-    pub(crate) fn unfit(&self, current: &Value, why: &str) -> Status {
+    fn unfit(&self, current: &Value, why: &str) -> Status {
         let shown = match self {
             Self::Strategic(patch, _) => go_text(patch),
             Self::Json(_) | Self::Merge(_) => self.apply(current).map(|value| value.to_string()).unwrap_or_default(),
@@ -156,7 +209,7 @@ impl Patch {
         Status::invalid(&GroupKind::new("", ""), "", &[error])
     }
 
-    pub(crate) fn apply(&self, current: &Value) -> Result<Value, PatchError> {
+    fn apply(&self, current: &Value) -> Result<Value, PatchError> {
         match self {
             Self::Json(patch) => json_patch::apply(current, patch),
             Self::Merge(patch) => Ok(merge::apply(current, patch)),
@@ -184,22 +237,8 @@ fn converter_text(found: &str, expected: &str) -> String {
     }
 }
 
-/// A value as Go prints it: `map[a:[x 1] b:<nil>]`.
-fn go_text(value: &Value) -> String {
-    match value {
-        Value::Null => "<nil>".to_owned(),
-        Value::String(text) => text.clone(),
-        Value::Bool(_) | Value::Number(_) => value.to_string(),
-        Value::Array(items) => format!("[{}]", items.iter().map(go_text).collect::<Vec<_>>().join(" ")),
-        Value::Object(map) => {
-            let pairs: Vec<String> = map.iter().map(|(key, value)| format!("{key}:{}", go_text(value))).collect();
-            format!("map[{}]", pairs.join(" "))
-        }
-    }
-}
-
 /// Upstream keeps to itself why a patch does not fit; the log says it.
-pub(crate) fn refused(error: &PatchError) -> Status {
+fn refused(error: &PatchError) -> Status {
     if error.code() == 422 {
         tracing::debug!(%error, "a patch does not fit");
         return Status::failure(Reason::Invalid, "the server rejected our request due to an error in our request")
@@ -207,9 +246,10 @@ pub(crate) fn refused(error: &PatchError) -> Status {
     }
     let reason = match error.code() {
         413 => Reason::RequestEntityTooLarge,
+        500 => Reason::Unknown,
         _ => Reason::BadRequest,
     };
-    Status::failure(reason, error.to_string())
+    Status::failure(reason, error.to_string()).with_code(error.code())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use quorate_api::status::Status;
 
 use super::get::presenter;
 use super::options::WriteOptions;
-use super::write::{Part, Writer};
+use super::write::{Part, Writer, place};
 use crate::body::Body;
 use crate::call::Call;
 use crate::registry::Row;
@@ -35,6 +35,7 @@ pub(crate) async fn put(call: &mut Call, row: &Arc<Row>, part: Part) -> Result<R
 /// The object is the one that the path names.
 pub(crate) fn check_path(call: &Call, row: &Row, object: &mut Object) -> Result<(), Status> {
     let (name, namespace) = (&call.info.name, &call.info.namespace);
+    place(object, namespace, row)?;
     if object.name().is_empty() {
         let message = format!("the name of the object ({name} based on URL) was undeterminable: name must be provided");
         return Err(Status::bad_request(message));
@@ -43,17 +44,5 @@ pub(crate) fn check_path(call: &Call, row: &Row, object: &mut Object) -> Result<
         let message = format!("the name of the object ({}) does not match the name on the URL ({name})", object.name());
         return Err(Status::bad_request(message));
     }
-    match object.namespace() {
-        Some(own) if row.namespaced() && own != namespace => {
-            let message = format!(
-                "the namespace of the object ({own}) does not match the namespace on the request ({namespace})"
-            );
-            Err(Status::bad_request(message))
-        }
-        Some(_) if !row.namespaced() => {
-            object.set_namespace(None);
-            Ok(())
-        }
-        _ => Ok(()),
-    }
+    Ok(())
 }

@@ -27,6 +27,7 @@ use crate::storage::{Stored, stored_status};
 use crate::subresource::door::Door;
 use commit::Race;
 pub(crate) use commit::{Refused, Step};
+pub(crate) use metadata::place;
 use owners::Owners;
 
 /// How often a generated name is tried.
@@ -38,8 +39,8 @@ const GUARD_ATTEMPTS: u32 = 16;
 const UPDATE_ATTEMPTS: u32 = 64;
 /// A client whose generated name was taken comes back after this.
 const GENERATE_RETRY_SECONDS: u32 = 1;
-/// The level of the schemas that objects are stored under.
-const SCHEMA_LEVEL: u16 = 1;
+/// The level of the schemas that objects are stored under. Since 2 the canonical form has the `null`s that Go writes.
+const SCHEMA_LEVEL: u16 = 2;
 
 /// A transform from the stored object to the wanted one; runs again when the stored one has changed.
 pub(crate) type Transform<'a> = dyn Fn(&Object) -> Result<Object, Status> + Send + Sync + 'a;
@@ -131,12 +132,16 @@ impl<'a> Writer<'a> {
 
     pub(crate) async fn create(&self, mut object: Object) -> Result<Stored, Status> {
         let random = &self.call.server.env().random;
+        let names_revision = matches!(metadata::named_revision(&object), Ok(1..));
         let generated = metadata::begin_create(&mut object, self.namespace, self.row, random, self.call.now())?;
         let namespaces = self.call.server.namespaces();
         if self.row.namespaced() {
             namespaces.guard(self.namespace, &self.row.group_resource, object.name()).await?;
         }
         let mut object = self.admitted_create(object).await?;
+        if names_revision && !self.dry_run {
+            return Err(super::apply::failed("resourceVersion should not be set on objects to be created".to_owned()));
+        }
         let mut names = 1;
         let mut guarded = 0;
         loop {
@@ -274,8 +279,11 @@ impl<'a> Writer<'a> {
                 _ => Err(Status::not_found(&self.row.group_resource, self.name).into()),
             };
         };
-        let old = stored.object().map_err(stored_status)?;
+        let old = self.at_this_level(&stored)?;
         let mut new = transform(&old)?;
+        if !self.is_patch() || self.subresource == "scale" {
+            metadata::check_uid(&new, &old, self.row)?;
+        }
         metadata::begin_update(&mut new, &old, self.row)?;
         let mut new = self.admitted_update(part, new, &old).await?;
         if metadata::is_done_deleting(&new, self.row.strategy) {
@@ -401,7 +409,9 @@ impl<'a> Writer<'a> {
         }
         let compare = Compare::ModRevision { key: key.clone(), revision: stored.revision };
         let step = self.commit(compare, None, Op::Delete { key: key.clone() }, guards).await?;
-        Ok(step.map(|revision| open(key, value, revision).map(Written::Deleted))?)
+        // An update that removes the object is never stored, so it has no revision of its own.
+        let shown = |revision| if last.is_some() { stored.revision } else { revision };
+        Ok(step.map(|revision| open(key, value, shown(revision)).map(Written::Deleted))?)
     }
 
     // === shared ===
@@ -444,6 +454,20 @@ impl<'a> Writer<'a> {
             object.canonicalize(schema).map_err(|error| Status::bad_request(error.to_string()))?;
         }
         Ok(object)
+    }
+
+    /// An object stored under an older level gets today's defaults and form, so that an update is not taken to change them.
+    pub(crate) fn at_this_level(&self, stored: &Stored) -> Result<Object, Status> {
+        let mut object = stored.object().map_err(stored_status)?;
+        if stored.schema_level() >= SCHEMA_LEVEL {
+            return Ok(object);
+        }
+        (self.row.strategy.default)(&mut object);
+        self.canonical(object)
+    }
+
+    fn is_patch(&self) -> bool {
+        self.call.parts.method == http::Method::PATCH
     }
 
     fn warn(&self, new: &Object, old: Option<&Object>) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_api::int_or_string::IntOrString;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::{Projected, projected};
 
@@ -96,8 +96,15 @@ pub struct Endpoint {
 pub struct EndpointSlice {
     pub metadata: ObjectMeta,
     pub address_type: String,
+    #[serde(deserialize_with = "null_as_empty")]
     pub endpoints: Vec<Endpoint>,
+    #[serde(deserialize_with = "null_as_empty")]
     pub ports: Vec<EndpointPort>,
+}
+
+/// The API writes these lists even when they are empty, as `null`.
+fn null_as_empty<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T>, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use std::collections::{HashMap, HashSet};
 use serde_json::{Map, Value};
 
 use super::order::{self, Identity};
-use super::{Directive, Of, PATCH, directive, merge_object, taken_fields};
-use crate::patch::PatchError;
+use super::{Directive, Of, PATCH, directive, merge_object};
+use crate::patch::{PatchError, go_text};
 use crate::schema::{Field, FieldType};
 
 /// The list with the patch's elements merged in and both put in order.
@@ -17,10 +17,11 @@ pub(super) fn merge(
     field: &'static Field,
 ) -> Result<Vec<Value>, PatchError> {
     let identity = identity(field)?;
-    let wanted = wanted_order(order, patch, identity, field)?;
+    check_types(&current, patch)?;
+    let wanted = wanted_order(order, patch, identity)?;
     let before: Vec<Value> = current.iter().map(|element| identity.of(element).cloned().unwrap_or_default()).collect();
     let merged = match identity {
-        Identity::Itself => merge_scalars(current, patch, field)?,
+        Identity::Itself => merge_scalars(current, patch),
         Identity::Key(key) => match merge_objects(current, patch, key, field)? {
             Merged::Elements(elements) => elements,
             // The patch's list stands as it is, in its own order.
@@ -33,25 +34,28 @@ pub(super) fn merge(
 /// Whether a list that is new is in the order that its patch asks for.
 pub(super) fn check_order(patch: &[Value], order: Option<&Value>, field: &'static Field) -> Result<(), PatchError> {
     if order.is_some() {
-        wanted_order(order, patch, identity(field)?, field)?;
+        wanted_order(order, patch, identity(field)?)?;
     }
     Ok(())
 }
 
 /// Takes the given scalars out of a list.
-pub(super) fn delete_scalars(
-    current: &mut Map<String, Value>,
-    name: &str,
-    deletions: &Value,
-) -> Result<(), PatchError> {
-    let Value::Array(deletions) = deletions else {
-        return Err(PatchError::Invalid("invalid patch format of primitive list".into()));
-    };
-    if let Some(Value::Array(elements)) = current.get_mut(name) {
+pub(super) fn delete_scalars(current: &mut Map<String, Value>, name: &str, deletions: &Value) {
+    if deletions.is_null() {
+        current.remove(name);
+    } else if let (Some(Value::Array(elements)), Value::Array(deletions)) = (current.get_mut(name), deletions) {
         let deletions: HashSet<&Value> = deletions.iter().collect();
         elements.retain(|element| !deletions.contains(element));
     }
-    Ok(())
+}
+
+fn check_types(current: &[Value], patch: &[Value]) -> Result<(), PatchError> {
+    let mut types = current.iter().chain(patch).map(std::mem::discriminant);
+    if types.next().is_none_or(|first| types.all(|other| other == first)) {
+        return Ok(());
+    }
+    let both = go_text(&vec![current, patch].into());
+    Err(PatchError::Unmergeable(format!("list element types are not identical: {both}")))
 }
 
 enum Merged {
@@ -63,48 +67,48 @@ fn identity(field: &'static Field) -> Result<Identity, PatchError> {
     match (field.of, field.patch.merge_key) {
         (FieldType::Message(_), Some(key)) => Ok(Identity::Key(key)),
         (FieldType::Message(_), None) => {
-            Err(PatchError::Invalid(format!("cannot merge lists without merge key for {}", field.name)))
+            Err(PatchError::Unmergeable(format!("cannot merge lists without merge key for {}", field.name)))
         }
         _ => Ok(Identity::Itself),
     }
 }
 
 /// The identities the patch names, in the order it wants; without a directive, the order of its elements.
-fn wanted_order(
-    order: Option<&Value>,
-    patch: &[Value],
-    identity: Identity,
-    field: &Field,
-) -> Result<Vec<Value>, PatchError> {
-    let Some(order) = order else {
-        return Ok(patch.iter().filter_map(|element| identity.of(element).cloned()).collect());
+fn wanted_order(order: Option<&Value>, patch: &[Value], identity: Identity) -> Result<Vec<Value>, PatchError> {
+    let mut staying =
+        patch.iter().filter(|element| element.get(PATCH).is_none()).filter_map(|element| identity.of(element));
+    let Some(order) = order else { return Ok(staying.cloned().collect()) };
+    let Value::Array(elements) = order else {
+        let found = match order {
+            Value::Null => "nil",
+            Value::Bool(_) => "bool",
+            Value::Number(_) => "int64",
+            Value::String(_) => "string",
+            Value::Array(_) | Value::Object(_) => "map[string]interface {}",
+        };
+        return Err(PatchError::Unmergeable(format!("expected a []interface {{}}, but received a {found}")));
     };
-    let mismatch = || {
-        PatchError::Invalid(format!(
-            "The order in patch list: {} doesn't match $setElementOrder list: {order}",
-            field.name
-        ))
+    let name = |element: &Value| match (identity, element) {
+        (Identity::Key(key), Value::Object(fields)) => value_of(fields, key).cloned(),
+        _ => Ok(element.clone()),
     };
-    let Value::Array(elements) = order else { return Err(mismatch()) };
-    let wanted: Vec<Value> = elements.iter().filter_map(|element| identity.of(element).cloned()).collect();
+    let wanted: Vec<Value> = elements.iter().map(name).collect::<Result<_, _>>()?;
     // The elements that stay must stand in the order list, in the same order.
-    let places: HashMap<&Value, usize> = wanted.iter().enumerate().map(|(place, name)| (name, place)).collect();
-    let mut staying = patch.iter().filter(|element| element.get(PATCH).and_then(Value::as_str) != Some("delete"));
-    let ascending = staying
-        .try_fold(0, |least, element| places.get(identity.of(element)?).copied().filter(|place| *place >= least));
-    if wanted.len() != elements.len() || ascending.is_none() {
-        return Err(mismatch());
+    let mut rest = wanted.iter();
+    if wanted.is_empty() || staying.all(|name| rest.any(|other| other == name)) {
+        return Ok(wanted);
     }
-    Ok(wanted)
+    let (patch, order) = (go_text(&patch.into()), go_text(order));
+    Err(PatchError::Unmergeable(format!(
+        "The order in patch list:\n{patch}\n doesn't match $setElementOrder list:\n{order}\n"
+    )))
 }
 
-fn merge_scalars(mut current: Vec<Value>, patch: &[Value], field: &Field) -> Result<Vec<Value>, PatchError> {
-    if patch.iter().any(|element| element.is_object() || element.is_array()) {
-        return Err(PatchError::Invalid(format!("{} is a list of scalars", field.name)));
-    }
-    let mut known: HashSet<Value> = current.iter().cloned().collect();
-    current.extend(patch.iter().filter(|element| known.insert((*element).clone())).cloned());
-    Ok(current)
+fn merge_scalars(mut current: Vec<Value>, patch: &[Value]) -> Vec<Value> {
+    current.extend_from_slice(patch);
+    let mut known = HashSet::new();
+    current.retain(|element| known.insert(element.clone()));
+    current
 }
 
 fn merge_objects(
@@ -121,12 +125,11 @@ fn merge_objects(
         let Value::Object(change) = element else {
             return Err(PatchError::Invalid(format!("{} is a list of objects, found {element}", field.name)));
         };
+        if element[PATCH] == "merge" {
+            return Err(PatchError::Unmergeable("merging lists cannot yet be specified in the patch".into()));
+        }
         match directive(change)? {
-            Directive::Replace if !change.contains_key(key) => whole = true,
-            Directive::Replace => {
-                whole = true;
-                changes.push(change);
-            }
+            Directive::Replace => whole = true,
             Directive::Delete => {
                 gone.insert(value_of(change, key)?);
             }
@@ -140,16 +143,16 @@ fn merge_objects(
     }
     let mut places = places_of(&current, key);
     for change in changes {
-        // In a list that is given whole, nothing is looked up, so that an element may lack its key.
-        let name = if whole { None } else { Some(value_of(change, key)?) };
-        let found = name.and_then(|name| places.get(name)).and_then(|place| current.get_mut(*place));
+        let name = value_of(change, key)?;
+        let found = places.get(name).and_then(|place| current.get_mut(*place));
         if let Some(Value::Object(element)) = found {
             merge_object(element, change, of)?;
         } else {
-            if let Some(name) = name {
+            // A list that is given whole keeps elements of equal keys.
+            if !whole {
                 places.insert(name.clone(), current.len());
             }
-            current.push(Value::Object(taken_fields(change)));
+            current.push(Value::Object(change.clone()));
         }
     }
     Ok(if whole { Merged::Whole(current) } else { Merged::Elements(current) })
@@ -168,7 +171,7 @@ fn places_of(elements: &[Value], key: &str) -> HashMap<Value, usize> {
 
 fn value_of<'a>(change: &'a Map<String, Value>, key: &str) -> Result<&'a Value, PatchError> {
     change.get(key).ok_or_else(|| {
-        let shown = Value::Object(change.clone());
-        PatchError::Invalid(format!("map: {shown} does not contain declared merge key: {key}"))
+        let shown = go_text(&change.clone().into());
+        PatchError::Unmergeable(format!("map: {shown} does not contain declared merge key: {key}"))
     })
 }

@@ -1,9 +1,13 @@
 //! The parts of metadata that are the server's.
 
+use std::collections::BTreeSet;
+use std::num::{IntErrorKind, ParseIntError};
+
 use jiff::Timestamp;
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::GroupKind;
 use quorate_api::object::Object;
+use quorate_api::quote::quote;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
 use quorate_env::Random;
@@ -11,6 +15,7 @@ use quorate_env::Random;
 use crate::registry::Row;
 use crate::registry::keep::keep;
 use crate::registry::strategy::{Generation, Strategy};
+use crate::verb::apply::failed;
 
 /// A generated name is a prefix of at most so many bytes …
 const GENERATED_PREFIX_BYTES: usize = 58;
@@ -25,16 +30,12 @@ pub(super) fn begin_create(
     random: &Random,
     now: Timestamp,
 ) -> Result<bool, Status> {
-    if object.resource_version().is_some_and(|version| version != "0") {
-        return Err(Status::bad_request("resourceVersion should not be set on objects to be created"));
-    }
     place(object, namespace, row)?;
     object.set_resource_version(None);
     object.set_uid(Some(&random.uuid().to_string()));
     object.set_creation_timestamp(Some(Time::from_timestamp(now)));
     object.set_deletion_timestamp(None);
     object.set_deletion_grace_period_seconds(None);
-    object.set_generation(0);
     object.metadata_mut().remove("selfLink");
     let generated = object.name().is_empty() && object.generate_name().is_some();
     if generated {
@@ -44,16 +45,12 @@ pub(super) fn begin_create(
 }
 
 /// The object lives where the path says.
-fn place(object: &mut Object, namespace: &str, row: &Row) -> Result<(), Status> {
+pub(crate) fn place(object: &mut Object, namespace: &str, row: &Row) -> Result<(), Status> {
     const MISMATCH: &str = "the namespace of the provided object does not match the namespace sent on the request";
     match object.namespace() {
         Some(own) if row.namespaced() && own != namespace => Err(Status::bad_request(MISMATCH)),
-        Some(_) if !row.namespaced() => {
-            object.set_namespace(None);
-            Ok(())
-        }
         _ => {
-            object.set_namespace(Some(namespace));
+            object.set_namespace(row.namespaced().then_some(namespace));
             Ok(())
         }
     }
@@ -68,24 +65,58 @@ pub(super) fn generate_name(object: &mut Object, random: &Random) {
 
 pub(super) fn set_first_generation(object: &mut Object, rule: Generation) {
     object.set_generation(match rule {
-        Generation::None | Generation::OnLaterSpecChange => 0,
+        Generation::None | Generation::OnLaterSpecChange => object.generation(),
         Generation::OnSpecChange | Generation::OnSpecOrAnnotations | Generation::OnSpecOrLabels => 1,
     });
 }
 
-/// Keeps of the old object what no client may change, and refuses an update based on another version.
-pub(super) fn begin_update(new: &mut Object, old: &Object, row: &Row) -> Result<(), Status> {
-    let refuse = |why: String| Err(Status::conflict(&row.group_resource, old.name(), why));
-    if let (Some(wanted), Some(uid)) = (new.uid(), old.uid())
-        && wanted != uid
-    {
-        return refuse(format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {uid}"));
-    }
-    match new.resource_version() {
-        Some(version) if version != "0" && Some(version) != old.resource_version() => {
-            return Err(Status::modified(&row.group_resource, old.name()));
+/// The resourceVersion that an object names; 0 if none.
+pub(super) fn named_revision(object: &Object) -> Result<u64, Status> {
+    let text = object.resource_version().unwrap_or("0");
+    text.parse().map_err(|error: ParseIntError| {
+        let why = if *error.kind() == IntErrorKind::PosOverflow { "value out of range" } else { "invalid syntax" };
+        failed(format!("strconv.ParseUint: parsing {}: {why}", quote(text)))
+    })
+}
+
+/// Drops owner references that repeat an earlier one exactly, and returns the warning about them.
+pub(super) fn merge_repeated_owners(object: &mut Object, is_patch: bool) -> Option<String> {
+    let owners = object.get_mut("/metadata/ownerReferences")?.as_array_mut().filter(|owners| owners.len() > 1)?;
+    let (mut seen, mut repeated) = (BTreeSet::new(), Vec::new());
+    owners.retain(|owner| {
+        let is_first = seen.insert(owner.to_string());
+        if !is_first {
+            repeated.push(owner["uid"].as_str().unwrap_or_default().to_owned());
         }
-        Some(version) if version != "0" => {}
+        is_first
+    });
+    let when = if is_patch { " after mutating admission happens" } else { "" };
+    (!repeated.is_empty()).then(|| {
+        format!(
+            ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, \
+             and may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {}",
+            repeated.join(", ")
+        )
+    })
+}
+
+/// The uid in an object that is sent whole is a precondition.
+pub(super) fn check_uid(new: &Object, old: &Object, row: &Row) -> Result<(), Status> {
+    match (new.uid(), old.uid()) {
+        (Some(wanted), Some(uid)) if wanted != uid => {
+            let why = format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {uid}");
+            Err(Status::conflict(&row.group_resource, old.name(), why))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Fills in the server's fields from the old object, and refuses an update based on another version. A uid or a deletion
+/// that the client has made up is left for validation to refuse.
+pub(super) fn begin_update(new: &mut Object, old: &Object, row: &Row) -> Result<(), Status> {
+    match named_revision(new)? {
+        named if named == named_revision(old)? => {}
+        1.. => return Err(Status::modified(&row.group_resource, old.name())),
         _ if row.strategy.allow_unconditional_update => new.set_resource_version(old.resource_version()),
         _ => {
             let path = FieldPath::new("metadata").child("resourceVersion");
@@ -97,10 +128,12 @@ pub(super) fn begin_update(new: &mut Object, old: &Object, row: &Row) -> Result<
     if new.namespace().is_none() {
         new.set_namespace(old.namespace());
     }
-    new.set_uid(old.uid());
+    if new.uid().is_none() {
+        new.set_uid(old.uid());
+    }
     new.set_creation_timestamp(old.creation_timestamp());
-    new.set_deletion_timestamp(old.deletion_timestamp());
-    new.set_deletion_grace_period_seconds(old.deletion_grace_period_seconds());
+    new.set_deletion_timestamp(old.deletion_timestamp().or(new.deletion_timestamp()));
+    new.set_deletion_grace_period_seconds(new.deletion_grace_period_seconds().or(old.deletion_grace_period_seconds()));
     new.set_generation(old.generation());
     new.metadata_mut().remove("selfLink");
     Ok(())

@@ -34,6 +34,9 @@ impl Writer<'_> {
     /// The canonical form of `new` with its managers, before admission and strategy have their say: what these change is
     /// nobody's.
     pub(crate) fn with_managers(&self, mut new: Object, old: Option<&Object>) -> Result<Object, Status> {
+        if let Some(warning) = super::metadata::merge_repeated_owners(&mut new, self.is_patch()) {
+            self.call.warnings.add(warning);
+        }
         if self.owners == Owners::AsGiven {
             return self.canonical(new);
         }

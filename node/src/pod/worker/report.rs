@@ -57,7 +57,9 @@ impl Worker {
                 self.reported = Some(shown);
                 Ok(())
             }
-            Err(kube::Error::Api(answer)) if answer.is_conflict() && self.runner.is_replaced(&self.key).await => {
+            Err(kube::Error::Api(answer))
+                if (answer.is_conflict() || answer.is_invalid()) && self.runner.is_replaced(&self.key).await =>
+            {
                 self.reported = Some(shown);
                 Ok(())
             }
