@@ -24,6 +24,7 @@ use crate::identity::Identity;
 use crate::registry::Row;
 pub(crate) use crate::registry::core::pod_spec::template::MIRROR as MIRROR_ANNOTATION;
 use crate::storage::Storage;
+use crate::storage::standing::Standing;
 use crate::warnings::Warnings;
 
 pub use node_restriction::may_label as node_may_label;
@@ -72,11 +73,12 @@ pub struct Admission {
     storage: Storage,
     authorizer: Authorizer,
     env: Env,
+    priority_classes: Standing,
 }
 
 impl Admission {
     pub fn new(storage: Storage, authorizer: Authorizer, env: Env) -> Self {
-        Self { storage, authorizer, env }
+        Self { storage, authorizer, env, priority_classes: priority::classes() }
     }
 
     pub async fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Object) -> Result<(), Status> {
@@ -84,7 +86,7 @@ impl Admission {
         requestor::mutate(request, object)?;
         taints::mutate(request, object)?;
         device_taints::mutate(request, object, &self.env)?;
-        priority::mutate(request, object, &self.storage).await?;
+        priority::mutate(request, object, &self.storage, &self.priority_classes).await?;
         topology_labels::mutate(request, object, &self.storage).await?;
         ingress_class::mutate(request, object, &self.storage).await?;
         tolerations::mutate(request, object)
@@ -95,7 +97,7 @@ impl Admission {
         namespaces::validate(request)?;
         mountable_secrets::validate(request, object, &self.storage, &self.env).await?;
         node_restriction::validate(request, object, &self.storage, &self.authorizer).await?;
-        priority::validate(request, object, &self.storage).await?;
+        priority::validate(request, object, &self.storage, &self.priority_classes).await?;
         escalation::validate(request, object, &self.authorizer).await
     }
 }

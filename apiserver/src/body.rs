@@ -105,6 +105,11 @@ impl BodySender {
         self.chunks.send(Ok(slices.into_iter().collect())).await.map_err(|_closed| Gone)
     }
 
+    /// Resolves when a chunk can be sent at once, so that none is made only to wait.
+    pub(crate) async fn room(&self) -> Result<(), Gone> {
+        self.chunks.reserve().await.map(drop).map_err(|_closed| Gone)
+    }
+
     /// Breaks the response off.
     pub async fn fail(self, error: impl Into<BoxError>) -> Result<(), Gone> {
         self.chunks.send(Err(error.into())).await.map_err(|_closed| Gone)
@@ -141,7 +146,12 @@ impl Body {
 
     /// A body fed by a task.
     pub fn channel() -> (BodySender, Self) {
-        let (sender, chunks) = mpsc::channel(STREAM_CHUNKS);
+        Self::channel_of(STREAM_CHUNKS)
+    }
+
+    /// The same with room for so many chunks.
+    pub(crate) fn channel_of(chunks: usize) -> (BodySender, Self) {
+        let (sender, chunks) = mpsc::channel(chunks);
         let whole = Arc::new(AtomicBool::new(false));
         let kind = Kind::Stream { chunks, rest: Chunk::new(), whole: Arc::clone(&whole), ended: false };
         (BodySender { chunks: sender, whole }, Self::of(kind))

@@ -2,6 +2,8 @@
 //!
 //! Go's clients ask for it unless they are told otherwise. Nobody else pays for it.
 
+mod events;
+
 use std::io::Write;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -34,12 +36,21 @@ pub(crate) fn is_worth_it(response: &Response<Body>) -> bool {
 }
 
 pub(crate) fn compressed(response: Response<Body>) -> Response<Body> {
+    let encoder = Some(GzEncoder::new(Vec::new(), Compression::fast()));
+    marked(response.map(|body| Body::boxed(Compressed { body, waiting: Bytes::new(), encoder })))
+}
+
+/// The same for a stream whose slices must not wait for later ones.
+pub(crate) fn compressed_events(response: Response<Body>) -> Response<Body> {
+    marked(response.map(|body| Body::boxed(events::Events::new(body))))
+}
+
+fn marked(response: Response<Body>) -> Response<Body> {
     let (mut parts, body) = response.into_parts();
     parts.headers.remove(CONTENT_LENGTH);
     parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static(GZIP));
     parts.headers.append(VARY, HeaderValue::from_name(ACCEPT_ENCODING));
-    let encoder = Some(GzEncoder::new(Vec::new(), Compression::fast()));
-    Response::from_parts(parts, Body::boxed(Compressed { body, waiting: Bytes::new(), encoder }))
+    Response::from_parts(parts, body)
 }
 
 struct Compressed {

@@ -105,7 +105,8 @@ impl Row {
 
     /// Whether stored bytes can be sent as they are.
     pub fn serves_stored_form(&self) -> bool {
-        self.conversion.is_none() && self.resource.storage == self.gvk()
+        let Resource { storage, group, kind, .. } = &*self.resource;
+        self.conversion.is_none() && storage.version == self.version && storage.group == *group && storage.kind == *kind
     }
 }
 

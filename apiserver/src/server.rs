@@ -27,10 +27,11 @@ use crate::metrics::{Metrics, MetricsError};
 use crate::nodes::Nodes;
 use crate::openapi::Documents;
 use crate::pki::{Pki, PkiError};
+use crate::present::Encodings;
 use crate::registry::Registry;
 use crate::storage::Storage;
 use crate::storage::namespaces::Namespaces;
-use crate::watch::frames::Frames;
+use crate::verb::list::Remainders;
 
 /// What the API server is told at its start.
 #[derive(Clone, Debug)]
@@ -103,7 +104,8 @@ struct Shared {
     nodes: Nodes,
     fairness: Arc<Fairness>,
     openapi: Documents,
-    frames: Frames,
+    encodings: Arc<Encodings>,
+    remainders: Remainders,
     draining: AtomicBool,
     closing: CancellationToken,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
@@ -135,7 +137,8 @@ impl Server {
             nodes,
             fairness,
             openapi: Documents::default(),
-            frames: Frames::default(),
+            encodings: Encodings::start(&scope, env.clock.clone()),
+            remainders: Remainders::default(),
             draining: AtomicBool::new(false),
             closing,
             start_checks: Mutex::default(),
@@ -258,9 +261,12 @@ impl Server {
         &self.0.openapi
     }
 
-    /// Events on their way to many watchers.
-    pub(crate) fn frames(&self) -> &Frames {
-        &self.0.frames
+    pub(crate) fn encodings(&self) -> &Arc<Encodings> {
+        &self.0.encodings
+    }
+
+    pub(crate) fn remainders(&self) -> &Remainders {
+        &self.0.remainders
     }
 
     pub(crate) fn fairness(&self) -> &Arc<Fairness> {

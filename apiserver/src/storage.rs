@@ -4,6 +4,7 @@ pub mod continuation;
 pub mod key;
 pub mod namespaces;
 pub(crate) mod record;
+pub(crate) mod standing;
 pub mod stored;
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use quorate_raft_store::{
 };
 
 pub use key::Home;
-pub use stored::{Stored, StoredError};
+pub use stored::{Borrowed, Stored, StoredError, Version};
 
 /// Clients are told to come back after this long when the store cannot serve at the moment.
 const RETRY_AFTER_SECONDS: u32 = 1;
@@ -100,7 +101,7 @@ pub fn read_status(error: ReadError) -> Status {
     }
 }
 
-fn watch_status(error: ReadError, after: Revision) -> Status {
+pub(crate) fn watch_status(error: ReadError, after: Revision) -> Status {
     match error {
         ReadError::Compacted { at } => too_old_version(after, at),
         ReadError::FutureRevision { .. }

@@ -1,6 +1,7 @@
 //! `meta.k8s.io` tables, as `kubectl get` prints them, and the cells that many kinds share.
 
 use jiff::Timestamp;
+use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use serde_json::{Value, json};
@@ -25,7 +26,11 @@ impl Include {
             "" | "Metadata" => Ok(Self::Metadata),
             "None" => Ok(Self::None),
             "Object" => Ok(Self::Object),
-            other => Err(Status::bad_request(format!("unrecognized includeObject value: {other:?}"))),
+            other => {
+                let why = "must be 'Metadata', 'Object', 'None', or empty";
+                let error = FieldError::invalid(&FieldPath::new("includeObject"), other, why);
+                Err(Status::bad_request(format!("Unable to convert to Table as requested: {error}")))
+            }
         }
     }
 }
@@ -56,7 +61,7 @@ pub(crate) fn write_head(out: &mut Vec<u8>, version: MetaVersion, metadata: &str
                 .collect();
             push_json(out, &definitions);
         }
-        None => out.extend(b"[]"),
+        None => out.extend(b"null"),
     }
     out.extend(b",\"rows\":[");
 }

@@ -11,6 +11,7 @@ pub(crate) mod patch;
 pub(crate) mod read;
 pub(crate) mod selection;
 pub(crate) mod update;
+mod walk;
 pub(crate) mod watch;
 pub(crate) mod write;
 

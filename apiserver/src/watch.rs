@@ -1,22 +1,17 @@
 //! Events of the store to events of the API: what a selector makes of a change, and how events are framed.
 
-pub(crate) mod frames;
-
-use std::sync::Arc;
-
-use bytes::Bytes;
-use jiff::Timestamp;
-use quorate_api::codec;
-use quorate_api::name::GroupResource;
+use quorate_api::codec::{cbor, protobuf};
+use quorate_api::object::Object;
+use quorate_api::schema;
 use quorate_api::status::Status;
-use quorate_raft_store::{Change, Event, Revision};
+use quorate_raft_store::{Change, Event, KeyValue, Revision};
+use serde_json::{Value, json};
 
 use crate::negotiate::{Encoding, Form, MetaVersion};
-use crate::present::Presenter;
-use crate::storage::{Stored, StoredError};
-use crate::table;
+use crate::present::{Chunk, Place, Presenter, SHARED_BYTES, push_json, reencoded};
+use crate::storage::{Borrowed, StoredError};
+use crate::table::{self, Include};
 use crate::verb::selection::Selection;
-use frames::{Frames, What};
 
 /// Marks the bookmark after the initial events of a watch that asked for them.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
@@ -42,13 +37,17 @@ impl EventKind {
 
 /// What a watcher with this selection sees of a change. An object that leaves the selection is deleted for it, with
 /// the content it had and the revision of the change; one that enters is added.
-pub(crate) fn transition(event: &Event, selection: &Selection) -> Result<Option<(EventKind, Stored)>, StoredError> {
-    let previous = match &event.previous {
-        Some(kv) => Some(Stored::open(kv)?).filter(|stored| selection.matches(stored)),
-        None => None,
+pub(crate) fn transition<'a>(
+    event: &'a Event,
+    selection: &Selection,
+) -> Result<Option<(EventKind, Borrowed<'a>)>, StoredError> {
+    let selected = |kv: &'a KeyValue| {
+        Borrowed::from_parts(&kv.key, &kv.value, kv.mod_revision)
+            .map(|stored| selection.matches(&stored).then_some(stored))
     };
+    let previous = event.previous.as_ref().map(selected).transpose()?.flatten();
     let current = match &event.change {
-        Change::Put(kv) => Some(Stored::open(kv)?).filter(|stored| selection.matches(stored)),
+        Change::Put(kv) => selected(kv)?,
         Change::Delete => None,
     };
     Ok(match (previous, current) {
@@ -60,139 +59,141 @@ pub(crate) fn transition(event: &Event, selection: &Selection) -> Result<Option<
 }
 
 /// Writes the frames of one watch.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Framer {
-    presenter: Presenter,
+    pub(crate) presenter: Presenter,
+    /// Each frame is a slice of its own.
+    separates: bool,
     /// Only the first table of a watch has columns.
-    columns_sent: bool,
+    has_begun: bool,
 }
 
 impl Framer {
-    pub(crate) fn new(presenter: Presenter) -> Self {
-        Self { presenter, columns_sent: false }
+    pub(crate) fn new(presenter: Presenter, separates: bool) -> Self {
+        Self { presenter, separates, has_begun: false }
     }
 
-    pub(crate) fn group_resource(&self) -> &GroupResource {
-        &self.presenter.row.group_resource
-    }
-
-    /// The frame of an event, shared with all who want it in this form. `None` if it has a form of its own: tables tell
-    /// ages, and only the first one has columns.
-    pub(crate) fn shared(
+    /// Appends a change, or with `None` an object of the initial state.
+    pub(crate) fn push(
         &mut self,
-        kind: EventKind,
-        stored: &Stored,
-        frames: &Frames,
-    ) -> Result<Option<Bytes>, Status> {
-        if matches!(self.presenter.output.form, Form::Table(_)) {
-            return Ok(None);
-        }
-        let what = What {
-            row: Arc::clone(&self.presenter.row),
-            key: stored.key.clone(),
-            revision: stored.revision,
-            kind,
-            output: self.presenter.output,
-        };
-        let frame = frames.get(what, || {
-            let mut out = Vec::with_capacity(stored.json_len() + FRAME_BYTES);
-            let now = self.presenter.now;
-            self.write(kind, stored, now, &mut out).map(|()| out)
-        })?;
-        Ok(Some(frame))
-    }
-
-    /// `now` is what ages in a table count to.
-    pub(crate) fn write(
-        &mut self,
-        kind: EventKind,
-        stored: &Stored,
-        now: Timestamp,
-        out: &mut Vec<u8>,
+        change: Option<EventKind>,
+        stored: &Borrowed<'_>,
+        out: &mut Chunk,
     ) -> Result<(), Status> {
-        self.presenter.now = now;
-        self.frame(kind.as_str(), out, |framer, out| {
-            let Form::Table(version) = framer.presenter.output.form else { return framer.presenter.write(stored, out) };
-            let metadata = format!("{{\"resourceVersion\":\"{}\"}}", stored.revision);
-            framer.write_table_head(version, &metadata, out);
-            framer.presenter.write_item(stored, out)?;
-            out.extend(table::TAIL);
-            Ok(())
-        })
+        let write = |out: &mut Vec<u8>| {
+            out.reserve(stored.json_len() + FRAME_BYTES);
+            self.frame(change.unwrap_or(EventKind::Added).as_str(), out, |out| self.write_object(stored, out))
+        };
+        if self.presenter.is_cut_from_stored() && stored.json_len() < SHARED_BYTES {
+            write(&mut out.own)?;
+        } else {
+            out.push(self.presenter.once(stored, change.map_or(Place::Initial, Place::Event), || {
+                let mut frame = Vec::new();
+                write(&mut frame).map(|()| frame)
+            })?);
+        }
+        self.end_frame(out);
+        Ok(())
     }
 
-    fn write_table_head(&mut self, version: MetaVersion, metadata: &str, out: &mut Vec<u8>) {
-        let columns = (!self.columns_sent).then_some(self.presenter.row.strategy.columns);
-        self.columns_sent = true;
-        table::write_head(out, version, metadata, columns);
+    fn write_object(&self, stored: &Borrowed<'_>, out: &mut Vec<u8>) -> Result<(), Status> {
+        let Form::Table(version) = self.presenter.output.form else { return self.presenter.write(stored, out) };
+        self.write_table_head(version, stored.revision, out);
+        self.presenter.write_row(stored, version, out)?;
+        out.extend(table::TAIL);
+        Ok(())
+    }
+
+    fn write_table_head(&self, version: MetaVersion, revision: Revision, out: &mut Vec<u8>) {
+        let columns = (!self.has_begun).then_some(self.presenter.row.strategy.columns);
+        table::write_head(out, version, &format!("{{\"resourceVersion\":\"{revision}\"}}"), columns);
     }
 
     /// Says that every event up to `revision` has been sent.
-    pub(crate) fn write_bookmark(
+    pub(crate) fn push_bookmark(
         &mut self,
         revision: Revision,
         initial_end: bool,
-        out: &mut Vec<u8>,
+        out: &mut Chunk,
     ) -> Result<(), Status> {
-        let annotations =
-            if initial_end { format!(",\"annotations\":{{\"{INITIAL_EVENTS_END}\":\"true\"}}") } else { String::new() };
-        let metadata = format!("{{\"resourceVersion\":\"{revision}\"{annotations}}}");
-        self.frame("BOOKMARK", out, |framer, out| {
-            match framer.presenter.output.form {
-                Form::Object => {
-                    let row = &framer.presenter.row;
-                    push_object(&row.resource.kind, &row.api_version, &metadata, out);
-                }
-                Form::Partial(version) => push_object("PartialObjectMetadata", version.api_version(), &metadata, out),
+        let mut metadata = json!({"resourceVersion": revision.to_string()});
+        if initial_end {
+            metadata["annotations"] = json!({INITIAL_EVENTS_END: "true"});
+        }
+        let Presenter { row, output, include, now, .. } = &self.presenter;
+        let object = self.empty_object(&metadata)?;
+        let partial = |version: MetaVersion| json!({"kind": "PartialObjectMetadata", "apiVersion": version.api_version(), "metadata": metadata});
+        self.frame("BOOKMARK", &mut out.own, |out| {
+            match output.form {
+                Form::Object => push_json(out, object.as_map()),
+                Form::Partial(version) => push_json(out, &partial(version)),
                 Form::Table(version) => {
-                    let list_metadata = format!("{{\"resourceVersion\":\"{revision}\"}}");
-                    framer.write_table_head(version, &list_metadata, out);
-                    out.extend(b"{\"cells\":[],\"object\":");
-                    push_object("PartialObjectMetadata", version.api_version(), &metadata, out);
-                    out.push(b'}');
+                    let cells = (row.strategy.cells)(&object, *now);
+                    let shown = match include {
+                        Include::Object => object.into_value(),
+                        Include::None if !initial_end => Value::Null,
+                        Include::None | Include::Metadata => partial(version),
+                    };
+                    self.write_table_head(version, revision, out);
+                    push_json(out, &json!({"cells": cells, "object": shown}));
                     out.extend(table::TAIL);
                 }
             }
             Ok(())
-        })
+        })?;
+        self.end_frame(out);
+        Ok(())
     }
 
-    pub(crate) fn write_error(&mut self, status: &Status, out: &mut Vec<u8>) -> Result<(), Status> {
-        self.frame("ERROR", out, |_framer, out| {
+    /// An object of the watched kind with the fields that are never left out.
+    fn empty_object(&self, metadata: &Value) -> Result<Object, Status> {
+        let gvk = self.presenter.row.gvk();
+        let mut object = Object::from_value(json!({"metadata": metadata})).map_err(Status::internal)?;
+        object.set_gvk(&gvk);
+        if let Some(schema) = schema::for_gvk(&gvk) {
+            object.canonicalize(schema).map_err(Status::internal)?;
+        }
+        Ok(object)
+    }
+
+    /// The last frame of a watch.
+    pub(crate) fn push_error(&self, status: &Status, out: &mut Chunk) -> Result<(), Status> {
+        self.frame("ERROR", &mut out.own, |out| {
             out.extend(status.to_json());
             Ok(())
         })
     }
 
-    /// One frame of the stream around the JSON that `object` writes: a line of JSON, or protobuf behind its length.
+    fn end_frame(&mut self, out: &mut Chunk) {
+        self.has_begun = true;
+        if self.separates {
+            out.end_slice();
+        }
+    }
+
+    /// One frame of the stream around the JSON that `object` writes.
     fn frame(
-        &mut self,
+        &self,
         kind: &str,
         out: &mut Vec<u8>,
-        object: impl FnOnce(&mut Self, &mut Vec<u8>) -> Result<(), Status>,
+        object: impl FnOnce(&mut Vec<u8>) -> Result<(), Status>,
     ) -> Result<(), Status> {
         let encoding = self.presenter.output.encoding;
-        if encoding != Encoding::Json {
-            let mut json = Vec::new();
-            object(self, &mut json)?;
-            let object = encoding.encode(&serde_json::from_slice(&json).map_err(Status::internal)?)?;
-            let frame = if encoding == Encoding::Cbor {
-                codec::cbor::encode_watch_event
-            } else {
-                codec::protobuf::encode_watch_event
-            };
-            out.extend(frame(kind, &object));
-            return Ok(());
-        }
-        out.extend(b"{\"type\":\"");
-        out.extend(kind.as_bytes());
-        out.extend(b"\",\"object\":");
-        object(self, out)?;
-        out.extend(b"}\n");
+        let event = match encoding {
+            Encoding::Protobuf => protobuf::encode_watch_event,
+            Encoding::Cbor => cbor::encode_watch_event,
+            Encoding::Json | Encoding::Yaml => {
+                out.extend(b"{\"type\":\"");
+                out.extend(kind.as_bytes());
+                out.extend(b"\",\"object\":");
+                object(out)?;
+                out.extend(b"}\n");
+                return Ok(());
+            }
+        };
+        let mut json = Vec::new();
+        object(&mut json)?;
+        out.extend(event(kind, &reencoded(encoding, json)?));
         Ok(())
     }
-}
-
-fn push_object(kind: &str, api_version: &str, metadata: &str, out: &mut Vec<u8>) {
-    out.extend(format!("{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{metadata}}}").as_bytes());
 }

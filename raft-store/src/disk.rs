@@ -84,6 +84,10 @@ pub(crate) trait View {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, DiskError>;
     /// A cursor at the first key in `[from, to)`; an empty `to` means to the end.
     fn cursor<'a>(&'a self, family: Family, from: &[u8], to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError>;
+    /// The same for one pass over many records, which must not push what is read often out of memory.
+    fn sweep<'a>(&'a self, family: Family, from: &[u8], to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError> {
+        self.cursor(family, from, to)
+    }
 }
 
 /// Changes to apply at once: for each family, key → new value or removal, and ranges to remove before them.

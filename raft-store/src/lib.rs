@@ -101,11 +101,12 @@ pub use model::{
     Change, Compare, Consistency, Delta, Event, KeyValue, MAX_PAGE_BYTES, Numbering, Op, OpResult, Outcome, Page,
     Range, Revision, Seconds, Transaction, WatchRange, key_after, prefix_end,
 };
+pub use mvcc::scan::{Scan, Scanned, Visitor};
 pub use peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
 pub use seal::{KeyId, NoSealKey, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing};
 pub use status::{Figures, Leadership, MemberId, MemberStatus, Role, SealingStatus, StoreStatus};
 pub use store::Store;
-pub use watch::{Batch, Watcher};
+pub use watch::{Batch, Facet, Watcher};
 
 /// What this version can do; members agree on the lowest among them.
 pub const FEATURE_LEVEL: u32 = 6;

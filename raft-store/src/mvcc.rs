@@ -1,5 +1,7 @@
 //! Reads of the multi-version state: a key, a range at a revision, the changes after a revision.
 
+pub(crate) mod scan;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -40,17 +42,23 @@ pub(crate) fn range_of(view: &dyn View, scalars: &Scalars, range: &Range) -> Res
     read(view, scalars, range, Arena::new(FIRST_PIECE_BYTES))
 }
 
-fn read(view: &dyn View, scalars: &Scalars, range: &Range, arena: Arena) -> Result<Page, ReadError> {
+/// The revision that is asked for, or the head, if the state has it.
+fn readable(scalars: &Scalars, wanted: Option<Revision>) -> Result<Revision, ReadError> {
     let head = Revision(scalars.revision);
-    let at = range.revision.unwrap_or(head);
+    let at = wanted.unwrap_or(head);
     if at > head {
         return Err(ReadError::FutureRevision { head });
     }
     if at.0 < scalars.compacted {
         return Err(ReadError::Compacted { at: Revision(scalars.compacted) });
     }
+    Ok(at)
+}
+
+fn read(view: &dyn View, scalars: &Scalars, range: &Range, arena: Arena) -> Result<Page, ReadError> {
+    let at = readable(scalars, range.revision)?;
     let mut page = PageBuilder::new(range, at);
-    if at == head {
+    if at.0 == scalars.revision {
         let mut heads = Heads::open(view, range, at, arena)?;
         while let Some(item) = heads.next(page.wants_values())? {
             if page.add(item) {
@@ -58,7 +66,7 @@ fn read(view: &dyn View, scalars: &Scalars, range: &Range, arena: Arena) -> Resu
             }
         }
     } else {
-        merge(Heads::open(view, range, at, arena)?, Olds::open(view, range, at)?, &mut page)?;
+        merge(Heads::open(view, range, at, arena)?, Olds::open(view, &range.start, &range.end, at)?, &mut page)?;
     }
     Ok(page.finish())
 }
@@ -164,14 +172,21 @@ struct Olds<'a> {
 }
 
 impl<'a> Olds<'a> {
-    fn open(view: &'a dyn View, range: &Range, at: Revision) -> Result<Self, DiskError> {
-        let to = if range.end.is_empty() { Vec::new() } else { escaped_bound(&range.end) };
-        Ok(Self { cursor: view.cursor(Family::Old, &escaped_bound(&range.start), &to)?, at })
+    fn open(view: &'a dyn View, start: &[u8], end: &[u8], at: Revision) -> Result<Self, DiskError> {
+        let to = if end.is_empty() { Vec::new() } else { escaped_bound(end) };
+        Ok(Self { cursor: view.cursor(Family::Old, &escaped_bound(start), &to)?, at })
     }
 
     fn next(&mut self, values: bool) -> Result<Option<KeyValue>, DiskError> {
+        self.next_before(None, values)
+    }
+
+    fn next_before(&mut self, bound: Option<&[u8]>, values: bool) -> Result<Option<KeyValue>, DiskError> {
         while let Some((stored, _)) = self.cursor.entry() {
             let (key, modified) = split_old_key(stored)?;
+            if bound.is_some_and(|bound| key[..] >= *bound) {
+                break;
+            }
             if modified > self.at {
                 // Newer than asked for: go to the newest that is not.
                 self.cursor.seek(&old_key(&key, self.at))?;

@@ -59,6 +59,12 @@ impl Current {
         Ok(Revision(modified))
     }
 
+    /// The same, and the value where it lies.
+    pub(crate) fn peek(record: &[u8]) -> Result<(Revision, &[u8]), DiskError> {
+        let [_create, modified, _version, _expires] = numbers(record, "cur")?;
+        Ok((Revision(modified), &record[CURRENT_HEADER..]))
+    }
+
     pub(crate) fn into_key_value(self, key: Bytes) -> KeyValue {
         KeyValue {
             key,

@@ -16,13 +16,15 @@ use crate::entry;
 use crate::error::{CommitError, OpenError, ReadError};
 use crate::membership::MemberError;
 use crate::model::{Consistency, KeyValue, Outcome, Page, Range, Revision, Transaction, WatchRange};
+use crate::mvcc::scan::{self, Scan, Scanned, Visitor};
 use crate::open::{self, Parts};
 use crate::peer::proto::change_member_request::Change;
 use crate::peer::proto::{AddMember, RemoveMember, ReplaceMember, UpdateMember};
 use crate::seal::disks::SealedDisks;
 use crate::status::{Leadership, MemberId, MemberStatus, Role, StoreStatus};
 use crate::upkeep::meeting::cluster_id;
-use crate::watch::Watcher;
+use crate::watch::interest::Interest;
+use crate::watch::{Facet, Watcher};
 
 /// A replicated, durable, watchable map from byte keys to byte values. Clones share it.
 #[derive(Clone)]
@@ -77,6 +79,20 @@ impl Store {
         Ok(page)
     }
 
+    /// Show `visitor` the records of a range until it declines one; gives it back.
+    pub async fn scan<V: Visitor>(
+        &self,
+        range: Scan,
+        consistency: Consistency,
+        mut visitor: V,
+    ) -> Result<(V, Scanned), ReadError> {
+        self.confirm(consistency).await?;
+        let shown = self.0.reader.view(move |view| scan::scan(view, &range, &mut visitor).map(|far| (visitor, far)));
+        let (visitor, scanned) = shown.await?;
+        self.settled(scanned.revision).await?;
+        Ok((visitor, scanned))
+    }
+
     /// The counters of a key that are not zero, as this member has them.
     pub async fn counters(&self, key: impl Into<Bytes>) -> Result<BTreeMap<String, i64>, ReadError> {
         self.0.reader.counters(key.into()).await
@@ -100,13 +116,24 @@ impl Store {
 
     /// Events strictly after `after`, without gap or duplicate; `after` may lie in the future.
     pub fn watch(&self, range: WatchRange, after: Revision) -> Result<Watcher, ReadError> {
+        self.watch_only(range, None, after)
+    }
+
+    /// The same, of `only` those records that have a value of a facet before or after the event. Events of others cost a
+    /// watcher that keeps up nothing.
+    pub fn watch_only(
+        &self,
+        range: WatchRange,
+        only: Option<(Facet, Bytes)>,
+        after: Revision,
+    ) -> Result<Watcher, ReadError> {
         self.0.reader.expect_sound()?;
         let at = self.compacted();
         if after < at {
             return Err(ReadError::Compacted { at });
         }
         self.0.metrics.watchers.inc();
-        Ok(Watcher::new(self.0.hub.clone(), self.0.reader.clone(), range, after))
+        Ok(Watcher::new(self.0.hub.clone(), self.0.reader.clone(), Interest { range, only }, after))
     }
 
     /// Let go of the history up to `revision`; reads at it and watches after it stay possible. Asked of the leader.
@@ -287,7 +314,7 @@ impl Store {
     }
 
     /// Wait until a read here is as fresh as asked; returns a revision that it will at least see.
-    pub(crate) fn confirm(&self, consistency: Consistency) -> BoxFuture<'_, Result<Revision, ReadError>> {
+    pub fn confirm(&self, consistency: Consistency) -> BoxFuture<'_, Result<Revision, ReadError>> {
         Box::pin(async move {
             self.0.reader.expect_sound()?;
             let limit = self.0.config.timers.read_deadline;

@@ -4,6 +4,7 @@
 //! want them; a watcher whose queue is full is detached and reads on by itself, so that it costs nobody else.
 
 pub(crate) mod index;
+pub(crate) mod interest;
 pub(crate) mod ring;
 pub(crate) mod watcher;
 
@@ -17,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::Metrics;
 use crate::model::{Event, Revision};
+pub use interest::Facet;
 pub use watcher::{Batch, Watcher};
 
 use index::Index;

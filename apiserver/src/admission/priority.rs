@@ -7,7 +7,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{AdmissionRequest, Operation};
-use crate::storage::{Home, Storage, stored_status};
+use crate::storage::standing::Standing;
+use crate::storage::{Home, Storage, Stored, stored_status};
 
 const GROUP: &str = "scheduling.k8s.io";
 const RESOURCE: &str = "priorityclasses";
@@ -20,7 +21,16 @@ struct Class {
     policy: String,
 }
 
-pub(super) async fn mutate(request: &AdmissionRequest<'_>, pod: &mut Object, storage: &Storage) -> Result<(), Status> {
+pub(super) fn classes() -> Standing {
+    Standing::new(Home::new(GROUP, RESOURCE))
+}
+
+pub(super) async fn mutate(
+    request: &AdmissionRequest<'_>,
+    pod: &mut Object,
+    storage: &Storage,
+    classes: &Standing,
+) -> Result<(), Status> {
     if !request.is("", "pods") {
         return Ok(());
     }
@@ -32,7 +42,7 @@ pub(super) async fn mutate(request: &AdmissionRequest<'_>, pod: &mut Object, sto
     }
     let named = pod.get("/spec/priorityClassName").and_then(Value::as_str).unwrap_or_default().to_owned();
     let class = if named.is_empty() {
-        default_class(storage).await?
+        default_class(&classes.all(storage).await?)?
     } else {
         match find(storage, &named).await? {
             Some(class) => class,
@@ -98,17 +108,16 @@ async fn find(storage: &Storage, name: &str) -> Result<Option<Class>, Status> {
 }
 
 /// The class marked as default; should several be, the one of least value.
-async fn default_class(storage: &Storage) -> Result<Class, Status> {
-    let defaults = defaults(storage).await?;
+fn default_class(all: &[Stored]) -> Result<Class, Status> {
+    let defaults = defaults(all)?;
     let none = Class { name: String::new(), value: 0, policy: DEFAULT_POLICY.to_owned() };
     Ok(defaults.into_iter().min_by_key(|class| class.value).unwrap_or(none))
 }
 
-async fn defaults(storage: &Storage) -> Result<Vec<Class>, Status> {
-    let (all, _revision) = storage.all(&Home::new(GROUP, RESOURCE), "").await?;
+fn defaults(all: &[Stored]) -> Result<Vec<Class>, Status> {
     let mut found = Vec::new();
     // One in a cluster is marked at most, so the others are not read any further: this is asked at each pod's create.
-    for stored in &all {
+    for stored in all {
         if stored.body_as::<Mark>().map_err(stored_status)?.global_default {
             found.push(class(&stored.object().map_err(stored_status)?));
         }
@@ -140,9 +149,10 @@ pub(super) async fn validate(
     request: &AdmissionRequest<'_>,
     object: Option<&Object>,
     storage: &Storage,
+    classes: &Standing,
 ) -> Result<(), Status> {
     let Some(class) = object.filter(|class| request.is(GROUP, RESOURCE) && is_default(class)) else { return Ok(()) };
-    for other in defaults(storage).await? {
+    for other in defaults(&classes.all(storage).await?)? {
         if other.name != class.name() {
             let why = format!("PriorityClass {} is already marked as default. Only one default can exist", other.name);
             return Err(super::forbidden(request, Some(class), &why));

@@ -58,6 +58,9 @@ impl View for NodeGraph {
 
     fn put(&self, graph: &mut Graph, stored: &Stored) {
         let Some(key) = pod_key(&stored.key) else { return };
+        if stored.field("spec.nodeName") == Some("") {
+            return graph.set(key, None);
+        }
         let read = references::read(stored.body()).unwrap_or_else(|error| {
             tracing::error!(error = %stored.damaged(&error), "the pod opens nothing to its node");
             None

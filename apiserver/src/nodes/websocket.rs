@@ -36,9 +36,17 @@ pub(crate) fn accepted(request: &HeaderMap, protocol: &str) -> Result<Response<B
 
 /// The socket on a connection that has switched to it.
 pub(super) async fn open<C: AsyncRead + AsyncWrite + Unpin>(connection: C) -> WebSocketStream<C> {
+    open_bounded(connection, MESSAGE_BYTES_MAX).await
+}
+
+/// The same for a client whose messages are no longer than this.
+pub(crate) async fn open_bounded<C: AsyncRead + AsyncWrite + Unpin>(
+    connection: C,
+    message_bytes: usize,
+) -> WebSocketStream<C> {
     let config = WebSocketConfig::default()
-        .max_message_size(Some(MESSAGE_BYTES_MAX))
-        .max_frame_size(Some(MESSAGE_BYTES_MAX))
+        .max_message_size(Some(message_bytes))
+        .max_frame_size(Some(message_bytes))
         .read_buffer_size(BUFFER_BYTES)
         .write_buffer_size(BUFFER_BYTES);
     WebSocketStream::from_raw_socket(connection, Role::Server, Some(config)).await
@@ -46,7 +54,7 @@ pub(super) async fn open<C: AsyncRead + AsyncWrite + Unpin>(connection: C) -> We
 
 /// Says farewell and reads until the client has gone: bytes that nobody reads would reset the connection, and what was
 /// sent last with it.
-pub(super) async fn close<C: AsyncRead + AsyncWrite + Unpin>(socket: &mut WebSocketStream<C>, code: CloseCode) {
+pub(crate) async fn close<C: AsyncRead + AsyncWrite + Unpin>(socket: &mut WebSocketStream<C>, code: CloseCode) {
     let farewell = CloseFrame { code, reason: "".into() };
     if let Err(error) = socket.close(Some(farewell)).await {
         tracing::debug!(%error, "a client left first");

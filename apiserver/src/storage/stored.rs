@@ -7,7 +7,10 @@
 //! ```
 //! Numbers are little-endian; splice and metadata offsets count from the body's start.
 
+mod members;
+
 use std::fmt::Display;
+use std::ops::{Deref, Range};
 
 use bytes::Bytes;
 use quorate_api::object::Object;
@@ -19,6 +22,8 @@ use serde_json::{Map, Value};
 const FORMAT: u8 = 1;
 /// Bytes before the labels.
 const FIXED_BYTES: usize = 20;
+/// Room for most objects.
+const USUAL_BYTES: usize = 4 << 10;
 /// `metadata.deletionTimestamp` is set.
 const FLAG_DELETING: u8 = 1;
 
@@ -44,7 +49,7 @@ pub fn encode(object: &Object, header: &HeaderFields<'_>) -> Vec<u8> {
     let root = object.as_map();
     let empty = Map::new();
     let metadata = root.get("metadata").and_then(Value::as_object).unwrap_or(&empty);
-    let mut out = Vec::with_capacity(1024);
+    let mut out = Vec::with_capacity(USUAL_BYTES);
     out.push(FORMAT);
     out.extend(header.schema_level.to_le_bytes());
     out.push(if metadata.contains_key("deletionTimestamp") { FLAG_DELETING } else { 0 });
@@ -115,11 +120,11 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
 }
 
 fn write_text(out: &mut Vec<u8>, text: &str) {
-    write_value(out, &Value::from(text));
+    write_value(out, text);
 }
 
 /// serde_json's maps are sorted, so its compact form is the canonical one.
-fn write_value(out: &mut Vec<u8>, value: &Value) {
+fn write_value(out: &mut Vec<u8>, value: &(impl serde::Serialize + ?Sized)) {
     if let Err(error) = serde_json::to_writer(&mut *out, value) {
         tracing::error!(%error, "writing JSON to memory");
     }
@@ -140,13 +145,26 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 
 /// One version of an object, as read from the store; the body is parsed only on demand.
 #[derive(Clone, Debug)]
-pub struct Stored {
-    pub key: Bytes,
+pub struct Version<B> {
+    pub key: B,
     pub revision: Revision,
-    value: Bytes,
-    body: Bytes,
+    value: B,
+    body_start: usize,
     splice: usize,
     metadata: (usize, usize),
+}
+
+/// A version that can be kept.
+pub type Stored = Version<Bytes>;
+/// A version where the store has it.
+pub type Borrowed<'a> = Version<&'a [u8]>;
+
+/// What is left out of an object's JSON.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Without {
+    /// `apiVersion` and `kind`, which the items of a list do not have.
+    pub type_fields: bool,
+    pub managed_fields: bool,
 }
 
 impl Stored {
@@ -154,7 +172,14 @@ impl Stored {
         Self::from_parts(kv.key.clone(), kv.value.clone(), kv.mod_revision)
     }
 
-    pub fn from_parts(key: Bytes, value: Bytes, revision: Revision) -> Result<Self, StoredError> {
+    pub fn borrowed(&self) -> Borrowed<'_> {
+        let Self { revision, body_start, splice, metadata, .. } = *self;
+        Version { key: &self.key, revision, value: &self.value, body_start, splice, metadata }
+    }
+}
+
+impl<B: Deref<Target = [u8]>> Version<B> {
+    pub fn from_parts(key: B, value: B, revision: Revision) -> Result<Self, StoredError> {
         let damaged = |detail: &str| StoredError::Damaged { key: printable(&key), detail: detail.to_owned() };
         match value.first() {
             Some(&FORMAT) => {}
@@ -171,27 +196,26 @@ impl Stored {
         {
             return Err(damaged("offsets beyond the value"));
         }
-        let body = value.slice(body_start..);
         // The revision is spliced in among the metadata.
         if !(metadata.0..=metadata.1).contains(&splice) {
             return Err(damaged("the place of the resourceVersion"));
         }
-        Ok(Self { key, revision, value, body, splice, metadata })
+        Ok(Self { key, revision, value, body_start, splice, metadata })
     }
 
     /// The bytes as stored, to compare a new state with.
-    pub fn value(&self) -> &Bytes {
+    pub fn value(&self) -> &B {
         &self.value
     }
 
     /// The object's JSON without its resourceVersion, for readers of a few fields.
     pub fn body(&self) -> &[u8] {
-        &self.body
+        &self.value[self.body_start..]
     }
 
     /// The JSON of `metadata` alone, without its resourceVersion.
     pub fn metadata(&self) -> &[u8] {
-        &self.body[self.metadata.0..self.metadata.1]
+        &self.body()[self.metadata.0..self.metadata.1]
     }
 
     pub fn is_deleting(&self) -> bool {
@@ -203,21 +227,40 @@ impl Stored {
     }
 
     /// Appends the object's JSON, as of its own revision.
-    pub fn write_json(&self, out: &mut Vec<u8>) {
-        out.extend(&self.body[..self.splice]);
-        push_version(out, self.revision);
-        out.extend(&self.body[self.splice..]);
+    pub fn write_json(&self, without: Without, out: &mut Vec<u8>) {
+        let before = &self.body()[..self.metadata.0];
+        let mut from = 0;
+        if without.type_fields {
+            let members = before.strip_suffix(b"\"metadata\":").unwrap_or_default();
+            let kind = members::last_text(members, "kind").or_else(|| members::find(members, "kind"));
+            for cut in members::find(members, "apiVersion").into_iter().chain(kind) {
+                out.extend_from_slice(before.get(from..cut.start).unwrap_or_default());
+                from = cut.end;
+            }
+        }
+        out.extend_from_slice(&before[from..]);
+        self.write_metadata_json(without, out);
+        out.extend_from_slice(&self.body()[self.metadata.1..]);
     }
 
     /// Appends the JSON of `metadata` alone.
-    pub fn write_metadata_json(&self, out: &mut Vec<u8>) {
-        out.extend(&self.body[self.metadata.0..self.splice]);
+    pub fn write_metadata_json(&self, without: Without, out: &mut Vec<u8>) {
+        let (before, behind) = self.metadata().split_at(self.splice - self.metadata.0);
+        let cut = without.managed_fields.then(|| members::find(before, "managedFields")).flatten().unwrap_or_default();
+        out.extend_from_slice(&before[..cut.start]);
+        out.extend_from_slice(&before[cut.end..]);
         push_version(out, self.revision);
-        out.extend(&self.body[self.splice..self.metadata.1]);
+        out.extend_from_slice(behind);
+    }
+
+    /// `metadata.uid`, which is the last of the metadata.
+    pub fn uid(&self) -> Option<&[u8]> {
+        let Range { start, end } = members::last_text(self.metadata(), "uid")?;
+        self.metadata()[start..end].strip_prefix(b"\"uid\":\"")?.strip_suffix(b"\"}")
     }
 
     pub fn json_len(&self) -> usize {
-        self.body.len() + 48
+        self.body().len() + 48
     }
 
     /// The same state seen at a later revision: how a watch reports deletions and selector exits.
@@ -228,24 +271,16 @@ impl Stored {
     }
 
     pub fn label(&self, key: &str) -> Option<&str> {
-        self.pairs().0.find(|(own, _)| *own == key).map(|(_, value)| value)
+        std::str::from_utf8(Pairs::at(&self.value, FIXED_BYTES)?.value_of(key)?).ok()
     }
 
     pub fn field(&self, key: &str) -> Option<&str> {
-        let (labels, rest) = self.pairs();
-        let mut after = rest + labels.map(|(key, value)| 8 + key.len() + value.len()).sum::<usize>();
-        let count = read_u32(&self.value, after).unwrap_or(0);
-        after += 4;
-        Pairs { value: &self.value, at: after, left: count }.find(|(own, _)| *own == key).map(|(_, value)| value)
+        std::str::from_utf8(field_of(&self.value, key)?).ok()
     }
 
     pub fn labels(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.pairs().0
-    }
-
-    fn pairs(&self) -> (Pairs<'_>, usize) {
-        let count = read_u32(&self.value, FIXED_BYTES).unwrap_or(0);
-        (Pairs { value: &self.value, at: FIXED_BYTES + 4, left: count }, FIXED_BYTES + 4)
+        let pairs = Pairs::at(&self.value, FIXED_BYTES).into_iter().flatten();
+        pairs.filter_map(|(key, value)| std::str::from_utf8(key).ok().zip(std::str::from_utf8(value).ok()))
     }
 
     /// Parses the body and sets resourceVersion.
@@ -257,12 +292,10 @@ impl Stored {
         }
         Ok(object)
     }
-}
 
-impl Stored {
     /// The fields of the body that `T` has; cheaper than the object.
     pub(crate) fn body_as<T: DeserializeOwned>(&self) -> Result<T, StoredError> {
-        serde_json::from_slice(&self.body).map_err(|error| self.damaged(&error))
+        serde_json::from_slice(self.body()).map_err(|error| self.damaged(&error))
     }
 
     /// The fields of `metadata` that `T` has.
@@ -276,6 +309,13 @@ impl Stored {
     }
 }
 
+/// The value of a field selector's label in the header row; `value` may be any bytes.
+pub(crate) fn field_of<'a>(value: &'a [u8], key: &str) -> Option<&'a [u8]> {
+    let mut labels = Pairs::at(value, FIXED_BYTES).filter(|_| value.first() == Some(&FORMAT))?;
+    while labels.next().is_some() {}
+    Pairs::at(value, labels.at)?.value_of(key)
+}
+
 struct Pairs<'a> {
     value: &'a [u8],
     at: usize,
@@ -283,7 +323,7 @@ struct Pairs<'a> {
 }
 
 impl<'a> Iterator for Pairs<'a> {
-    type Item = (&'a str, &'a str);
+    type Item = (&'a [u8], &'a [u8]);
 
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
@@ -293,11 +333,19 @@ impl<'a> Iterator for Pairs<'a> {
 }
 
 impl<'a> Pairs<'a> {
-    fn text(&mut self) -> Option<&'a str> {
+    fn at(value: &'a [u8], at: usize) -> Option<Self> {
+        Some(Self { value, at: at + 4, left: read_u32(value, at)? })
+    }
+
+    fn value_of(mut self, key: &str) -> Option<&'a [u8]> {
+        self.find(|(own, _)| *own == key.as_bytes()).map(|(_, value)| value)
+    }
+
+    fn text(&mut self) -> Option<&'a [u8]> {
         let length = read_u32(self.value, self.at)?;
         let start = self.at + 4;
         self.at = start + length;
-        std::str::from_utf8(self.value.get(start..self.at)?).ok()
+        self.value.get(start..self.at)
     }
 }
 
@@ -307,7 +355,7 @@ fn push_version(out: &mut Vec<u8>, revision: Revision) {
         return;
     }
     out.extend(b"\"resourceVersion\":\"");
-    out.extend(revision.to_string().as_bytes());
+    write_value(out, &revision.0);
     out.extend(b"\",");
 }
 
@@ -347,11 +395,11 @@ mod tests {
         });
         let stored = stored(pod, &[("spec.nodeName", "n".to_owned()), ("status.phase", String::new())]);
         assert_eq!(
-            text(|out| stored.write_json(out)),
+            text(|out| stored.write_json(Without::default(), out)),
             r#"{"apiVersion":"v1","kind":"Pod","metadata":{"labels":{"x":"1","y":""},"name":"p","namespace":"a","resourceVersion":"42","uid":"u"},"spec":{"nodeName":"n"}}"#
         );
         assert_eq!(
-            text(|out| stored.write_metadata_json(out)),
+            text(|out| stored.write_metadata_json(Without::default(), out)),
             r#"{"labels":{"x":"1","y":""},"name":"p","namespace":"a","resourceVersion":"42","uid":"u"}"#
         );
         assert_eq!(stored.label("y"), Some(""));
@@ -360,6 +408,22 @@ mod tests {
         assert_eq!(stored.object().unwrap().resource_version(), Some("42"));
         assert!(!stored.is_deleting());
         assert_eq!(stored.schema_level(), 3);
+    }
+
+    #[test]
+    fn parts_are_cut_out_wherever_they_sort() {
+        for neighbours in [json!({}), json!({"addressType": "x", "data": {"kind": "y"}, "message": ",\"kind\":\"z"})] {
+            let mut bare = neighbours;
+            bare["metadata"] =
+                json!({"labels": {"managedFields": ""}, "name": "p", "resourceVersion": "42", "uid": "u"});
+            let mut whole = bare.clone();
+            whole["apiVersion"] = "v1".into();
+            whole["kind"] = "Pod".into();
+            whole["metadata"]["managedFields"] = json!([{"fieldsV1": {"k:{\"name\":\"]\"}": {}}}]);
+            let (stored, without) = (stored(whole, &[]), Without { type_fields: true, managed_fields: true });
+            assert_eq!(text(|out| stored.write_json(without, out)), bare.to_string());
+            assert_eq!(stored.uid(), Some(&b"u"[..]));
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{Response, StatusCode};
+use http::Response;
 use quorate_api::status::{Reason, Status};
 use quorate_raft_store::{Consistency, Range, Revision};
 use serde_json::json;
@@ -17,7 +17,7 @@ use super::write::Writer;
 use super::write::owners::Owners;
 use crate::body::Body;
 use crate::call::Call;
-use crate::present::{Presenter, encoded};
+use crate::present::{Chunk, Presenter};
 use crate::registry::Row;
 use crate::storage::continuation::Continuation;
 use crate::storage::{Stored, stored_status};
@@ -41,7 +41,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     if let Snapshot::Continue(continuation) = &snapshot {
         selection.continue_at(row, continuation)?;
     }
-    let mut out = Items { presenter, bytes: Vec::new(), count: 0, left_out: 0 };
+    let mut out = Items { presenter, bytes: Chunk::default(), count: 0, left_out: 0 };
     let mut left = if limit > 0 { limit } else { usize::MAX };
     let mut revision = snapshot.pinned();
     let mut consistency = snapshot.consistency();
@@ -111,7 +111,7 @@ fn place(row: &Row, key: &Bytes) -> (String, String) {
 /// The answer: a list of what was deleted, as it was.
 struct Items {
     presenter: Presenter,
-    bytes: Vec<u8>,
+    bytes: Chunk,
     count: usize,
     left_out: usize,
 }
@@ -122,11 +122,8 @@ impl Items {
             self.left_out += 1;
             return Ok(());
         }
-        if self.count > 0 {
-            self.bytes.push(b',');
-        }
         self.count += 1;
-        self.presenter.write_item(stored, &mut self.bytes)
+        self.presenter.push_item(&stored.borrowed(), self.count == 1, &mut self.bytes)
     }
 
     /// `rest` is the first object that the limit left.
@@ -140,10 +137,6 @@ impl Items {
             let all = self.count + self.left_out;
             call.warnings.add(format!("{all} objects were deleted, the answer holds the first {} of them", self.count));
         }
-        let mut out = Vec::with_capacity(self.bytes.len() + 256);
-        self.presenter.write_list_head(&metadata.to_string(), &mut out);
-        out.extend(self.bytes);
-        out.extend(crate::table::TAIL);
-        encoded(StatusCode::OK, self.presenter.output.encoding, out)
+        self.presenter.respond_list(&metadata, self.bytes)
     }
 }

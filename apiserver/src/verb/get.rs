@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use http::{Response, StatusCode};
+use http::Response;
 use quorate_api::status::Status;
 use quorate_raft_store::{Consistency, Revision};
 
 use super::read;
 use crate::body::Body;
 use crate::call::Call;
-use crate::negotiate::Output;
+use crate::negotiate::{Form, Output};
 use crate::present::Presenter;
 use crate::registry::Row;
 use crate::storage::Stored;
@@ -17,22 +17,27 @@ use crate::table::Include;
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let presenter = presenter(call, row)?;
-    let consistency = match read::version(call.query.get("resourceVersion"), "resourceVersion")? {
+    if call.query.flag("export") {
+        return Err(Status::bad_request("the export parameter, deprecated since v1.14, is no longer supported"));
+    }
+    let consistency = match read::version(&call.query).map_err(read::unexpected)? {
         None => Consistency::Linearizable,
         Some(Revision(0)) => Consistency::Local,
         Some(revision) => Consistency::AtLeast(revision),
     };
     read::reach(&call.server, consistency).await?;
     let stored = find(call, row, consistency).await?.ok_or_else(|| not_found(call, row))?;
-    presenter.respond(StatusCode::OK, &stored)
+    presenter.respond_read(&stored)
 }
 
 /// How this request wants its objects.
 pub(crate) fn presenter(call: &Call, row: &Arc<Row>) -> Result<Presenter, Status> {
+    let output = Output::negotiate(&call.parts.headers, true)?;
     Ok(Presenter {
         row: Arc::clone(row),
-        output: Output::negotiate(&call.parts.headers, true)?,
-        include: Include::parse(&call.query)?,
+        output,
+        include: if matches!(output.form, Form::Table(_)) { Include::parse(&call.query)? } else { Include::default() },
+        encodings: Arc::clone(call.server.encodings()),
         now: call.now(),
     })
 }

@@ -1,42 +1,44 @@
 //! LIST: a page, or everything, from one snapshot, streamed with back-pressure.
 //!
-//! The first page of the store is read before the response begins, so that refusals are still a `Status`; the rest is
-//! produced by a task while the client reads. What a request holds in memory is a store page and a few chunks. A list
-//! with a limit is put together before it is answered, up to a size at which it stops with a continue token.
+//! The first items are read before the response begins, so that refusals are still a `Status`; the rest is produced by a
+//! task while the client reads. What a request holds in memory is three chunks. A list with a limit is put together before
+//! it is answered, up to a size at which it stops with a continue token.
+
+mod remainders;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response, StatusCode};
-use quorate_api::status::Status;
-use quorate_raft_store::{Consistency, Page, Range, ReadError, Revision};
+use http::Response;
+use quorate_api::status::{Reason, Status};
+use quorate_raft_store::{Scan, key_after};
+use serde_json::{Value, json};
 use tracing::Instrument;
 
 use super::get::presenter;
 use super::read::{Snapshot, reach};
 use super::selection::Selection;
+use super::walk::{Sink, Walk};
 use crate::body::{Body, BodySender, Gone};
 use crate::call::Call;
-use crate::negotiate::{Encoding, JSON};
-use crate::present::{Presenter, encoded, push_json};
+use crate::negotiate::Form;
+use crate::present::{Chunk, Presenter, typed};
 use crate::registry::Row;
 use crate::server::Server;
+use crate::storage::Borrowed;
 use crate::storage::continuation::Continuation;
-use crate::storage::{Stored, read_status, stored_status};
-use crate::table;
+pub(crate) use remainders::Remainders;
 
-/// Objects per read of the store.
-const STORE_PAGE: usize = 1_000;
-/// A chunk is sent when it has grown so large.
-const CHUNK_BYTES: usize = 128 << 10;
+/// Stored bytes that make one chunk …
+const STEP_BYTES: usize = 368 << 10;
+/// … which has room for the object that goes beyond them.
+const CHUNK_BYTES: usize = 384 << 10;
+/// Stored bytes that are counted in one step.
+const COUNTED_BYTES: usize = 8 << 20;
 /// A page of a limited list stops after so many bytes, however many items were asked for.
 const LIMITED_BYTES: usize = 8 << 20;
 /// A client that takes no chunk for so long is given up.
 const WRITE_DEADLINE: Duration = Duration::from_secs(60);
-/// A list that must be re-encoded whole (YAML, protobuf) may be so large; clients page beyond it.
-const MAX_REENCODED_BYTES: usize = 64 << 20;
 
 /// What 410 says when the snapshot of a continued list is gone; the token in it goes on at the newest state.
 const INCONSISTENT: &str = "The provided continue parameter is too old to display a consistent list result. You can \
@@ -46,221 +48,169 @@ const INCONSISTENT: &str = "The provided continue parameter is too old to displa
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let presenter = presenter(call, row)?;
-    let encoding = presenter.output.encoding;
-    let listing = Listing::start(call, row, presenter).await?;
-    if encoding != Encoding::Json {
-        return encoded(StatusCode::OK, encoding, listing.collect().await?);
+    let limit = limit(call)?;
+    let mut selection = Selection::parse(call, row)?;
+    let snapshot = Snapshot::of_list(&call.query, limit)?;
+    reach(&call.server, snapshot.consistency()).await?;
+    if let Snapshot::Continue(continuation) = &snapshot {
+        selection.continue_at(row, continuation)?;
     }
-    if listing.limited || !listing.page.more {
-        return Ok(crate::respond::bytes(StatusCode::OK, JSON, listing.collect().await?));
+    let selection = Arc::new(selection);
+    let walk =
+        Walk::new(call.server.storage().store(), Arc::clone(&selection), snapshot.pinned(), snapshot.consistency());
+    let listing = Listing { server: call.server.clone(), selection, walk };
+    // From the member's own state upstream ignores the limit, and informers count on a whole list.
+    let response = if limit > 0 && snapshot != Snapshot::Any {
+        listing.page(Items::new(presenter, limit)).await
+    } else {
+        listing.whole(Items::new(presenter, usize::MAX)).await
+    };
+    response.map_err(|status| with_way_on(status, &snapshot))
+}
+
+/// The items of a list, as they are sent.
+struct Items {
+    presenter: Presenter,
+    out: Chunk,
+    count: usize,
+    limit: usize,
+    last_key: Vec<u8>,
+}
+
+impl Items {
+    fn new(presenter: Presenter, limit: usize) -> Self {
+        Self { presenter, out: Chunk::default(), count: 0, limit, last_key: Vec::new() }
     }
-    let (sender, body) = Body::channel();
-    call.server.requests().spawn_until_cancelled("list", listing.stream(sender).in_current_span());
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
-    Ok(response)
+
+    async fn step(mut self, walk: &mut Walk) -> Result<Self, Status> {
+        self.out.end_slice();
+        self.out.own.reserve_exact(CHUNK_BYTES);
+        walk.step(self, STEP_BYTES).await
+    }
+}
+
+impl Sink for Items {
+    fn take(&mut self, stored: &Borrowed<'_>) -> Result<(), Status> {
+        self.count += 1;
+        stored.key.clone_into(&mut self.last_key);
+        self.presenter.push_item(stored, self.count == 1, &mut self.out)
+    }
+
+    fn has_enough(&self) -> bool {
+        self.count == self.limit || self.out.len() >= LIMITED_BYTES
+    }
 }
 
 /// A list being produced.
 struct Listing {
     server: Server,
-    presenter: Presenter,
-    selection: Selection,
-    /// Items wanted; `usize::MAX` without a limit.
-    left: usize,
-    limited: bool,
-    revision: Revision,
-    page: Page,
-    written: usize,
+    selection: Arc<Selection>,
+    walk: Walk,
 }
 
 impl Listing {
-    async fn start(call: &Call, row: &Arc<Row>, presenter: Presenter) -> Result<Self, Status> {
-        let mut selection = Selection::parse(call, row)?;
-        let limit = limit(call)?;
-        let snapshot = Snapshot::of_list(&call.query, limit)?;
-        reach(&call.server, snapshot.consistency()).await?;
-        if let Snapshot::Continue(continuation) = &snapshot {
-            selection.continue_at(row, continuation)?;
+    async fn page(mut self, mut items: Items) -> Result<Response<Body>, Status> {
+        while self.walk.has_more() && !items.has_enough() {
+            items = items.step(&mut self.walk).await?;
         }
-        // From the member's own state upstream ignores the limit, and informers count on a whole list.
-        let limited = limit > 0 && snapshot != Snapshot::Any;
-        let mut listing = Self {
-            server: call.server.clone(),
-            presenter,
-            selection,
-            left: if limited { limit } else { usize::MAX },
-            limited,
-            revision: Revision(0),
-            page: Page::default(),
-            written: 0,
+        let mut metadata = self.metadata(&items.presenter);
+        if self.walk.has_more() {
+            // Just behind the last item: who goes on at a newer state gets what has come between it and the next.
+            let revision = Some(self.walk.revision());
+            let rest = Scan { start: key_after(&items.last_key), end: self.selection.end.clone(), revision };
+            let start = String::from_utf8_lossy(items.presenter.row.home.relative(&rest.start)).into_owned();
+            metadata["continue"] = Continuation { revision, start }.encode().into();
+            if self.selection.is_everything() {
+                metadata["remainingItemCount"] = self.remaining(rest, items.count as u64).await?.into();
+            }
+        }
+        items.presenter.respond_list(&metadata, items.out)
+    }
+
+    /// The number of objects in `rest`, after a page of `shown`.
+    async fn remaining(mut self, rest: Scan, shown: u64) -> Result<u64, Status> {
+        let remainders = self.server.remainders();
+        let before = remainders.take(&Scan { start: self.selection.start.clone(), ..rest.clone() });
+        let mut count = before.map_or(0, |before| before.saturating_sub(shown));
+        while before.is_none() && self.walk.has_more() {
+            count = self.walk.step(count, COUNTED_BYTES).await?;
+        }
+        remainders.note(rest, count);
+        Ok(count)
+    }
+
+    async fn whole(mut self, mut items: Items) -> Result<Response<Body>, Status> {
+        while self.walk.has_more() && items.out.len() < STEP_BYTES / 2 {
+            items = items.step(&mut self.walk).await?;
+        }
+        let metadata = self.metadata(&items.presenter);
+        if !self.walk.has_more() {
+            return items.presenter.respond_list(&metadata, items.out);
+        }
+        let presenter = &items.presenter;
+        let to_come = if presenter.tells_length() { self.measure_rest(presenter).await? } else { 0 };
+        let envelope = presenter.envelope(&metadata, items.out.len() + to_come)?;
+        let (sender, body) = Body::channel_of(1);
+        let response = typed(body, presenter.output.encoding.media_type());
+        let server = self.server.clone();
+        let stream = async move {
+            match self.send_all(&sender, envelope.head, items, envelope.tail).await {
+                Ok(()) => sender.end(),
+                // The status line is out: all that is left is to break off, so that nobody takes this for a whole list.
+                Err(Stop::Failed(status)) => tracing::warn!(%status, "a list is broken off"),
+                Err(Stop::Gone) => tracing::debug!("the client of a list went away, or does not read"),
+            }
         };
-        listing.page =
-            listing.read(snapshot.pinned(), snapshot.consistency()).await.map_err(|error| expired(error, &snapshot))?;
-        listing.revision = match &snapshot {
-            Snapshot::Continue(Continuation { revision: Some(revision), .. }) | Snapshot::Exact(revision) => *revision,
-            _ => listing.page.revision,
-        };
-        Ok(listing)
+        server.requests().spawn_until_cancelled("list", stream.in_current_span());
+        Ok(response)
     }
 
-    async fn read(&self, revision: Option<Revision>, consistency: Consistency) -> Result<Page, ReadError> {
-        let everything = self.selection.is_everything();
-        // One more than wanted tells whether a continue token is due.
-        let limit = if everything { self.left.saturating_add(1).min(STORE_PAGE) } else { STORE_PAGE };
-        let range = Range {
-            start: self.selection.start.clone(),
-            end: self.selection.end.clone(),
-            limit,
-            revision,
-            count_remaining: self.limited && everything,
-            ..Range::default()
-        };
-        self.server.storage().store().range(range, consistency).await
-    }
-
-    /// Appends the items of the page at hand. Returns the rest of the list, if the limit left one.
-    fn write_page(&mut self, out: &mut Vec<u8>) -> Result<Option<Rest>, Status> {
-        let page = std::mem::take(&mut self.page);
-        for (index, item) in page.items.iter().enumerate() {
-            let stored = Stored::open(item).map_err(stored_status)?;
-            if !self.selection.matches(&stored) {
-                continue;
-            }
-            let full = self.limited && self.written > 0 && out.len() >= LIMITED_BYTES;
-            if self.left == 0 || full {
-                let here = (page.items.len() - index) as u64;
-                let remaining = page.remaining.map(|beyond| beyond + here).filter(|_| self.selection.is_everything());
-                return Ok(Some(Rest { start: stored.key.clone(), remaining }));
-            }
-            if self.written > 0 {
-                out.push(b',');
-            }
-            self.presenter.write_item(&stored, out)?;
-            self.written += 1;
-            self.left -= 1;
+    /// The bytes of the items to come. What is encoded for this is shared, and so at hand when it is sent.
+    async fn measure_rest(&self, presenter: &Presenter) -> Result<usize, Status> {
+        let (mut walk, mut bytes) = (self.walk.clone(), 0);
+        while walk.has_more() {
+            bytes += Items::new(presenter.clone(), usize::MAX).step(&mut walk).await?.out.len();
         }
-        self.page.more = page.more;
-        if let Some(next) = page.next_start() {
-            self.selection.start = next;
-        }
-        Ok(None)
+        Ok(bytes)
     }
 
-    async fn next_page(&mut self) -> Result<bool, Status> {
-        if !self.page.more {
-            return Ok(false);
-        }
-        self.page = self.read(Some(self.revision), Consistency::Local).await.map_err(read_status)?;
-        Ok(true)
-    }
-
-    async fn collect(mut self) -> Result<Vec<u8>, Status> {
-        let mut items = Vec::new();
-        let mut rest = self.write_page(&mut items)?;
-        while rest.is_none() && self.next_page().await? {
-            rest = self.write_page(&mut items)?;
-            if items.len() > MAX_REENCODED_BYTES {
-                return Err(Status::too_large("the list is too large for this encoding, use limit or JSON"));
+    async fn send_all(
+        mut self,
+        sender: &BodySender,
+        head: Vec<u8>,
+        mut items: Items,
+        tail: Vec<u8>,
+    ) -> Result<(), Stop> {
+        sender.send_all([head.into()].into_iter().chain(items.out.take())).await?;
+        while self.walk.has_more() {
+            self.server.env().clock.timeout(WRITE_DEADLINE, sender.room()).await.map_err(|_elapsed| Gone)??;
+            items = items.step(&mut self.walk).await.map_err(Stop::Failed)?;
+            if !self.walk.has_more() {
+                items.out.own.extend(&tail);
             }
+            sender.send_all(items.out.take()).await?;
         }
-        let mut out = Vec::with_capacity(items.len() + 256);
-        self.write_head(&mut out, rest.as_ref());
-        out.append(&mut items);
-        out.extend(table::TAIL);
-        Ok(out)
+        Ok(())
     }
 
-    /// Sends a list without a limit, and so without a continue token, in chunks.
-    async fn stream(mut self, sender: BodySender) {
-        let sent = match self.send_all(&sender).await {
-            Ok(()) => {
-                sender.end();
-                Ok(())
-            }
-            // The status line is out: all that is left is to break off, so that nobody takes this for a whole list.
-            Err(Stop::Failed(status)) => sender.fail(status).await,
-            Err(Stop::Gone) => Err(Gone),
-        };
-        if sent.is_err() {
-            tracing::debug!("the client of a list went away");
+    fn metadata(&self, presenter: &Presenter) -> Value {
+        let mut metadata = json!({"resourceVersion": self.walk.revision().to_string()});
+        if let (Some(shard), Form::Object) = (&self.selection.shard, presenter.output.form) {
+            metadata["shardInfo"] = json!({"selector": shard.to_string()});
         }
+        metadata
     }
-
-    async fn send_all(&mut self, sender: &BodySender) -> Result<(), Stop> {
-        let mut out = Vec::with_capacity(CHUNK_BYTES + (CHUNK_BYTES >> 1));
-        self.write_head(&mut out, None);
-        while self.pump(&mut out, sender).await? {}
-        out.extend(table::TAIL);
-        self.send(sender, out).await
-    }
-
-    /// A client that does not read holds a snapshot's page and a task; it does so for a while only.
-    async fn send(&self, sender: &BodySender, chunk: Vec<u8>) -> Result<(), Stop> {
-        match self.server.env().clock.timeout(WRITE_DEADLINE, sender.send(chunk)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(Gone)) => Err(Stop::Gone),
-            Err(_elapsed) => Err(Stop::Failed(Status::timeout("the client did not read the list", 0))),
-        }
-    }
-
-    /// Writes the page at hand in chunks and reads the next; false at the end.
-    async fn pump(&mut self, out: &mut Vec<u8>, sender: &BodySender) -> Result<bool, Stop> {
-        let mut page = std::mem::take(&mut self.page);
-        let (more, next) = (page.more, page.next_start());
-        for item in page.items.drain(..) {
-            let stored = Stored::open(&item).map_err(|error| Stop::Failed(stored_status(error)))?;
-            if !self.selection.matches(&stored) {
-                continue;
-            }
-            if self.written > 0 {
-                out.push(b',');
-            }
-            self.presenter.write_item(&stored, out).map_err(Stop::Failed)?;
-            self.written += 1;
-            if out.len() >= CHUNK_BYTES {
-                let full = std::mem::replace(out, Vec::with_capacity(CHUNK_BYTES + (CHUNK_BYTES >> 1)));
-                self.send(sender, full).await?;
-            }
-        }
-        self.page.more = more;
-        if let Some(next) = next {
-            self.selection.start = next;
-        }
-        self.next_page().await.map_err(Stop::Failed)
-    }
-
-    fn write_head(&self, out: &mut Vec<u8>, rest: Option<&Rest>) {
-        self.presenter.write_list_head(&self.metadata(rest), out);
-    }
-
-    fn metadata(&self, rest: Option<&Rest>) -> String {
-        let mut metadata = serde_json::Map::new();
-        if let Some(rest) = rest {
-            let start = String::from_utf8_lossy(self.presenter.row.home.relative(&rest.start)).into_owned();
-            let token = Continuation { revision: Some(self.revision), start }.encode();
-            metadata.insert("continue".to_owned(), token.into());
-            if let Some(count) = rest.remaining {
-                metadata.insert("remainingItemCount".to_owned(), count.into());
-            }
-        }
-        metadata.insert("resourceVersion".to_owned(), self.revision.to_string().into());
-        let mut text = Vec::new();
-        push_json(&mut text, &metadata);
-        String::from_utf8(text).unwrap_or_default()
-    }
-}
-
-/// Where a limited list stopped.
-struct Rest {
-    start: Bytes,
-    remaining: Option<u64>,
 }
 
 enum Stop {
-    /// The client went away.
     Gone,
     Failed(Status),
+}
+
+impl From<Gone> for Stop {
+    fn from(Gone: Gone) -> Self {
+        Self::Gone
+    }
 }
 
 /// The `limit` parameter; 0 is none.
@@ -270,10 +220,9 @@ pub(super) fn limit(call: &Call) -> Result<usize, Status> {
     Ok(usize::try_from(call.query.integer("limit")?.unwrap_or(0)).unwrap_or(0))
 }
 
-/// 410; a continued list gets a token that goes on at the newest state.
-fn expired(error: ReadError, snapshot: &Snapshot) -> Status {
-    let ReadError::Compacted { .. } = error else { return read_status(error) };
-    let Snapshot::Continue(continuation) = snapshot else { return read_status(error) };
+/// The 410 of a continued list gets a token that goes on at the newest state.
+fn with_way_on(status: Status, snapshot: &Snapshot) -> Status {
+    let (Snapshot::Continue(continuation), true) = (snapshot, status.is(Reason::Expired)) else { return status };
     let mut status = Status::expired(INCONSISTENT);
     let token = Continuation { revision: None, start: continuation.start.clone() }.encode();
     status.metadata.insert("continue".to_owned(), token.into());

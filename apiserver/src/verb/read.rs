@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::GroupKind;
-use quorate_api::status::Status;
+use quorate_api::status::{Reason, Status};
 use quorate_raft_store::{Consistency, Revision};
 
 use crate::query::Query;
@@ -28,20 +28,23 @@ pub(crate) enum Snapshot {
 }
 
 /// Reads a `resourceVersion`; empty means that none was given.
-pub(crate) fn version(text: &str, path: &str) -> Result<Option<Revision>, Status> {
+pub(crate) fn version(query: &Query) -> Result<Option<Revision>, Box<FieldError>> {
+    let text = query.get("resourceVersion");
     if text.is_empty() {
         return Ok(None);
     }
-    let bad = |why: &str| {
-        let error = FieldError::invalid(&FieldPath::new(path), text, why);
-        Status::bad_request(format!("invalid resource version: {error}"))
-    };
+    let bad = |why: &str| Box::new(FieldError::invalid(&FieldPath::new("resourceVersion"), text, why));
     if !text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(bad(&format!("strconv.ParseUint: parsing {text:?}: invalid syntax")));
     }
     text.parse()
         .map(|revision| Some(Revision(revision)))
         .map_err(|_too_large| bad(&format!("strconv.ParseUint: parsing {text:?}: value out of range")))
+}
+
+/// A caller's mistake that upstream does not expect where it meets it: 500 without a reason.
+pub(crate) fn unexpected(error: impl std::fmt::Display) -> Status {
+    Status::failure(Reason::Unknown, error.to_string())
 }
 
 impl Snapshot {
@@ -57,12 +60,14 @@ impl Snapshot {
         }
         refuse(errors)?;
         if !continue_text.is_empty() {
+            let continuation = Continuation::decode(continue_text)?;
             if !matches!(version_text, "" | "0") {
                 return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
             }
-            return Continuation::decode(continue_text).map(Self::Continue);
+            return Ok(Self::Continue(continuation));
         }
-        let revision = version(version_text, "resourceVersion")?;
+        let revision =
+            version(query).map_err(|error| Status::bad_request(format!("invalid resource version: {error}")))?;
         Ok(match (revision, match_text) {
             (None, _) => Self::Newest,
             (Some(Revision(0)), _) => Self::Any,
@@ -100,9 +105,6 @@ fn list_errors(version: &str, matching: &str, token: &str) -> Vec<FieldError> {
     if matching.is_empty() {
         return errors;
     }
-    if !matches!(matching, "Exact" | "NotOlderThan") {
-        errors.push(FieldError::not_supported(&path, matching, &["Exact", "NotOlderThan", ""]));
-    }
     if version.is_empty() {
         errors
             .push(FieldError::forbidden(&path, "resourceVersionMatch is forbidden unless resourceVersion is provided"));
@@ -110,8 +112,11 @@ fn list_errors(version: &str, matching: &str, token: &str) -> Vec<FieldError> {
     if !token.is_empty() {
         errors.push(FieldError::forbidden(&path, "resourceVersionMatch is forbidden when continue is provided"));
     }
+    if !matches!(matching, "Exact" | "NotOlderThan") {
+        errors.push(FieldError::not_supported(&path, matching, &["Exact", "NotOlderThan", ""]));
+    }
     if matching == "Exact" && version == "0" {
-        let why = "resourceVersionMatch \"Exact\" is forbidden for resourceVersion \"0\"";
+        let why = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
         errors.push(FieldError::forbidden(&path, why));
     }
     errors

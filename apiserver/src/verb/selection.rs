@@ -1,20 +1,32 @@
 //! Which objects a list, watch or deletecollection is about.
 
-use bytes::Bytes;
-use quorate_api::selector::{FieldSelector, LabelSelector, Labels};
-use quorate_api::status::Status;
-use quorate_raft_store::key_after;
+use std::ops::Deref;
 
+use bytes::Bytes;
+use quorate_api::selector::{FieldSelector, LabelSelector, Labels, ShardKey, ShardSelector};
+use quorate_api::status::Status;
+use quorate_raft_store::{Facet, key_after};
+
+use super::read::unexpected;
 use crate::call::Call;
 use crate::registry::Row;
-use crate::storage::Stored;
+use crate::storage::Version;
 use crate::storage::continuation::Continuation;
+use crate::storage::stored::field_of;
+
+/// Fields that watches are found by where they pin one, the most telling first. A namespace, and a name within one, are
+/// ranges of keys.
+const FACETS: [Facet; 2] = [
+    Facet { name: "metadata.name", read: |key, _value| key.rsplit(|byte| *byte == b'/').next() },
+    Facet { name: "spec.nodeName", read: |_key, value| field_of(value, "spec.nodeName") },
+];
 
 /// The selectors of a request and the keys they leave.
 #[derive(Clone, Debug)]
 pub(crate) struct Selection {
     labels: LabelSelector,
     fields: FieldSelector,
+    pub(crate) shard: Option<ShardSelector>,
     /// The keys to look at; a single one where a selector or the path names the object.
     pub(crate) start: Bytes,
     pub(crate) end: Bytes,
@@ -31,6 +43,12 @@ impl Selection {
         if let Some(term) = fields.terms().iter().find(|term| !is_supported(row, &term.field)) {
             return Err(Status::bad_request(unsupported(row, &term.field)));
         }
+        let name = call.info.name.as_str();
+        if !name.is_empty() && !fields.is_everything() && fields.exact_value("metadata.name") != Some(name) {
+            return Err(Status::bad_request("fieldSelector metadata.name doesn't match requested name"));
+        }
+        let shard = Some(call.query.get("shardSelector")).filter(|text| !text.is_empty());
+        let shard = shard.map(ShardSelector::parse).transpose().map_err(unexpected)?;
         let namespace = call.info.namespace.as_str();
         let named =
             if call.info.name.is_empty() { exact(&fields, "metadata.name") } else { Some(call.info.name.as_str()) };
@@ -46,7 +64,7 @@ impl Selection {
             _ => row.home.range(namespace),
         };
         let prefix_len = row.home.object("", "").len();
-        Ok(Self { labels, fields, start, end, prefix_len, namespaced: row.namespaced() })
+        Ok(Self { labels, fields, shard, start, end, prefix_len, namespaced: row.namespaced() })
     }
 
     /// Goes on where an earlier page of the same list ended.
@@ -63,15 +81,27 @@ impl Selection {
 
     /// Whether every object of the range is wanted.
     pub(crate) fn is_everything(&self) -> bool {
-        self.labels.is_everything() && self.fields.is_everything()
+        self.labels.is_everything() && self.fields.is_everything() && self.shard.is_none()
     }
 
-    pub(crate) fn matches(&self, stored: &Stored) -> bool {
+    /// What all selected objects have in common beside their range of keys.
+    pub(crate) fn facet(&self) -> Option<(Facet, Bytes)> {
+        let pinned = |facet: Facet| Some((facet, exact(&self.fields, facet.name)?.to_owned().into()));
+        FACETS.into_iter().find_map(pinned).filter(|_| self.end != key_after(&self.start))
+    }
+
+    pub(crate) fn matches(&self, stored: &Version<impl Deref<Target = [u8]>>) -> bool {
         self.labels.matches(&LabelsOf(stored))
             && self.fields.matches(|field| self.field(stored, field).unwrap_or_default())
+            && self.shard.as_ref().is_none_or(|shard| {
+                shard.matches(match shard.key {
+                    ShardKey::Uid => stored.uid().unwrap_or_default(),
+                    ShardKey::Namespace => self.field(stored, "metadata.namespace").unwrap_or_default().as_bytes(),
+                })
+            })
     }
 
-    fn field<'a>(&self, stored: &'a Stored, field: &str) -> Option<&'a str> {
+    fn field<'a>(&self, stored: &'a Version<impl Deref<Target = [u8]>>, field: &str) -> Option<&'a str> {
         let relative = std::str::from_utf8(stored.key.get(self.prefix_len..)?).ok()?;
         let (namespace, name) = if self.namespaced { relative.split_once('/')? } else { ("", relative) };
         match field {
@@ -83,9 +113,9 @@ impl Selection {
     }
 }
 
-struct LabelsOf<'a>(&'a Stored);
+struct LabelsOf<'a, B>(&'a Version<B>);
 
-impl Labels for LabelsOf<'_> {
+impl<B: Deref<Target = [u8]>> Labels for LabelsOf<'_, B> {
     fn label(&self, key: &str) -> Option<&str> {
         self.0.label(key)
     }

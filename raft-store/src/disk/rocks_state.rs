@@ -296,7 +296,24 @@ impl View for RocksView<'_> {
     }
 
     fn cursor<'a>(&'a self, family: Family, from: &[u8], to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError> {
+        self.iterate(family, from, to, ReadOptions::default())
+    }
+
+    fn sweep<'a>(&'a self, family: Family, from: &[u8], to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError> {
         let mut options = ReadOptions::default();
+        options.fill_cache(false);
+        self.iterate(family, from, to, options)
+    }
+}
+
+impl RocksView<'_> {
+    fn iterate(
+        &self,
+        family: Family,
+        from: &[u8],
+        to: &[u8],
+        mut options: ReadOptions,
+    ) -> Result<Box<dyn Cursor + '_>, DiskError> {
         options.set_snapshot(&self.snapshot);
         options.set_total_order_seek(true);
         if !to.is_empty() {

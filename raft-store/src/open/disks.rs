@@ -19,6 +19,8 @@ use crate::seal::disks::SealedDisks;
 
 /// Threads for reads that may wait for the disk.
 const READ_THREADS: usize = 2;
+/// With more processors there is one for each, up to this: scans do their visitors' work.
+const MAX_READ_THREADS: usize = 16;
 
 /// The disks and how to wait for them.
 pub(super) struct Disks {
@@ -76,7 +78,8 @@ impl Disks {
             });
         }
         let path = &config.data_dir;
-        let pool = Pool::threads("store-read", READ_THREADS).map_err(thread_error(path))?;
+        let readers = std::thread::available_parallelism().map_or(0, usize::from).clamp(READ_THREADS, MAX_READ_THREADS);
+        let pool = Pool::threads("store-read", readers).map_err(thread_error(path))?;
         let keeper = Pool::vital_thread("store-keep").map_err(thread_error(path))?;
         let applier = Pool::vital_thread("store-apply").map_err(thread_error(path))?;
         let rewriter = Pool::threads("store-rewrite", 1).map_err(thread_error(path))?;

@@ -137,7 +137,16 @@ impl View for SealedView<'_> {
     }
 
     fn cursor<'a>(&'a self, family: Family, from: &[u8], to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError> {
-        let inner = self.inner.cursor(family, from, to)?;
+        self.opening(family, self.inner.cursor(family, from, to)?)
+    }
+
+    fn sweep<'a>(&'a self, family: Family, from: &[u8], to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError> {
+        self.opening(family, self.inner.sweep(family, from, to)?)
+    }
+}
+
+impl SealedView<'_> {
+    fn opening<'a>(&'a self, family: Family, inner: Box<dyn Cursor + 'a>) -> Result<Box<dyn Cursor + 'a>, DiskError> {
         let mut cursor = SealedCursor { inner, seals: self.seals, family, opened: None };
         cursor.settle()?;
         Ok(Box::new(cursor))

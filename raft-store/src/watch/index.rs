@@ -1,4 +1,4 @@
-//! Who wants an event: found by the event's key, not by asking every watcher.
+//! Who wants an event: found by the event's key or by a facet of its record, not by asking every watcher.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -6,14 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_env::clock::Instant;
 
+use super::interest::{Facet, Interest};
 use super::watcher::Queue;
 use crate::model::{Event, Revision, WatchRange, key_after, prefix_end};
 
 /// Watchers by the shape of their range. Most watch a prefix or one key; other ranges are asked one after another.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    exact: HashMap<Bytes, Vec<Arc<Queue>>>,
-    prefixes: HashMap<Bytes, Vec<Arc<Queue>>>,
+    exact: Queues,
+    prefixes: Queues,
+    /// By the facet's name, then by its value.
+    facets: BTreeMap<&'static str, (Facet, Queues)>,
     /// The lengths that occur in `prefixes`, with their number.
     lengths: BTreeMap<usize, usize>,
     others: Vec<(WatchRange, Arc<Queue>)>,
@@ -22,6 +25,8 @@ pub(crate) struct Index {
     /// Queues that overflowed and must leave.
     full: BTreeSet<u64>,
 }
+
+type Queues = HashMap<Bytes, Vec<Arc<Queue>>>;
 
 enum Shape {
     Exact,
@@ -40,7 +45,13 @@ fn shape(range: &WatchRange) -> Shape {
 }
 
 impl Index {
-    pub(crate) fn insert(&mut self, range: &WatchRange, queue: Arc<Queue>) {
+    pub(crate) fn insert(&mut self, queue: Arc<Queue>) {
+        let Interest { range, only } = &queue.interest.clone();
+        if let Some((facet, value)) = only {
+            let (_, by_value) = self.facets.entry(facet.name).or_insert_with(|| (*facet, Queues::new()));
+            by_value.entry(value.clone()).or_default().push(queue);
+            return;
+        }
         match shape(range) {
             Shape::Exact => self.exact.entry(range.start.clone()).or_default().push(queue),
             Shape::Prefix => {
@@ -54,9 +65,19 @@ impl Index {
         }
     }
 
-    pub(crate) fn remove(&mut self, range: &WatchRange, id: u64) {
+    pub(crate) fn remove(&mut self, queue: &Queue) {
+        let (Interest { range, only }, id) = (&queue.interest, queue.id);
         self.offered.remove(&id);
         self.full.remove(&id);
+        if let Some((facet, value)) = only {
+            if let Some((_, by_value)) = self.facets.get_mut(facet.name)
+                && remove_from(by_value, value, id)
+                && by_value.is_empty()
+            {
+                self.facets.remove(facet.name);
+            }
+            return;
+        }
         match shape(range) {
             Shape::Exact => {
                 remove_from(&mut self.exact, &range.start, id);
@@ -82,7 +103,9 @@ impl Index {
         let by_prefix = prefixes.filter_map(|length| self.prefixes.get(&key[..*length])).flatten();
         let others = self.others.iter().filter(|(range, _)| range.contains(key)).map(|(_, queue)| queue);
         let wanting = self.exact.get(&key[..]).into_iter().flatten().chain(by_prefix).chain(others);
-        for queue in wanting {
+        let by_facet =
+            self.facets.values().flat_map(|(facet, by_value)| facet.of(event).filter_map(|value| by_value.get(value)));
+        for queue in wanting.chain(by_facet.flatten().filter(|queue| queue.interest.range.contains(key))) {
             if self.full.contains(&queue.id) {
                 continue;
             }
@@ -98,7 +121,7 @@ impl Index {
         for (id, queue) in std::mem::take(&mut self.offered) {
             if self.full.remove(&id) {
                 queue.detach();
-                self.remove(&queue.range, id);
+                self.remove(&queue);
             } else {
                 queue.reached(through, since);
             }
@@ -112,7 +135,8 @@ impl Index {
         let full = index.full;
         let exact = index.exact.into_values().flatten();
         let prefixes = index.prefixes.into_values().flatten();
-        for queue in exact.chain(prefixes).chain(index.others.into_iter().map(|(_, queue)| queue)) {
+        let facets = index.facets.into_values().flat_map(|(_, by_value)| by_value.into_values().flatten());
+        for queue in exact.chain(prefixes).chain(facets).chain(index.others.into_iter().map(|(_, queue)| queue)) {
             if !full.contains(&queue.id) {
                 queue.reached(through, None);
             }
@@ -123,7 +147,7 @@ impl Index {
 }
 
 /// Returns whether the list became empty and went.
-fn remove_from(map: &mut HashMap<Bytes, Vec<Arc<Queue>>>, start: &Bytes, id: u64) -> bool {
+fn remove_from(map: &mut Queues, start: &Bytes, id: u64) -> bool {
     let Some(watchers) = map.get_mut(start) else { return false };
     watchers.retain(|queue| queue.id != id);
     let empty = watchers.is_empty();

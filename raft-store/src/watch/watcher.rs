@@ -8,10 +8,11 @@ use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use tokio_util::sync::ReusableBoxFuture;
 
+use super::interest::Interest;
 use super::ring::Step;
 use super::{Hub, RING_STEP_EVENTS};
 use crate::error::{ReadError, WatchEnd};
-use crate::model::{Event, Revision, WatchRange};
+use crate::model::{Event, Revision};
 use crate::mvcc::{Changes, weight};
 use crate::read::Reader;
 
@@ -35,7 +36,7 @@ pub struct Batch {
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(crate) id: u64,
-    pub(crate) range: WatchRange,
+    pub(crate) interest: Interest,
     /// Only later events are wanted.
     after: Revision,
     waiting: Mutex<Waiting>,
@@ -54,9 +55,9 @@ struct Waiting {
 }
 
 impl Queue {
-    fn new(id: u64, range: WatchRange, after: Revision) -> Self {
+    fn new(id: u64, interest: Interest, after: Revision) -> Self {
         let waiting = Waiting { events: VecDeque::new(), bytes: 0, reached: after, since: None, detached: false };
-        Self { id, range, after, waiting: Mutex::new(waiting), arrived: tokio::sync::Notify::new() }
+        Self { id, interest, after, waiting: Mutex::new(waiting), arrived: tokio::sync::Notify::new() }
     }
 
     /// Returns false if there is no room.
@@ -138,7 +139,7 @@ enum Taken {
 pub struct Watcher {
     hub: Arc<Hub>,
     reader: Reader,
-    range: WatchRange,
+    interest: Interest,
     /// Every event up to here was returned.
     cursor: Revision,
     queue: Option<Arc<Queue>>,
@@ -147,8 +148,8 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    pub(crate) fn new(hub: Arc<Hub>, reader: Reader, range: WatchRange, after: Revision) -> Self {
-        Self { hub, reader, range, cursor: after, queue: None, pending: None }
+    pub(crate) fn new(hub: Arc<Hub>, reader: Reader, interest: Interest, after: Revision) -> Self {
+        Self { hub, reader, interest, cursor: after, queue: None, pending: None }
     }
 
     /// The next events. Cancel-safe: what was not returned comes with the next call.
@@ -205,20 +206,20 @@ impl Watcher {
     /// A step towards the head: join the live watchers if near it, else read from the ring, else from the disk.
     async fn catch_up(&mut self) -> Result<Option<Batch>, WatchEnd> {
         if self.pending.is_none() {
-            match self.hub.join(&self.range, self.cursor) {
+            match self.hub.join(&self.interest, self.cursor) {
                 Joined::Live(queue) => {
                     self.queue = Some(queue);
                     return Ok(None);
                 }
                 Joined::Behind(Step { events, through, since }) => {
                     self.hub.delivered(since);
-                    let events = events.into_iter().filter(|event| self.range.contains(&event.key)).collect();
+                    let events = events.into_iter().filter(|event| self.interest.covers(event)).collect();
                     return Ok(Some(Batch { revision: through, events }));
                 }
                 Joined::OffRing => {}
             }
         }
-        let (reader, cursor, range) = (&self.reader, self.cursor, &self.range);
+        let (reader, cursor, range) = (&self.reader, self.cursor, &self.interest.range);
         let pending = self.pending.get_or_insert_with(|| {
             let (reader, range) = (reader.clone(), range.clone());
             ReusableBoxFuture::new(async move { reader.changes(cursor, CATCH_UP_BYTES, range).await })
@@ -226,7 +227,10 @@ impl Watcher {
         let changes = pending.await;
         self.pending = None;
         match changes {
-            Ok(changes) => Ok(Some(Batch { revision: changes.through, events: changes.events })),
+            Ok(Changes { mut events, through }) => {
+                events.retain(|event| self.interest.covers(event));
+                Ok(Some(Batch { revision: through, events }))
+            }
             Err(ReadError::Compacted { at }) => Err(WatchEnd::Compacted { at }),
             Err(error) => {
                 tracing::error!(%error, "a watch cannot read its history");
@@ -260,7 +264,7 @@ impl Served {
 impl Drop for Watcher {
     fn drop(&mut self) {
         if let Some(queue) = &self.queue {
-            self.hub.live.lock().index.remove(&self.range, queue.id);
+            self.hub.live.lock().index.remove(queue);
         }
         self.hub.metrics.watchers.dec();
     }
@@ -274,7 +278,7 @@ enum Joined {
 
 impl Hub {
     /// Attach a watcher that has seen all up to `after`, or tell what it must read first.
-    fn join(&self, range: &WatchRange, after: Revision) -> Joined {
+    fn join(&self, interest: &Interest, after: Revision) -> Joined {
         let mut live = self.live.lock();
         let dispatched = live.dispatched;
         let missed = if after >= dispatched {
@@ -289,13 +293,13 @@ impl Hub {
             }
         };
         live.next_id += 1;
-        let queue = Arc::new(Queue::new(live.next_id, range.clone(), after.max(dispatched)));
+        let queue = Arc::new(Queue::new(live.next_id, interest.clone(), after.max(dispatched)));
         {
             let mut waiting = queue.waiting.lock();
-            waiting.events.extend(missed.into_iter().filter(|event| range.contains(&event.key)));
+            waiting.events.extend(missed.into_iter().filter(|event| interest.covers(event)));
             waiting.bytes = waiting.events.iter().map(|event| weight(event)).sum();
         }
-        live.index.insert(range, Arc::clone(&queue));
+        live.index.insert(Arc::clone(&queue));
         Joined::Live(queue)
     }
 }

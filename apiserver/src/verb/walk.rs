@@ -1,0 +1,95 @@
+//! The selected objects of one snapshot, in steps of bounded work. They are looked at where the store has them, on its
+//! threads: what is not selected is never copied, and what is selected only into the answer.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use quorate_api::status::Status;
+use quorate_raft_store::{Consistency, Revision, Scan, Store, Visitor};
+
+use super::selection::Selection;
+use crate::storage::{Borrowed, read_status, stored_status};
+
+/// To pass over an object counts as this part of taking it.
+const PASSED_SHARE: usize = 32;
+
+/// Takes the objects of a walk.
+pub(super) trait Sink: Send + 'static {
+    fn take(&mut self, stored: &Borrowed<'_>) -> Result<(), Status>;
+
+    fn has_enough(&self) -> bool {
+        false
+    }
+}
+
+/// Counts them.
+impl Sink for u64 {
+    fn take(&mut self, _stored: &Borrowed<'_>) -> Result<(), Status> {
+        *self += 1;
+        Ok(())
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Walk {
+    store: Store,
+    selection: Arc<Selection>,
+    /// Of the next step.
+    consistency: Consistency,
+    /// `None` at the end.
+    rest: Option<Scan>,
+    revision: Revision,
+}
+
+impl Walk {
+    /// At `revision`, or at the newest that the first step finds.
+    pub(super) fn new(
+        store: &Store,
+        selection: Arc<Selection>,
+        revision: Option<Revision>,
+        consistency: Consistency,
+    ) -> Self {
+        let rest = Some(Scan { start: selection.start.clone(), end: selection.end.clone(), revision });
+        Self { store: store.clone(), selection, consistency, rest, revision: Revision(0) }
+    }
+
+    /// Whether there are keys left, selected or not.
+    pub(super) fn has_more(&self) -> bool {
+        self.rest.is_some()
+    }
+
+    /// Of the snapshot; known after the first step.
+    pub(super) fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Gives `sink` about `bytes` of stored objects.
+    pub(super) async fn step<S: Sink>(&mut self, sink: S, bytes: usize) -> Result<S, Status> {
+        let Some(scan) = self.rest.clone() else { return Ok(sink) };
+        let step = Step { selection: Arc::clone(&self.selection), sink, left: bytes, outcome: Ok(()) };
+        let (step, scanned) = self.store.scan(scan, self.consistency, step).await.map_err(read_status)?;
+        (self.rest, self.revision, self.consistency) = (scanned.rest, scanned.revision, Consistency::Local);
+        step.outcome.map(|()| step.sink)
+    }
+}
+
+struct Step<S> {
+    selection: Arc<Selection>,
+    sink: S,
+    left: usize,
+    outcome: Result<(), Status>,
+}
+
+impl<S: Sink> Visitor for Step<S> {
+    fn visit(&mut self, key: &[u8], value: &[u8], modified: Revision) -> ControlFlow<()> {
+        if self.left == 0 || self.outcome.is_err() || self.sink.has_enough() {
+            return ControlFlow::Break(());
+        }
+        self.outcome = Borrowed::from_parts(key, value, modified).map_err(stored_status).and_then(|stored| {
+            let is_selected = self.selection.matches(&stored);
+            self.left = self.left.saturating_sub(if is_selected { value.len() } else { value.len() / PASSED_SHARE });
+            if is_selected { self.sink.take(&stored) } else { Ok(()) }
+        });
+        ControlFlow::Continue(())
+    }
+}
