@@ -4,7 +4,7 @@ CARGO ?= cargo
 # Programs are started from here: `cargo run` selects one package, and would build the dependencies again.
 BUILT = $(or $(CARGO_TARGET_DIR),target)/release
 
-.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers diff-api bench bench-store deny clean
+.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers diff-api bench bench-api bench-store deny clean
 
 help: ## What can be made
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -65,6 +65,9 @@ diff-api: build ## The same generated requests to kube-apiserver and to ours; wr
 
 bench: root build ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
 	bench/run $(if $(PEER),--peer)
+
+bench-api: root build ## The API server beside kube-apiserver and etcd, as docs/benchmarks-api.md has it (needs Go; compiles them once)
+	bench/api docs/benchmarks-api.md
 
 bench-store: root build ## `quorate store` beside etcd, as docs/benchmarks-store.md has it (needs Go; compiles etcd once)
 	bench/store docs/benchmarks-store.md

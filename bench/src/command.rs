@@ -1,12 +1,15 @@
 //! What can be measured, one sub-command each.
 
+mod applies;
 mod creates;
 mod etcd;
 mod get;
 mod list_pods;
 mod memory;
+mod pods;
 mod start;
 mod table;
+mod watches;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -29,6 +32,9 @@ pub struct Cli {
     /// Print one JSON object in place of table rows.
     #[arg(long, global = true)]
     pub json: bool,
+    /// What to call the report.
+    #[arg(long, global = true)]
+    title: Option<String>,
     #[command(subcommand)]
     command: Command,
 }
@@ -37,9 +43,15 @@ pub struct Cli {
 enum Command {
     /// ConfigMaps created by many clients at once.
     Creates(creates::Flags),
+    /// Pods created by 64 clients at once.
+    Pods(pods::Flags),
+    /// Server-side applies by many clients at once.
+    Applies(applies::Flags),
+    /// Creates seen by many watchers.
+    Watches(watches::Flags),
     /// LISTs of many pods, which are created first where they are missing.
     ListPods(list_pods::Flags),
-    /// Reads of one ConfigMap by many clients at once.
+    /// Reads of one object by many clients at once.
     Get(get::Flags),
     /// From exec of a command until its /readyz answers ok.
     Start(start::Flags),
@@ -83,11 +95,12 @@ pub fn run(cli: Cli) -> Result<String> {
     }
     let mut runtime = match cli.command {
         // One thread is enough for it, and costs less.
-        Command::Etcd(_) => tokio::runtime::Builder::new_current_thread(),
+        Command::Etcd(_) | Command::ListPods(_) | Command::Watches(_) => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = runtime.enable_all().build()?;
-    let report = runtime.block_on(measure(cli.command))?;
+    let mut report = runtime.block_on(measure(cli.command))?;
+    report.name = cli.title.unwrap_or(report.name);
     Ok(if cli.json { format!("{}\n", report.json()?) } else { report.to_string() })
 }
 
@@ -95,6 +108,9 @@ async fn measure(command: Command) -> Result<Report> {
     match command {
         Command::Creates(flags) => creates::run(&flags).await,
         Command::ListPods(flags) => list_pods::run(&flags).await,
+        Command::Pods(flags) => pods::run(&flags).await,
+        Command::Applies(flags) => applies::run(&flags).await,
+        Command::Watches(flags) => watches::run(&flags).await,
         Command::Get(flags) => get::run(&flags).await,
         Command::Start(flags) => start::run(&flags).await,
         Command::Memory(flags) => memory::run(&flags).await,

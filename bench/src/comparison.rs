@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::goal::{Bound, Goal};
 use crate::report::{Report, number};
 
 #[derive(Debug)]
@@ -32,6 +33,40 @@ impl Comparison {
         comparison
     }
 
+    /// A table of the goals, each met or missed.
+    pub fn judged(&self, goals: &[Goal]) -> String {
+        let mut lines =
+            vec!["| what | figure | quorate | peer | better by | goal | |\n|---|---|---|---|---|---|---|\n".to_owned()];
+        for goal in goals {
+            let before = lines.len();
+            let rows = self.rows.iter().filter(|row| goal.is_for(&row.name, &row.what));
+            lines.extend(rows.map(|row| self.verdict(row, goal.bound)));
+            if lines.len() == before {
+                lines.push(format!("| {goal} | | | | | **not measured** |\n"));
+            }
+        }
+        lines.concat()
+    }
+
+    fn verdict(&self, row: &Row, bound: Bound) -> String {
+        let Row { name, what, unit, .. } = row;
+        let ours = median(&row.ours);
+        let (goal, is_met) = match bound {
+            Bound::Better(least) => (format!("≥ {least} ×"), row.factor().map(|factor| factor >= least)),
+            Bound::Most(most) => (format!("≤ {}", number(most, unit)), ours.map(|ours| ours <= most)),
+            Bound::Grown(percent) => {
+                let before =
+                    self.rows.iter().find(|other| name.split(',').next() == Some(&other.name) && other.what == *what);
+                let most =
+                    before.and_then(|before| median(&before.ours)).map(|before| before * (1.0 + percent / 100.0));
+                (format!("≤ {percent} % more"), ours.zip(most).map(|(ours, most)| ours <= most))
+            }
+        };
+        let verdict = is_met.map_or("**not measured**", |is_met| if is_met { "met" } else { "**missed**" });
+        let (ours, peer, factor) = (row.side(&row.ours), row.side(&row.peer), row.factor_text());
+        format!("| {name} | {what} | {ours} | {peer} | {factor} | {goal} | {verdict} |\n")
+    }
+
     fn absorb(&mut self, report: Report, side: fn(&mut Row) -> &mut Vec<f64>) {
         for figure in report.figures {
             let known = self.rows.iter().position(|row| row.name == report.name && row.what == figure.what);
@@ -58,6 +93,10 @@ impl Row {
         factor.is_finite().then_some(factor)
     }
 
+    fn factor_text(&self) -> String {
+        self.factor().map(|factor| format!("{factor:.1} ×")).unwrap_or_default()
+    }
+
     fn side(&self, values: &[f64]) -> String {
         median(values).map(|value| number(value, &self.unit)).unwrap_or_default()
     }
@@ -80,7 +119,7 @@ impl fmt::Display for Comparison {
         for row in &self.rows {
             write!(formatter, "| {} | {} | {} |", row.name, row.what, row.side(&row.ours))?;
             if self.has_peer {
-                let factor = row.factor().map(|factor| format!("{factor:.1} ×")).unwrap_or_default();
+                let factor = row.factor_text();
                 write!(formatter, " {} | {factor} |", row.side(&row.peer))?;
             }
             writeln!(formatter)?;
@@ -114,6 +153,25 @@ mod tests {
                 "| creates | errors | 0 | 0 |  |",
             ]
         );
+    }
+
+    #[test]
+    fn a_goal_is_met_missed_or_not_measured() {
+        let later = Report { name: "creates, after 5 s".to_owned(), ..report(1.0, 3.0) };
+        let comparison = Comparison::new(vec![report(300.0, 2.0), later], Some(vec![report(100.0, 8.0)]));
+        let goals =
+            "creates\trate\tbetter 3\ncreates\tp50\tmost 1\ncreates, after N s\tp50\tgrown 5\ngets\trate\tbetter 1";
+        let table = comparison.judged(&Goal::read_all(goals).unwrap());
+        assert_eq!(
+            table.lines().skip(2).collect::<Vec<_>>(),
+            [
+                "| creates | rate | 300 /s | 100 /s | 3.0 × | ≥ 3 × | met |",
+                "| creates | p50 | 2 ms | 8 ms | 4.0 × | ≤ 1 ms | **missed** |",
+                "| creates, after 5 s | p50 | 3 ms |  |  | ≤ 5 % more | **missed** |",
+                "| gets | rate | | | | | **not measured** |",
+            ]
+        );
+        Goal::read_all(include_str!("../api-goals.tsv")).unwrap();
     }
 
     #[test]

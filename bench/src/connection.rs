@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
-use http::{Method, Request, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
@@ -109,6 +110,20 @@ pub struct Client {
 }
 
 impl Client {
+    /// Sends, and leaves the body of a successful answer to the caller.
+    #[expect(clippy::disallowed_methods, reason = "it waits for a real server")]
+    pub async fn open(&mut self, request: Call) -> Result<Response<Incoming>> {
+        let head = tokio::time::timeout(ANSWER_DEADLINE, async {
+            self.sender.ready().await?;
+            self.sender.send_request(request).await
+        });
+        let response = head.await.context("no answer in time")??;
+        if !response.status().is_success() {
+            bail!("{}", response.status());
+        }
+        Ok(response)
+    }
+
     /// Sends and reads the whole answer.
     #[expect(clippy::disallowed_methods, reason = "it measures real time")]
     pub async fn send(&mut self, request: Call) -> Result<Answer> {

@@ -27,6 +27,7 @@ pub mod command;
 pub mod comparison;
 pub mod connection;
 pub mod etcd;
+pub mod goal;
 pub mod grpc;
 pub mod kubeconfig;
 pub mod latency;

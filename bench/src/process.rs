@@ -40,6 +40,12 @@ pub fn memory(pids: &[u32]) -> Result<Memory> {
     Ok(sum)
 }
 
+/// Lets [`Memory::peak`] begin anew at what is resident now.
+pub fn forget_peak(pids: &[u32]) -> Result<()> {
+    let forget = |pid| std::fs::write(format!("/proc/{pid}/clear_refs"), "5").with_context(|| format!("peak of {pid}"));
+    pids.iter().try_for_each(forget)
+}
+
 fn read(pid: u32, file: &str) -> Result<String> {
     let path = PathBuf::from(format!("/proc/{pid}/{file}"));
     std::fs::read_to_string(&path).with_context(|| format!("{} (is the process running?)", path.display()))

@@ -40,7 +40,13 @@ impl Report {
 
 /// A value as the tables show it.
 pub fn number(value: f64, unit: &str) -> String {
-    let decimals = if value >= 100.0 || value.fract() == 0.0 { 0 } else { 2 };
+    let decimals = if value >= 100.0 || value.fract() == 0.0 {
+        0
+    } else if value < 1.0 {
+        3
+    } else {
+        2
+    };
     format!("{value:.decimals$} {unit}").trim_end().to_owned()
 }
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{LoadFlags, ServerFlags, add_outcome, run_name};
 use crate::connection::{Call, Pool};
@@ -55,11 +55,14 @@ fn sources(pool: &Pool, clients: usize, each: usize) -> Result<Vec<Source>> {
 }
 
 fn create(pool: &Pool, name: &str) -> Result<Call> {
-    let object = json!({
+    pool.prepare(Method::POST, &format!("/api/v1/namespaces/{NAMESPACE}/configmaps"), Some(&config_map(name)))
+}
+
+pub(super) fn config_map(name: &str) -> Value {
+    json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
         "metadata": {"name": name},
         "data": {"payload": "x".repeat(PAYLOAD_BYTES)},
-    });
-    pool.prepare(Method::POST, &format!("/api/v1/namespaces/{NAMESPACE}/configmaps"), Some(&object))
+    })
 }

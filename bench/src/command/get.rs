@@ -1,16 +1,14 @@
-//! `get`: quorum reads of one ConfigMap.
+//! `get`: quorum reads of one ConfigMap or pod.
 
 use anyhow::Result;
 use http::Method;
-use serde_json::json;
 
-use super::{LoadFlags, ServerFlags, add_outcome};
+use super::{LoadFlags, ServerFlags, add_outcome, creates, pods};
 use crate::load::{Source, drive};
 use crate::report::Report;
 
 const NAMESPACE: &str = "bench-get";
 const NAME: &str = "read";
-const PAYLOAD_BYTES: usize = 256;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Flags {
@@ -18,18 +16,20 @@ pub(super) struct Flags {
     server: ServerFlags,
     #[command(flatten)]
     load: LoadFlags,
+    /// In place of a ConfigMap.
+    #[arg(long)]
+    pod: bool,
 }
 
 pub(super) async fn run(flags: &Flags) -> Result<Report> {
     let pool = flags.server.open().await?;
-    pool.ensure_namespace(NAMESPACE).await?;
-    let collection = format!("/api/v1/namespaces/{NAMESPACE}/configmaps");
-    let object = json!({
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": {"name": NAME},
-        "data": {"payload": "x".repeat(PAYLOAD_BYTES)},
-    });
+    let pods = pods::collection(&pool, NAMESPACE).await?;
+    let (kind, collection, mut object) = if flags.pod {
+        ("pod", pods, pods::pod(0))
+    } else {
+        ("ConfigMap", format!("/api/v1/namespaces/{NAMESPACE}/configmaps"), creates::config_map(NAME))
+    };
+    object["metadata"]["name"] = NAME.into();
     pool.ensure(&collection, &object).await?;
     let request = pool.prepare(Method::GET, &format!("{collection}/{NAME}"), None)?;
     let clients = flags.load.clients.max(1);
@@ -39,7 +39,7 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     });
     let before = flags.server.meter()?;
     let outcome = drive(&pool, sources.collect(), flags.load.duration()).await?;
-    let mut report = Report::new(format!("GET of a ConfigMap, {clients} clients"));
+    let mut report = Report::new(format!("GET of a {kind}, {clients} clients"));
     add_outcome(&mut report, &outcome)?;
     flags.server.add_cpu(&mut report, &before, outcome.latencies.count())?;
     Ok(report)

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 
 use crate::comparison::Comparison;
+use crate::goal::Goal;
 use crate::report::Report;
 
 #[derive(Debug, clap::Args)]
@@ -15,11 +16,17 @@ pub(super) struct Flags {
     /// A peer's reports, under the same names.
     #[arg(long, value_name = "FILE")]
     peer: Option<PathBuf>,
+    /// Show the figures that have a goal in this table, and whether they meet it.
+    #[arg(long, value_name = "FILE")]
+    goals: Option<PathBuf>,
 }
 
 pub(super) fn run(flags: &Flags) -> Result<String> {
     let peer = flags.peer.as_ref().map(read).transpose()?;
-    Ok(Comparison::new(read(&flags.ours)?, peer).to_string())
+    let comparison = Comparison::new(read(&flags.ours)?, peer);
+    let Some(path) = &flags.goals else { return Ok(comparison.to_string()) };
+    let goals = std::fs::read_to_string(path).with_context(|| format!("{}", path.display()))?;
+    Ok(comparison.judged(&Goal::read_all(&goals)?))
 }
 
 fn read(path: &PathBuf) -> Result<Vec<Report>> {

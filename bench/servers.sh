@@ -1,0 +1,77 @@
+# shellcheck shell=bash disable=SC2154
+# For bench/run and bench/api: quorate and its peer side by side, and their reports in $ours and $theirs.
+# Expects $quorate and $bench (binaries), $peer (empty for none) and $programs (the peer's folder).
+
+dir=$(mktemp -d "${TMPDIR:-/tmp}/quorate-bench.XXXXXX")
+servers=()
+finish() {
+  local server
+  for server in "${servers[@]}"; do
+    kill "$server" 2>/dev/null || true
+    wait "$server" || true
+  done
+  servers=()
+}
+trap 'finish; rm -rf "$dir"' EXIT
+
+read -r listen API_PORT ETCD_PORT ETCD_PEER_PORT < <(python3 -c '
+import socket
+held = [socket.socket() for _ in range(4)]
+for one in held: one.bind(("127.0.0.1", 0))
+print(*(one.getsockname()[1] for one in held))')
+export API_PORT ETCD_PORT ETCD_PEER_PORT PEERS_BIN=$programs PKI=$dir/pki
+ours=$dir/ours.jsonl theirs=$dir/theirs.jsonl
+touch "$ours" "$theirs"
+
+up() { # DIRECTORY: the command that serves from it, $without some parts
+  command=("$quorate" up --runtime none --listen "127.0.0.1:$listen" --name bench --log-level warn
+    --data-dir "$1/data" --kubeconfig "$1/kubeconfig" ${without:+--without "$without"})
+}
+
+say() { echo "bench: $*, load $(cut -d' ' -f1 /proc/loadavg)" >&2; }
+
+await_file() { # FILE, which a server that was just started writes
+  local _
+  for _ in $(seq 200); do
+    [ -s "$1" ] && return
+    sleep 0.05
+  done
+  echo "bench: $1 did not appear" >&2
+  exit 1
+}
+
+serve() { # NAME: start both servers on the directories $dir/NAME-*; sets `our` and `their`, what the load generator needs
+  up "$dir/$1-ours"
+  mkdir -p "$dir/$1-ours"
+  "${command[@]}" >"$dir/$1-ours/log" 2>&1 &
+  servers=($!)
+  our=(--kubeconfig "$dir/$1-ours/kubeconfig" --pid "${servers[0]}")
+  our_pids=(--pid "${servers[0]}")
+  await_file "$dir/$1-ours/kubeconfig"
+  [ -n "$peer" ] || return 0
+  tests/peers/serve "$dir/$1-theirs" >"$dir/$1-theirs.log" 2>&1 &
+  servers+=($!)
+  await_file "$dir/$1-theirs/pids"
+  their_pids=()
+  local pid
+  while read -r pid; do their_pids+=(--pid "$pid"); done <"$dir/$1-theirs/pids"
+  their=(--kubeconfig "$dir/$1-theirs/kubeconfig" "${their_pids[@]}")
+}
+
+both() { # SUB-COMMAND WORD…: of ours, then of the peer
+  say "$*"
+  "$bench" --json "$1" "${our[@]}" "${@:2}" >>"$ours"
+  if [ -n "$peer" ]; then
+    "$bench" --json "$1" "${their[@]}" "${@:2}" >>"$theirs"
+  fi
+}
+
+memory() { # SECONDS WORD…: of both at once
+  say "memory"
+  "$bench" --json memory "${our_pids[@]}" --settle "$@" >>"$ours" &
+  local waiting=$!
+  if [ -n "$peer" ]; then
+    "$bench" --json memory "${their_pids[@]}" --settle "$@" >>"$theirs"
+  fi
+  wait "$waiting"
+}
