@@ -141,6 +141,7 @@ impl ControlPlane {
         };
         let server = Server::open(config, store.clone(), env.clone(), api.clone())?;
         bootstrap::start(&server, &api);
+        crate::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
         serve(&server, &pki, &cluster, &served_names(flags, &membership), listeners, &serving)?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;

@@ -13,6 +13,7 @@ mod etcd_api;
 mod flags;
 mod leader_parts;
 mod logging;
+mod memory;
 mod node_agent;
 mod open_files;
 mod pace;

@@ -10,6 +10,7 @@ pub(crate) mod watcher;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_env::Clock;
@@ -24,8 +25,12 @@ pub use watcher::{Batch, Watcher};
 use index::Index;
 use ring::{Ring, Step};
 
-/// The ring keeps about so much.
+/// The ring keeps about so much …
 const RING_BYTES: usize = 16 << 20;
+/// … but only this much of what is older than one or two periods: the rest is for bursts, and whoever is so far behind reads
+/// from the disk.
+const CALM_RING_BYTES: usize = 2 << 20;
+const RING_PERIOD: Duration = Duration::from_secs(3);
 /// A detached watcher takes so many events at once from the ring.
 pub(crate) const RING_STEP_EVENTS: usize = 512;
 
@@ -108,6 +113,15 @@ impl Hub {
                     () = self.closed.cancelled() => {}
                 }
             }
+        }
+    }
+
+    /// Let go of what bursts have left in the ring; never ends.
+    pub(crate) async fn age(&self) {
+        loop {
+            let dispatched = Revision(self.dispatched.load(Ordering::Acquire));
+            self.clock.sleep(RING_PERIOD).await;
+            self.ring.lock().cut_to(CALM_RING_BYTES, dispatched);
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::raft::{Entry, LogId, Payload, Vote};
 
 /// Flushed entries beyond this are dropped from memory.
-const MAX_BYTES: usize = 8 << 20;
+const MAX_BYTES: usize = 4 << 20;
 
 /// See the module. Indexes are contiguous.
 #[derive(Debug)]

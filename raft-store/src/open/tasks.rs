@@ -59,6 +59,8 @@ impl Parts {
         let hub = self.hub.clone();
         let dispatch = async move { hub.dispatch().await };
         self.scope.spawn("watch-dispatch", fatal::or_abort("watch dispatch", dispatch));
+        let hub = self.hub.clone();
+        self.scope.spawn_until_cancelled("watch-ring", async move { hub.age().await });
     }
 
     pub(super) async fn form(&self, joins: bool) -> Result<Formed, OpenError> {

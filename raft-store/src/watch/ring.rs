@@ -52,8 +52,18 @@ impl Ring {
         self.groups.push_back(Group { events, through: head, bytes, at });
         self.bytes += bytes;
         self.head = head;
+        self.cut_to(self.max_bytes, head);
+    }
+
+    /// Whether [`Ring::cut_to`] so many bytes may find something to drop.
+    fn exceeds(&self, bytes: usize) -> bool {
         // One group always stays, so that a big transaction is not lost at once.
-        while self.bytes > self.max_bytes && self.groups.len() > 1 {
+        self.bytes > bytes && self.groups.len() > 1
+    }
+
+    /// Drop the oldest events, but none after `through`.
+    pub(crate) fn cut_to(&mut self, bytes: usize, through: Revision) {
+        while self.exceeds(bytes) && self.groups.front().is_some_and(|oldest| oldest.through <= through) {
             if let Some(dropped) = self.groups.pop_front() {
                 self.bytes -= dropped.bytes;
                 self.after = dropped.through;
@@ -107,5 +117,10 @@ mod tests {
         assert_eq!(after(&ring, 12, 1).unwrap().1, Revision(14));
         assert_eq!(after(&ring, 14, 9).unwrap(), (vec![], Revision(14)));
         assert!(after(&ring, 15, 9).is_none());
+        ring.append(vec![event(15)], Revision(15), now);
+        ring.cut_to(0, Revision(13));
+        assert!(after(&ring, 12, 9).is_some());
+        ring.cut_to(0, Revision(15));
+        assert_eq!((after(&ring, 12, 9), after(&ring, 14, 9)), (None, Some((vec![event(15)], Revision(15)))));
     }
 }
