@@ -114,6 +114,7 @@ async fn an_expired_page_says_how_to_go_on() {
     let world = filled(5).await;
     let first = world.get(&format!("{CONFIG_MAPS}?limit=2")).await.expect(200);
     let token = first.field("/metadata/continue");
+    world.config_map("c0015", &json!({})).await.expect(201);
     world.config_map("c9", &json!({})).await.expect(201);
     let store = world.server.storage().store();
     store.compact(store.head()).await.unwrap();
@@ -121,7 +122,7 @@ async fn an_expired_page_says_how_to_go_on() {
     assert_eq!(gone.field("/reason"), "Expired");
     let fresh = gone.field("/metadata/continue");
     let rest = world.get(&format!("{CONFIG_MAPS}?continue={}", fresh.as_str().unwrap())).await.expect(200);
-    assert_eq!(names(&rest), ["c002", "c003", "c004", "c9"]);
+    assert_eq!(names(&rest), ["c0015", "c002", "c003", "c004", "c9"]);
 }
 
 #[tokio::test(start_paused = true)]

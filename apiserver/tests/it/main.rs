@@ -19,6 +19,7 @@ mod member_certificates;
 mod members;
 mod owners;
 mod pods;
+mod reads;
 mod requests;
 mod restriction;
 mod services;

@@ -9,6 +9,7 @@ use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Disk, Network, SimulatedDisk, SimulatedNetwork, Store, Timers};
 use serde_json::json;
 
+use crate::watch::Events;
 use crate::world::{CONFIG_MAPS, World};
 
 const NAMES: [&str; 3] = ["m1", "m2", "m3"];
@@ -147,4 +148,31 @@ async fn a_member_that_has_not_caught_up_says_nothing_old() {
     group.network.heal();
     group.eventually("the member catches up", async || world.get("/readyz").await.code == 200).await;
     assert_eq!(world.get(&local).await.expect(200).field("/data/k"), "new");
+}
+
+#[tokio::test]
+async fn all_members_tell_one_order_and_go_on_with_each_others_pages() {
+    const EACH: usize = 10;
+    let group = Group::new().await;
+    let worlds = NAMES.map(|name| group.world(name));
+    let from = format!("resourceVersion={}&timeoutSeconds=60", worlds[0].get(CONFIG_MAPS).await.version());
+    let watches = futures::future::join_all(worlds.map(|world| Events::open(world, &from))).await;
+    let write = async |index: usize| {
+        let version = worlds[index % 3].config_map(&format!("c{index}"), &json!({})).await.expect(201).version();
+        (version.parse::<u64>().unwrap(), format!("ADDED c{index}@{version}"))
+    };
+    let written = BTreeMap::from_iter(futures::future::join_all((0..3 * EACH).map(write)).await);
+    for mut events in watches {
+        for line in written.values() {
+            assert_eq!(events.line().await, *line);
+        }
+    }
+    let (mut token, mut items) = (String::new(), Vec::new());
+    for (world, left) in worlds.into_iter().zip([Some(2 * EACH), Some(EACH), None]) {
+        let page = world.get(&format!("{CONFIG_MAPS}?limit={EACH}&continue={token}")).await.expect(200);
+        assert_eq!(page.field("/metadata/remainingItemCount"), json!(left));
+        items.extend_from_slice(page.field("/items").as_array().unwrap());
+        token = page.field("/metadata/continue").as_str().unwrap_or_default().into();
+    }
+    assert_eq!(json!(items), worlds[0].get(CONFIG_MAPS).await.field("/items"));
 }

@@ -11,24 +11,24 @@ use serde_json::{Value, json};
 use crate::world::{CONFIG_MAPS, World};
 
 /// Reads the events of one watch.
-struct Events {
+pub(crate) struct Events {
     body: Body,
     buffer: Vec<u8>,
 }
 
 impl Events {
-    async fn open(world: &World, query: &str) -> Self {
+    pub(crate) async fn open(world: &World, query: &str) -> Self {
         Self::with_headers(world, query, &[]).await
     }
 
-    async fn with_headers(world: &World, query: &str, headers: &[(&str, &str)]) -> Self {
+    pub(crate) async fn with_headers(world: &World, query: &str, headers: &[(&str, &str)]) -> Self {
         let response = world.open(&format!("{CONFIG_MAPS}?watch=1&{query}"), headers).await;
         assert_eq!(response.status(), 200);
         Self { body: response.into_body(), buffer: Vec::new() }
     }
 
     /// The next event, or `None` when the watch has ended.
-    async fn next(&mut self) -> Option<Value> {
+    pub(crate) async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.buffer.drain(..=end).collect();
@@ -40,7 +40,7 @@ impl Events {
     }
 
     /// `TYPE name@version`.
-    async fn line(&mut self) -> String {
+    pub(crate) async fn line(&mut self) -> String {
         let event = self.next().await.unwrap();
         let object = &event["object"];
         format!(
@@ -145,6 +145,7 @@ async fn bookmarks_and_the_end_come_in_time() {
     assert_eq!(events.line().await, format!("BOOKMARK -@{version}"));
     assert_eq!((clock.now() - start).as_secs(), 60);
     assert_eq!(events.line().await, format!("BOOKMARK -@{version}"), "one before the end");
+    assert_eq!((clock.now() - start).as_secs(), 88);
     assert_eq!(events.next().await, None);
     assert_eq!(clock.now() - start, Duration::from_secs(90));
 }
@@ -176,7 +177,7 @@ async fn only_the_first_table_has_columns() {
     world.config_map("two", &json!({})).await.expect(201);
     let second = events.next().await.unwrap();
     assert!(!first["object"]["columnDefinitions"].as_array().unwrap().is_empty());
-    assert_eq!(second["object"]["columnDefinitions"], json!([]));
+    assert_eq!(second["object"]["columnDefinitions"], Value::Null);
     assert_eq!(second["object"]["rows"][0]["cells"][0], "two");
 }
 

@@ -1,11 +1,13 @@
 //! Random histories against a plain model: ranges at every revision, compaction, watch replay.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
+use futures::FutureExt;
 use proptest::prelude::*;
 use quorate_raft_store::{
-    Change, Config, Consistency, Disk, Numbering, Op, Range, ReadError, Revision, SimulatedDisk, Store, Transaction,
-    WatchRange,
+    Change, Config, Consistency, Disk, Facet, Numbering, Op, Range, ReadError, Revision, Scan, SimulatedDisk, Store,
+    Transaction, Visitor, WatchRange, Watcher,
 };
 
 use crate::support::open;
@@ -97,6 +99,57 @@ async fn read_all(store: &Store, revision: u64, limit: usize) -> Result<State, R
     }
 }
 
+/// Takes records until it has so many.
+struct Until(usize, Vec<(Vec<u8>, Vec<u8>, u64)>);
+
+impl Visitor for Until {
+    fn visit(&mut self, key: &[u8], value: &[u8], modified: Revision) -> ControlFlow<()> {
+        if self.1.len() == self.0 {
+            return ControlFlow::Break(());
+        }
+        self.1.push((key.to_vec(), value.to_vec(), modified.0));
+        ControlFlow::Continue(())
+    }
+}
+
+async fn check_scan(store: &Store, model: &Model, revision: u64) {
+    let index = usize::try_from(revision).unwrap();
+    let (mut rest, mut seen) = (Some(Scan { revision: Some(Revision(revision)), ..Scan::default() }), Vec::new());
+    while let Some(scan) = rest {
+        let (until, scanned) =
+            store.scan(scan, Consistency::Local, Until(seen.len() + 1 + index % 4, seen)).await.unwrap();
+        (rest, seen) = (scanned.rest, until.1);
+    }
+    let expected =
+        model.states[index].iter().map(|(key, (value, _, modified, _))| (key.clone(), value.clone(), *modified));
+    assert_eq!(seen, expected.collect::<Vec<_>>(), "at {revision}");
+}
+
+/// Of the keys from `a` on, those whose value has two bytes.
+fn watch_pairs(store: &Store, after: u64) -> Watcher {
+    let length = Facet { name: "length", read: |_key, value| b"xxx".get(..value.len()) };
+    let range = WatchRange { start: "a".into(), ..WatchRange::default() };
+    store.watch_only(range, Some((length, "xx".into())), Revision(after)).unwrap()
+}
+
+async fn check_pairs(mut watcher: Watcher, model: &Model, after: u64) {
+    let is_pair = |at: u64, key: &Vec<u8>| {
+        model.states[usize::try_from(at).unwrap()].get(key).is_some_and(|own| own.0.len() == 2)
+    };
+    let wanted = model
+        .changes
+        .iter()
+        .filter(|(at, key, _)| *at > after && key[0] >= b'a' && (is_pair(*at, key) || is_pair(at - 1, key)));
+    let expected: Vec<_> = wanted.map(|(at, key, _)| (*at, key.clone())).collect();
+    let mut seen = Vec::new();
+    while watcher.progress().0 < model.head() {
+        let events = watcher.next().now_or_never().into_iter().flat_map(|batch| batch.unwrap().events);
+        seen.extend(events.map(|event| (event.revision.0, event.key.to_vec())));
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(seen, expected);
+}
+
 async fn check(store: &Store, model: &Model, compacted: u64) {
     for revision in 0..=model.head() {
         let read = read_all(store, revision, usize::try_from(revision % 4).unwrap()).await;
@@ -104,10 +157,12 @@ async fn check(store: &Store, model: &Model, compacted: u64) {
             assert_eq!(read, Err(ReadError::Compacted { at: Revision(compacted) }));
         } else {
             assert_eq!(read.unwrap(), model.states[usize::try_from(revision).unwrap()], "at {revision}");
+            check_scan(store, model, revision).await;
         }
     }
     for after in (compacted..=model.head()).step_by(3) {
         check_watch(store, model, after).await;
+        check_pairs(watch_pairs(store, after), model, after).await;
     }
 }
 
@@ -141,6 +196,8 @@ async fn run(history: Vec<Transaction>, compact_at: usize, reopen: bool) {
     let mut store = open(config.clone()).await;
     let mut model = Model::new();
     let mut compacted = 0;
+    let mut live = watch_pairs(&store, 0);
+    assert!(live.next().now_or_never().is_none());
     for (number, transaction) in history.iter().enumerate() {
         store.commit(transaction.clone()).await.unwrap();
         model.apply(transaction);
@@ -150,6 +207,7 @@ async fn run(history: Vec<Transaction>, compact_at: usize, reopen: bool) {
             store.compact(Revision(compacted)).await.unwrap();
         }
     }
+    check_pairs(live, &model, 0).await;
     if reopen {
         // Nothing was flushed: all comes back from the log, and watches have no ring to read from.
         store.halt().await;

@@ -1,0 +1,38 @@
+# Options of get, list and watch. Shards need the feature gate ShardedListAndWatch at the peer.
+- {name: create a, do: "POST /api/v1/~/configmaps", body: {metadata: {name: a, labels: {l: x}}}}
+- {name: create b, do: "POST /api/v1/~/configmaps", body: {metadata: {name: b, labels: {l: x}}}}
+- {name: create c, do: "POST /api/v1/~/configmaps", body: {metadata: {name: c, labels: {l: z}}}}
+- {name: a page, do: "GET /api/v1/~/configmaps?limit=2"}
+- {name: a page that is all, do: "GET /api/v1/~/configmaps?limit=3"}
+- {name: a page before keys that are not selected, do: "GET /api/v1/~/configmaps?limit=2&labelSelector=l=x"}
+- {name: a negative limit, do: "GET /api/v1/~/configmaps?limit=-1"}
+- {name: a limit at any version, do: "GET /api/v1/~/configmaps?limit=1&resourceVersion=0"}
+- {name: a limit at a version or later, do: "GET /api/v1/~/configmaps?limit=1&resourceVersion=1&resourceVersionMatch=NotOlderThan"}
+- {name: exactly any version, do: "GET /api/v1/~/configmaps?resourceVersion=0&resourceVersionMatch=Exact"}
+- {name: all faults of a list at once, do: "GET /api/v1/~/configmaps?resourceVersionMatch=Near&continue=x&sendInitialEvents=false"}
+- {name: a bad token and a version, do: "GET /api/v1/~/configmaps?continue=x&resourceVersion=5"}
+- {name: get at any version, do: "GET /api/v1/~/configmaps/a?resourceVersion=0"}
+- {name: get at a bad version, do: "GET /api/v1/~/configmaps/a?resourceVersion=x"}
+- {name: export, do: "GET /api/v1/~/configmaps/a?export=true"}
+- {name: includeObject without a table, do: "GET /api/v1/~/configmaps/a?includeObject=x"}
+- {name: a bad includeObject, do: "GET /api/v1/~/configmaps/a?includeObject=x", headers: {accept: "application/json;as=Table;v=v1;g=meta.k8s.io"}}
+- {name: a page of a table with objects, do: "GET /api/v1/~/configmaps?limit=1&includeObject=Object", headers: {accept: "application/json;as=Table;v=v1;g=meta.k8s.io"}}
+- {name: a page of metadata, do: "GET /api/v1/~/configmaps?limit=1", headers: {accept: "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"}}
+- {name: an empty table, do: "GET /api/v1/~/configmaps?labelSelector=none", headers: {accept: "application/json;as=Table;v=v1;g=meta.k8s.io"}}
+- {name: an empty list of metadata, do: "GET /api/v1/~/configmaps?labelSelector=none", headers: {accept: "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io"}}
+- {name: watch at a bad version, do: "GET /api/v1/~/configmaps?watch=1&timeoutSeconds=1&resourceVersion=x"}
+- {name: watch with a token, do: "GET /api/v1/~/configmaps?watch=1&timeoutSeconds=1&continue=x"}
+- {name: all faults of a watch at once, do: "GET /api/v1/~/configmaps?watch=1&timeoutSeconds=1&resourceVersionMatch=Exact&continue=x"}
+- {name: watch without initial events, do: "GET /api/v1/~/configmaps?watch=1&timeoutSeconds=1&allowWatchBookmarks=true&sendInitialEvents=false&resourceVersionMatch=NotOlderThan"}
+- {name: initial events by default, do: "GET /api/v1/~/configmaps?watch=1&timeoutSeconds=1&allowWatchBookmarks=true&fieldSelector=metadata.name=a"}
+- {name: bookmark of a table, do: "GET /api/v1/~/configmaps?watch=1&timeoutSeconds=1&allowWatchBookmarks=true&fieldSelector=metadata.name=a&includeObject=None", headers: {accept: "application/json;as=Table;v=v1;g=meta.k8s.io"}}
+- {name: bookmark of metadata, do: "GET /api/v1/~/configmaps?watch=1&timeoutSeconds=1&allowWatchBookmarks=true&fieldSelector=metadata.name=a", headers: {accept: "application/json;as=PartialObjectMetadata;v=v1;g=meta.k8s.io"}}
+- {name: bookmark of pods, do: "GET /api/v1/~/pods?watch=1&timeoutSeconds=1&allowWatchBookmarks=true"}
+- {name: bookmark of a table of pods, do: "GET /api/v1/~/pods?watch=1&timeoutSeconds=1&allowWatchBookmarks=true", headers: {accept: "application/json;as=Table;v=v1;g=meta.k8s.io"}}
+- {name: bookmark of deployments, do: "GET /apis/apps/v1/~/deployments?watch=1&timeoutSeconds=1&allowWatchBookmarks=true"}
+- {name: watch one name and select another, do: "GET /api/v1/watch/~/configmaps/b?timeoutSeconds=1&fieldSelector=metadata.name=a"}
+- {name: a shard of all uids, do: "GET /api/v1/~/configmaps?shardSelector=shardRange(object.metadata.uid,'0x0000000000000000','0x10000000000000000')&limit=2"}
+- {name: the lower half of namespaces, do: "GET /api/v1/~/configmaps?shardSelector=shardRange(object.metadata.namespace,'0x0000000000000000','0x8000000000000000')"}
+- {name: the upper half of namespaces, do: "GET /api/v1/~/configmaps?shardSelector=shardRange(object.metadata.namespace,'0x8000000000000000','0x10000000000000000')"}
+- {name: a shard of names, do: "GET /api/v1/~/configmaps?shardSelector=shardRange(object.metadata.name,'0x0000000000000000','0x10000000000000000')"}
+- {name: a shard with a short bound, do: "GET /api/v1/~/configmaps?shardSelector=shardRange(object.metadata.uid,'0x1','0x10000000000000000')"}
