@@ -11,11 +11,12 @@
 //!
 //! **Flow.** `serve` or [`InProcess`] → `chain::handle` → `verb::dispatch` → `verb/create.rs` … → `verb/write.rs`
 //! (defaults, admission, strategy, validation, guards) → `storage` → the store. Reads: `verb/list.rs`, `verb/watch.rs` →
-//! `present.rs`.
+//! `verb/walk.rs` → `present.rs`.
 //!
 //! **Invariants and where they are tested.**
 //! - Equal objects have equal stored bytes, and an update to the same bytes writes nothing (`tests/it/verbs.rs`).
 //! - List plus watch from its revision gives the state at any later time (`tests/it/watch.rs`).
+//! - A list in pieces is the list encoded whole, and only what is in the store is shared (`tests/it/reads.rs`).
 //! - A bookmark is sent only after every event up to it (`verb/watch.rs`, `tests/it/watch.rs`).
 //! - An object is created only in a namespace that is alive in the same transaction (`tests/it/verbs.rs`).
 //! - A deposed leader's parts cannot write (`tests/it/fence.rs`).

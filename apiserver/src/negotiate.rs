@@ -135,10 +135,12 @@ impl MetaVersion {
 pub struct Output {
     pub form: Form,
     pub encoding: Encoding,
+    /// `drop=metadata.managedFields` (KEP-5958); other fields that it names are sent.
+    pub drops_managed_fields: bool,
 }
 
 impl Output {
-    pub const PLAIN_JSON: Self = Self { form: Form::Object, encoding: Encoding::Json };
+    pub const PLAIN_JSON: Self = Self { form: Form::Object, encoding: Encoding::Json, drops_managed_fields: false };
 
     /// The best form that the caller accepts. `convertible` is false for answers that are no API objects with metadata.
     pub fn negotiate(headers: &HeaderMap, convertible: bool) -> Result<Self, Status> {
@@ -148,8 +150,11 @@ impl Output {
 
     fn of(wanted: &Alternative<'_>) -> Option<Self> {
         let encoding = Encoding::of(wanted)?;
+        let drops_managed_fields = wanted
+            .parameter("drop")
+            .is_some_and(|fields| fields.split('+').any(|field| field == "metadata.managedFields"));
         let (version, kind) = match wanted.target() {
-            ["", "", ""] => return Some(Self { form: Form::Object, encoding }),
+            ["", "", ""] => return Some(Self { form: Form::Object, encoding, drops_managed_fields }),
             ["meta.k8s.io", "v1", kind] => (MetaVersion::V1, kind),
             ["meta.k8s.io", "v1beta1", kind] => (MetaVersion::V1Beta1, kind),
             _ => return None,
@@ -159,7 +164,7 @@ impl Output {
             ("PartialObjectMetadata" | "PartialObjectMetadataList", _) => Form::Partial(version),
             _ => return None,
         };
-        Some(Self { form, encoding })
+        Some(Self { form, encoding, drops_managed_fields })
     }
 }
 

@@ -3,6 +3,7 @@
 //! Shutdown: [`Server::begin_drain`] (unready, still serving) → [`Server::close`] (no new connections, watches end,
 //! requests in flight finish) → [`Server::serve`] returns when the last connection is gone or [`CLOSE_DEADLINE`] is over.
 
+mod cork;
 mod overdue;
 
 use std::collections::VecDeque;
@@ -164,13 +165,15 @@ impl Connection {
             answer(server, request).boxed()
         });
         let builder = builder(&self.server.env().clock);
-        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        let stream = cork::Corked::new(stream, is_http2);
+        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
+            ended = stream.drive(connection.as_mut()) => ended,
             () = self.server.closing().cancelled() => {
                 connection.as_mut().graceful_shutdown();
-                connection.await
+                stream.drive(connection).await
             }
         };
         if let Err(error) = ended {

@@ -5,6 +5,7 @@
 
 mod decode;
 mod encode;
+pub mod list;
 mod wire;
 
 #[cfg(test)]
@@ -90,15 +91,25 @@ pub fn decode(bytes: &[u8], default: Option<&Gvk>) -> Result<(Gvk, Value), Proto
 
 /// Writes a body, byte for byte as upstream does.
 pub fn encode(gvk: &Gvk, schema: &'static Type, value: &Value) -> Result<Vec<u8>, EncodeError> {
+    let mut out = begin(gvk);
+    out.try_nested(envelope::RAW, |out| encode::message(schema, value, out))?;
+    Ok(end(out))
+}
+
+/// A body up to its message.
+fn begin(gvk: &Gvk) -> Writer {
     let mut out = Writer::new(MAGIC.to_vec());
     out.nested(envelope::TYPE_META, |out| {
         out.bytes(envelope::API_VERSION, gvk.api_version().as_bytes());
         out.bytes(envelope::KIND, gvk.kind.as_bytes());
     });
-    out.try_nested(envelope::RAW, |out| encode::message(schema, value, out))?;
+    out
+}
+
+fn end(mut out: Writer) -> Vec<u8> {
     out.bytes(envelope::CONTENT_ENCODING, &[]);
     out.bytes(envelope::CONTENT_TYPE, &[]);
-    Ok(out.into_bytes())
+    out.into_bytes()
 }
 
 /// One frame of a watch: its length in four bytes, then the event around an object that [`encode`] has written.

@@ -1,5 +1,7 @@
 //! Reading and writing one place in an object by JSON pointer: `/spec/template/metadata/labels`.
 
+use std::borrow::Cow;
+
 use serde_json::{Map, Value};
 
 use super::{Object, ObjectError, json_type};
@@ -7,13 +9,19 @@ use super::{Object, ObjectError, json_type};
 impl Object {
     /// The value at the pointer; `null` counts as absent.
     pub fn get(&self, pointer: &str) -> Option<&Value> {
-        let (first, rest) = split_first(pointer)?;
-        self.map.get(first.as_str())?.pointer(rest).filter(|value| !value.is_null())
+        let mut steps = pointer.strip_prefix('/')?.split('/').map(unescape);
+        let first = self.map.get(&*steps.next()?)?;
+        // `Value::pointer` allocates twice for each step, and a write looks up hundreds of places.
+        let found = steps.try_fold(first, |place, step| match place.as_array() {
+            Some(items) => items.get(step.parse::<usize>().ok()?),
+            None => place.get(&*step),
+        });
+        found.filter(|value| !value.is_null())
     }
 
     pub fn get_mut(&mut self, pointer: &str) -> Option<&mut Value> {
         let (first, rest) = split_first(pointer)?;
-        self.as_map_mut().get_mut(first.as_str())?.pointer_mut(rest)
+        self.as_map_mut().get_mut(&*first)?.pointer_mut(rest)
     }
 
     pub fn get_str(&self, pointer: &str) -> Result<Option<&str>, ObjectError> {
@@ -53,14 +61,14 @@ impl Object {
         let steps = steps(pointer).ok_or_else(no_such_place)?;
         let (last, way) = steps.split_last().ok_or_else(no_such_place)?;
         let Some((first, way)) = way.split_first() else {
-            self.as_map_mut().insert(last.clone(), value.into());
+            self.as_map_mut().insert(last.to_string(), value.into());
             return Ok(());
         };
-        let mut place = self.as_map_mut().entry(first.clone()).or_insert(Value::Null);
+        let mut place = self.as_map_mut().entry(first.to_string()).or_insert(Value::Null);
         for step in way {
             place = enter(place, step).ok_or_else(no_such_place)?;
         }
-        if let (Value::Array(items), "-") = (&mut *place, last.as_str()) {
+        if let (Value::Array(items), "-") = (&mut *place, &**last) {
             items.push(value.into());
         } else {
             *enter(place, last).ok_or_else(no_such_place)? = value.into();
@@ -73,18 +81,18 @@ impl Object {
         let steps = steps(pointer)?;
         let (last, way) = steps.split_last()?;
         let Some((first, way)) = way.split_first() else {
-            return self.as_map_mut().remove(last.as_str());
+            return self.as_map_mut().remove(&**last);
         };
-        let mut place = self.as_map_mut().get_mut(first.as_str())?;
+        let mut place = self.as_map_mut().get_mut(&**first)?;
         for step in way {
             place = match place {
-                Value::Object(map) => map.get_mut(step.as_str())?,
+                Value::Object(map) => map.get_mut(&**step)?,
                 Value::Array(items) => items.get_mut(step.parse::<usize>().ok()?)?,
                 Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => return None,
             };
         }
         match place {
-            Value::Object(map) => map.remove(last.as_str()),
+            Value::Object(map) => map.remove(&**last),
             Value::Array(items) => {
                 let index = last.parse::<usize>().ok().filter(|index| *index < items.len())?;
                 Some(items.remove(index))
@@ -120,16 +128,16 @@ fn enter<'a>(place: &'a mut Value, step: &str) -> Option<&'a mut Value> {
 }
 
 /// `None` for a pointer that does not begin with `/`; the whole object is no place of its own.
-fn steps(pointer: &str) -> Option<Vec<String>> {
+fn steps(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
     Some(pointer.strip_prefix('/')?.split('/').map(unescape).collect())
 }
 
-fn split_first(pointer: &str) -> Option<(String, &str)> {
+fn split_first(pointer: &str) -> Option<(Cow<'_, str>, &str)> {
     let text = pointer.strip_prefix('/')?;
     let end = text.find('/').unwrap_or(text.len());
     Some((unescape(&text[..end]), &text[end..]))
 }
 
-fn unescape(step: &str) -> String {
-    step.replace("~1", "/").replace("~0", "~")
+fn unescape(step: &str) -> Cow<'_, str> {
+    if step.contains('~') { step.replace("~1", "/").replace("~0", "~").into() } else { step.into() }
 }

@@ -46,7 +46,9 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
         std::future::poll_fn(|context| {
             let outcome = connection.as_mut().poll(context);
             let mut inner = self.0.lock();
-            if inner.holds && let Poll::Ready(Err(error)) = inner.poll_send(context) {
+            if inner.holds
+                && let Poll::Ready(Err(error)) = inner.poll_send(context)
+            {
                 (inner.holds, inner.failure) = (false, Some(error));
                 context.waker().wake_by_ref();
             }
@@ -97,7 +99,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
-    fn poll_write_vectored(self: Pin<&mut Self>, context: &mut Context<'_>, slices: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         let mut inner = self.0.lock();
         if !inner.holds {
             return Pin::new(&mut inner.stream).poll_write_vectored(context, slices);

@@ -10,14 +10,20 @@ use crate::schema::Type;
 /// One item as a field of a list of type `list`.
 pub fn item(list: &'static Type, item: &Value) -> Result<Vec<u8>, EncodeError> {
     let items = list.field("items").and_then(|items| Some((items.number, items.message()?)));
-    let (number, of) = items.ok_or_else(|| EncodeError { message: list.name, field: "items", problem: "not a list".to_owned() })?;
+    let (number, of) =
+        items.ok_or_else(|| EncodeError { message: list.name, field: "items", problem: "not a list".to_owned() })?;
     let mut out = Writer::new(Vec::new());
     out.try_nested(number, |out| encode::message(of, item, out))?;
     Ok(out.into_bytes())
 }
 
 /// What stands before and behind items that are `item_bytes` long together.
-pub fn around(gvk: &Gvk, list: &'static Type, metadata: &Value, item_bytes: usize) -> Result<(Vec<u8>, Vec<u8>), EncodeError> {
+pub fn around(
+    gvk: &Gvk,
+    list: &'static Type,
+    metadata: &Value,
+    item_bytes: usize,
+) -> Result<(Vec<u8>, Vec<u8>), EncodeError> {
     let mut empty = Writer::new(Vec::new());
     encode::message(list, &json!({"metadata": metadata}), &mut empty)?;
     let empty = empty.into_bytes();

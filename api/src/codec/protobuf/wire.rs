@@ -168,9 +168,14 @@ impl Writer {
     }
 
     pub fn bytes(&mut self, number: u32, bytes: &[u8]) {
-        self.tag(number, BYTES);
-        self.raw_varint(bytes.len() as u64);
+        self.announce(number, bytes.len());
         self.out.extend_from_slice(bytes);
+    }
+
+    /// Begins a field of so many bytes.
+    pub(super) fn announce(&mut self, number: u32, length: usize) {
+        self.tag(number, BYTES);
+        self.raw_varint(length as u64);
     }
 
     pub fn nested(&mut self, number: u32, write: impl FnOnce(&mut Self)) {
