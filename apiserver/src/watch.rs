@@ -1,5 +1,6 @@
 //! Events of the store to events of the API: what a selector makes of a change, and how events are framed.
 
+use prometheus::{Histogram, IntCounter};
 use quorate_api::codec::{cbor, protobuf};
 use quorate_api::object::Object;
 use quorate_api::schema;
@@ -7,6 +8,7 @@ use quorate_api::status::Status;
 use quorate_raft_store::{Change, Event, KeyValue, Revision};
 use serde_json::{Value, json};
 
+use crate::metrics::Metrics;
 use crate::negotiate::{Encoding, Form, MetaVersion};
 use crate::present::{Chunk, Place, Presenter, SHARED_BYTES, push_json, reencoded};
 use crate::storage::{Borrowed, StoredError};
@@ -66,11 +68,17 @@ pub(crate) struct Framer {
     separates: bool,
     /// Only the first table of a watch has columns.
     has_begun: bool,
+    events: IntCounter,
+    sizes: Histogram,
 }
 
 impl Framer {
-    pub(crate) fn new(presenter: Presenter, separates: bool) -> Self {
-        Self { presenter, separates, has_begun: false }
+    pub(crate) fn new(presenter: Presenter, separates: bool, metrics: &Metrics) -> Self {
+        let row = &presenter.row;
+        let labels: [&str; 3] = [&row.resource.group, &row.version, &row.resource.plural];
+        let (events, sizes) =
+            (metrics.watch_events.with_label_values(&labels), metrics.watch_event_sizes.with_label_values(&labels));
+        Self { presenter, separates, has_begun: false, events, sizes }
     }
 
     /// Appends a change, or with `None` an object of the initial state.
@@ -80,6 +88,7 @@ impl Framer {
         stored: &Borrowed<'_>,
         out: &mut Chunk,
     ) -> Result<(), Status> {
+        let start = out.len();
         let write = |out: &mut Vec<u8>| {
             out.reserve(stored.json_len() + FRAME_BYTES);
             self.frame(change.unwrap_or(EventKind::Added).as_str(), out, |out| self.write_object(stored, out))
@@ -92,7 +101,7 @@ impl Framer {
                 write(&mut frame).map(|()| frame)
             })?);
         }
-        self.end_frame(out);
+        self.end_frame(start, out);
         Ok(())
     }
 
@@ -123,6 +132,7 @@ impl Framer {
         let Presenter { row, output, include, now, .. } = &self.presenter;
         let object = self.empty_object(&metadata)?;
         let partial = |version: MetaVersion| json!({"kind": "PartialObjectMetadata", "apiVersion": version.api_version(), "metadata": metadata});
+        let start = out.len();
         self.frame("BOOKMARK", &mut out.own, |out| {
             match output.form {
                 Form::Object => push_json(out, object.as_map()),
@@ -141,7 +151,7 @@ impl Framer {
             }
             Ok(())
         })?;
-        self.end_frame(out);
+        self.end_frame(start, out);
         Ok(())
     }
 
@@ -164,7 +174,9 @@ impl Framer {
         })
     }
 
-    fn end_frame(&mut self, out: &mut Chunk) {
+    fn end_frame(&mut self, start: usize, out: &mut Chunk) {
+        self.events.inc();
+        self.sizes.observe(f64::from(u32::try_from(out.len() - start).unwrap_or(u32::MAX)));
         self.has_begun = true;
         if self.separates {
             out.end_slice();

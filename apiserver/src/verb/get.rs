@@ -26,7 +26,8 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         Some(revision) => Consistency::AtLeast(revision),
     };
     read::reach(&call.server, consistency).await?;
-    let stored = find(call, row, consistency).await?.ok_or_else(|| not_found(call, row))?;
+    let stored =
+        call.server.measured("get", row, find(call, row, consistency)).await?.ok_or_else(|| not_found(call, row))?;
     presenter.respond_read(&stored)
 }
 

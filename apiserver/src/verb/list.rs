@@ -61,9 +61,9 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let listing = Listing { server: call.server.clone(), selection, walk };
     // From the member's own state upstream ignores the limit, and informers count on a whole list.
     let response = if limit > 0 && snapshot != Snapshot::Any {
-        listing.page(Items::new(presenter, limit)).await
+        call.server.measured("list", row, listing.page(Items::new(presenter, limit))).await
     } else {
-        listing.whole(Items::new(presenter, usize::MAX)).await
+        call.server.measured("list", row, listing.whole(Items::new(presenter, usize::MAX))).await
     };
     response.map_err(|status| with_way_on(status, &snapshot))
 }

@@ -65,7 +65,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let (sender, body) = Body::channel();
     let stream = Stream {
         server: call.server.clone(),
-        framer: Framer::new(presenter, client.is_some()),
+        framer: Framer::new(presenter, client.is_some(), call.server.metrics()),
         selection: Arc::new(selection),
         options,
         deadline: call.server.env().clock.now() + limit,
