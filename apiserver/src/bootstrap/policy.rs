@@ -61,6 +61,9 @@ struct LocalRow {
     subjects: fn() -> Vec<Value>,
 }
 
+const LEADER_LOCKING: &[RuleRow] =
+    &[on("create get list update watch", "coordination.k8s.io", "leasecandidates leases")];
+
 const LOCAL: &[LocalRow] = &[
     LocalRow {
         namespace: SYSTEM,
@@ -93,17 +96,14 @@ const LOCAL: &[LocalRow] = &[
     LocalRow {
         namespace: SYSTEM,
         name: "system::leader-locking-kube-controller-manager",
-        rules: &[
-            on("watch", "core", "configmaps"),
-            named("get update", "core", "configmaps", "kube-controller-manager"),
-        ],
+        rules: LEADER_LOCKING,
         binding: "system::leader-locking-kube-controller-manager",
         subjects: || vec![user("system:kube-controller-manager"), account("kube-controller-manager")],
     },
     LocalRow {
         namespace: SYSTEM,
         name: "system::leader-locking-kube-scheduler",
-        rules: &[on("watch", "core", "configmaps"), named("get update", "core", "configmaps", "kube-scheduler")],
+        rules: LEADER_LOCKING,
         binding: "system::leader-locking-kube-scheduler",
         subjects: || vec![user("system:kube-scheduler"), account("kube-scheduler")],
     },

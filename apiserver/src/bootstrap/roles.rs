@@ -88,7 +88,7 @@ pub(super) const USER_ROLES: &[RoleRow] = &[
     role(
         "system:monitoring",
         &[
-            urls("get", "/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*"),
+            urls("get", "/flagz /healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/* /statusz"),
             on("get", "core", "nodes/metrics"),
         ],
     ),
@@ -202,6 +202,7 @@ pub(crate) const NODE: &[RuleRow] = &[
     on("get", "resource.k8s.io", "resourceclaims"),
     on("create delete deletecollection get list patch update watch", "resource.k8s.io", "resourceslices"),
     on(READ, "certificates.k8s.io", "clustertrustbundles"),
+    on("create get list watch", "certificates.k8s.io", "podcertificaterequests"),
     // What a node needs here beyond a kubelet, because it is proxy and DNS server too.
     on("list watch", "core", "endpoints namespaces"),
     on("list watch", "discovery.k8s.io", "endpointslices"),
@@ -212,7 +213,7 @@ const SCHEDULER: &[RuleRow] = &[
     EVENTS,
     on("create", "coordination.k8s.io", "leases"),
     named("get list update watch", "coordination.k8s.io", "leases", "kube-scheduler"),
-    on("create", "coordination.k8s.io", "leasecandidates"),
+    on(ALL_VERBS, "coordination.k8s.io", "leasecandidates"),
     on(READ, "core", "namespaces nodes"),
     on("delete get list watch", "core", "pods"),
     on("create", "core", "bindings pods/binding"),
@@ -225,17 +226,18 @@ const SCHEDULER: &[RuleRow] = &[
     on("create", "authentication.k8s.io", "tokenreviews"),
     on("create", "authorization.k8s.io", "subjectaccessreviews"),
     on(READ, "storage.k8s.io", "csidrivers csinodes csistoragecapacities volumeattachments"),
-    on(READ, "resource.k8s.io", "deviceclasses resourceslices"),
-    on("get list patch update watch", "resource.k8s.io", "resourceclaims"),
-    on("patch update", "resource.k8s.io", "resourceclaims/status"),
+    on(READ, "resource.k8s.io", "deviceclasses devicetaintrules resourceslices"),
+    on("create delete get list patch update watch", "resource.k8s.io", "resourceclaims"),
+    on("get list patch update watch", "resource.k8s.io", "resourceclaims/status"),
+    on("patch update", "resource.k8s.io", "resourceclaims/binding"),
+    on("update", "core", "pods/finalizers"),
     on(READ, "scheduling.k8s.io", "podgroups priorityclasses workloads"),
 ];
 
 const CONTROLLER_MANAGER: &[RuleRow] = &[
     EVENTS,
     on("create", "coordination.k8s.io", "leases"),
-    named("get list update watch", "coordination.k8s.io", "leases", "kube-controller-manager"),
-    on("create", "coordination.k8s.io", "leasecandidates"),
+    named("get update", "coordination.k8s.io", "leases", "kube-controller-manager"),
     on("create", "core", "secrets serviceaccounts"),
     on("delete", "core", "secrets"),
     on("get", "core", "configmaps namespaces secrets serviceaccounts"),

@@ -20,13 +20,12 @@ const ASKED_ABOUT: &[&str] = &[
     "core nodes/pods",
     "core nodes/spec",
     "core nodes/stats",
-    "discovery.k8s.io endpointslices/restricted",
+    "resource.k8s.io resourceclaims/binding",
 ];
 
 /// What upstream's roles name and this server does not have (yet): a right to nothing.
 const UPSTREAM_ONLY: &[&str] = &[
     "apps deployments/rollback",
-    "certificates.k8s.io clustertrustbundles",
     "coordination.k8s.io leasecandidates",
     "extensions daemonsets/status",
     "extensions deployments/rollback",
