@@ -4,7 +4,7 @@ CARGO ?= cargo
 # Programs are started from here: `cargo run` selects one package, and would build the dependencies again.
 BUILT = $(or $(CARGO_TARGET_DIR),target)/release
 
-.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers diff-api bench bench-api bench-store deny clean
+.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers peer-servers peer-clients diff-api bench bench-api bench-store deny clean
 
 help: ## What can be made
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -34,7 +34,7 @@ unit: build ## Unit, property, contract and architecture tests
 	$(CARGO) test --release --workspace --lib --bins --test it --test simulated --test containerd --test architecture
 
 cluster-tests: build ## Scenarios on real clusters with unmodified clients
-	$(CARGO) test --release --workspace --test demo --test clients --test cluster
+	$(CARGO) test --release --workspace --test demo --test clients --test api_clients --test cluster
 
 simulation: build ## Three simulated members under the faults of 500 seeds
 	$(BUILT)/quorate-chaos simulate --seeds 500
@@ -56,7 +56,12 @@ failover: root build ## How long nobody can write without the leader, TIMES=N of
 calm: root build ## Elections that nobody needs in MINUTES=N at twice the load that the processors can bear; etcd beside it
 	$(BUILT)/quorate-chaos calm --etcd --minutes $(or $(MINUTES),1)
 
-test-peers: build ## Upstream's kubectl, kube-apiserver and etcdctl against and beside ours (needs Go; compiles them once)
+test-peers: peer-servers peer-clients ## Upstream's own programs against and beside ours (needs Go; compiles them once)
+
+peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
+	$(CARGO) test --release --workspace --test api_clients -- --peers
+
+peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, and etcd beside it
 	tests/peers/build
 	$(CARGO) test --release --workspace --test peers
 

@@ -1,2 +1,4 @@
 replicas: 1
 page: Hello
+# What the hook before an upgrade runs.
+migration: "true"

@@ -68,6 +68,7 @@ pub struct Cluster {
     pub nodes: Vec<NodeProcess>,
     balancer: Option<Process>,
     pub members: Vec<Member>,
+    flags: &'static [&'static str],
     pub kubectl: Kubectl,
     pub runtime: Runtime,
     pub tools: Tools,
@@ -77,13 +78,25 @@ pub struct Cluster {
 impl Cluster {
     /// Members that agree on each other, ready to answer, and a kubeconfig that goes through the balancer.
     pub fn start(tools: Tools, lab: Lab, runtime: Runtime, members: usize) -> Result<Self> {
+        Self::start_with(tools, lab, runtime, members, &[])
+    }
+
+    /// As [`Cluster::start`], with further flags for every member.
+    pub fn start_with(
+        tools: Tools,
+        lab: Lab,
+        runtime: Runtime,
+        members: usize,
+        flags: &'static [&'static str],
+    ) -> Result<Self> {
         let kubectl = Kubectl {
             program: tools.kubectl.clone(),
             kubeconfig: lab.dir.join("kubeconfig"),
             cache: lab.dir.join("cache"),
             prefix: Vec::new(),
         };
-        let mut cluster = Self { nodes: Vec::new(), balancer: None, members: Vec::new(), kubectl, runtime, tools, lab };
+        let mut cluster =
+            Self { nodes: Vec::new(), balancer: None, members: Vec::new(), flags, kubectl, runtime, tools, lab };
         cluster.quorate(&["pki", "create", "--dir", path_text(&cluster.pki())?])?;
         let addresses: Vec<String> =
             (0..members).map(|index| Ok(cluster.lab.member_address(index)?.to_string())).collect::<Result<_>>()?;
@@ -97,7 +110,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    fn pki(&self) -> PathBuf {
+    pub fn pki(&self) -> PathBuf {
         self.lab.dir.join("pki")
     }
 
@@ -120,7 +133,7 @@ impl Cluster {
         command.args(["--listen-peer", &format!("{address}:{PEER_PORT}")]);
         command.args(["--initial-members", &initial.join(",")]);
         // Long enough to be seen by whoever asks for readiness on a busy machine.
-        command.args(["--shutdown-delay-duration", "1s"]).args(more);
+        command.args(["--shutdown-delay-duration", "1s"]).args(self.flags).args(more);
         Process::spawn(name, &self.lab.dir, command)
     }
 
@@ -247,6 +260,23 @@ impl Cluster {
         let addresses: Vec<String> = self.members.iter().map(|member| member.address.clone()).collect();
         let process = self.spawn_member(&self.members[index].name, &self.members[index].address, &addresses, &[])?;
         self.members[index].process = process;
+        Ok(())
+    }
+
+    /// Kills and restarts the leader, then each other member, so that every client loses its connection, wherever the
+    /// balancer has led it. Where a quorum is left, it must serve before the dead one returns.
+    pub fn kill_each_member(&mut self) -> Result<()> {
+        let (leader, count) = (self.leader()?, self.members.len());
+        for index in (0..count).map(|turn| (leader + turn) % count) {
+            self.members[index].process.kill()?;
+            if count > 2 {
+                await_until("a consistent read from the survivors", READY_DEADLINE, || {
+                    self.kubectl.run(&["get", "--raw", "/api/v1/namespaces/default"]).map(Some)
+                })?;
+            }
+            self.restart_member(index)?;
+            self.await_ready()?;
+        }
         Ok(())
     }
 

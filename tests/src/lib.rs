@@ -24,6 +24,7 @@ pub mod kubectl;
 pub mod peer;
 pub mod runner;
 pub mod scenario;
+pub mod script;
 pub mod tools;
 
 pub use quorate_lab::{answer, authority, await_until, interrupt, lab, process};

@@ -46,12 +46,7 @@ impl Server {
         Self::start("kube-apiserver", directory, command)
     }
 
-    /// `quorate up`; `runtime` is none where there is to be no node.
-    pub fn quorate(directory: &Path, runtime: Option<Runtime>, flags: &[&str]) -> Result<Self> {
-        Self::quorate_from(&tools::quorate_binary()?, directory, runtime, flags)
-    }
-
-    /// As [`Server::quorate`], with the binary given.
+    /// `quorate up` of this binary; `runtime` is none where there is to be no node.
     pub fn quorate_from(binary: &Path, directory: &Path, runtime: Option<Runtime>, flags: &[&str]) -> Result<Self> {
         let mut command = Command::new(binary);
         command.args(["up", "--name", "alone", "--log-level", "warn"]);

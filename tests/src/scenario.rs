@@ -4,13 +4,11 @@ pub mod all_in_one;
 pub mod containers;
 pub mod ending;
 pub mod failover;
-pub mod helm;
 pub mod manifests;
 pub mod membership;
 pub mod scaling;
 pub mod service;
 pub mod unprivileged;
-pub mod verbs;
 pub mod workload;
 pub mod zone;
 
@@ -37,7 +35,6 @@ pub fn steps(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
 /// What is not part of the main job's story, and of the demo.
 pub fn further(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
     let mut all: Vec<(&'static str, Scenario)> = vec![
-        ("helm installs, upgrades, rolls back, uninstalls", helm::release),
         ("the leader ends in order and hands over", ending::stop_leader),
         ("a member and a witness join, and are removed", membership::come_and_go),
     ];

@@ -38,7 +38,7 @@ fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
 
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "this is the test runner, in real time")]
 fn run_all(wanted: Option<&str>) -> Result<(usize, usize)> {
-    let tools = Tools::prepare()?.with_helm()?;
+    let tools = Tools::prepare()?;
     let lab = Lab::enter(std::env::var_os("QUORATE_KEEP").is_some())?;
     interrupt::watch()?;
     let dir = lab.dir.clone();

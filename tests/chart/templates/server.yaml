@@ -24,7 +24,7 @@ spec:
             - containerPort: 80
           volumeMounts:
             - name: page
-              mountPath: /page
+              mountPath: /usr/share/nginx/html
       volumes:
         - name: page
           configMap:

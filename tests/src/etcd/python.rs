@@ -12,7 +12,7 @@ use crate::tools::repository;
 /// The folder that `tests/clients/prepare` tells of.
 pub fn clients() -> Result<PathBuf> {
     let told = run(Command::new(repository().join("tests/clients/prepare")));
-    Ok(PathBuf::from(told.context("unmodified clients of etcd cannot be installed")?.trim()))
+    Ok(PathBuf::from(told.context("the Python clients cannot be installed")?.trim()))
 }
 
 /// What the script prints when it asks these members. Without `parts` it asks for everything.

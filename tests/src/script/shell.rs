@@ -1,0 +1,130 @@
+//! Plays a script on a cluster.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+
+use super::{Action, Script, Step, pattern};
+use crate::await_until::await_until;
+use crate::cluster::Cluster;
+use crate::interrupt;
+use crate::process::Process;
+use crate::tools::repository;
+
+/// For one step. Clients back off for up to a minute after repeated losses of their server.
+const STEP_DEADLINE: Duration = Duration::from_secs(120);
+
+struct Shell<'a> {
+    cluster: &'a mut Cluster,
+    directory: &'a Path,
+    /// `$PATH`.
+    path: std::ffi::OsString,
+    background: Vec<Process>,
+    namespace: Option<String>,
+}
+
+/// `programs` are folders that go before the `PATH`. The error tells every step that went wrong, up to the first wait
+/// that was in vain.
+pub fn play(script: &Script, cluster: &mut Cluster, programs: &[PathBuf], directory: &Path) -> Result<()> {
+    std::fs::create_dir_all(directory)?;
+    std::fs::copy(&cluster.kubectl.kubeconfig, directory.join("kubeconfig"))?;
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths(programs.iter().cloned().chain(std::env::split_paths(&inherited)))?;
+    let mut shell = Shell { cluster, directory, path, background: Vec::new(), namespace: None };
+    let mut failures = Vec::new();
+    for step in &script.steps {
+        interrupt::check()?;
+        if let Err(error) = shell.take(step) {
+            failures.push(format!("{}:{}: {error:#}", script.path, step.line));
+            if !matches!(step.action, Action::Run(_)) {
+                failures.extend(shell.background.iter().map(|it| format!("--- {}.log\n{}", it.name, it.log_tail())));
+                break;
+            }
+        }
+    }
+    failures.extend(shell.end().err().map(|error| format!("{error:#}")));
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+impl Shell<'_> {
+    fn take(&mut self, step: &Step) -> Result<()> {
+        match &step.action {
+            Action::Run(command) => self.run(command, &step.prints),
+            Action::Await(command) => self.repeat(command, &step.prints),
+            Action::Start { name, command } => {
+                // With `exec`, signals reach the program itself.
+                let command = self.command("bash", &["-c", &format!("exec {command}")]);
+                self.background.push(Process::spawn(name, self.directory, command)?);
+                Ok(())
+            }
+            Action::Join(name) => {
+                let process = self.background.iter_mut().find(|process| process.name == *name);
+                let process = process.with_context(|| format!("{name} was not started"))?;
+                let status = await_until(&format!("the end of {name}"), STEP_DEADLINE, || process.ended())?;
+                compare(name, &step.prints, &std::fs::read(&process.log)?, status)
+            }
+            Action::Namespace(name) => {
+                self.cluster.kubectl.run(&["create", "namespace", name])?;
+                self.namespace = Some(name.clone());
+                self.run(&format!("kubectl config set-context --current --namespace {name}"), "Context … modified.")?;
+                self.repeat("kubectl get serviceaccount/default configmap/kube-root-ca.crt", "…")
+            }
+            Action::KillEachMember => self.cluster.kill_each_member(),
+        }
+    }
+
+    fn run(&self, command: &str, prints: &str) -> Result<()> {
+        let (seconds, text) = (STEP_DEADLINE.as_secs().to_string(), format!("exec 2>&1\n{command}"));
+        let output = self.command("timeout", &[&seconds, "bash", "-euo", "pipefail", "-c", &text]).output()?;
+        compare(command, prints, &output.stdout, output.status)
+    }
+
+    fn repeat(&self, command: &str, prints: &str) -> Result<()> {
+        await_until("the wanted output", STEP_DEADLINE, || self.run(command, prints).map(Some))
+    }
+
+    /// Nothing of the user's settings, proxies or locale reaches it.
+    fn command(&self, program: &str, words: &[&str]) -> Command {
+        let mut command = Command::new(program);
+        command.args(words).current_dir(self.directory).env_clear();
+        command.env("PATH", &self.path).env("HOME", self.directory);
+        command.env("KUBECONFIG", self.directory.join("kubeconfig")).env("KUBECACHEDIR", &self.cluster.kubectl.cache);
+        command.env("TESTS", repository().join("tests")).env("PKI", self.cluster.pki());
+        command
+    }
+
+    fn end(mut self) -> Result<()> {
+        self.background.clear();
+        let Some(name) = &self.namespace else { return Ok(()) };
+        self.run(&format!("kubectl delete namespace {name}"), &format!("namespace \"{name}\" deleted"))
+    }
+}
+
+/// The status is compared by itself, so that no gap can stand for a failure.
+fn compare(what: &str, prints: &str, output: &[u8], status: ExitStatus) -> Result<()> {
+    let with_status = prints.trim_end().strip_suffix(']').and_then(|rest| rest.rsplit_once('['));
+    let (wanted, code) = with_status.and_then(|(text, code)| Some((text, code.parse().ok()?))).unwrap_or((prints, 0));
+    let output = String::from_utf8_lossy(output);
+    ensure!(
+        status.code() == Some(code) && pattern::matches(wanted, &output),
+        "{what}\n--- wanted\n{prints}--- found, with {status}\n{output}"
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::process::ExitStatusExt;
+
+    use super::*;
+
+    #[test]
+    fn no_gap_hides_a_failure() {
+        let passes = |prints, code: i32| compare("it", prints, b"no\n", ExitStatus::from_raw(code << 8)).is_ok();
+        assert_eq!([passes("…\n", 0), passes("no\n[1]\n", 1)], [true; 2]);
+        assert_eq!([passes("…\n", 1), passes("no\n[1]\n", 0), passes("yes\n[1]\n", 1)], [false; 3]);
+    }
+}
