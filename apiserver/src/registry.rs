@@ -19,6 +19,7 @@ pub(crate) mod legacy;
 mod networking;
 mod node;
 mod policy;
+pub(crate) mod printed;
 mod rbac;
 mod scheduling;
 mod storage;

@@ -149,6 +149,14 @@ impl FieldError {
         Self::new(FieldErrorKind::Internal, path, None, detail)
     }
 
+    /// Shows `text`, as it is, in place of the value.
+    #[must_use]
+    pub fn showing(self, text: impl Into<String>) -> Self {
+        let text = text.into();
+        let detail = if self.detail.is_empty() { text } else { format!("{text}: {}", self.detail) };
+        Self { value: None, detail, ..self }
+    }
+
     /// The message without the path.
     pub fn body(&self) -> String {
         let mut text = self.kind.to_string();
