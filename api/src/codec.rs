@@ -22,6 +22,7 @@ pub(crate) mod tests;
 pub use canonical::{canonicalize, canonicalize_map};
 pub use extent::Extent;
 pub use normal::base64_fault;
+pub use syntax::fault as syntax_fault;
 
 use serde_json::Value;
 use thiserror::Error;

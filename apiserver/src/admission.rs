@@ -6,25 +6,30 @@ mod ingress_class;
 mod mountable_secrets;
 mod namespaces;
 mod node_restriction;
+mod pod_resize;
 mod priority;
 mod requestor;
+mod runtime_class;
 mod service_account;
 mod taints;
 mod tolerations;
 pub(crate) mod topology_labels;
+mod volumes;
 
 use quorate_api::object::Object;
 use quorate_api::resource::Resource;
 use quorate_api::status::Status;
 use quorate_env::Env;
+use quorate_raft_store::Consistency;
 use serde_json::Value;
 
 use crate::authorize::Authorizer;
 use crate::identity::Identity;
 use crate::registry::Row;
+use crate::registry::core::pod_spec::profiles::adopt_app_armor;
 pub(crate) use crate::registry::core::pod_spec::template::MIRROR as MIRROR_ANNOTATION;
-use crate::storage::Storage;
 use crate::storage::standing::Standing;
+use crate::storage::{Home, Storage, stored_status};
 use crate::warnings::Warnings;
 
 pub use node_restriction::may_label as node_may_label;
@@ -89,7 +94,15 @@ impl Admission {
         priority::mutate(request, object, &self.storage, &self.priority_classes).await?;
         topology_labels::mutate(request, object, &self.storage).await?;
         ingress_class::mutate(request, object, &self.storage).await?;
-        tolerations::mutate(request, object)
+        tolerations::mutate(request, object)?;
+        volumes::mutate(request, object, &self.storage, &self.env).await?;
+        if request.operation == Operation::Create && request.is("", "pods") {
+            runtime_class::mutate(request, object, &self.storage).await?;
+            for warning in adopt_app_armor(object) {
+                request.warnings.add(warning);
+            }
+        }
+        Ok(())
     }
 
     /// `object` is the new state, absent on delete.
@@ -98,6 +111,11 @@ impl Admission {
         mountable_secrets::validate(request, object, &self.storage, &self.env).await?;
         node_restriction::validate(request, object, &self.storage, &self.authorizer).await?;
         priority::validate(request, object, &self.storage, &self.priority_classes).await?;
+        if let Some(object) = object {
+            volumes::validate(request, object, &self.storage).await?;
+            runtime_class::validate(request, object, &self.storage).await?;
+            pod_resize::validate(request, object, &self.storage).await?;
+        }
         escalation::validate(request, object, &self.authorizer).await
     }
 }
@@ -121,4 +139,27 @@ fn forbidden(request: &AdmissionRequest<'_>, object: Option<&Object>, why: &str)
 /// Sets a field in an object whose shape the schema has already vouched for.
 fn put(object: &mut Object, pointer: &str, value: impl Into<Value>) -> Result<(), Status> {
     object.set(pointer, value).map_err(Status::internal)
+}
+
+/// A cluster-scoped object; one that this member lacks may have just been created through another.
+async fn find(storage: &Storage, home: &Home, name: &str) -> Result<Option<Object>, Status> {
+    for consistency in [Consistency::Local, Consistency::Linearizable] {
+        if let Some(stored) = storage.get(home, "", name, consistency).await? {
+            return stored.object().map(Some).map_err(stored_status);
+        }
+    }
+    Ok(None)
+}
+
+/// The name of the newest class with one of the annotations `marks`; of several made at once, the first by name.
+async fn default_class(storage: &Storage, home: &Home, marks: &[&str]) -> Result<Option<String>, Status> {
+    let (all, _revision) = storage.all(home, "").await?;
+    let mut defaults = Vec::new();
+    for class in all {
+        let class = class.object().map_err(stored_status)?;
+        if marks.iter().any(|mark| class.annotation(mark) == Some("true")) {
+            defaults.push((std::cmp::Reverse(class.creation_timestamp()), class.name().to_owned()));
+        }
+    }
+    Ok(defaults.into_iter().min().map(|(_, name)| name))
 }

@@ -15,8 +15,9 @@ pub(crate) mod token;
 use std::sync::Arc;
 
 use http::Response;
+use quorate_api::object::Object;
 use quorate_api::resource::Verb;
-use quorate_api::status::Status;
+use quorate_api::status::{Reason, Status};
 
 use crate::body::Body;
 use crate::call::Call;
@@ -46,4 +47,19 @@ pub(crate) async fn dispatch(call: &mut Call, row: &Arc<Row>) -> Result<Response
             }
         }
     }
+}
+
+/// A body that is posted to a subresource is of the path's namespace, if it names one.
+fn check_namespace(call: &Call, body: &Object) -> Result<(), Status> {
+    match body.namespace() {
+        Some(own) if !own.is_empty() && own != call.info.namespace => Err(Status::bad_request(
+            "the namespace of the provided object does not match the namespace sent on the request",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// How upstream answers an error that it has not classified, even one that is the client's.
+fn without_reason(message: impl Into<String>) -> Status {
+    Status::failure(Reason::Unknown, message).with_code(500)
 }

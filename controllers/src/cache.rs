@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 use crate::projection::{
     ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Lease, Namespace, Node,
-    PersistentVolumeClaim, Pod, PodDisruptionBudget, Projected, ReplicaSet, ReplicationController, Secret, Service,
-    ServiceAccount, StatefulSet,
+    PersistentVolume, PersistentVolumeClaim, Pod, PodDisruptionBudget, Projected, ReplicaSet, ReplicationController,
+    Secret, Service, ServiceAccount, StatefulSet, VolumeAttributesClass,
 };
 use crate::resource::Kind;
 
@@ -273,6 +273,8 @@ cached! {
     DaemonSet => daemon_sets,
     StatefulSet => stateful_sets,
     PersistentVolumeClaim => claims,
+    PersistentVolume => volumes,
+    VolumeAttributesClass => attributes_classes,
     Service => services,
     Endpoints => endpoints,
     EndpointSlice => endpoint_slices,

@@ -31,6 +31,7 @@ pub mod namespace;
 pub mod nodefit;
 pub mod nodelifecycle;
 pub mod podgc;
+pub mod protection;
 pub mod replicaset;
 pub mod revisions;
 pub mod rootca;
@@ -60,6 +61,9 @@ pub fn all(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(disruption::controller()),
         Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT)),
         Box::new(tokencleaner::controller()),
+        Box::new(protection::claims()),
+        Box::new(protection::volumes()),
+        Box::new(protection::attributes_classes()),
     ]
 }
 

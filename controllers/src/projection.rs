@@ -13,6 +13,7 @@ mod cluster;
 mod network;
 mod ordered;
 mod pod;
+mod storage;
 mod workload;
 
 pub use cluster::{
@@ -24,10 +25,14 @@ pub use network::{
     ServicePort, ServiceSpec, TargetRef,
 };
 pub use ordered::{
-    ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus, OrderedRollingUpdate, OrderedStrategy,
-    PersistentVolumeClaim, StatefulSet, StatefulSetSpec, StatefulSetStatus,
+    ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus, OrderedRollingUpdate, OrderedStrategy, StatefulSet,
+    StatefulSetSpec, StatefulSetStatus,
 };
 pub use pod::{Container, ContainerPort, ContainerStatus, Pod, PodIp, PodSpec, PodStatus, Toleration};
+pub use storage::{
+    ClaimSource, Modification, PersistentVolume, PersistentVolumeClaim, StorageSpec, StorageStatus, Volume,
+    VolumeAttributesClass,
+};
 pub use workload::{
     BudgetSpec, BudgetStatus, Deployment, DeploymentSpec, DeploymentStatus, PodDisruptionBudget, ReplicaSet,
     ReplicaSetSpec, ReplicaStatus, ReplicationController, ReplicationControllerSpec, RollingUpdate, Strategy,

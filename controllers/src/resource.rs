@@ -14,6 +14,7 @@ pub enum Kind {
     Lease,
     Namespace,
     Node,
+    PersistentVolume,
     PersistentVolumeClaim,
     Pod,
     PodDisruptionBudget,
@@ -23,6 +24,7 @@ pub enum Kind {
     Service,
     ServiceAccount,
     StatefulSet,
+    VolumeAttributesClass,
 }
 
 /// Enough of a resource to address it by path.
@@ -49,6 +51,7 @@ impl Kind {
             Self::Lease => typed("coordination.k8s.io", "leases", "Lease"),
             Self::Namespace => core("namespaces", "Namespace", false),
             Self::Node => core("nodes", "Node", false),
+            Self::PersistentVolume => core("persistentvolumes", "PersistentVolume", false),
             Self::PersistentVolumeClaim => core("persistentvolumeclaims", "PersistentVolumeClaim", true),
             Self::Pod => core("pods", "Pod", true),
             Self::PodDisruptionBudget => typed("policy", "poddisruptionbudgets", "PodDisruptionBudget"),
@@ -58,6 +61,10 @@ impl Kind {
             Self::Service => core("services", "Service", true),
             Self::ServiceAccount => core("serviceaccounts", "ServiceAccount", true),
             Self::StatefulSet => typed("apps", "statefulsets", "StatefulSet"),
+            Self::VolumeAttributesClass => ResourceType {
+                namespaced: false,
+                ..typed("storage.k8s.io", "volumeattributesclasses", "VolumeAttributesClass")
+            },
         }
     }
 

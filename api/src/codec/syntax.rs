@@ -8,7 +8,7 @@ const BLANK: u8 = b' ';
 const HEX_DIGITS: usize = 4;
 
 /// The first fault of `text`; `None` if it keeps to the grammar.
-pub(super) fn fault(text: &[u8]) -> Option<String> {
+pub fn fault(text: &[u8]) -> Option<String> {
     Scanner { text, at: 0 }.document().err()
 }
 

@@ -5,7 +5,7 @@ use quorate_api::status::Status;
 use serde_json::Value;
 
 use super::{AdmissionRequest, Operation};
-use crate::storage::{Home, Storage, stored_status};
+use crate::storage::{Home, Storage};
 
 /// The old way to name a class.
 const OLD_CLASS: &str = "kubernetes.io/ingress.class";
@@ -21,17 +21,8 @@ pub(super) async fn mutate(
     if !is_new || is_named || ingress.annotation(OLD_CLASS).is_some() {
         return Ok(());
     }
-    let (all, _revision) = storage.all(&Home::new("networking.k8s.io", "ingressclasses"), "").await?;
-    let mut defaults = Vec::new();
-    for class in all {
-        let class = class.object().map_err(stored_status)?;
-        if class.annotation(IS_DEFAULT) == Some("true") {
-            // The newest one; of several made at once, the first by name.
-            defaults.push((std::cmp::Reverse(class.creation_timestamp()), class.name().to_owned()));
-        }
-    }
-    match defaults.into_iter().min() {
-        Some((_, name)) => super::put(ingress, "/spec/ingressClassName", Value::from(name)),
+    match super::default_class(storage, &Home::new("networking.k8s.io", "ingressclasses"), &[IS_DEFAULT]).await? {
+        Some(name) => super::put(ingress, "/spec/ingressClassName", Value::from(name)),
         None => Ok(()),
     }
 }

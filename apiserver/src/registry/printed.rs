@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use quorate_api::field::FieldError;
+use quorate_api::quantity::Quantity;
+use quorate_api::schema::{self, FieldType, Shape, Type};
 use serde_json::Value;
 
 use super::rules::{At, Errors, IMMUTABLE};
@@ -28,6 +30,28 @@ pub(crate) fn printed(of: &str, value: Option<&Value>) -> String {
 /// A unified diff of two values, one field a line.
 pub(crate) fn difference(of: &str, old: &Value, new: &Value) -> String {
     unified::diff(&Printer::print(of, Some(old), true), &Printer::print(of, Some(new), true))
+}
+
+/// Equality in which `1Ki` and `1024` are one quantity. `of` is a type of the core group.
+pub(crate) fn same(of: &str, one: &Value, other: &Value) -> bool {
+    let schema = schema::named(&of.replace("core.", "io.k8s.api.core.v1."));
+    one == other || schema.is_some_and(|schema| same_fields(schema, one, other))
+}
+
+fn same_fields(of: &Type, one: &Value, other: &Value) -> bool {
+    of.fields.iter().all(|field| {
+        let same = |one: &Value, other: &Value| {
+            one == other || match field.message() {
+                Some(of) => one.is_object() && other.is_object() && same_fields(of, one, other),
+                None => matches!((field.of, Quantity::from_value(one), Quantity::from_value(other)), (FieldType::Quantity, Ok(a), Ok(b)) if a == b && one.is_null() == other.is_null()),
+            }
+        };
+        match (&one[field.name], &other[field.name]) {
+            (Value::Array(one), Value::Array(other)) => one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same(one, other)),
+            (Value::Object(one), Value::Object(other)) if matches!(field.shape, Shape::Map) => one.keys().eq(other.keys()) && one.values().zip(other.values()).all(|(one, other)| same(one, other)),
+            (one, other) => same(one, other),
+        }
+    })
 }
 
 impl Errors {

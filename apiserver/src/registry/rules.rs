@@ -256,6 +256,24 @@ impl Errors {
         }
     }
 
+    /// What `rule` finds in `new` but not in `old`: an object stored under laxer rules must stay writable, if only to
+    /// remove its finalizers.
+    pub(crate) fn ratcheted(&mut self, new: &Object, old: &Object, rule: fn(&Object, &mut Self)) {
+        let mut found = Self::of(new, rule);
+        if !found.is_empty() {
+            let known: BTreeSet<String> = Self::of(old, rule).iter().map(ToString::to_string).collect();
+            found.retain(|error| !known.contains(&error.to_string()));
+        }
+        self.extend(found);
+    }
+
+    /// What one rule finds in an object.
+    pub(crate) fn of(object: &Object, rule: impl FnOnce(&Object, &mut Self)) -> Vec<FieldError> {
+        let mut errors = Self::default();
+        rule(object, &mut errors);
+        errors.found
+    }
+
     pub(crate) fn not_negative(&mut self, at: &At<'_>) {
         if at.number() < 0 {
             self.invalid(at, NEGATIVE);

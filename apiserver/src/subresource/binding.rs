@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use http::Response;
-use quorate_api::field::{FieldError, FieldPath};
-use quorate_api::name::{GroupKind, GroupResource, Gvk};
+use quorate_api::field::{FieldError, FieldPath, aggregate};
+use quorate_api::name::{GroupResource, Gvk};
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
+use quorate_api::validate;
 use serde_json::{Value, json};
 
 use super::door::Door;
@@ -34,11 +35,14 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let body = call.read_body().await?;
     let mut binding = decode::object(call, &body, &Gvk::new("", "v1", "Binding"), options.field_validation)?;
     let name = if call.info.name.is_empty() { binding.name().to_owned() } else { call.info.name.clone() };
-    if !binding.name().is_empty() && binding.name() != name {
-        let message = format!("name in URL does not match name in Binding object: {name:?} vs {:?}", binding.name());
-        return Err(Status::bad_request(message));
+    super::check_namespace(call, &binding)?;
+    if binding.name() != name {
+        return Err(Status::bad_request("name in URL does not match name in Binding object"));
     }
     check(&binding)?;
+    if name.is_empty() {
+        return Err(Status::bad_request("Name parameter required."));
+    }
     if text(&binding, "/target/kind") == "Node" {
         let node = text(&binding, "/target/name").to_owned();
         topology_labels::label(&mut binding, &node, call.server.storage()).await?;
@@ -68,11 +72,11 @@ fn check(binding: &Object) -> Result<(), Status> {
     }
     if text(binding, "/target/name").is_empty() {
         errors.push(FieldError::required(&target.child("name"), ""));
+    } else if errors.is_empty() {
+        let node = text(binding, "/target/name");
+        errors = validate::invalid_each(&target.child("name"), node, validate::dns1123_subdomain(node));
     }
-    if errors.is_empty() {
-        return Ok(());
-    }
-    Err(Status::invalid(&GroupKind::new("", "Binding"), binding.name(), &errors))
+    aggregate(&errors).map_or(Ok(()), |message| Err(super::without_reason(message)))
 }
 
 /// The pod on its node.
@@ -82,7 +86,11 @@ fn bound(old: &Object, binding: &Object, now: Time) -> Result<Object, Status> {
     let name = old.name();
     if let Some(uid) = binding.uid().filter(|uid| Some(*uid) != old.uid()) {
         let own = old.uid().unwrap_or_default();
-        return conflict(format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own}"));
+        return Err(unmet(old, "UID", uid, own));
+    }
+    let [wanted, own] = [binding, old].map(|object| text(object, "/metadata/resourceVersion"));
+    if !wanted.is_empty() && wanted != own {
+        return Err(unmet(old, "ResourceVersion", wanted, own));
     }
     if old.is_deleting() {
         return conflict(format!("pod {name} is being deleted, cannot be assigned to a host"));
@@ -105,8 +113,17 @@ fn bound(old: &Object, binding: &Object, now: Time) -> Result<Object, Status> {
     // Whatever node was meant for it before: readers must not take that for a plan still.
     new.remove("/status/nominatedNodeName");
     set_condition(&mut new, json!({"type": "PodScheduled", "status": "True"}), now)?;
-    new.set_resource_version(binding.resource_version().or(old.resource_version()));
+
     Ok(new)
+}
+
+fn unmet(pod: &Object, what: &str, wanted: &str, own: &str) -> Status {
+    let (namespace, name) = (pod.namespace().unwrap_or_default(), pod.name());
+    let why = format!(
+        "StorageError: invalid object, Code: 4, Key: /registry/pods/{namespace}/{name}, ResourceVersion: 0, \
+         AdditionalErrorMsg: Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {own}"
+    );
+    Status::conflict(&GroupResource::new("", "pods"), name, why)
 }
 
 /// Sets a condition; its transition time changes with its status only.

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use http::Response;
-use quorate_api::codec::FieldValidation;
-use quorate_api::name::{GroupResource, Gvk};
+use quorate_api::field::{FieldError, FieldPath};
+use quorate_api::name::{GroupKind, GroupResource, Gvk};
 use quorate_api::object::Object;
 use quorate_api::selector::LabelSelector;
-use quorate_api::status::{Cause, Reason, Status};
+use quorate_api::status::{Cause, Status};
 use quorate_api::time::Time;
 use quorate_raft_store::{Compare, Consistency, Op, Range};
 use serde_json::{Map, Value, json};
@@ -19,7 +19,7 @@ use crate::registry::Row;
 use crate::registry::guard::Guards;
 use crate::storage::{Home, Stored, stored_status};
 use crate::verb::delete::Deletion;
-use crate::verb::options::DeleteOptions;
+use crate::verb::options::{DeleteOptions, WriteOptions};
 use crate::verb::write::{Step, Writer};
 use crate::{decode, respond};
 
@@ -30,21 +30,29 @@ const BUDGET_PAGE: usize = 500;
 /// A budget whose evictions nobody has confirmed for so many pods allows no more.
 const MAX_DISRUPTED_PODS: usize = 2_000;
 const BUSY_RETRY_SECONDS: u32 = 10;
+const UNSAFE_DELETE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 const BUDGETS: &str = "poddisruptionbudgets";
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 /// Today's version, and what old clients send.
 const EVICTION_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
+    let create = WriteOptions::parse(&call.query, "CreateOptions")?;
     let body = call.read_body().await?;
     let kinds = EVICTION_VERSIONS.map(|version| Gvk::new("policy", version, "Eviction"));
-    let eviction = decode::one_of(call, &body, &kinds, FieldValidation::Warn)?;
+    let eviction = decode::one_of(call, &body, &kinds, create.field_validation)?;
+    super::check_namespace(call, &eviction)?;
     if eviction.name() != call.info.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
+    if eviction.get("/deleteOptions").is_some_and(|options| options[UNSAFE_DELETE] == true) {
+        let why = "can not be set for pod eviction, try after removing the option";
+        let error = FieldError::invalid(&FieldPath::new("deleteOptions").child(UNSAFE_DELETE), true, why);
+        return Err(Status::invalid(&GroupKind::new("policy", "Eviction"), eviction.name(), &[error]));
+    }
     let options = eviction.get_as("/deleteOptions").map_err(|error| Status::bad_request(error.to_string()))?;
     let options: DeleteOptions = options.unwrap_or_default();
-    let dry_run = options.is_dry_run() || call.query.get("dryRun") == "All";
+    let dry_run = options.is_dry_run() || create.dry_run;
     let writer = Writer::of_path(call, row, dry_run);
     for _attempt in 0..EVICTION_ATTEMPTS {
         if let Step::Done(_deletion) = evict(&writer, &options).await? {
@@ -110,7 +118,7 @@ async fn budget_of(writer: &Writer<'_>, pod: &Object) -> Result<Option<Budget>, 
             if found.is_some() {
                 const TWO: &str =
                     "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
-                return Err(Status::failure(Reason::InternalError, TWO));
+                return Err(super::without_reason(TWO));
             }
             found = Some(Budget { stored, object });
         }

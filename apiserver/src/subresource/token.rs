@@ -22,12 +22,15 @@ use crate::call::Call;
 use crate::negotiate::Output;
 use crate::pki::TokenKey;
 use crate::registry::Row;
+use crate::registry::rules::{At, Errors};
 use crate::storage::{Home, Storage, stored_status};
 use crate::verb::options::WriteOptions;
 use crate::{decode, respond};
 
 const KIND: &str = "TokenRequest";
 const GROUP: &str = "authentication.k8s.io";
+const WEBHOOKS_OFF: &str = " (feature gate APIServerWebhookAuthenticationToken is disabled)";
+const ATTESTED_GROUPS: &str = "admissionReviewAPIGroups";
 const DEFAULT_SECONDS: i64 = 60 * 60;
 const MIN_SECONDS: i64 = 10 * 60;
 const MAX_SECONDS: i64 = 1 << 32;
@@ -42,6 +45,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let output = Output::negotiate(&call.parts.headers, false)?;
     let body = call.read_body().await?;
     let request = decode::object(call, &body, &Gvk::new(GROUP, "v1", KIND), options.field_validation)?;
+    super::check_namespace(call, &request)?;
     let admission = AdmissionRequest {
         identity: &call.identity,
         operation: Operation::Create,
@@ -72,16 +76,7 @@ pub(crate) struct Issuer<'a> {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Request {
-    metadata: Option<RequestMetadata>,
     spec: Spec,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct RequestMetadata {
-    name: Option<String>,
-    namespace: Option<String>,
-    uid: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -113,17 +108,24 @@ impl Issuer<'_> {
     async fn create(&self, namespace: &str, name: &str, request: Object) -> Result<Object, Status> {
         let wanted: Request = serde_json::from_value(request.to_value())
             .map_err(|error| Status::bad_request(format!("the TokenRequest cannot be read: {error}")))?;
-        check_place(&wanted, namespace, name)?;
+        if !request.name().is_empty() && request.name() != name {
+            let why = "must match the service account name if specified";
+            return Err(Status::invalid(
+                &GroupKind::new(GROUP, KIND),
+                name,
+                &[FieldError::invalid(&FieldPath::new("metadata.name"), request.name(), why)],
+            ));
+        }
         let account = self.existing("serviceaccounts", namespace, name).await?;
         let found = account.uid().unwrap_or_default();
-        if let Some(uid) =
-            wanted.metadata.as_ref().and_then(|metadata| metadata.uid.as_deref()).filter(|uid| *uid != found)
-        {
-            return Err(uid_conflict(&GroupResource::new("", "serviceaccounts"), name, uid, found));
+        if let Some(uid) = request.uid().filter(|uid| !uid.is_empty() && *uid != found) {
+            let why =
+                format!("the UID in the token request ({uid}) does not match the UID of the service account ({found})");
+            return Err(Status::conflict(&GroupResource::new(GROUP, KIND), name, why));
         }
         let audiences = wanted.spec.audiences.filter(|all| !all.is_empty()).unwrap_or_else(|| vec![ISSUER.to_owned()]);
         let seconds = wanted.spec.expiration_seconds.unwrap_or(DEFAULT_SECONDS);
-        validate(seconds, &audiences)?;
+        validate(&request, seconds, &audiences)?;
         let mut bound =
             Bound { namespace: namespace.to_owned(), serviceaccount: reference(&account), ..Bound::default() };
         if let Some(wish) = &wanted.spec.bound_object_ref {
@@ -134,6 +136,7 @@ impl Issuer<'_> {
         let token = jwt::sign(self.key, &claims).map_err(Status::internal)?;
         let mut answer = request;
         answer.set_name(name);
+        answer.set("/metadata/uid", found).map_err(Status::internal)?;
         answer.set_namespace(Some(namespace));
         answer.set_creation_timestamp(Some(Time::from_timestamp(now)));
         fill(&mut answer, &audiences, seconds, now, &token)?;
@@ -161,13 +164,16 @@ impl Issuer<'_> {
     }
 
     async fn bind(&self, bound: &mut Bound, wish: &BoundObjectRef, account: &str) -> Result<(), Status> {
-        let kind = match (wish.api_version.as_str(), wish.kind.as_str()) {
-            ("v1", "Pod") => BoundTo::Pod,
-            ("v1", "Secret") => BoundTo::Secret,
-            ("v1", "Node") => BoundTo::Node,
-            (version, kind) => {
-                let text = format!("cannot bind token to object of type {version}, Kind={kind}");
-                return Err(Status::bad_request(text));
+        let (group, version) = wish.api_version.split_once('/').unwrap_or(("", &wish.api_version));
+        let kind = match (group, wish.kind.as_str()) {
+            ("", "Pod") => BoundTo::Pod,
+            ("", "Secret") => BoundTo::Secret,
+            ("", "Node") => BoundTo::Node,
+            (_, kind) => {
+                let gate = if is_webhook(&wish.api_version, kind) { WEBHOOKS_OFF } else { "" };
+                return Err(Status::bad_request(format!(
+                    "cannot bind token to object of type {group}/{version}, Kind={kind}{gate}"
+                )));
             }
         };
         let (plural, namespace) = match kind {
@@ -178,7 +184,11 @@ impl Issuer<'_> {
         let object = self.existing(plural, namespace, &wish.name).await?;
         let uid = object.uid().unwrap_or_default();
         if let Some(wanted) = wish.uid.as_deref().filter(|wanted| !wanted.is_empty() && *wanted != uid) {
-            return Err(uid_conflict(&GroupResource::new("", plural), &wish.name, wanted, uid));
+            let why = format!(
+                "the UID in the bound object reference ({wanted}) does not match the UID in record. The object might \
+                 have been deleted and then recreated"
+            );
+            return Err(Status::conflict(&GroupResource::new("", &wish.kind), &wish.name, why));
         }
         let itself = Some(reference(&object));
         match kind {
@@ -220,45 +230,56 @@ impl Issuer<'_> {
     }
 }
 
-fn check_place(wanted: &Request, namespace: &str, name: &str) -> Result<(), Status> {
-    let Some(metadata) = &wanted.metadata else { return Ok(()) };
-    let differs =
-        |given: &Option<String>, real: &str| given.as_deref().is_some_and(|given| !given.is_empty() && given != real);
-    if differs(&metadata.name, name) {
-        let given = metadata.name.as_deref().unwrap_or_default();
-        return Err(Status::bad_request(format!("must match the service account name: expected {name}, got {given}")));
-    }
-    if differs(&metadata.namespace, namespace) {
-        return Err(Status::bad_request(
-            "the namespace of the provided object does not match the namespace sent on the request",
-        ));
-    }
-    Ok(())
-}
-
 /// A token is no object with a name.
-fn validate(seconds: i64, audiences: &[String]) -> Result<(), Status> {
-    let path = FieldPath::new("spec").child("expirationSeconds");
-    let mut errors = Vec::new();
-    if seconds < MIN_SECONDS {
-        errors.push(FieldError::invalid(&path, seconds, "may not specify a duration less than 10 minutes"));
+fn validate(request: &Object, seconds: i64, audiences: &[String]) -> Result<(), Status> {
+    let spec = At::top(request, "spec");
+    let mut errors = Errors::default();
+    let (bound, attestations) = (spec.field("boundObjectRef"), spec.field("attestations"));
+    let for_webhook = is_webhook(bound.field("apiVersion").text(), bound.field("kind").text());
+    if !for_webhook && !attestations.is_empty() {
+        errors.invalid(&attestations, "attestations may only be specified with a webhook bound object reference");
+    } else if seconds < MIN_SECONDS {
+        errors.invalid(&spec.field("expirationSeconds"), "may not specify a duration less than 10 minutes");
+    } else if seconds > MAX_SECONDS {
+        errors.invalid(&spec.field("expirationSeconds"), "may not specify a duration larger than 2^32 seconds");
     }
-    if seconds > MAX_SECONDS {
-        errors.push(FieldError::invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds"));
+    if for_webhook {
+        if audiences.len() != 1 {
+            errors.invalid(&spec.field("audiences"), "must be length 1 when bound to a webhook config");
+        }
+        attested_group(&attestations, &mut errors);
     }
     if audiences.len() > MAX_AUDIENCES {
-        let path = FieldPath::new("spec").child("audiences");
-        errors.push(FieldError::too_many(&path, audiences.len(), MAX_AUDIENCES));
+        errors.too_many(&spec.field("audiences"), MAX_AUDIENCES);
     }
-    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&GroupKind::new(GROUP, KIND), "", &errors)) }
+    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&GroupKind::new(GROUP, KIND), "", &errors.into_vec())) }
 }
 
-fn uid_conflict(resource: &GroupResource, name: &str, wanted: &str, found: &str) -> Status {
-    let why = format!(
-        "the UID in the bound object reference ({wanted}) does not match the UID in record ({found}). The object might \
-         have been deleted and then recreated"
-    );
-    Status::conflict(resource, name, why)
+fn is_webhook(api_version: &str, kind: &str) -> bool {
+    api_version == "admissionregistration.k8s.io/v1"
+        && matches!(kind, "MutatingWebhookConfiguration" | "ValidatingWebhookConfiguration")
+}
+
+/// A token for a webhook is good for one API group, or for all.
+fn attested_group(attestations: &At<'_>, errors: &mut Errors) {
+    let Some((key, values)) = attestations.entries().next().filter(|_| attestations.len() == 1) else {
+        return errors.invalid(
+            attestations,
+            format!("webhook bound requests require exactly one {ATTESTED_GROUPS} attestation"),
+        );
+    };
+    let group = values.index(0);
+    match group.text() {
+        _ if key != ATTESTED_GROUPS => errors.push(FieldError::not_supported(values.path(), key, &[ATTESTED_GROUPS])),
+        _ if values.len() != 1 => errors.invalid(&values, "must specify a single value"),
+        "" => errors.invalid(&group, "may not be an empty string"),
+        "*" => {}
+        name => {
+            for why in quorate_api::validate::dns1123_subdomain(name) {
+                errors.invalid(&group, format!("must specify a valid API Group: {why}"));
+            }
+        }
+    }
 }
 
 fn reference(object: &Object) -> Reference {

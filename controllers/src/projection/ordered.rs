@@ -105,16 +105,9 @@ pub struct StatefulSetStatus {
     pub conditions: Vec<Condition>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct PersistentVolumeClaim {
-    pub metadata: ObjectMeta,
-}
-
 projected!(ControllerRevision, NamespaceResourceScope);
 projected!(DaemonSet, NamespaceResourceScope);
 projected!(StatefulSet, NamespaceResourceScope);
-projected!(PersistentVolumeClaim, NamespaceResourceScope);
 
 impl StatefulSet {
     pub fn replicas(&self) -> i32 {

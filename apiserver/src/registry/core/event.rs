@@ -23,32 +23,37 @@ const RENAMED: [(&str, &str); 7] = [
     ("lastTimestamp", "deprecatedLastTimestamp"),
     ("count", "deprecatedCount"),
 ];
-/// What the newer API fixes once an event is there; only its series goes on.
-const FIXED: [&str; 13] = [
-    "involvedObject",
-    "reason",
-    "message",
-    "source",
-    "firstTimestamp",
-    "lastTimestamp",
-    "count",
-    "type",
-    "eventTime",
-    "action",
-    "related",
-    "reportingComponent",
-    "reportingInstance",
+/// What the newer API fixes once an event is there, with the type or zero value that messages show. Upstream reports
+/// `reason` twice.
+const FIXED: [(&str, &str); 14] = [
+    ("involvedObject", "core.ObjectReference"),
+    ("reason", TEXT),
+    ("message", TEXT),
+    ("source", "core.EventSource"),
+    ("firstTimestamp", "null"),
+    ("lastTimestamp", "null"),
+    ("count", "0"),
+    ("reason", TEXT),
+    ("type", TEXT),
+    ("eventTime", "null"),
+    ("action", TEXT),
+    ("related", "*core.ObjectReference"),
+    (REPORTER, TEXT),
+    ("reportingInstance", TEXT),
 ];
+const TEXT: &str = "\"\"";
+const REPORTER: &str = "reportingComponent";
+const NEWER_REPORTER: &str = "reportingController";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     validate_create: |event| {
         let mut errors = Errors::default();
-        common(event, &mut errors);
+        common(event, REPORTER, &mut errors);
         errors.into_vec()
     },
     validate_update: |new, _| {
         let mut errors = Errors::default();
-        common(new, &mut errors);
+        common(new, REPORTER, &mut errors);
         errors.into_vec()
     },
     validate_name: names::name_is_path_segment,
@@ -108,7 +113,7 @@ fn cells(event: &Object, now: Timestamp) -> Vec<Value> {
     };
     let count = match series {
         Some(_) => number_at(event, "/series/count"),
-        None => number_at(event, "/count").max(1),
+        None => Some(number_at(event, "/count")).filter(|count| *count != 0).unwrap_or(1),
     };
     let kind = text_at(event, "/involvedObject/kind").to_lowercase();
     let object = text_at(event, "/involvedObject/name");
@@ -162,7 +167,7 @@ fn field_labels(event: &Object) -> Vec<(&'static str, String)> {
 }
 
 /// What both groups ask for. An event with an exact time is of the newer form, whichever way it came.
-fn common(event: &Object, errors: &mut Errors) {
+fn common(event: &Object, reporter: &str, errors: &mut Errors) {
     let own = event.namespace().unwrap_or_default();
     let about = At::top(event, "involvedObject").field("namespace");
     let newer = At::top(event, "eventTime").is_set();
@@ -176,15 +181,12 @@ fn common(event: &Object, errors: &mut Errors) {
         errors.invalid_value(&about, about.text(), "does not match event.namespace");
     }
     if newer {
-        newer_fields(event, errors);
-    }
-    for message in names::dns1123_subdomain(own) {
-        errors.invalid_value(&At::top(event, "namespace"), own, message);
+        newer_fields(event, reporter, errors);
     }
 }
 
-fn newer_fields(event: &Object, errors: &mut Errors) {
-    let reporter = At::top(event, "reportingComponent");
+fn newer_fields(event: &Object, reporter: &str, errors: &mut Errors) {
+    let reporter = At::top(event, REPORTER).filed_at_top(reporter);
     errors.need(&reporter);
     errors.invalid_each(&reporter, names::qualified_name(reporter.text()));
     for word in ["reportingInstance", "action", "reason"].map(|word| At::top(event, word)) {
@@ -201,7 +203,7 @@ fn newer_fields(event: &Object, errors: &mut Errors) {
 
 fn validate_new_form(event: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    common(event, &mut errors);
+    common(event, NEWER_REPORTER, &mut errors);
     series(event, &mut errors);
     errors.need(&At::top(event, "eventTime"));
     let kind = At::top(event, "type");
@@ -229,12 +231,17 @@ fn series(event: &Object, errors: &mut Errors) {
 
 fn validate_new_form_update(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    common(new, &mut errors);
+    common(new, NEWER_REPORTER, &mut errors);
     if At::top(new, "series").value() != At::top(old, "series").value() {
         series(new, &mut errors);
     }
-    for field in FIXED {
-        errors.immutable(&At::top(new, field), &At::top(old, field));
+    for (field, of) in FIXED {
+        let at = At::top(new, field).filed_at_top(if field == REPORTER { NEWER_REPORTER } else { field });
+        if at.text().is_empty() {
+            errors.immutable_as(&at, &At::top(old, field), of);
+        } else {
+            errors.immutable(&at, &At::top(old, field));
+        }
     }
     errors.into_vec()
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use quorate_api::validate as names;
 use serde_json::Value;
@@ -11,15 +10,17 @@ use super::super::defaulting::{each, ensure, text};
 use super::super::display;
 use super::super::rules::{At, Errors};
 use super::super::strategy::Strategy;
+use super::pod_spec::defaults::amounts_in;
 use super::pod_spec::resources::{container_resource_name, may_overcommit, quantity, resource_name};
 
+const LISTS: [&str; 5] = ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"];
 const TYPES: [&str; 3] = ["Pod", "Container", "PersistentVolumeClaim"];
 const NOT_FOR_PODS: &str = "may not be specified when `type` is 'Pod'";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
-    validate_create,
-    validate_update: |new, _| validate_create(new),
+    validate_create: |new| Errors::of(new, validate),
+    validate_update: |new, old| Errors::of(new, |new, errors| errors.ratcheted(new, old, validate)),
     columns: display::CREATED_AT_COLUMNS,
     cells: display::created_at_cells,
     allow_create_on_update: true,
@@ -29,6 +30,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 /// For containers: the default limit is the maximum, the default request the default limit, else the minimum.
 fn default(range: &mut Object) {
     each(ensure(range.as_map_mut(), "spec"), "limits", |limit| {
+        amounts_in(limit, &LISTS);
         if text(limit, "type") != "Container" {
             return;
         }
@@ -44,18 +46,16 @@ fn default(range: &mut Object) {
     });
 }
 
-fn validate_create(range: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
+fn validate(range: &Object, errors: &mut Errors) {
     let mut taken = BTreeSet::new();
     for limit in At::top(range, "spec").field("limits").items() {
         let kind = limit.field("type");
-        type_name(&kind, &mut errors);
+        type_name(&kind, errors);
         if !taken.insert(kind.text()) {
             errors.duplicate(&kind);
         }
-        one(&limit, &mut errors);
+        one(&limit, errors);
     }
-    errors.into_vec()
 }
 
 fn type_name(at: &At<'_>, errors: &mut Errors) {
@@ -70,7 +70,7 @@ fn type_name(at: &At<'_>, errors: &mut Errors) {
 fn one(limit: &At<'_>, errors: &mut Errors) {
     let kind = limit.field("type").text();
     let mut resources = BTreeSet::new();
-    for list in ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"] {
+    for list in LISTS {
         let amounts = limit.field(list);
         if kind == "Pod" && matches!(list, "default" | "defaultRequest") {
             if !amounts.is_empty() {
@@ -112,12 +112,28 @@ fn order(limit: &At<'_>, name: &str, errors: &mut Errors) {
         let (Some(less), Some(more)) = (of(low), of(high)) else { continue };
         if less > more {
             let detail = format!("{low_word} value {less} is greater than {high_word} value {more}");
-            errors.invalid(&limit.field(shown).key(name), detail);
+            // Of a default out of bounds upstream shows the bound.
+            let value = match (shown, low) {
+                ("default", "min") => low,
+                ("default", _) => high,
+                _ => shown,
+            };
+            errors.invalid(&limit.field(value).key(name).filed_under(&limit.field(shown).key(name)), detail);
         }
     }
     let ratio = of("maxLimitRequestRatio");
     if let Some(ratio) = ratio.filter(|ratio| ratio.milli_value() < 1000) {
         errors.invalid(&limit.field("maxLimitRequestRatio").key(name), format!("ratio {ratio} is less than 1"));
+    }
+    if let (Some(ratio), Some(min), Some(max)) = (of("maxLimitRequestRatio"), of("min"), of("max")) {
+        let [wanted, min, max] = [&ratio, &min, &max].map(|amount| (amount.as_f64() * 1000.0).round());
+        if wanted / 1000.0 > max / min {
+            let widest = format!("{:.6}", max / min).replace("inf", "Inf");
+            errors.invalid(
+                &limit.field("maxLimitRequestRatio").key(name),
+                format!("ratio {ratio} is greater than max/min = {widest}"),
+            );
+        }
     }
     if let (Some(default), Some(request)) = (of("default"), of("defaultRequest"))
         && !may_overcommit(name)

@@ -33,10 +33,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     },
     columns: COLUMNS,
     cells,
-    field_labels: |namespace| {
-        let phase = text_at(namespace, "/status/phase").to_owned();
-        vec![("status.phase", phase), ("name", namespace.name().to_owned())]
-    },
+    field_labels: |namespace| vec![("status.phase", text_at(namespace, "/status/phase").to_owned())],
     ..Strategy::DEFAULT
 };
 

@@ -1,32 +1,32 @@
 //! Node: mostly its own agent's word, with a few fields that never change once set.
 
+mod rules;
+
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use quorate_api::field::FieldError;
+
 use quorate_api::object::Object;
 use serde_json::{Value, json};
 
-use super::super::defaulting::{ensure, text as text_of};
+use super::super::defaulting::{default_value, ensure, text as text_of};
 use super::super::display::{
     AGE, NAME, NONE, UNKNOWN, age, bool_at, field, has_true_condition, items_at, name, or, text, text_at, wide,
 };
-use super::super::formats;
-use super::super::rules::{At, Errors};
+
 use super::super::strategy::{Column, Strategy};
-use super::pod_spec::resources::resource_amount;
-use super::pod_spec::taints;
+
+use super::pod_spec::defaults::amounts_in;
 
 const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 const ROLE_LABEL: &str = "kubernetes.io/role";
-const CIDR_CHANGED: &str = "node updates may not change podCIDR except from \"\" to valid";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     guards: Some(crate::pod_cidr::guards),
     default,
-    validate_create,
-    validate_update,
-    validate_status: validate_update,
+    validate_create: rules::create,
+    validate_update: |new, old| [rules::create(new), rules::update(new, old)].concat(),
+    validate_status: rules::update,
     keep_status_on_create: true,
     columns: COLUMNS,
     cells,
@@ -34,13 +34,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         let cordoned = bool_at(node, "/spec/unschedulable").unwrap_or_default();
         vec![("spec.unschedulable", cordoned.to_string())]
     },
-    warnings: |new, _| {
-        let told = [
-            ("/spec/configSource", "spec.configSource: the feature is removed"),
-            ("/spec/externalID", "spec.externalID: this field is deprecated, and is unused by Kubernetes"),
-        ];
-        told.iter().filter(|(field, _)| new.get(field).is_some()).map(|(_, text)| (*text).to_owned()).collect()
-    },
+    warnings: |new, _| rules::warnings(new),
     ..Strategy::DEFAULT
 };
 
@@ -60,6 +54,10 @@ const COLUMNS: &[Column] = &[
 fn cells(node: &Object, now: Timestamp) -> Vec<Value> {
     let info = |field: &str| text_at(node, &format!("/status/nodeInfo/{field}")).to_owned();
     let shown = |field: &str| Value::from(or(&info(field), UNKNOWN));
+    let kernel = match (or(&info("kernelVersion"), UNKNOWN), info("architecture").as_str()) {
+        (version, "") => version.to_owned(),
+        (version, architecture) => format!("{version} ({architecture})"),
+    };
     vec![
         name(node),
         Value::from(status(node)),
@@ -69,7 +67,7 @@ fn cells(node: &Object, now: Timestamp) -> Vec<Value> {
         Value::from(address(node, "InternalIP")),
         Value::from(address(node, "ExternalIP")),
         shown("osImage"),
-        shown("kernelVersion"),
+        Value::from(kernel),
         shown("containerRuntimeVersion"),
     ]
 }
@@ -105,87 +103,23 @@ fn address<'a>(node: &'a Object, kind: &str) -> &'a str {
 fn default(node: &mut Object) {
     let spec = ensure(node.as_map_mut(), "spec");
     one_and_many_cidrs(spec);
-    let Some(status) = node.as_map_mut().get_mut("status").and_then(Value::as_object_mut) else { return };
+    let Some(status) = node.as_map_mut().get_mut("status") else { return };
+    amounts_in(status, &["capacity", "allocatable"]);
     if let Some(capacity) = status.get("capacity").cloned() {
-        status.entry("allocatable").or_insert(capacity);
+        default_value(status, "allocatable", capacity);
     }
 }
 
-/// `podCIDR` is the first of `podCIDRs`.
+/// `podCIDR` is the first of `podCIDRs`; where they disagree it wins, for it is all that old clients know.
 fn one_and_many_cidrs(spec: &mut Value) {
     let one = text_of(spec, "podCIDR").to_owned();
     let first = spec.pointer("/podCIDRs/0").and_then(Value::as_str).map(str::to_owned);
     let Some(fields) = spec.as_object_mut() else { return };
     match first {
-        Some(first) => fields.insert("podCIDR".to_owned(), Value::from(first)),
-        None if !one.is_empty() => fields.insert("podCIDRs".to_owned(), json!([one])),
-        None => None,
+        Some(first) if one.is_empty() || one == first => fields.insert("podCIDR".to_owned(), Value::from(first)),
+        _ if !one.is_empty() => fields.insert("podCIDRs".to_owned(), json!([one])),
+        _ => None,
     };
-}
-
-fn validate_create(node: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let spec = At::top(node, "spec");
-    taints(&spec.field("taints").filed_under(&At::top(node, "metadata").field("taints")), &mut errors);
-    amounts(node, &mut errors);
-    pod_cidrs(&spec.field("podCIDRs"), &mut errors);
-    errors.into_vec()
-}
-
-fn amounts(node: &Object, errors: &mut Errors) {
-    for list in ["capacity", "allocatable"] {
-        let list = At::top(node, "status").field(list);
-        for (resource, amount) in list.entries() {
-            resource_amount(resource, &amount.filed_under(&list.field(resource)), errors);
-        }
-    }
-}
-
-fn pod_cidrs(all: &At<'_>, errors: &mut Errors) {
-    for cidr in all.items() {
-        errors.invalid_each(&cidr, formats::cidr(cidr.text()));
-    }
-    if all.len() < 2 {
-        return;
-    }
-    let networks = all.items().map(|cidr| cidr.text().split('/').next().unwrap_or_default());
-    if all.len() > 2 || !formats::is_dual_stack(networks) {
-        errors.invalid(all, "may specify no more than one CIDR for each IP family");
-    }
-    let mut taken = BTreeSet::new();
-    for cidr in all.items() {
-        if !taken.insert(cidr.text()) {
-            errors.duplicate(&cidr);
-        }
-    }
-}
-
-fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    amounts(new, &mut errors);
-    let mut seen: Vec<&Value> = Vec::new();
-    for address in At::top(new, "status").field("addresses").items() {
-        let Some(value) = address.value() else { continue };
-        if seen.contains(&value) {
-            errors.duplicate(&address);
-        }
-        seen.push(value);
-    }
-    let (spec, before) = (At::top(new, "spec"), At::top(old, "spec"));
-    let (networks, old_networks) = (spec.field("podCIDRs"), before.field("podCIDRs"));
-    if !old_networks.is_empty() && networks.value() != old_networks.value() {
-        errors.forbidden(&networks, CIDR_CHANGED);
-    }
-    let (provider, old_provider) = (spec.field("providerID"), before.field("providerID"));
-    if !old_provider.is_empty() && provider.text() != old_provider.text() {
-        let what = if provider.is_empty() { "cleared" } else { "modified" };
-        errors.invalid_value(&provider, Value::Null, format!("field cannot be {what} once set"));
-    }
-    taints(&spec.field("taints").filed_under(&At::top(new, "metadata").field("taints")), &mut errors);
-    if spec.field("externalID").value() != before.field("externalID").value() {
-        errors.forbidden(&spec.field("externalID"), "may not be updated");
-    }
-    errors.into_vec()
 }
 
 #[cfg(test)]

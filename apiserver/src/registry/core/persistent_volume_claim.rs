@@ -1,14 +1,18 @@
 //! PersistentVolumeClaim: a wish for storage, fixed once it is made, but for its size.
 
+mod data_source;
+mod update;
+
 use jiff::Timestamp;
-use quorate_api::field::FieldError;
+
 use quorate_api::object::Object;
 use quorate_api::quantity::Quantity;
 use quorate_api::validate as names;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::super::defaulting::{default_text, default_value, ensure};
-use super::super::difference::difference;
+use super::super::defaulting::{default_text, default_value, ensure, with};
+use super::pod_spec::{defaults, warnings};
+
 use super::super::display::{AGE, NAME, UNSET, age, items_at, name, or, text, text_at, wide};
 use super::super::rules::{At, Errors, NOT_POSITIVE};
 use super::super::selectors;
@@ -17,9 +21,7 @@ use super::pod_spec::resources::quantity;
 
 pub(super) const ACCESS_MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 pub(super) const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
-const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
-const FIXED: &str =
-    "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
+pub(crate) const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default: |claim| {
@@ -29,15 +31,15 @@ pub(crate) static STRATEGY: Strategy = Strategy {
             *claim.as_map_mut() = fields;
         }
     },
+    prepare_update: |new, old| data_source::prepare(new, Some(old)),
     prepare_create: |claim| {
+        data_source::prepare(claim, None);
         claim.as_map_mut().insert("status".to_owned(), json!({"phase": "Pending"}));
     },
-    validate_create: |claim| {
-        let mut errors = Errors::default();
-        validate_spec(&At::top(claim, "spec"), &mut errors);
-        errors.into_vec()
-    },
-    validate_update,
+    validate_create: |claim| Errors::of(claim, validate),
+    validate_update: update::validate,
+    validate_status: |new, _| Errors::of(new, update::status),
+    warnings: |new, _| class_warning(new).into_iter().chain(spec_warnings(&At::top(new, "spec"))).collect(),
     columns: COLUMNS,
     cells,
     return_deleted_object: true,
@@ -76,7 +78,7 @@ fn cells(claim: &Object, now: Timestamp) -> Vec<Value> {
 }
 
 /// The class, from the annotation that came before the field.
-pub(super) fn class(object: &Object) -> String {
+pub(crate) fn class(object: &Object) -> String {
     let annotated = object.annotation(CLASS_ANNOTATION);
     annotated.unwrap_or_else(|| text_at(object, "/spec/storageClassName")).to_owned()
 }
@@ -92,7 +94,8 @@ pub(super) fn access_modes(object: &Object, pointer: &str) -> String {
 /// Also for claims inside other objects.
 pub(crate) fn default_fields(claim: &mut Value) {
     let Some(fields) = claim.as_object_mut() else { return };
-    default_value(ensure(fields, "spec"), "volumeMode", "Filesystem");
+    default_spec(ensure(fields, "spec"));
+    defaults::amounts_in(ensure(fields, "status"), &["capacity", "allocatedResources"]);
     default_text(ensure(fields, "status"), "phase", "Pending");
 }
 
@@ -110,17 +113,10 @@ pub(crate) fn validate_spec(spec: &At<'_>, errors: &mut Errors) {
         Some(size) if size <= Quantity::zero() => errors.invalid(&at, NOT_POSITIVE),
         Some(_) => {}
     }
-    for field in ["storageClassName", "volumeAttributesClassName"].map(|field| spec.field(field)) {
-        if !field.is_empty() {
-            errors.invalid_each(&field, names::name_is_dns_subdomain(field.text(), false));
-        }
-    }
+    class_name(&spec.field("storageClassName"), errors);
     errors.if_set_one_of(&spec.field("volumeMode"), VOLUME_MODES);
-    for source in ["dataSource", "dataSourceRef"].map(|source| spec.field(source)) {
-        if source.is_set() {
-            data_source(&source, errors);
-        }
-    }
+    data_source::validate(spec, errors);
+    class_name(&spec.field("volumeAttributesClassName"), errors);
 }
 
 pub(super) fn access_mode_list(modes: &At<'_>, errors: &mut Errors) {
@@ -134,62 +130,40 @@ pub(super) fn access_mode_list(modes: &At<'_>, errors: &mut Errors) {
     }
 }
 
-fn data_source(at: &At<'_>, errors: &mut Errors) {
-    errors.need(&at.field("name"));
-    errors.need(&at.field("kind"));
-    let (group, kind) = (at.field("apiGroup"), at.field("kind"));
-    if !group.is_empty() {
-        errors.invalid_each(&group, names::dns1123_subdomain(group.text()));
-    } else if kind.text() != "PersistentVolumeClaim" {
-        let detail = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
-        errors.invalid_value(at, kind.text(), detail);
+pub(super) fn default_spec(spec: &mut Value) {
+    default_value(spec, "volumeMode", "Filesystem");
+    with(spec, "resources", defaults::requirements);
+}
+
+fn validate(claim: &Object, errors: &mut Errors) {
+    validate_spec(&At::top(claim, "spec"), errors);
+}
+
+/// The empty name asks for no class.
+fn class_name(at: &At<'_>, errors: &mut Errors) {
+    if !at.is_empty() {
+        errors.invalid_each(at, names::dns1123_subdomain(at.text()));
     }
 }
 
-fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let (spec, before) = (At::top(new, "spec"), At::top(old, "spec"));
-    validate_spec(&spec, &mut errors);
-    let bound = text_at(old, "/status/phase") == "Bound";
-    let mut kept = fields(&spec);
-    let old_fields = fields(&before);
-    mask(&mut kept, &old_fields, bound);
-    if kept != old_fields {
-        let changes = difference(&Value::Object(old_fields), &Value::Object(kept), "spec");
-        errors.forbidden(&spec, format!("{FIXED}\n{changes}"));
+pub(super) fn size_not_negative(at: &At<'_>, errors: &mut Errors) {
+    if let Some(size) = quantity(at).filter(Quantity::is_negative) {
+        errors.invalid_value(at, size.value(), "must be a valid resource quantity");
     }
-    let size = |spec: &At<'_>| quantity(&spec.field("resources").field("requests").key("storage"));
-    let actual = quantity(&At::top(old, "status").field("capacity").key("storage")).unwrap_or_else(Quantity::zero);
-    if let (Some(after), Some(before)) = (size(&spec), size(&before))
-        && after < before
-        && after <= actual
-    {
-        let at = spec.field("resources").field("requests").field("storage");
-        errors.forbidden(&at, "field can not be less than status.capacity");
-    }
-    errors.immutable(&spec.field("volumeMode").filed_at_top("volumeMode"), &before.field("volumeMode"));
-    errors.into_vec()
 }
 
-fn fields(spec: &At<'_>) -> Map<String, Value> {
-    spec.value().and_then(Value::as_object).cloned().unwrap_or_default()
+pub(crate) fn requested_size(claim: &Object) -> Quantity {
+    quantity(&At::top(claim, "spec").field("resources").field("requests").key("storage")).unwrap_or_else(Quantity::zero)
 }
 
-/// Puts the old values where a change is allowed: the volume and the class once, the size while bound.
-fn mask(new: &mut Map<String, Value>, old: &Map<String, Value>, bound: bool) {
-    let mut put = |field: &str| match old.get(field) {
-        Some(value) => drop(new.insert(field.to_owned(), value.clone())),
-        None => drop(new.remove(field)),
-    };
-    for field in ["volumeName", "storageClassName"] {
-        if old.get(field).and_then(Value::as_str).unwrap_or_default().is_empty() {
-            put(field);
-        }
-    }
-    if bound {
-        put("volumeAttributesClassName");
-        put("resources");
-    }
+pub(super) fn class_warning(object: &Object) -> Option<String> {
+    let why = "deprecated since v1.8; use \"storageClassName\" attribute instead";
+    object.annotation(CLASS_ANNOTATION).map(|_| format!("metadata.annotations[{CLASS_ANNOTATION}]: {why}"))
+}
+
+pub(crate) fn spec_warnings(spec: &At<'_>) -> Vec<String> {
+    let sizes = ["requests", "limits"].map(|list| spec.field("resources").field(list).key("storage"));
+    sizes.iter().filter_map(warnings::fraction).collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Pod: what may be created, what may change afterwards, and its row in a table.
 
+mod claims;
 mod ephemeral;
 mod label_keys;
 mod resize;
@@ -13,11 +14,11 @@ use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use serde_json::{Value, json};
 
-use super::super::defaulting::{ensure, text};
+use super::super::defaulting::{default_value, ensure, text};
 use super::super::legacy::annotations;
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Generation, Strategy};
-use super::pod_spec::{self, Owner, defaults, qos, template, warnings};
+use super::pod_spec::{self, Owner, defaults, pod_resources, profiles, qos, template, warnings};
 
 pub(crate) use ephemeral::validate_update as validate_ephemeral_containers;
 pub(crate) use resize::{narrow as narrow_resize, validate as validate_resize};
@@ -37,6 +38,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     },
     prepare_status: status::prepare,
     validate_status: status::validate,
+    status_warnings: |new, _| status::warnings(new),
     columns: row::COLUMNS,
     cells: row::cells,
     field_labels,
@@ -62,22 +64,30 @@ fn default(pod: &mut Object) {
 
 fn prepare_create(pod: &mut Object) {
     label_keys::merge(pod);
+    let now = pod.get("/metadata/creationTimestamp").cloned();
     let spec = ensure(pod.as_map_mut(), "spec");
     defaults::service_account(spec);
+    pod_resources::complete(spec);
     let class = qos::class(spec);
     let gated = spec.get("schedulingGates").and_then(Value::as_array).is_some_and(|gates| !gates.is_empty());
     let mut status = json!({"phase": "Pending", "qosClass": class});
     if gated {
         status["conditions"] = json!([{
             "type": "PodScheduled", "status": "False", "reason": "SchedulingGated",
+            "lastTransitionTime": now,
             "message": "Scheduling is blocked due to non-empty scheduling gates",
         }]);
     }
     pod.as_map_mut().insert("status".to_owned(), status);
 }
 
-fn prepare_update(new: &mut Object, _old: &Object) {
-    defaults::service_account(ensure(new.as_map_mut(), "spec"));
+fn prepare_update(new: &mut Object, old: &Object) {
+    let spec = ensure(new.as_map_mut(), "spec");
+    defaults::service_account(spec);
+    // A client that does not know the pod's own resources leaves them out, and does not mean to take them away.
+    if let Some(resources) = old.get("/spec/resources") {
+        default_value(spec, "resources", resources.clone());
+    }
 }
 
 fn validate_create(pod: &Object) -> Vec<FieldError> {
@@ -90,14 +100,27 @@ fn validate_create(pod: &Object) -> Vec<FieldError> {
     if !spec.field("nodeName").is_empty() && !spec.field("schedulingGates").is_empty() {
         errors.forbidden(&spec.field("nodeName"), "cannot be set until all schedulingGates have been cleared");
     }
+    profiles::match_fields(&At::top(pod, "metadata").field("annotations"), &spec, &mut errors);
     errors.into_vec()
+}
+
+fn known_annotations(pod: &Object, errors: &mut Errors) {
+    template::pod_annotations(&At::top(pod, "metadata").field("annotations"), &At::top(pod, "spec"), errors);
 }
 
 /// What every stored pod satisfies.
 fn whole(pod: &Object, errors: &mut Errors) {
     let spec = At::top(pod, "spec");
-    template::pod_annotations(&At::top(pod, "metadata").field("annotations"), &spec, errors);
-    pod_spec::validate(&spec, Owner::Pod(pod.name()), errors);
+    known_annotations(pod, errors);
+    let owner = Owner::Pod { name: pod.name(), mirror: pod.annotation(template::MIRROR).is_some() };
+    pod_spec::validate(&spec, owner, errors);
+    tokens_have_an_account(&spec, errors);
+    for container in spec.field("containers").items().chain(spec.field("initContainers").items()) {
+        pod_spec::image_whitespace(&container, errors);
+    }
+}
+
+fn tokens_have_an_account(spec: &At<'_>, errors: &mut Errors) {
     if !spec.field("serviceAccountName").is_empty() {
         return;
     }
@@ -125,7 +148,8 @@ fn field_labels(pod: &Object) -> Vec<(&'static str, String)> {
         ("spec.hostNetwork", host_network.to_string()),
         ("status.phase", text(status, "phase").to_owned()),
         ("status.podIP", ip.to_owned()),
-        ("status.podIPs", ip.to_owned()),
+        // Upstream accepts this selector and gives it no value.
+        ("status.podIPs", String::new()),
         ("status.nominatedNodeName", text(status, "nominatedNodeName").to_owned()),
     ]
 }

@@ -4,18 +4,22 @@
 //! satisfy is asked with [`Owner::Pod`].
 
 pub(crate) mod affinity;
+pub(crate) mod annotations;
 mod containers;
 pub(crate) mod defaults;
 mod dns;
 mod env;
+mod image;
 mod mounts;
 mod paths;
+pub(crate) mod pod_resources;
 mod probes;
+pub(crate) mod profiles;
 mod projected;
 pub(crate) mod qos;
 mod resource_claims;
 pub(crate) mod resources;
-mod scheduling;
+pub(crate) mod scheduling;
 mod security;
 pub(crate) mod template;
 pub(crate) mod volume_sources;
@@ -31,21 +35,24 @@ use serde_json::Value;
 use super::super::rules::{At, Errors};
 use super::super::selectors;
 
+pub(crate) use containers::{image_whitespace, is_sidecar};
 pub(crate) use resources::overhead;
-pub(crate) use scheduling::{only_added_tolerations, only_removed_gates, taints};
+pub(crate) use scheduling::{only_added_tolerations, only_removed_gates, taints, tolerations};
 
 /// Whose spec it is. A Pod must be runnable as it is; a template may leave some things to the pods made from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner<'a> {
-    /// The pod's name, empty while it is not known yet.
-    Pod(&'a str),
+    /// `name` is empty while it is not known yet.
+    Pod {
+        name: &'a str,
+        mirror: bool,
+    },
     Template,
 }
 
 /// What the rules of one part need to know of the others.
 #[derive(Debug)]
 struct Context<'a> {
-    owner: Owner<'a>,
     volumes: BTreeMap<&'a str, &'a Value>,
     claims: BTreeSet<&'a str>,
     grace_period: Option<i64>,
@@ -69,18 +76,17 @@ pub(crate) fn validate(spec: &At<'_>, owner: Owner<'_>, errors: &mut Errors) {
     }
     let volumes = volumes::validate(&spec.field("volumes"), owner, errors);
     let context = Context {
-        owner,
         volumes,
         claims: resource_claims::names(&spec.field("resourceClaims")),
         grace_period: spec.field("terminationGracePeriodSeconds").integer(),
         restart_policy: spec.field("restartPolicy").text(),
         host_users: spec.field("hostUsers").boolean().unwrap_or(true),
     };
-    resource_claims::validate(&spec.field("resourceClaims"), errors);
+    resource_claims::validate(&spec.field("resourceClaims"), owner, errors);
     containers::regular(spec, &context, errors);
     containers::init(spec, &context, errors);
     containers::ephemeral(spec, &context, errors);
-    resources::pod_level(spec, errors);
+    pod_resources::validate(spec, errors);
     host_network_ports(spec, owner, errors);
     errors.need_one_of(&spec.field("restartPolicy"), RESTART_POLICIES);
     errors.need_one_of(&spec.field("dnsPolicy"), DNS_POLICIES);
@@ -94,7 +100,7 @@ pub(crate) fn validate(spec: &At<'_>, owner: Owner<'_>, errors: &mut Errors) {
     windows::host_process(spec, errors);
     security::host_users(spec, errors);
     host_name(spec, errors);
-    references(spec, errors);
+
     identity(spec, errors);
     system(spec, errors);
     env::file_volumes(spec, errors);
@@ -117,27 +123,27 @@ fn host_name(spec: &At<'_>, errors: &mut Errors) {
     errors.invalid_each(&name, names::dns1123_subdomain(name.text()));
 }
 
-/// The names of other objects that the spec mentions.
-fn references(spec: &At<'_>, errors: &mut Errors) {
-    for field in ["serviceAccountName", "nodeName", "priorityClassName", "runtimeClassName"] {
-        let at = spec.field(field);
-        let optional = field == "runtimeClassName";
-        if at.is_set() && (optional || !at.is_empty()) {
-            errors.invalid_each(&at, names::name_is_dns_subdomain(at.text(), false));
-        }
+/// The name of another object, if there is one.
+pub(crate) fn object_name(at: &At<'_>, errors: &mut Errors) {
+    if at.is_set() {
+        errors.invalid_each(at, names::dns1123_subdomain(at.text()));
     }
-    errors.within(&spec.field("activeDeadlineSeconds"), 1, MAX_ACTIVE_DEADLINE);
 }
 
 fn identity(spec: &At<'_>, errors: &mut Errors) {
+    object_name(&spec.field("serviceAccountName"), errors);
+    object_name(&spec.field("nodeName"), errors);
+    errors.within(&spec.field("activeDeadlineSeconds"), 1, MAX_ACTIVE_DEADLINE);
     for field in ["hostname", "subdomain"] {
         let at = spec.field(field);
         if !at.is_empty() {
             errors.invalid_each(&at, names::dns1123_label(at.text()));
         }
     }
-    scheduling::tolerations(&spec.field("tolerations"), errors);
+    tolerations(&spec.field("tolerations"), errors);
     dns::host_aliases(&spec.field("hostAliases"), errors);
+    object_name(&spec.field("priorityClassName"), errors);
+    object_name(&spec.field("runtimeClassName"), errors);
     let preemption = spec.field("preemptionPolicy");
     if preemption.is_set() {
         errors.need_one_of(&preemption, PREEMPTION_POLICIES);
@@ -152,7 +158,7 @@ fn system(spec: &At<'_>, errors: &mut Errors) {
         return;
     }
     match os.field("name").text() {
-        "" => errors.required(&os.field("name"), "cannot be empty"),
+        "" => errors.required(&os.field("name"), ""),
         "linux" => windows::not_on_linux(spec, errors),
         "windows" => windows::only_on_windows(spec, errors),
         _ => errors.not_supported(&os.field("name").filed_under(&os), SYSTEMS),
@@ -167,7 +173,7 @@ fn host_network_ports(spec: &At<'_>, owner: Owner<'_>, errors: &mut Errors) {
     for container in spec.field("containers").items() {
         for port in container.field("ports").items() {
             let host = port.field("hostPort").number();
-            let judged = matches!(owner, Owner::Pod(_)) || host != 0;
+            let judged = matches!(owner, Owner::Pod { .. }) || host != 0;
             if judged && host != port.field("containerPort").number() {
                 errors.invalid_value(
                     &port.field("hostPort"),
@@ -180,7 +186,7 @@ fn host_network_ports(spec: &At<'_>, owner: Owner<'_>, errors: &mut Errors) {
 }
 
 /// All containers of the spec, of all three kinds, each at its path.
-fn all_containers<'a>(spec: &At<'a>) -> impl Iterator<Item = At<'a>> + use<'a> {
+pub(crate) fn all_containers<'a>(spec: &At<'a>) -> impl Iterator<Item = At<'a>> + use<'a> {
     let spec = spec.clone();
     ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(move |field| spec.field(field).items())
 }

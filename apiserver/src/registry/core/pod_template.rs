@@ -1,7 +1,7 @@
 //! PodTemplate: a template stored on its own.
 
 use jiff::Timestamp;
-use quorate_api::field::FieldError;
+
 use quorate_api::object::Object;
 use serde_json::Value;
 
@@ -13,8 +13,8 @@ use super::pod_spec::{defaults, template, warnings};
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default: |object| defaults::template(ensure(object.as_map_mut(), "template")),
-    validate_create,
-    validate_update: |new, _| validate_create(new),
+    validate_create: |new| Errors::of(new, validate),
+    validate_update: |new, old| Errors::of(new, |new, errors| errors.ratcheted(new, old, validate)),
     warnings: |new, old| warnings::workload(new, old, &At::top(new, "template"), false),
     columns: COLUMNS,
     cells,
@@ -35,8 +35,6 @@ fn cells(object: &Object, _now: Timestamp) -> Vec<Value> {
     vec![name(object), containers, images, Value::from(labels(object.get("/template/metadata/labels")))]
 }
 
-fn validate_create(object: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    template::validate(&At::top(object, "template"), &mut errors);
-    errors.into_vec()
+fn validate(object: &Object, errors: &mut Errors) {
+    template::validate(&At::top(object, "template"), errors);
 }

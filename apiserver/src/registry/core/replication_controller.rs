@@ -1,6 +1,6 @@
 //! ReplicationController: the first way to keep a number of pods running.
 
-use quorate_api::field::FieldError;
+use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
 use serde_json::Value;
 
@@ -8,12 +8,17 @@ use super::super::defaulting::{default_value, ensure, with};
 use super::super::replicas;
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Dependents, Strategy};
-use super::pod_spec::{defaults, template};
+use super::pod_spec::{defaults, template, warnings};
+
+/// Marks a field that was lost when the object was made from a ReplicaSet.
+const NON_CONVERTIBLE: &str = "non-convertible.kubernetes.io";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
-    validate_create,
-    validate_update: |new, _| validate_create(new),
+    validate_create: |new| Errors::of(new, validate),
+    validate_update,
+    // On an update upstream warns of the template that is being replaced.
+    warnings: |new, old| warnings::workload(new, old, &warnings::spec_template(old.unwrap_or(new)), true),
     dependents: Dependents::DeletedBut(&["v1"]),
     ..replicas::REPLICATED
 };
@@ -37,8 +42,7 @@ fn default(controller: &mut Object) {
     }
 }
 
-fn validate_create(controller: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
+fn validate(controller: &Object, errors: &mut Errors) {
     let spec = At::top(controller, "spec");
     errors.not_negative(&spec.field("minReadySeconds"));
     let selector = spec.field("selector");
@@ -47,15 +51,32 @@ fn validate_create(controller: &Object) -> Vec<FieldError> {
     let pods = spec.field("template");
     if !pods.is_set() {
         errors.required(&pods, "");
-        return errors.into_vec();
+        return;
     }
     let labels = pods.field("metadata").field("labels");
     let matches = selector.entries().all(|(key, value)| labels.key(key).value() == value.value());
     if !matches {
         errors.invalid(&labels, "`selector` does not match template `labels`");
     }
-    template::validate(&pods, &mut errors);
-    replicas::always_restarting(&pods.field("spec"), "ReplicationController", &mut errors);
+    template::validate(&pods, errors);
+    replicas::always_restarting(&pods.field("spec"), "ReplicationController", errors);
+}
+
+fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
+    let mut errors = Errors::default();
+    errors.ratcheted(new, old, validate);
+    let selector = At::top(new, "spec").field("selector");
+    for (key, value) in old.annotations().iter().filter(|(key, _)| key.starts_with(NON_CONVERTIBLE)) {
+        let Some((_, field)) = key.split_once('/') else { continue };
+        if !field.contains("selector") {
+            errors.push(FieldError {
+                detail: "unknown non-convertible field".to_owned(),
+                ..FieldError::not_found(&FieldPath::new(field), value)
+            });
+        } else if selector.value() != old.get("/spec/selector") {
+            errors.invalid(&selector, "cannot update non-convertible selector");
+        }
+    }
     errors.into_vec()
 }
 

@@ -1,5 +1,7 @@
 //! Secret: like a ConfigMap, with a type that says which keys it must have.
 
+mod key_pair;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
@@ -11,6 +13,7 @@ use super::super::display::{AGE, NAME, age, count_at, name, text, text_at};
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Strategy};
 use super::config_map::{MAX_DATA_BYTES, data_key, decoded, sealed};
+use super::pod_spec::annotations::parse;
 
 const SERVICE_ACCOUNT_NAME: &str = "kubernetes.io/service-account.name";
 const REDACTED: &str = "<secret contents redacted>";
@@ -19,6 +22,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     default,
     validate_create,
     validate_update,
+    warnings: |new, _| tls_warning(new).into_iter().collect(),
     columns: COLUMNS,
     cells,
     field_labels: |secret| vec![("type", text_at(secret, "/type").to_owned())],
@@ -99,8 +103,7 @@ fn json_map(at: &At<'_>, errors: &mut Errors) {
     if !at.is_set() {
         return errors.required(at, "");
     }
-    if let Err(error) = serde_json::from_slice::<Map<String, Value>>(&decoded(at)) {
-        let detail = if error.is_eof() { "unexpected end of JSON input".to_owned() } else { error.to_string() };
+    if let Err(detail) = parse(&decoded(at), "map[string]interface {}") {
         errors.invalid_value(at, REDACTED, detail);
     }
 }
@@ -111,6 +114,14 @@ fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
     sealed(new, old, &["data"], &mut errors);
     errors.extend(validate_create(new));
     errors.into_vec()
+}
+
+fn tls_warning(secret: &Object) -> Option<String> {
+    if text_at(secret, "/type") != "kubernetes.io/tls" {
+        return None;
+    }
+    let [chain, key] = ["tls.crt", "tls.key"].map(|key| decoded(&At::top(secret, "data").key(key)));
+    key_pair::check(&chain, &key).err()
 }
 
 #[cfg(test)]

@@ -6,9 +6,10 @@ use quorate_api::object::Object;
 use serde_json::{Map, Value};
 
 use super::super::super::keep::keep;
+use super::super::super::printed::same;
 use super::super::super::rules::{At, Errors};
-use super::super::pod_spec::qos;
 use super::super::pod_spec::template::MIRROR;
+use super::super::pod_spec::{is_sidecar, pod_resources, qos};
 
 const ONLY_CPU_AND_MEMORY: &str = "only cpu and memory resources are mutable";
 const RESIZED: [&str; 2] = ["cpu", "memory"];
@@ -35,6 +36,7 @@ pub(crate) fn narrow(new: &mut Object, old: &Object) {
     if let (Some(spec), Some(resources)) = (spec.as_object_mut(), new.get("/spec/resources")) {
         spec.insert("resources".to_owned(), resources.clone());
     }
+    pod_resources::complete(&mut spec);
     new.as_map_mut().insert("spec".to_owned(), spec);
     keep(new, old, "status");
 }
@@ -59,7 +61,7 @@ fn resized((new, old): (&Value, &Value)) -> Value {
 
 pub(crate) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    super::whole(new, &mut errors);
+    errors.ratcheted(new, old, super::whole);
     let (spec, old_spec) = (At::top(new, "spec"), At::top(old, "spec"));
     let refusal = if old.annotation(MIRROR).is_some() {
         Some("static pods cannot be resized")
@@ -72,14 +74,19 @@ pub(crate) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
         return vec![FieldError::forbidden(At::nowhere().path(), refusal)];
     }
     let (Some(new_value), Some(old_value)) = (spec.value(), old_spec.value()) else { return errors.into_vec() };
-    if qos::class(new_value) != qos::class(old_value) {
-        let class = old.get("/status/qosClass").cloned().unwrap_or_default();
+    let class = old.get("/status/qosClass").and_then(Value::as_str).unwrap_or_else(|| qos::class(old_value));
+    if qos::class(new_value) != class {
+        let class = At::top(new, "status").field("qosClass").text();
         errors.invalid_value(&spec, class, "Pod QOS Class may not change as a result of resizing");
     }
     if !node_can_resize(&At::top(old, "status")) {
         errors.forbidden(&spec, "Pod running on node without support for resize");
     }
     removed(&spec.field("resources"), &old_spec.field("resources"), "pod-level resource", &mut errors);
+    let [after, before] = [&spec, &old_spec].map(|spec| fixed_part(spec)["resources"].take());
+    if !same("core.ResourceRequirements", &after, &before) {
+        errors.forbidden(&spec, format!("{ONLY_CPU_AND_MEMORY} at pod-level"));
+    }
     let before = errors.len();
     for list in LISTS {
         order(&spec.field(list), &old_spec.field(list), list, &mut errors);
@@ -87,14 +94,12 @@ pub(crate) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
     if errors.len() > before {
         return errors.into_vec();
     }
-    for list in LISTS {
+    for list in ["initContainers", "containers"] {
         for (after, before) in spec.field(list).items().zip(old_spec.field(list).items()) {
             removed(&after.field("resources"), &before.field("resources"), "resource", &mut errors);
         }
     }
-    if errors.is_empty() && without_resizable(new_value) != without_resizable(old_value) {
-        errors.forbidden(&spec, ONLY_CPU_AND_MEMORY);
-    }
+    only_amounts_changed(&spec, &old_spec, &mut errors);
     errors.into_vec()
 }
 
@@ -125,15 +130,36 @@ fn removed(new: &At<'_>, old: &At<'_>, noun: &str, errors: &mut Errors) {
     }
 }
 
-/// The spec without what a resize may change.
-fn without_resizable(spec: &Value) -> Value {
-    let mut spec = spec.clone();
-    remove_amounts(&mut spec);
-    for list in LISTS {
-        let containers = spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
-        containers.for_each(remove_amounts);
+/// Everything but CPU and memory is as it was, and nothing would have to be restarted that runs only once.
+fn only_amounts_changed(spec: &At<'_>, old: &At<'_>, errors: &mut Errors) {
+    let differ = |after: &At<'_>, before: &At<'_>| !same("core.Container", &fixed_part(after), &fixed_part(before));
+    for (after, before) in spec.field("containers").items().zip(old.field("containers").items()) {
+        if differ(&after, &before) {
+            errors.forbidden(spec, ONLY_CPU_AND_MEMORY);
+        }
     }
-    spec
+    for (after, before) in spec.field("initContainers").items().zip(old.field("initContainers").items()) {
+        if differ(&after, &before) {
+            errors.forbidden(&after, "only cpu and memory resources for init or sidecar containers are mutable");
+        }
+        for policy in
+            after.field("resizePolicy").items().filter(|_| !is_sidecar(&after) && after.value() != before.value())
+        {
+            if policy.field("restartPolicy").text() == "RestartContainer" {
+                errors.forbidden(
+                    &after,
+                    "non-sidecar init containers with a resize policy of RestartContainer cannot be resized",
+                );
+            }
+        }
+    }
+}
+
+/// A spec or a container without its own CPU and memory.
+fn fixed_part(of: &At<'_>) -> Value {
+    let mut part = of.value().cloned().unwrap_or_default();
+    remove_amounts(&mut part);
+    part
 }
 
 /// Of a list of amounts that is empty without CPU and memory nothing is left: the resize may have brought it.

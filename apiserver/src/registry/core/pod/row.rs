@@ -111,6 +111,7 @@ impl<'a> View<'a> {
         self.restarts = self.sidecar_restarts;
         self.last_restart = self.last_sidecar_restart;
         let mut running = false;
+        let mut failure = None;
         // From the last to the first, so that the first one's trouble is what shows.
         for status in items_at(self.pod, "/status/containerStatuses").iter().rev() {
             self.restarts += restart_count(status);
@@ -120,14 +121,22 @@ impl<'a> View<'a> {
                 waiting.clone_into(&mut self.reason);
             } else if let Some(end) = state(status, "terminated") {
                 self.reason = end_reason(end);
+                if number(end, "exitCode") != 0 {
+                    failure = Some(self.reason.clone());
+                }
             } else if flag(status, "ready") && state(status, "running").is_some() {
                 running = true;
                 self.ready += 1;
             }
         }
-        if self.reason == "Completed" && running {
+        if self.reason == "Completed" {
             let ready = has_true_condition(self.pod, "/status/conditions", "Ready");
-            if ready { "Running" } else { "NotReady" }.clone_into(&mut self.reason);
+            self.reason = match failure {
+                _ if running && ready => "Running".to_owned(),
+                Some(failure) => failure,
+                None if running => "NotReady".to_owned(),
+                None => return,
+            };
         }
     }
 

@@ -1,32 +1,33 @@
 //! Updates of a pod's status: the node's word, within what a status can be.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use quorate_api::validate as names;
 use serde_json::{Map, Value, json};
 
+use super::super::super::defaulting::{each, ensure, with};
 use super::super::super::formats;
 use super::super::super::keep::keep_in_metadata;
 use super::super::super::rules::{At, Errors};
 use super::super::container_status;
-use super::super::pod_spec::qos;
-use super::update;
+use super::super::pod_spec::{defaults, qos};
+use super::{claims, update};
 
+const ADDRESSES: &str = "[]core.PodIP";
 /// Written by the claim controller.
 const CLAIM_FIELDS: [&str; 3] =
     ["resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"];
-const OWN_CONDITIONS: [&str; 3] = ["PodScheduled", "Ready", "Initialized"];
 
 /// The class never changes; a writer that leaves it out does not take it away, nor what it does not know of: the
 /// claims' fields and how far the node has got. Owners are not for the node to say.
 pub(super) fn prepare(new: &mut Object, old: &Object) {
     keep_in_metadata(new, old, "ownerReferences");
     let class = old.get("/status/qosClass").cloned().or_else(|| new.get("/spec").map(|spec| qos::class(spec).into()));
-    let Some(status) = new.as_map_mut().get_mut("status").and_then(Value::as_object_mut) else { return };
-    if let Some(class) = class {
-        status.entry("qosClass").or_insert(class);
+    let Some(status) = ensure(new.as_map_mut(), "status").as_object_mut() else { return };
+    if let Some(class) = class.filter(|_| status.get("qosClass").is_none_or(|given| given.is_null() || given == "")) {
+        status.insert("qosClass".to_owned(), class);
     }
     for field in CLAIM_FIELDS {
         if let (Some(value), true) = (old.get(&format!("/status/{field}")), is_unset(status.get(field))) {
@@ -68,6 +69,12 @@ fn keep_observed(status: &mut Map<String, Value>, old: Option<&Value>) {
 
 /// The first address stands in two fields; where they disagree, the single one is meant: it is all that old nodes know.
 pub(super) fn default(pod: &mut Object) {
+    if let Some(status) = pod.as_map_mut().get_mut("status") {
+        round_amounts(status);
+        for (list, _) in container_status::LISTS {
+            each(status, list, round_amounts);
+        }
+    }
     let Some(status) = pod.as_map_mut().get_mut("status").and_then(Value::as_object_mut) else { return };
     let one = status.get("podIP").filter(|ip| ip.as_str().is_some_and(|ip| !ip.is_empty())).cloned();
     let first = status.get("podIPs").and_then(|all| all.pointer("/0/ip")).cloned();
@@ -86,12 +93,10 @@ pub(super) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
     update::annotations(new, old, &mut errors);
     let (status, before) = (At::top(new, "status"), At::top(old, "status"));
-    for (index, condition) in status.field("conditions").items().enumerate() {
-        let kind = condition.field("type");
-        if !OWN_CONDITIONS.contains(&kind.text()) {
-            let at = At::top(new, "metadata").field("conditions").index(index).field("Type");
-            errors.invalid_each(&kind.filed_under(&at), names::qualified_name(kind.text()));
-        }
+    for condition in status.field("conditions").items() {
+        observed_generation(&condition, &mut errors);
+        let kind = condition.field("type").filed_under(&condition.field("Type"));
+        errors.invalid_each(&kind, names::qualified_name(kind.text()));
     }
     if At::top(new, "spec").field("nodeName").value() != At::top(old, "spec").field("nodeName").value() {
         errors.forbidden(&status.field("nodeName"), "may not be changed directly");
@@ -99,51 +104,73 @@ pub(super) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
     let nominated = status.field("nominatedNodeName");
     if !nominated.is_empty() && nominated.text() != before.field("nominatedNodeName").text() {
         errors.invalid_each(&nominated, names::name_is_dns_subdomain(nominated.text(), false));
+        if !At::top(old, "spec").field("nodeName").is_empty() {
+            errors.forbidden(&nominated, "may not be set on pods that are already bound to a node");
+        }
     }
+    observed_generation(&status, &mut errors);
     if before.field("qosClass").is_set() {
         errors.immutable(&status.field("qosClass"), &before.field("qosClass"));
     }
     container_status::transitions(new, old, &mut errors);
-    pod_ips(&status, &mut errors);
-    host_ips(&status, &mut errors);
-    errors.into_vec()
-}
-
-fn pod_ips(status: &At<'_>, errors: &mut Errors) {
-    let all = status.field("podIPs");
-    for address in all.items() {
-        let at = address.field("ip").filed_under(&address);
-        errors.invalid_each(&at, formats::ip(at.text()));
+    let spec = At::top(new, "spec");
+    claims::generated(&status, &spec, &mut errors);
+    claims::extended(&status, &spec, &mut errors);
+    addresses(&status.field("podIPs"), &before.field("podIPs"), &mut errors);
+    if status.field("podIP").is_empty() && !status.field("podIPs").is_empty() {
+        errors.invalid_as(
+            &status.field("podIPs"),
+            ADDRESSES,
+            "podIP and podIPs must either both be set or both be unset",
+        );
     }
-    one_of_each_family(&all, errors);
-}
-
-fn host_ips(status: &At<'_>, errors: &mut Errors) {
-    let all = status.field("hostIPs");
-    if let Some(first) = all.items().next()
+    if let Some(first) = status.field("hostIPs").items().next()
         && first.field("ip").text() != status.field("hostIP").text()
     {
         errors.invalid(&first.field("ip"), "must be equal to `hostIP`");
     }
-    for address in all.items() {
+    addresses(&status.field("hostIPs"), &before.field("hostIPs"), &mut errors);
+    container_status::users(&status, &spec, &mut errors);
+    claims::health(&status, &spec, &mut errors);
+    errors.into_vec()
+}
+
+fn round_amounts(status: &mut Value) {
+    with(status, "allocatedResources", defaults::amounts);
+    with(status, "resources", defaults::requirements);
+}
+
+fn observed_generation(of: &At<'_>, errors: &mut Errors) {
+    let at = of.field("observedGeneration");
+    if at.number() < 0 {
+        errors.invalid(&at, "must be a non-negative integer");
+    }
+}
+
+/// One address, or one of each family. Those that are stored already are not judged again.
+fn addresses(all: &At<'_>, old: &At<'_>, errors: &mut Errors) {
+    for address in all.items().filter(|address| old.items().all(|known| known.value() != address.value())) {
         let at = address.field("ip").filed_under(&address);
         errors.invalid_each(&at, formats::ip(at.text()));
     }
-    one_of_each_family(&all, errors);
-}
-
-fn one_of_each_family(all: &At<'_>, errors: &mut Errors) {
     if all.len() < 2 {
         return;
     }
-    let addresses: Vec<&str> = all.items().map(|address| address.field("ip").text()).collect();
-    if addresses.len() > 2 || !formats::is_dual_stack(addresses) {
-        errors.invalid(all, "may specify no more than one IP for each IP family");
+    let texts = || all.items().map(|address| address.field("ip").text());
+    let unreadable = texts().enumerate().find(|(_, text)| formats::sloppy_ip(text).is_none());
+    if let Some((index, text)) = unreadable {
+        errors.push(FieldError::internal(
+            all.path(),
+            format!("failed to check for dual stack with error:invalid IP[{index}]: {text}"),
+        ));
     }
-    let mut taken = BTreeSet::new();
-    for address in all.items() {
-        if !taken.insert(address.field("ip").text()) {
-            errors.duplicate(&address);
-        }
+    if all.len() > 2 || unreadable.is_some() || !formats::is_dual_stack(texts()) {
+        errors.invalid_as(all, ADDRESSES, "may specify no more than one IP for each IP family");
     }
+}
+
+pub(super) fn warnings(pod: &Object) -> Vec<String> {
+    let status = At::top(pod, "status");
+    let all = status.field("podIPs").items().chain(status.field("hostIPs").items()).map(|address| address.field("ip"));
+    all.filter_map(|at| formats::ip_warning(at.path(), at.text())).collect()
 }

@@ -4,12 +4,12 @@ use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use serde_json::{Map, Value};
 
-use super::super::super::difference::difference;
+use super::super::super::printed::{difference, same};
 use super::super::super::rules::{At, Errors};
+use super::super::pod_spec::profiles::APP_ARMOR_PREFIX;
 use super::super::pod_spec::template::MIRROR;
-use super::super::pod_spec::{affinity, only_added_tolerations, only_removed_gates};
+use super::super::pod_spec::{affinity, image_whitespace, only_added_tolerations, only_removed_gates};
 
-const APP_ARMOR_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 const MAX_DEADLINE: i64 = i32::MAX as i64;
 const UPDATABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
                          `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,\
@@ -18,7 +18,7 @@ const UPDATABLE: &str = "pod updates may not change fields other than `spec.cont
 
 pub(super) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    super::whole(new, &mut errors);
+    errors.ratcheted(new, old, super::whole);
     annotations(new, old, &mut errors);
     spec(&At::top(new, "spec"), &At::top(old, "spec"), &mut errors);
     errors.into_vec()
@@ -26,6 +26,11 @@ pub(super) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
 
 /// Annotations that the node acts on when the pod starts are fixed.
 pub(super) fn annotations(new: &Object, old: &Object, errors: &mut Errors) {
+    fixed_annotations(new, old, errors);
+    errors.ratcheted(new, old, super::known_annotations);
+}
+
+fn fixed_annotations(new: &Object, old: &Object, errors: &mut Errors) {
     let path = "annotations";
     let (new, old) = (At::top(new, "metadata").field(path), At::top(old, "metadata").field(path));
     for (key, value) in old.entries() {
@@ -54,6 +59,10 @@ fn spec(new: &At<'_>, old: &At<'_>, errors: &mut Errors) {
         if new.field(list).len() != old.field(list).len() {
             return errors.forbidden(&new.field(list), "pod updates may not add or remove containers");
         }
+        for container in new.field(list).items() {
+            errors.need(&container.field("image"));
+            image_whitespace(&container, errors);
+        }
     }
     if !deadline(&new.field("activeDeadlineSeconds"), &old.field("activeDeadlineSeconds"), errors) {
         return;
@@ -69,8 +78,8 @@ fn spec(new: &At<'_>, old: &At<'_>, errors: &mut Errors) {
     if !old.field("schedulingGates").is_empty() {
         gated(new, old, &mut masked, errors);
     }
-    if &masked != old_spec {
-        errors.forbidden(new, format!("{UPDATABLE}\n{}", difference(old_spec, &masked, "spec")));
+    if !same("core.PodSpec", old_spec, &masked) {
+        errors.forbidden(new, format!("{UPDATABLE}\n{}", difference("core.PodSpec", old_spec, &masked)));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Affinity to nodes and to other pods, and spreading.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::validate as names;
 use serde_json::Value;
@@ -114,18 +114,7 @@ fn pod_term(term: &At<'_>, errors: &mut Errors) {
         let at = name.filed_under(&term.field("namespace"));
         errors.invalid_each(&at, names::dns1123_label(name.text()));
     }
-    let (matching, mismatching) = (term.field("matchLabelKeys"), term.field("mismatchLabelKeys"));
-    for keys in [&matching, &mismatching] {
-        if !keys.is_empty() && !selector.is_set() {
-            errors.forbidden(keys, NO_SELECTOR);
-            continue;
-        }
-        keys.items().for_each(|key| selectors::label_name(&key, errors));
-    }
-    let mismatched: BTreeSet<&str> = mismatching.items().map(|key| key.text()).collect();
-    for key in matching.items().filter(|key| mismatched.contains(key.text())) {
-        errors.invalid(&key, "exists in both matchLabelKeys and mismatchLabelKeys");
-    }
+    label_keys(term, errors);
     let topology = term.field("topologyKey");
     if topology.is_empty() {
         errors.required(&topology, "can not be empty");
@@ -157,7 +146,7 @@ pub(super) fn topology_spread(constraints: &At<'_>, errors: &mut Errors) {
         for policy in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
             errors.if_set_one_of(&constraint.field(policy), INCLUSION);
         }
-        spread_label_keys(constraint, errors);
+        label_keys(constraint, errors);
         selectors::label_selector(&constraint.field("labelSelector"), errors);
     }
 }
@@ -175,32 +164,29 @@ fn min_domains(constraint: &At<'_>, errors: &mut Errors) {
     }
 }
 
-fn spread_label_keys(constraint: &At<'_>, errors: &mut Errors) {
-    let keys = constraint.field("matchLabelKeys");
-    if keys.is_empty() {
-        return;
-    }
-    let selector = constraint.field("labelSelector");
-    if !selector.is_set() {
-        errors.forbidden(&keys, NO_SELECTOR);
-    }
-    for key in keys.items() {
-        selectors::label_name(&key, errors);
-        if selects_by_itself(&selector, key.text()) {
-            errors.invalid(&key, "exists in both matchLabelKeys and labelSelector");
+/// `matchLabelKeys` and `mismatchLabelKeys` of an affinity term or a spread constraint.
+fn label_keys(term: &At<'_>, errors: &mut Errors) {
+    let selector = term.field("labelSelector");
+    let (matching, mismatching) = (term.field("matchLabelKeys"), term.field("mismatchLabelKeys"));
+    for keys in [&matching, &mismatching] {
+        if selector.is_set() {
+            keys.items().for_each(|key| selectors::label_name(&key, errors));
+        } else if !keys.is_empty() {
+            errors.forbidden(keys, NO_SELECTOR);
         }
     }
-}
-
-/// Whether the selector names the key beyond the one requirement that the key itself has brought in.
-fn selects_by_itself(selector: &At<'_>, key: &str) -> bool {
-    let requirements = selector.field("matchExpressions");
-    let named = requirements.items().filter(|requirement| requirement.field("key").text() == key).count();
-    let brought = requirements.items().any(|requirement| {
-        let one_value = requirement.field("values").len() == 1;
-        requirement.field("key").text() == key && requirement.field("operator").text() == "In" && one_value
-    });
-    selector.field("matchLabels").key(key).is_set() || named > usize::from(brought)
+    // Each key has been merged into the selector once, so only a second mention is the writer's own.
+    let places: BTreeMap<&str, usize> = matching.items().map(|key| key.text()).zip(0..).collect();
+    let mut mentioned: BTreeSet<&str> = selector.field("matchLabels").entries().map(|(key, _)| key).collect();
+    for key in selector.field("matchExpressions").items().map(|expression| expression.field("key").text()) {
+        if let (false, Some(place)) = (mentioned.insert(key), places.get(key)) {
+            errors.invalid_value(&term.index(*place), key, "exists in both matchLabelKeys and labelSelector");
+        }
+    }
+    let mismatched: BTreeSet<&str> = mismatching.items().map(|key| key.text()).collect();
+    for key in matching.items().filter(|key| mismatched.contains(key.text())) {
+        errors.invalid(&key, "exists in both matchLabelKeys and mismatchLabelKeys");
+    }
 }
 
 /// While a pod is gated its required node affinity may only grow narrower.
@@ -210,11 +196,11 @@ pub(crate) fn only_narrowed(new: &At<'_>, old: &At<'_>, errors: &mut Errors) {
     let after: Vec<At<'_>> = required.items().collect();
     if !before.is_empty() && before.len() != after.len() {
         let detail = "no additions/deletions to non-empty NodeSelectorTerms list are allowed";
-        return errors.invalid(&required, detail);
+        return errors.invalid_as(&required, "[]core.NodeSelectorTerm", detail);
     }
     for (new, old) in after.iter().zip(&before) {
         if !only_additions(new, old) {
-            errors.invalid(new, "only additions are allowed (no mutations or deletions)");
+            errors.invalid_as(new, "core.NodeSelectorTerm", "only additions are allowed (no mutations or deletions)");
         }
     }
 }

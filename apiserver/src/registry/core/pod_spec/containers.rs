@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use quorate_api::validate as names;
 
 use super::super::super::rules::{At, Errors};
-use super::{Context, Owner, RESTART_POLICIES, env, mounts, probes, resources, security};
+use super::{Context, env, mounts, probes, resources, security};
 
+const RESTART_POLICIES: &[&str] = &["Always", "Never", "OnFailure"];
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
 pub(super) const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
 const MESSAGE_POLICIES: &[&str] = &["File", "FallbackToLogsOnError"];
@@ -17,8 +18,17 @@ const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
 const EXIT_CODE_OPERATORS: &[&str] = &["In", "NotIn"];
 /// What an ephemeral container may not have: it is for looking, not for serving.
-const NOT_FOR_EPHEMERAL: [&str; 7] =
-    ["ports", "resources", "resizePolicy", "livenessProbe", "readinessProbe", "startupProbe", "lifecycle"];
+const NOT_FOR_EPHEMERAL: [&str; 9] = [
+    "ports",
+    "resources",
+    "resizePolicy",
+    "restartPolicy",
+    "restartPolicyRules",
+    "livenessProbe",
+    "readinessProbe",
+    "startupProbe",
+    "lifecycle",
+];
 const ONLY_FOR_SIDECARS: [&str; 4] = ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"];
 
 pub(super) fn regular(spec: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
@@ -35,10 +45,10 @@ pub(super) fn regular(spec: &At<'_>, context: &Context<'_>, errors: &mut Errors)
         }
         probes::lifecycle(&container.field("lifecycle"), context, errors);
         probes::all(&container, context, errors);
-        restart_policy(&container, RESTART_POLICIES, errors);
+        restart_policy(&container, errors);
+        restart_rules(&container, errors);
     }
     host_ports(all.items(), errors);
-    pod_only(&all, context, errors);
 }
 
 pub(super) fn init(spec: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
@@ -46,13 +56,18 @@ pub(super) fn init(spec: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
     let mut taken: BTreeSet<&str> = names_of(&spec.field("containers"));
     for container in all.items() {
         common(&container, context, errors);
-        restart_policy(&container, RESTART_POLICIES, errors);
+        restart_policy(&container, errors);
+        if container.field("restartPolicy").is_set() {
+            restart_rules(&container, errors);
+        }
         let name = container.field("name");
-        if !name.is_empty() && !taken.insert(name.text()) {
+        if taken.contains(name.text()) {
             errors.duplicate(&name);
+        } else if !name.is_empty() {
+            taken.insert(name.text());
         }
         // They run one after another, so each has the host's ports to itself.
-        host_ports(std::iter::once(container.clone()), errors);
+        host_ports(std::iter::once(container.filed_under(&all.index(0))), errors);
         if is_sidecar(&container) {
             probes::lifecycle(&container.field("lifecycle"), context, errors);
             probes::all(&container, context, errors);
@@ -69,7 +84,6 @@ pub(super) fn init(spec: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
             }
         }
     }
-    pod_only(&all, context, errors);
 }
 
 pub(super) fn ephemeral(spec: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
@@ -87,8 +101,8 @@ pub(super) fn ephemeral(spec: &At<'_>, context: &Context<'_>, errors: &mut Error
         if !target.is_empty() && !others.contains(target.text()) {
             errors.not_found(&target);
         }
-        for field in NOT_FOR_EPHEMERAL.iter().map(|field| container.field(field)) {
-            if !field.is_empty() {
+        for (name, field) in NOT_FOR_EPHEMERAL.map(|name| (name, container.field(name))) {
+            if field.is_set() && (name != "resources" || !field.is_empty()) {
                 errors.forbidden(&field, "cannot be set for an Ephemeral Container");
             }
         }
@@ -103,7 +117,7 @@ pub(super) fn ephemeral(spec: &At<'_>, context: &Context<'_>, errors: &mut Error
 }
 
 /// Whether an init container keeps running beside the main ones.
-pub(super) fn is_sidecar(container: &At<'_>) -> bool {
+pub(crate) fn is_sidecar(container: &At<'_>) -> bool {
     container.field("restartPolicy").text() == "Always"
 }
 
@@ -172,24 +186,24 @@ fn host_ports<'a>(containers: impl Iterator<Item = At<'a>>, errors: &mut Errors)
     }
 }
 
-fn restart_policy(container: &At<'_>, known: &[&str], errors: &mut Errors) {
+fn restart_policy(container: &At<'_>, errors: &mut Errors) {
     let policy = container.field("restartPolicy");
-    errors.if_set_one_of(&policy, known);
-    let rules = container.field("restartPolicyRules");
-    if rules.is_empty() {
-        return;
-    }
-    if !policy.is_set() {
+    errors.if_set_one_of(&policy, RESTART_POLICIES);
+    if !policy.is_set() && !container.field("restartPolicyRules").is_empty() {
         errors.required(&policy, "must specify restartPolicy when restart rules are used");
     }
+}
+
+fn restart_rules(container: &At<'_>, errors: &mut Errors) {
+    let rules = container.field("restartPolicyRules");
     if rules.len() > MAX_RULES {
         errors.too_many(&rules, MAX_RULES);
     }
     for rule in rules.items() {
-        errors.need_one_of(&rule.field("action"), RULE_ACTIONS);
+        errors.one_of(&rule.field("action"), RULE_ACTIONS);
         let codes = rule.field("exitCodes");
         if codes.is_set() {
-            errors.need_one_of(&codes.field("operator"), EXIT_CODE_OPERATORS);
+            errors.one_of(&codes.field("operator"), EXIT_CODE_OPERATORS);
             if codes.field("values").len() > MAX_EXIT_CODES {
                 errors.too_many(&codes.field("values"), MAX_EXIT_CODES);
             }
@@ -215,15 +229,7 @@ fn resize_policy(policies: &At<'_>, context: &Context<'_>, errors: &mut Errors) 
     }
 }
 
-fn pod_only(all: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
-    if matches!(context.owner, Owner::Pod(_)) {
-        for container in all.items() {
-            image_whitespace(&container, errors);
-        }
-    }
-}
-
-pub(super) fn image_whitespace(container: &At<'_>, errors: &mut Errors) {
+pub(crate) fn image_whitespace(container: &At<'_>, errors: &mut Errors) {
     let image = container.field("image");
     if image.text().trim() != image.text() {
         errors.invalid(&image, "must not have leading or trailing whitespace");

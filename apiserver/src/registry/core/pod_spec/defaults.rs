@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 use super::super::super::defaulting::{
     default_number, default_text, default_value, each, ensure, remove, set, text, with,
 };
-use super::super::super::rules::At;
-use super::resources::{amount, container_requests, may_overcommit};
-use quorate_api::field::FieldPath;
+use super::super::persistent_volume_claim;
+use super::image::pull_policy;
+use super::resources::amount;
 
 const GRACE_SECONDS: i64 = 30;
 /// Octal 644.
@@ -26,6 +26,8 @@ pub(crate) fn spec(spec: &mut Value) {
     default_value(spec, "terminationGracePeriodSeconds", GRACE_SECONDS);
     service_account(spec);
     each(spec, "volumes", volume);
+    with(spec, "overhead", amounts);
+    with(spec, "resources", requirements);
     for list in CONTAINER_LISTS {
         each(spec, list, container);
     }
@@ -52,7 +54,7 @@ pub(crate) fn pod_only(spec: &mut Value) {
     for list in ["containers", "initContainers"] {
         each(spec, list, |container| with(container, "resources", requests_from_limits));
     }
-    pod_level_requests(spec);
+
     default_value(spec, "enableServiceLinks", true);
     if spec.get("hostNetwork").and_then(Value::as_bool) == Some(true) {
         for list in ["containers", "initContainers"] {
@@ -77,28 +79,6 @@ fn requests_from_limits(resources: &mut Value) {
     }
 }
 
-/// A pod with limits of its own requests what its containers do, and where they are silent what it may use.
-fn pod_level_requests(spec: &mut Value) {
-    let limits = spec.pointer("/resources/limits").and_then(Value::as_object).cloned().unwrap_or_default();
-    if limits.is_empty() {
-        return;
-    }
-    let wanted: Vec<(String, Quantity)> = container_requests(&At::with_path(Some(spec), FieldPath::root()))
-        .into_iter()
-        .filter(|(name, _)| matches!(*name, "cpu" | "memory") && may_overcommit(name))
-        .map(|(name, total)| (name.to_owned(), total))
-        .collect();
-    let Some(resources) = spec.get_mut("resources").and_then(Value::as_object_mut) else { return };
-    if let Some(requests) = ensure(resources, "requests").as_object_mut() {
-        for (name, total) in wanted {
-            requests.entry(name).or_insert_with(|| Value::from(total.to_string()));
-        }
-        for (name, limit) in limits {
-            requests.entry(name).or_insert(limit);
-        }
-    }
-}
-
 fn container(container: &mut Value) {
     if text(container, "imagePullPolicy").is_empty() {
         set(container, "imagePullPolicy", pull_policy(text(container, "image")));
@@ -106,11 +86,7 @@ fn container(container: &mut Value) {
     default_text(container, "terminationMessagePath", "/dev/termination-log");
     default_text(container, "terminationMessagePolicy", "File");
     default_value(container, "resources", json!({}));
-    with(container, "resources", |resources| {
-        for list in ["limits", "requests"] {
-            with(resources, list, amounts);
-        }
-    });
+    with(container, "resources", requirements);
     each(container, "ports", |port| default_text(port, "protocol", "TCP"));
     each(container, "env", |variable| {
         with(variable, "valueFrom", |from| {
@@ -122,22 +98,15 @@ fn container(container: &mut Value) {
     for name in PROBES {
         with(container, name, probe);
     }
+    // The feature gate of `stopSignal` is off, and upstream leaves no empty lifecycle behind.
+    if container["lifecycle"].as_object().is_some_and(|fields| fields.keys().eq(["stopSignal"])) {
+        remove(container, "lifecycle");
+    }
     with(container, "lifecycle", |lifecycle| {
         for hook in ["postStart", "preStop"] {
             with(lifecycle, hook, http_get);
         }
     });
-}
-
-/// Always for the moving tag `latest`, which is also what an image without tag and digest means.
-fn pull_policy(image: &str) -> &'static str {
-    let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
-    let last = name.rsplit('/').next().unwrap_or_default();
-    match last.split_once(':') {
-        Some((_, "latest")) => "Always",
-        None if digest.is_none() && !image.is_empty() => "Always",
-        Some(_) | None => "IfNotPresent",
-    }
 }
 
 fn probe(probe: &mut Value) {
@@ -156,13 +125,23 @@ fn http_get(handler: &mut Value) {
     });
 }
 
+pub(crate) fn requirements(resources: &mut Value) {
+    amounts_in(resources, &["limits", "requests"]);
+}
+
+pub(crate) fn amounts_in(of: &mut Value, lists: &[&str]) {
+    for list in lists {
+        with(of, list, amounts);
+    }
+}
+
 /// Amounts below a thousandth are rounded up to it.
 pub(crate) fn amounts(list: &mut Value) {
     for value in list.as_object_mut().into_iter().flat_map(Map::values_mut) {
         let Some(exact) = amount(value) else { continue };
         let milli = exact.milli_value();
         let rounded = Quantity::from_milli(milli, exact.format());
-        if milli != i64::MAX && rounded != exact {
+        if !matches!(milli, i64::MIN | i64::MAX) && rounded != exact {
             *value = Value::from(rounded.to_string());
         }
     }
@@ -186,7 +165,9 @@ fn volume(volume: &mut Value) {
     });
     with(volume, "ephemeral", |ephemeral| {
         with(ephemeral, "volumeClaimTemplate", |template| {
-            with(template, "spec", |spec| default_value(spec, "volumeMode", "Filesystem"));
+            if let Some(fields) = template.as_object_mut() {
+                persistent_volume_claim::default_spec(ensure(fields, "spec"));
+            }
         });
     });
     volume_source(volume);

@@ -5,6 +5,9 @@ use quorate_api::validate as names;
 use super::super::super::formats;
 use super::super::super::rules::{At, Errors};
 
+const BAD_SEARCH: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or \
+    '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is \
+    '_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*')";
 const MAX_NAMESERVERS: usize = 3;
 const MAX_SEARCHES: usize = 32;
 const MAX_SEARCH_CHARACTERS: usize = 2048;
@@ -47,7 +50,7 @@ fn searches(all: &At<'_>, errors: &mut Errors) {
     }
     for search in all.items().filter(|search| search.text() != ".") {
         let domain = search.text().strip_suffix('.').unwrap_or(search.text());
-        for message in formats::dns_subdomain_with_underscore(domain) {
+        for message in search_domain(domain) {
             errors.invalid_value(&search, domain, message);
         }
     }
@@ -61,4 +64,12 @@ pub(super) fn host_aliases(aliases: &At<'_>, errors: &mut Errors) {
             errors.invalid_each(&hostname, names::dns1123_subdomain(hostname.text()));
         }
     }
+}
+
+/// A subdomain whose labels may have underscores, also as their first character.
+fn search_domain(text: &str) -> Vec<String> {
+    let longest = names::DNS1123_SUBDOMAIN_MAX_LENGTH;
+    let long = (text.len() > longest).then(|| format!("must be no more than {longest} characters"));
+    let fits = text.split('.').all(|label| super::security::is_word(label.strip_prefix('_').unwrap_or(label)));
+    long.into_iter().chain((!fits).then(|| BAD_SEARCH.to_owned())).collect()
 }

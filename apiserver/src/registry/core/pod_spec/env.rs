@@ -1,5 +1,8 @@
 //! Environment variables and where their values come from.
 
+use std::collections::BTreeMap;
+
+use quorate_api::field::FieldError;
 use quorate_api::quantity::Quantity;
 use quorate_api::validate as names;
 
@@ -102,13 +105,15 @@ fn file_key(at: &At<'_>, errors: &mut Errors) {
 
 /// Files that variables come from are in volumes that the pod's containers fill themselves.
 pub(super) fn file_volumes(spec: &At<'_>, errors: &mut Errors) {
+    let volumes: BTreeMap<&str, At<'_>> =
+        spec.field("volumes").items().map(|volume| (volume.field("name").text(), volume)).collect();
     for variable in all_containers(spec).flat_map(|container| container.field("env").items().collect::<Vec<_>>()) {
         let file = variable.field("valueFrom").field("fileKeyRef");
         if !file.is_set() {
             continue;
         }
         let name = file.field("volumeName");
-        match spec.field("volumes").items().find(|volume| volume.field("name").text() == name.text()) {
+        match volumes.get(name.text()) {
             None => errors.not_found(&name),
             Some(volume) if !volume.field("emptyDir").is_set() => {
                 errors.invalid(&name, "referenced volume must be of type emptyDir");
@@ -134,19 +139,23 @@ pub(super) fn field_selector(at: &At<'_>, shown: &[&str], errors: &mut Errors) {
     }
     let path = at.field("fieldPath");
     let (field, subscript) = split_subscript(path.text());
+    let field = if field == "spec.host" { "spec.nodeName" } else { field };
     if at.field("apiVersion").text() != "v1" {
         let version = at.field("apiVersion").text();
         errors.invalid(&path, format!("error converting fieldPath: unsupported pod version: {version}"));
-    } else if !KNOWN_FIELDS.contains(&field) {
+    } else if subscript.is_none() && !KNOWN_FIELDS.contains(&field) {
         errors.invalid(&path, format!("error converting fieldPath: field label not supported: {}", path.text()));
     } else if let Some(key) = subscript {
         match field {
             "metadata.annotations" => subscript_key(at, &key.to_lowercase(), errors),
             "metadata.labels" => subscript_key(at, key, errors),
-            _ => errors.invalid_value(at, field, "does not support subscript"),
+            _ => errors.invalid(
+                &path,
+                format!("error converting fieldPath: field label does not support subscript: {}", path.text()),
+            ),
         }
     } else if !shown.contains(&field) {
-        errors.not_supported(&path, shown);
+        errors.push(FieldError::not_supported(path.path(), field, shown));
     }
 }
 
@@ -185,7 +194,7 @@ fn divisor(at: &At<'_>, resource: &str, errors: &mut Errors) {
     if amount.is_zero() {
         return;
     }
-    let kind = resource.split_once('.').map_or("", |(_, kind)| kind);
+    let kind = resource.strip_prefix("limits.").or(resource.strip_prefix("requests.")).unwrap_or_default();
     let (allowed, subject) = match kind {
         "cpu" => (CPU_DIVISORS, "1m and 1 are supported with the cpu resource"),
         "memory" => (BYTE_DIVISORS, "memory"),

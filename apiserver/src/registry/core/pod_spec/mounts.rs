@@ -1,6 +1,6 @@
 //! Where a container mounts the pod's volumes, as file systems and as block devices.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
@@ -13,7 +13,7 @@ const BLOCK_SOURCES: [&str; 2] = ["persistentVolumeClaim", "ephemeral"];
 
 pub(super) fn mounts(container: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
     let all = container.field("volumeMounts");
-    let devices: Vec<At<'_>> = container.field("volumeDevices").items().collect();
+    let (device_names, device_paths) = names_and_paths(&container.field("volumeDevices"), "devicePath");
     let mut taken = BTreeSet::new();
     for mount in all.items() {
         let name = mount.field("name");
@@ -27,10 +27,10 @@ pub(super) fn mounts(container: &At<'_>, context: &Context<'_>, errors: &mut Err
         if !taken.insert(path.text()) {
             errors.invalid(&path, "must be unique");
         }
-        if devices.iter().any(|device| device.field("name").text() == name.text()) {
+        if device_names.contains(name.text()) {
             errors.invalid(&name, "must not already exist in volumeDevices");
         }
-        if devices.iter().any(|device| device.field("devicePath").text() == path.text()) {
+        if device_paths.contains(path.text()) {
             errors.invalid(&path, "must not already exist as a path in volumeDevices");
         }
         sub_path(&all, &mount, errors);
@@ -74,7 +74,7 @@ fn recursive_read_only(all: &At<'_>, mount: &At<'_>, errors: &mut Errors) {
             if !mount.field("readOnly").truth() {
                 errors.forbidden(&at, "may only be specified when readOnly is true");
             }
-            if !matches!(mount.field("mountPropagation").text(), "" | "None") {
+            if mount.field("mountPropagation").value().is_some_and(|mode| mode != "None") {
                 errors.forbidden(&at, "may only be specified when mountPropagation is None or not specified");
             }
         }
@@ -83,7 +83,7 @@ fn recursive_read_only(all: &At<'_>, mount: &At<'_>, errors: &mut Errors) {
 }
 
 pub(super) fn devices(container: &At<'_>, context: &Context<'_>, errors: &mut Errors) {
-    let mounts: Vec<At<'_>> = container.field("volumeMounts").items().collect();
+    let (mount_names, mount_paths) = names_and_paths(&container.field("volumeMounts"), "mountPath");
     let (mut names, mut device_paths) = (BTreeSet::new(), BTreeSet::new());
     for device in container.field("volumeDevices").items() {
         let (name, path) = (device.field("name"), device.field("devicePath"));
@@ -106,10 +106,10 @@ pub(super) fn devices(container: &At<'_>, context: &Context<'_>, errors: &mut Er
         } else {
             device_paths.insert(path.text());
         }
-        if mounts.iter().any(|mount| mount.field("name").text() == name.text()) {
+        if mount_names.contains(name.text()) {
             errors.invalid(&name, "must not already exist in volumeMounts");
         }
-        if mounts.iter().any(|mount| mount.field("mountPath").text() == path.text()) {
+        if mount_paths.contains(path.text()) {
             errors.invalid(&path, "must not already exist as a path in volumeMounts");
         }
         if !name.is_empty() {
@@ -120,4 +120,10 @@ pub(super) fn devices(container: &At<'_>, context: &Context<'_>, errors: &mut Er
 
 fn can_be_block(volume: &Value) -> bool {
     BLOCK_SOURCES.iter().any(|source| volume.get(source).is_some_and(|source| !source.is_null()))
+}
+
+/// Of a volume that is used several times only the last path counts, as upstream has it.
+fn names_and_paths<'a>(uses: &At<'a>, path: &str) -> (BTreeSet<&'a str>, BTreeSet<&'a str>) {
+    let by_name: BTreeMap<_, _> = uses.items().map(|one| (one.field("name").text(), one.field(path).text())).collect();
+    by_name.into_iter().unzip()
 }

@@ -24,7 +24,7 @@ pub(super) fn has_backsteps(path: &str) -> bool {
 pub(super) fn local_unreserved(at: &At<'_>, errors: &mut Errors) {
     descending(at, errors);
     let path = at.text();
-    if path.starts_with("..") && !has_backsteps(path) {
+    if path.starts_with("..") && !path.starts_with("../") {
         errors.invalid(at, "must not start with '..'");
     }
 }

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::validate as names;
-use serde_json::Value;
-
 use super::super::super::rules::{At, Errors};
-use super::super::super::selectors;
+use super::super::super::{certificates, selectors};
 use super::{env, paths};
 
 const MIN_TOKEN_SECONDS: i64 = 10 * 60;
 const MAX_TOKEN_SECONDS: i64 = 1 << 32;
 const SAME_PATH: &str = "conflicting duplicate paths";
-const KEY_TYPES: &[&str] = &["ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519", "RSA3072", "RSA4096"];
+const KEY_TYPES: &[&str] = &["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
+const MIN_CERTIFICATE_SECONDS: i64 = 3600;
+const MAX_CERTIFICATE_SECONDS: i64 = 91 * 24 * 3600;
+/// For signers under `kubernetes.io`.
+const MAX_OWN_CERTIFICATE_SECONDS: i64 = 24 * 3600;
 
 pub(super) fn downward_api(at: &At<'_>, errors: &mut Errors) {
     paths::file_mode(&at.field("defaultMode"), errors);
@@ -112,23 +113,27 @@ fn token<'a>(at: &At<'a>, volume: &At<'a>, _taken: &mut BTreeSet<&'a str>, error
 fn trust_bundle<'a>(at: &At<'a>, volume: &At<'a>, taken: &mut BTreeSet<&'a str>, errors: &mut Errors) {
     let (name, signer) = (at.field("name"), at.field("signerName"));
     match (name.is_set(), signer.is_set()) {
-        (true, true) => errors.invalid(at, "only one of name and signerName may be used"),
+        (true, true) => {
+            errors.invalid_as(at, "core.ClusterTrustBundleProjection", "only one of name and signerName may be used")
+        }
         (true, false) => {
             if name.is_empty() {
                 errors.required(&name, "must be a valid object name");
             }
-            for message in names::name_is_dns_subdomain(name.text().rsplit(':').next().unwrap_or_default(), false) {
+            let signer = name.text().rsplit_once(':').map_or_else(String::new, |(signer, _)| signer.replace(':', "/"));
+            for message in certificates::bundle_name(&signer, name.text(), false) {
                 errors.invalid(&name, format!("not a valid clustertrustbundlename: {message}"));
             }
             if at.field("labelSelector").is_set() {
                 let detail = "labelSelector must be unset if name is specified";
-                errors.invalid(&at.field("labelSelector"), detail);
+                errors.invalid_as(&at.field("labelSelector"), "meta.LabelSelector", detail);
             }
         }
         (false, true) => {
             if signer.is_empty() {
                 errors.required(&signer, "must be a valid signer name");
             }
+            certificates::signer_name(&signer, errors);
             selectors::label_selector(&at.field("labelSelector"), errors);
         }
         (false, false) => errors.required(at, "either name or signerName must be specified"),
@@ -136,17 +141,31 @@ fn trust_bundle<'a>(at: &At<'a>, volume: &At<'a>, taken: &mut BTreeSet<&'a str>,
     let path = at.field("path");
     errors.need(&path);
     paths::local_unreserved(&path, errors);
-    take_path(path.text(), volume, taken, errors);
+    if !taken.insert(path.text()) {
+        errors.invalid_value(volume, path.text(), SAME_PATH);
+    }
 }
 
 fn certificate<'a>(at: &At<'a>, volume: &At<'a>, taken: &mut BTreeSet<&'a str>, errors: &mut Errors) {
-    errors.need(&at.field("signerName"));
+    let signer = at.field("signerName");
+    certificates::signer_name(&signer, errors);
+    certificates::user_annotations(&at.field("userAnnotations"), errors);
     errors.one_of(&at.field("keyType"), KEY_TYPES);
-    for field in ["credentialBundlePath", "keyPath", "certificateChainPath"] {
-        let path = at.field(field);
-        if path.value().is_some_and(Value::is_string) {
-            paths::local_unreserved(&path, errors);
-            take_path(path.text(), volume, taken, errors);
-        }
+    let seconds = at.field("maxExpirationSeconds");
+    let domain = format!(".{}", signer.text().split('/').next().unwrap_or_default());
+    let longest =
+        if domain.ends_with(".kubernetes.io") { MAX_OWN_CERTIFICATE_SECONDS } else { MAX_CERTIFICATE_SECONDS };
+    if seconds.is_set() && seconds.number() < MIN_CERTIFICATE_SECONDS {
+        errors.invalid(&seconds, format!("if provided, maxExpirationSeconds must be >= {MIN_CERTIFICATE_SECONDS}"));
+    } else if seconds.number() > longest {
+        errors.invalid(&seconds, format!("if provided, maxExpirationSeconds must be <= {longest}"));
+    }
+    let files = ["credentialBundlePath", "keyPath", "certificateChainPath"].map(|field| at.field(field));
+    for path in &files {
+        paths::local_unreserved(path, errors);
+        take_path(path.text(), volume, taken, errors);
+    }
+    if files.iter().all(At::is_empty) {
+        errors.required(at, "specify at least one of credentialBundlePath, keyPath, and certificateChainPath");
     }
 }

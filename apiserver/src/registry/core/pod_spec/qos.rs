@@ -1,57 +1,32 @@
 //! The quality-of-service class, from what the containers request and may use.
 
-use std::collections::BTreeMap;
-
 use quorate_api::quantity::Quantity;
 use serde_json::Value;
 
+use super::pod_resources::is_supported;
 use super::resources::amount;
 
 const COUNTED: [&str; 2] = ["cpu", "memory"];
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub(crate) fn class(spec: &Value) -> &'static str {
-    let pod_level = spec
-        .get("resources")
-        .filter(|resources| ["requests", "limits"].iter().any(|list| !amounts(resources, list).is_empty()));
-    let owners: Vec<&Value> = match pod_level {
-        Some(resources) => vec![resources],
-        None => ["containers", "initContainers"]
-            .iter()
-            .flat_map(|list| spec.get(list).and_then(Value::as_array).into_iter().flatten())
-            .map(|container| container.get("resources").unwrap_or(&Value::Null))
-            .collect(),
+    let own = &spec["resources"];
+    let mut named = ["requests", "limits"].into_iter().filter_map(|list| own[list].as_object()).flatten();
+    let owners: Vec<&Value> = if named.any(|(name, _)| is_supported(name)) {
+        vec![own]
+    } else {
+        let lists = ["containers", "initContainers"].into_iter().filter_map(|list| spec[list].as_array());
+        lists.flatten().map(|container| &container["resources"]).collect()
     };
-    let mut requests = BTreeMap::new();
-    let mut limits = BTreeMap::new();
-    let mut all_limited = true;
-    for owner in owners {
-        let own_limits = amounts(owner, "limits");
-        all_limited &= own_limits.len() == COUNTED.len();
-        add(&mut requests, amounts(owner, "requests"));
-        add(&mut limits, own_limits);
-    }
-    if requests.is_empty() && limits.is_empty() {
-        return "BestEffort";
-    }
-    let guaranteed = all_limited && requests.iter().all(|(name, wanted)| limits.get(name) == Some(wanted));
-    if guaranteed && requests.len() == limits.len() { "Guaranteed" } else { "Burstable" }
+    let classes = owners.into_iter().flat_map(|resources| COUNTED.map(|name| class_by(resources, name)));
+    classes.reduce(|one, other| if one == other { one } else { "Burstable" }).unwrap_or("BestEffort")
 }
 
-/// The positive amounts that count.
-fn amounts<'a>(resources: &'a Value, list: &str) -> BTreeMap<&'a str, Quantity> {
-    let entries = resources.get(list).and_then(Value::as_object).into_iter().flatten();
-    entries
-        .filter(|(name, _)| COUNTED.contains(&name.as_str()))
-        .filter_map(|(name, value)| Some((name.as_str(), amount(value)?)))
-        .filter(|(_, amount)| *amount > Quantity::zero())
-        .collect()
-}
-
-fn add<'a>(total: &mut BTreeMap<&'a str, Quantity>, more: BTreeMap<&'a str, Quantity>) {
-    for (name, amount) in more {
-        let sum = total.remove(name).unwrap_or_else(Quantity::zero).saturating_add(&amount);
-        total.insert(name, sum);
+fn class_by(resources: &Value, name: &str) -> &'static str {
+    match ["requests", "limits"].map(|list| amount(&resources[list][name]).unwrap_or_else(Quantity::zero)) {
+        [request, limit] if request != limit => "Burstable",
+        [request, _] if request.is_zero() => "BestEffort",
+        _ => "Guaranteed",
     }
 }
 

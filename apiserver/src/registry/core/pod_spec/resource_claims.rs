@@ -5,14 +5,19 @@ use std::collections::BTreeSet;
 use quorate_api::validate as names_of_objects;
 
 use super::super::super::rules::{At, Errors};
+use super::Owner;
 
 pub(super) fn names<'a>(claims: &At<'a>) -> BTreeSet<&'a str> {
     claims.items().map(|claim| claim.field("name").text()).filter(|name| !name.is_empty()).collect()
 }
 
-pub(super) fn validate(claims: &At<'_>, errors: &mut Errors) {
+pub(super) fn validate(claims: &At<'_>, owner: Owner<'_>, errors: &mut Errors) {
     let mut taken = BTreeSet::new();
     for claim in claims.items() {
+        if matches!(owner, Owner::Pod { mirror: true, .. }) {
+            errors.forbidden(&At::nowhere(), "static pods do not support resource claims");
+            continue;
+        }
         let name = claim.field("name");
         if errors.need(&name) {
             if taken.insert(name.text()) {
@@ -29,10 +34,18 @@ fn source(claim: &At<'_>, errors: &mut Errors) {
     let (existing, template) = (claim.field("resourceClaimName"), claim.field("resourceClaimTemplateName"));
     match (existing.is_set(), template.is_set()) {
         (true, true) => {
-            errors.invalid(claim, "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified");
+            errors.invalid_as(
+                claim,
+                "core.PodResourceClaim",
+                "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified",
+            );
         }
         (false, false) => {
-            errors.invalid(claim, "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`");
+            errors.invalid_as(
+                claim,
+                "core.PodResourceClaim",
+                "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`",
+            );
         }
         (true, false) | (false, true) => {}
     }

@@ -7,8 +7,6 @@ use quorate_api::validate as names;
 use serde_json::Value;
 
 use super::super::super::rules::{At, Errors, NEGATIVE};
-use super::containers::is_sidecar;
-use super::resource_claims;
 
 pub(crate) const HUGE_PAGES: &str = "hugepages-";
 const NATIVE_DOMAIN: &str = "kubernetes.io/";
@@ -36,7 +34,6 @@ const STANDARD: &[&str] = &[
     "services.loadbalancers",
 ];
 const FOR_CONTAINERS: &[&str] = &["cpu", "memory", "ephemeral-storage"];
-const FOR_PODS: &[&str] = &["cpu", "hugepages-", "memory"];
 const WHOLE: &[&str] = &[
     "pods",
     "services",
@@ -71,14 +68,18 @@ pub(super) fn requirements(at: &At<'_>, claims: &BTreeSet<&str>, errors: &mut Er
 
 type NameRule = fn(&str, &At<'_>, &mut Errors);
 
-fn requests_and_limits(at: &At<'_>, name_rule: NameRule, errors: &mut Errors) {
+pub(super) fn requests_and_limits(at: &At<'_>, name_rule: NameRule, errors: &mut Errors) {
     let (limits, requests) = (at.field("limits"), at.field("requests"));
     for (name, limit) in limits.entries() {
-        entry(name, &limit, name_rule, errors);
+        name_rule(name, &limit, errors);
+        resource_amount(name, &limit, errors);
+        whole_pages(name, &limit, errors);
     }
     for (name, request) in requests.entries() {
-        entry(name, &request, name_rule, errors);
+        name_rule(name, &request, errors);
+        resource_amount(name, &request, errors);
         against_limit(name, &request, &requests, &limits, errors);
+        whole_pages(name, &request, errors);
     }
     let names: Vec<&str> = limits.entries().chain(requests.entries()).map(|(name, _)| name).collect();
     let has_huge_pages = names.iter().any(|name| name.starts_with(HUGE_PAGES));
@@ -87,12 +88,10 @@ fn requests_and_limits(at: &At<'_>, name_rule: NameRule, errors: &mut Errors) {
     }
 }
 
-fn entry(name: &str, at: &At<'_>, name_rule: NameRule, errors: &mut Errors) {
-    name_rule(name, at, errors);
-    resource_amount(name, at, errors);
+fn whole_pages(name: &str, at: &At<'_>, errors: &mut Errors) {
     if let (Some(page), Some(total)) = (name.strip_prefix(HUGE_PAGES), quantity(at)) {
-        let page = page.parse::<Quantity>().map_or(0, |size| size.value());
-        if page == 0 || total.value() % page != 0 {
+        let page = page.parse::<Quantity>().ok().filter(|size| !is_fraction(size)).map_or(0, |size| size.value());
+        if page <= 0 || total.value() % page != 0 {
             errors.invalid_value(at, total.to_string(), format!("{total} is not positive integer multiple of {name}"));
         }
     }
@@ -120,7 +119,7 @@ pub(crate) fn resource_amount(name: &str, at: &At<'_>, errors: &mut Errors) {
     if amount.is_negative() {
         errors.invalid_value(at, amount.to_string(), NEGATIVE);
     }
-    if (WHOLE.contains(&name) || is_extended(name)) && amount.milli_value() % 1000 != 0 {
+    if (WHOLE.contains(&name) || is_extended(name)) && is_fraction(&amount) {
         errors.invalid_value(at, amount.to_string(), NOT_WHOLE);
     }
 }
@@ -148,20 +147,12 @@ pub(crate) fn container_resource_name(name: &str, at: &At<'_>, errors: &mut Erro
     }
 }
 
-fn pod_resource_name(name: &str, at: &At<'_>, errors: &mut Errors) {
-    let known = matches!(name, "cpu" | "memory") || name.starts_with(HUGE_PAGES);
-    if resource_name(name, at, errors) && !known {
-        let named = serde_json::json!(name);
-        errors.not_supported(&At::with_path(Some(&named), at.path().clone()), FOR_PODS);
-    }
-}
-
-fn is_standard(name: &str) -> bool {
+pub(crate) fn is_standard(name: &str) -> bool {
     STANDARD.contains(&name) || name.starts_with(HUGE_PAGES) || name.starts_with("requests.hugepages-")
 }
 
 /// Without a domain, or within the project's own.
-fn is_native(name: &str) -> bool {
+pub(crate) fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains(NATIVE_DOMAIN)
 }
 
@@ -175,7 +166,7 @@ pub(crate) fn may_overcommit(name: &str) -> bool {
     is_native(name) && !name.starts_with(HUGE_PAGES)
 }
 
-fn claim_names(claims: &At<'_>, known: &BTreeSet<&str>, errors: &mut Errors) {
+pub(super) fn claim_names(claims: &At<'_>, known: &BTreeSet<&str>, errors: &mut Errors) {
     let mut taken: BTreeSet<String> = BTreeSet::new();
     for claim in claims.items() {
         let (name, request) = (claim.field("name").text(), claim.field("request"));
@@ -184,7 +175,7 @@ fn claim_names(claims: &At<'_>, known: &BTreeSet<&str>, errors: &mut Errors) {
             continue;
         }
         let key = if request.is_empty() { name.to_owned() } else { format!("{name}/{}", request.text()) };
-        if !request.is_empty() {
+        if !request.is_empty() && !taken.contains(name) {
             errors.invalid_each(&request, names::dns1123_label(request.text()));
         }
         let whole_taken = taken.contains(name);
@@ -200,71 +191,13 @@ fn claim_names(claims: &At<'_>, known: &BTreeSet<&str>, errors: &mut Errors) {
     }
 }
 
-/// Resources of the pod as a whole: they bound those of its containers.
-pub(super) fn pod_level(spec: &At<'_>, errors: &mut Errors) {
-    let at = spec.field("resources");
-    if !at.is_set() {
-        return;
-    }
-    if at.field("claims").is_set() {
-        errors.forbidden(&at.field("claims"), "claims may not be set for Resources at pod-level");
-    }
-    requests_and_limits(&at, pod_resource_name, errors);
-    claim_names(&at.field("claims"), &resource_claims::names(&spec.field("resourceClaims")), errors);
-    for (name, total) in container_requests(spec) {
-        let whole = at.field("requests").key(name);
-        let pod = quantity(&whole).unwrap_or_else(Quantity::zero);
-        if total > pod {
-            let detail = format!("must be greater than or equal to aggregate container requests of {total}");
-            errors.invalid_value(&whole, pod.to_string(), detail);
-        }
-    }
-    for (index, container) in spec.field("containers").items().enumerate() {
-        for (name, limit) in container.field("resources").field("limits").entries() {
-            let (Some(limit), Some(pod)) = (quantity(&limit), quantity(&at.field("limits").key(name))) else {
-                continue;
-            };
-            if limit > pod {
-                let at = at.field("containers").index(index).key(name).field("limits");
-                errors.invalid_value(
-                    &at,
-                    limit.to_string(),
-                    format!("must be less than or equal to pod limits of {pod}"),
-                );
-            }
-        }
-    }
-}
-
-/// What the containers ask for together: the sum of those that run together, or the largest that runs before them.
-pub(crate) fn container_requests<'a>(spec: &At<'a>) -> Vec<(&'a str, Quantity)> {
-    let requests_of = |container: &At<'a>| container.field("resources").field("requests");
-    let all = || spec.field("containers").items().chain(spec.field("initContainers").items());
-    let names: BTreeSet<&str> = all().flat_map(|c| requests_of(&c).entries().map(|(name, _)| name)).collect();
-    let of =
-        |container: &At<'a>, name: &str| quantity(&requests_of(container).key(name)).unwrap_or_else(Quantity::zero);
-    let effective = |name: &'a str| {
-        let mut running = Quantity::zero();
-        let mut starting = Quantity::zero();
-        for container in spec.field("initContainers").items() {
-            let own = of(&container, name);
-            if is_sidecar(&container) {
-                running = running.saturating_add(&own);
-                starting = starting.max(running.clone());
-            } else {
-                starting = starting.max(running.saturating_add(&own));
-            }
-        }
-        for container in spec.field("containers").items() {
-            running = running.saturating_add(&of(&container, name));
-        }
-        (name, running.max(starting))
-    };
-    names.into_iter().map(effective).collect()
-}
-
 pub(crate) fn overhead(at: &At<'_>, errors: &mut Errors) {
-    for (name, amount) in at.entries() {
-        entry(name, &amount.filed_under(&at.field("limits").key(name)), container_resource_name, errors);
+    if let Some(amounts) = at.value() {
+        let as_limits = serde_json::json!({"limits": amounts});
+        requests_and_limits(&At::with_path(Some(&as_limits), at.path().clone()), container_resource_name, errors);
     }
+}
+
+pub(crate) fn is_fraction(amount: &Quantity) -> bool {
+    amount.milli_value() % 1000 != 0
 }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use quorate_api::field::FieldError;
 use quorate_api::validate as names;
 use serde_json::Value;
 
+use super::super::super::printed::printed;
 use super::super::super::rules::{At, Errors};
 use super::super::super::selectors;
 
@@ -13,7 +15,7 @@ const OPERATORS: &[&str] = &["Equal", "Exists"];
 const TAINT_TWICE: &str = "taints must be unique by key and effect pair";
 const TOLERATION_CHANGED: &str = "existing toleration can not be modified except its tolerationSeconds";
 
-pub(super) fn tolerations(all: &At<'_>, errors: &mut Errors) {
+pub(crate) fn tolerations(all: &At<'_>, errors: &mut Errors) {
     for toleration in all.items() {
         let (key, operator) = (toleration.field("key"), toleration.field("operator"));
         let (value, effect) = (toleration.field("value"), toleration.field("effect"));
@@ -41,6 +43,8 @@ pub(super) fn tolerations(all: &At<'_>, errors: &mut Errors) {
                 errors.invalid_value(&operator, value.text(), "value must be empty when `operator` is 'Exists'");
             }
             "Exists" => {}
+            // Their feature gate is off, yet upstream lists them.
+            "Lt" | "Gt" => errors.not_supported(&operator, &["Equal", "Exists", "Lt", "Gt"]),
             _ => errors.not_supported(&operator, OPERATORS),
         }
         if !effect.is_empty() {
@@ -107,7 +111,8 @@ pub(crate) fn taints(all: &At<'_>, errors: &mut Errors) {
         }
         errors.need_one_of(&effect, EFFECTS);
         if !taken.insert((key.text(), effect.text())) {
-            errors.duplicate_because(&taint, TAINT_TWICE);
+            let shown = format!("{}: {TAINT_TWICE}", printed("core.Taint", taint.value()));
+            errors.push(FieldError::duplicate(taint.path(), Value::Null).showing(shown));
         }
     }
 }

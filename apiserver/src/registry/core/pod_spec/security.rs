@@ -12,8 +12,10 @@ const FS_GROUP_CHANGES: &[&str] = &["Always", "OnRootMismatch"];
 const SUPPLEMENTAL_GROUPS: &[&str] = &["Merge", "Strict"];
 const SELINUX_CHANGES: &[&str] = &["MountOption", "Recursive"];
 const PROC_MOUNTS: &[&str] = &["Default", "Unmasked"];
+const IPC_SYSCTLS: &[&str] =
+    &["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];
 const MAX_SYSCTL: usize = 253;
-const MAX_APP_ARMOR_PATH: usize = 4095;
+pub(super) const MAX_APP_ARMOR_PATH: usize = 4095;
 const SYSCTL_PATTERN: &str = "^([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?$";
 const WITHOUT_HOST_USERS: &str = "when `hostUsers` is false";
 
@@ -25,11 +27,7 @@ pub(super) fn pod(spec: &At<'_>, errors: &mut Errors) {
     for group in at.field("supplementalGroups").items() {
         unix_id(&group, errors);
     }
-    let shared = spec.field("shareProcessNamespace");
-    if shared.truth() && spec.field("hostPID").truth() {
-        let detail = "ShareProcessNamespace and HostPID cannot both be enabled";
-        errors.invalid(&shared.filed_under(&at.field("shareProcessNamespace")), detail);
-    }
+
     sysctls(spec, &at.field("sysctls"), errors);
     errors.if_set_one_of(&at.field("fsGroupChangePolicy"), FS_GROUP_CHANGES);
     seccomp(&at.field("seccompProfile"), errors);
@@ -37,6 +35,10 @@ pub(super) fn pod(spec: &At<'_>, errors: &mut Errors) {
     app_armor(&at.field("appArmorProfile"), errors);
     errors.if_set_one_of(&at.field("supplementalGroupsPolicy"), SUPPLEMENTAL_GROUPS);
     errors.if_set_one_of(&at.field("seLinuxChangePolicy"), SELINUX_CHANGES);
+    let shared = spec.field("shareProcessNamespace");
+    if shared.truth() && spec.field("hostPID").truth() {
+        errors.invalid(&shared, "ShareProcessNamespace and HostPID cannot both be enabled");
+    }
 }
 
 fn unix_id(at: &At<'_>, errors: &mut Errors) {
@@ -68,10 +70,13 @@ fn sysctls(spec: &At<'_>, all: &At<'_>, errors: &mut Errors) {
 }
 
 fn is_sysctl(name: &str) -> bool {
-    let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_';
-    let outer = |b: Option<&u8>| b.is_some_and(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
-    let segment = |s: &str| s.bytes().all(inner) && outer(s.as_bytes().first()) && outer(s.as_bytes().last());
-    name.len() <= MAX_SYSCTL && name.split(['.', '/']).all(segment)
+    name.len() <= MAX_SYSCTL && name.split(['.', '/']).all(is_word)
+}
+
+/// Small letters and digits, with dashes and underscores between them.
+pub(super) fn is_word(text: &str) -> bool {
+    let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    text.starts_with(plain) && text.ends_with(plain) && text.chars().all(|c| plain(c) || matches!(c, '-' | '_'))
 }
 
 fn is_network_sysctl(name: &str) -> bool {
@@ -80,7 +85,7 @@ fn is_network_sysctl(name: &str) -> bool {
 
 fn is_ipc_sysctl(name: &str) -> bool {
     let name = name.replace('/', ".");
-    name == "kernel.sem" || ["kernel.shm", "kernel.msg", "fs.mqueue."].iter().any(|prefix| name.starts_with(prefix))
+    name.starts_with("fs.mqueue.") || name.strip_prefix("kernel.").is_some_and(|rest| IPC_SYSCTLS.contains(&rest))
 }
 
 fn seccomp(at: &At<'_>, errors: &mut Errors) {
@@ -95,7 +100,11 @@ fn seccomp(at: &At<'_>, errors: &mut Errors) {
     match (kind.text(), path.is_set()) {
         ("Localhost", false) => errors.required(&path, "must be set when seccomp type is Localhost"),
         ("Localhost", true) => paths::descending(&path, errors),
-        (_, true) => errors.invalid(&at.filed_under(&path), "can only be set when seccomp type is Localhost"),
+        (_, true) => errors.invalid_as(
+            &at.filed_under(&path),
+            "core.SeccompProfile",
+            "can only be set when seccomp type is Localhost",
+        ),
         (_, false) => {}
     }
 }
@@ -149,12 +158,16 @@ pub(super) fn container(at: &At<'_>, context: &Context<'_>, errors: &mut Errors)
 /// What would escalate all the same.
 fn escalation(at: &At<'_>, errors: &mut Errors) {
     if at.field("privileged").truth() {
-        errors.invalid(at, "cannot set `allowPrivilegeEscalation` to false and `privileged` to true");
+        errors.invalid_as(
+            at,
+            "core.SecurityContext",
+            "cannot set `allowPrivilegeEscalation` to false and `privileged` to true",
+        );
     }
     for capability in at.field("capabilities").field("add").items() {
         if capability.text() == "CAP_SYS_ADMIN" {
             let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
-            errors.invalid(at, detail);
+            errors.invalid_as(at, "core.SecurityContext", detail);
         }
     }
 }

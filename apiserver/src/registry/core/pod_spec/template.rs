@@ -5,18 +5,35 @@ use quorate_api::validate as names;
 
 use super::super::super::rules::{At, Errors};
 use super::super::super::selectors;
-use super::{Owner, all_containers, validate as validate_spec};
+use super::annotations::json_list;
+use super::{Owner, profiles, tolerations, validate as validate_spec};
 
 /// Carried by the API's image of a pod that a node runs of its own accord.
 pub(crate) const MIRROR: &str = "kubernetes.io/config.mirror";
+const TOLERATIONS: &str = "scheduler.alpha.kubernetes.io/tolerations";
+const NOT_EMBEDDED: &[&str] = &[
+    "name",
+    "generateName",
+    "namespace",
+    "selfLink",
+    "uid",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "deletionTimestamp",
+    "deletionGracePeriodSeconds",
+    "ownerReferences",
+    "finalizers",
+    "managedFields",
+];
 const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
-const APP_ARMOR_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// A template that a controller makes pods from.
 pub(crate) fn validate(template: &At<'_>, errors: &mut Errors) {
     metadata(template, errors);
     let spec = template.field("spec");
     validate_spec(&spec, Owner::Template, errors);
+    profiles::match_fields(&template.field("metadata").field("annotations"), &spec, errors);
     if !spec.field("ephemeralContainers").is_empty() {
         errors.forbidden(&spec.field("ephemeralContainers"), "ephemeral containers not allowed in pod template");
     }
@@ -41,20 +58,12 @@ pub(crate) fn pod_annotations(at: &At<'_>, spec: &At<'_>, errors: &mut Errors) {
     if mirror.is_set() && spec.field("nodeName").is_empty() {
         errors.invalid(&mirror, "must set spec.nodeName if mirror pod annotation is set");
     }
+    json_list(at, TOLERATIONS, "Toleration", tolerations, errors);
     let cost = at.key(DELETION_COST);
     if cost.is_set() && !is_deletion_cost(cost.text()) {
         errors.invalid(&cost, "must be a 32bit integer");
     }
-    for (key, profile) in at.entries() {
-        let Some(container) = key.strip_prefix(APP_ARMOR_PREFIX) else { continue };
-        if !all_containers(spec).any(|c| c.field("name").text() == container) {
-            errors.invalid_value(&profile, container, "container not found");
-        }
-        let text = profile.text();
-        if !matches!(text, "" | "runtime/default" | "unconfined") && !text.starts_with("localhost/") {
-            errors.invalid(&profile, format!("invalid AppArmor profile name: \"{text}\""));
-        }
-    }
+    profiles::validate(at, spec, errors);
 }
 
 /// A 32-bit number written plainly: no sign, no leading zero.
@@ -67,9 +76,8 @@ fn is_deletion_cost(text: &str) -> bool {
 pub(crate) fn embedded_metadata(metadata: &At<'_>, errors: &mut Errors) {
     annotations(&metadata.field("annotations"), errors);
     selectors::labels(&metadata.field("labels"), errors);
-    for (name, value) in metadata.entries() {
-        if !matches!(name, "labels" | "annotations") && !value.is_empty() {
-            errors.forbidden(&metadata.field(name), "cannot be set");
-        }
+    for name in NOT_EMBEDDED.iter().filter(|name| metadata.field(name).is_set()) {
+        // Upstream makes the path from Go's name of the field.
+        errors.forbidden(&metadata.field(if *name == "uid" { "uID" } else { name }), "cannot be set");
     }
 }

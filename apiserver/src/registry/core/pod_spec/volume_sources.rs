@@ -1,5 +1,7 @@
 //! What each kind of volume source must say. Shared by the volumes of pods and by persistent volumes.
 
+pub(crate) mod persistent;
+
 use quorate_api::quantity::Quantity;
 use quorate_api::validate as names;
 
@@ -7,9 +9,12 @@ use super::super::super::rules::{At, Errors};
 use super::super::persistent_volume_claim;
 use super::{containers, paths, projected, resources};
 
-pub(super) const MAX_ISCSI_NAME: usize = 64;
-pub(super) const ISCSI_NAME_TOO_LONG: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 \
+const MAX_ISCSI_NAME: usize = 64;
+const ISCSI_NAME_TOO_LONG: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 \
                                               characters if iscsi.initiatorName is specified.";
+const BAD_ISCSI_NAME: &str = "must be valid format";
+const UNKNOWN_ISCSI_NAME: &str = "must be valid format starting with iqn, eui, or naa";
+pub(super) const TWO_SOURCES: &str = "may not specify more than 1 volume type";
 const MAX_CSI_DRIVER: usize = 63;
 const MAX_QUOBYTE_TENANT: usize = 64;
 const HOST_PORT_PAIRS: &str = "must be a host:port pair or multiple pairs separated by commas";
@@ -54,55 +59,8 @@ pub(super) const POD: &[(&str, Rule)] = &[
     ("scaleIO", |at, errors| needs(at, &["gateway", "system", "volumeName"], errors)),
     ("csi", csi),
     ("ephemeral", ephemeral),
-    ("image", |at, errors| errors.need_one_of(&at.field("pullPolicy"), containers::PULL_POLICIES)),
+    ("image", image),
 ];
-
-/// The sources that a persistent volume may have.
-pub(crate) const PERSISTENT: &[(&str, Rule)] = &[
-    ("hostPath", host_path),
-    ("gcePersistentDisk", gce_disk),
-    ("awsElasticBlockStore", aws_disk),
-    ("glusterfs", |at, errors| needs(at, &["endpoints", "path"], errors)),
-    ("flocker", flocker),
-    ("nfs", nfs),
-    ("rbd", |at, errors| needs(at, &["monitors", "image"], errors)),
-    ("quobyte", quobyte),
-    ("cephfs", |at, errors| needs(at, &["monitors"], errors)),
-    ("iscsi", iscsi),
-    ("cinder", cinder),
-    ("fc", fibre_channel),
-    ("flexVolume", flex),
-    ("azureFile", |at, errors| needs(at, &["secretName", "shareName"], errors)),
-    ("vsphereVolume", |at, errors| needs(at, &["volumePath"], errors)),
-    ("photonPersistentDisk", |at, errors| needs(at, &["pdID"], errors)),
-    ("portworxVolume", |at, errors| needs(at, &["volumeID"], errors)),
-    ("azureDisk", azure_disk),
-    ("scaleIO", |at, errors| needs(at, &["gateway", "system", "volumeName"], errors)),
-    ("local", local),
-    ("storageos", storage_os),
-    ("csi", persistent_csi),
-];
-
-pub(crate) fn is_source(field: &str) -> bool {
-    PERSISTENT.iter().any(|(source, _)| *source == field)
-}
-
-fn local(at: &At<'_>, errors: &mut Errors) {
-    if errors.need(&at.field("path")) {
-        paths::no_backsteps(&at.field("path"), errors);
-    }
-}
-
-fn persistent_csi(at: &At<'_>, errors: &mut Errors) {
-    csi_driver_name(&at.field("driver"), errors);
-    errors.need(&at.field("volumeHandle"));
-    for secret in ["controllerPublish", "controllerExpand", "nodePublish", "nodeExpand"] {
-        let reference = at.field(&format!("{secret}SecretRef"));
-        if reference.is_set() {
-            needs(&reference, &["name", "namespace"], errors);
-        }
-    }
-}
 
 fn needs(at: &At<'_>, fields: &[&str], errors: &mut Errors) {
     for field in fields {
@@ -131,12 +89,12 @@ fn git_repo(at: &At<'_>, errors: &mut Errors) {
 
 fn gce_disk(at: &At<'_>, errors: &mut Errors) {
     errors.need(&at.field("pdName"));
-    errors.within(&at.field("partition"), 0, 255);
+    partition(&at.field("partition"), errors);
 }
 
 fn aws_disk(at: &At<'_>, errors: &mut Errors) {
     errors.need(&at.field("volumeID"));
-    errors.within(&at.field("partition"), 0, 255);
+    partition(&at.field("partition"), errors);
 }
 
 /// A ConfigMap or a Secret with some of its keys.
@@ -158,21 +116,30 @@ fn nfs(at: &At<'_>, errors: &mut Errors) {
 
 fn iscsi(at: &At<'_>, errors: &mut Errors) {
     errors.need(&at.field("targetPortal"));
+    iscsi_target(at, UNKNOWN_ISCSI_NAME, errors);
+    iscsi_initiator(at, UNKNOWN_ISCSI_NAME, errors);
+}
+
+/// `unknown` is the message for a name of no known form.
+fn iscsi_target(at: &At<'_>, unknown: &str, errors: &mut Errors) {
     if errors.need(&at.field("iqn")) {
-        iscsi_name(&at.field("iqn"), errors);
+        iscsi_name(&at.field("iqn"), unknown, errors);
     }
     errors.within(&at.field("lun"), 0, 255);
     let chap = at.field("chapAuthDiscovery").truth() || at.field("chapAuthSession").truth();
     if chap && !at.field("secretRef").is_set() {
         errors.required(&at.field("secretRef"), "");
     }
+}
+
+fn iscsi_initiator(at: &At<'_>, unknown: &str, errors: &mut Errors) {
     let initiator = at.field("initiatorName");
     if initiator.is_set() {
-        iscsi_name(&initiator.filed_under(&at.field("initiatorname")), errors);
+        iscsi_name(&initiator.filed_under(&at.field("initiatorname")), unknown, errors);
     }
 }
 
-fn iscsi_name(at: &At<'_>, errors: &mut Errors) {
+fn iscsi_name(at: &At<'_>, unknown: &str, errors: &mut Errors) {
     let name = at.text();
     let hex = |prefix: &str, digits: usize| {
         let rest = name.strip_prefix(prefix).and_then(|rest| rest.get(1..)).unwrap_or_default();
@@ -182,8 +149,8 @@ fn iscsi_name(at: &At<'_>, errors: &mut Errors) {
         Some("iqn") if is_iqn(name) => {}
         Some("eui") if hex("eui", 16) => {}
         Some("naa") if hex("naa", 32) => {}
-        Some("iqn" | "eui" | "naa") => errors.invalid(at, "must be valid format"),
-        _ => errors.invalid(at, "must be valid format starting with iqn, eui, or naa"),
+        Some("iqn" | "eui" | "naa") => errors.invalid(at, BAD_ISCSI_NAME),
+        _ => errors.invalid(at, unknown),
     }
 }
 
@@ -227,7 +194,7 @@ fn quobyte(at: &At<'_>, errors: &mut Errors) {
     } else if at.field("tenant").text().len() > MAX_QUOBYTE_TENANT {
         errors.required(&at.field("tenant"), "must be a UUID and may not exceed a length of 64 characters");
     } else {
-        for _ in registry.text().split(',').filter(|pair| !pair.contains(':')) {
+        for _ in registry.text().split(',').filter(|pair| !is_host_and_port(pair)) {
             errors.invalid(&registry, HOST_PORT_PAIRS);
         }
     }
@@ -299,7 +266,9 @@ fn csi(at: &At<'_>, errors: &mut Errors) {
 }
 
 pub(crate) fn csi_driver_name(at: &At<'_>, errors: &mut Errors) {
-    errors.need(at);
+    if !errors.need(at) {
+        return;
+    }
     if at.text().len() > MAX_CSI_DRIVER {
         errors.too_long(at, MAX_CSI_DRIVER);
     }
@@ -313,6 +282,58 @@ fn ephemeral(at: &At<'_>, errors: &mut Errors) {
     }
     super::template::embedded_metadata(&template.field("metadata"), errors);
     persistent_volume_claim::validate_spec(&template.field("spec"), errors);
+}
+
+fn image(at: &At<'_>, errors: &mut Errors) {
+    errors.need(&at.field("reference"));
+    errors.need_one_of(&at.field("pullPolicy"), containers::PULL_POLICIES);
+}
+
+/// Zero stands for the whole disk.
+fn partition(at: &At<'_>, errors: &mut Errors) {
+    if !at.is_empty() {
+        errors.within(at, 1, 255);
+    }
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    let Some((host, port)) = text.rsplit_once(':') else { return false };
+    let bracketed = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    (bracketed.is_some() || !host.contains(':'))
+        && !bracketed.unwrap_or(host).contains(['[', ']'])
+        && !port.contains(['[', ']'])
+}
+
+/// Volume name and portal together name the initiator's interface. The error is reported at `blamed`.
+pub(super) fn iscsi_interface(iscsi: &At<'_>, volume: &str, blamed: &At<'_>, errors: &mut Errors) {
+    if iscsi.field("initiatorName").is_set()
+        && volume.len() + 1 + iscsi.field("targetPortal").text().len() > MAX_ISCSI_NAME
+    {
+        errors.invalid(blamed, ISCSI_NAME_TOO_LONG);
+    }
+}
+
+/// The sources that `volume` has, each under the path that upstream reports its errors at; it must have one.
+pub(super) fn present<'a>(
+    volume: &At<'a>,
+    known: &[(&'static str, Rule)],
+    errors: &mut Errors,
+) -> Vec<(&'static str, Rule, At<'a>)> {
+    let mut found = Vec::new();
+    for &(kind, rule) in known.iter().filter(|(kind, _)| volume.value().is_some_and(|volume| volume[*kind].is_object()))
+    {
+        let shown = match (kind, found.is_empty()) {
+            ("gcePersistentDisk", true) => "persistentDisk",
+            ("cephfs", false) => "cephFS",
+            ("downwardAPI", false) => "downwarAPI",
+            _ => kind,
+        };
+        found.push((kind, rule, volume.field(kind).filed_under(&volume.field(shown))));
+    }
+    if found.is_empty() {
+        errors.required(volume, "must specify a volume type");
+    }
+    found
 }
 
 #[cfg(test)]

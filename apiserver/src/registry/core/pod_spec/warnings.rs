@@ -1,17 +1,19 @@
 //! What is allowed in a pod or a template, but probably not meant. The texts are upstream's.
 
 mod containers;
-mod volumes;
+pub(crate) mod volumes;
 
 use std::collections::BTreeSet;
 
 use quorate_api::object::Object;
-use quorate_api::quantity::Quantity;
+
 use quorate_api::quote::quote;
 use quorate_api::validate as names;
 
+use super::super::super::formats;
 use super::super::super::rules::At;
-use super::resources::amount;
+use super::profiles::POD_SECCOMP;
+use super::resources::{is_fraction, quantity};
 
 /// Node labels that have other names today, or none.
 const OLD_NODE_LABELS: [(&str, &str); 8] = [
@@ -35,7 +37,7 @@ const OLD_ANNOTATIONS: [(&str, &str); 3] = [
     ("security.alpha.kubernetes.io/sysctls", "non-functional in v1.11+; use the \"sysctls\" field instead"),
     ("security.alpha.kubernetes.io/unsafe-sysctls", "non-functional in v1.11+; use the \"sysctls\" field instead"),
 ];
-const POD_SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
+const IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 const USE_SECCOMP_FIELD: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 const NO_POD: &str = "a null labelSelector results in matching no pod";
 
@@ -91,7 +93,7 @@ fn all(metadata: &At<'_>, spec: &At<'_>, in_template: bool) -> Vec<String> {
             warnings.push(format!("{}: invalid empty name \"\"", secret.path()));
         }
     }
-    fractions(&spec.field("overhead"), &mut warnings);
+    warnings.extend(IN_BYTES.iter().filter_map(|name| fraction(&spec.field("overhead").key(name))));
     let seccomp = notes.key(POD_SECCOMP);
     if seccomp.is_set() && !spec.field("securityContext").field("seccompProfile").is_set() {
         warnings.push(format!("{}: {USE_SECCOMP_FIELD}", seccomp.path()));
@@ -103,10 +105,14 @@ fn all(metadata: &At<'_>, spec: &At<'_>, in_template: bool) -> Vec<String> {
         warnings.push(format!("{path}: must be >= 0; negative values are invalid and will be treated as 1"));
     }
     pod_affinity(&spec.field("affinity"), &mut warnings);
+    let aliases = spec.field("hostAliases").items().map(|alias| alias.field("ip"));
+    for address in spec.field("dnsConfig").field("nameservers").items().chain(aliases) {
+        warnings.extend(formats::ip_warning(address.path(), address.text()));
+    }
     warnings
 }
 
-fn old_label(label: &str) -> Option<&'static str> {
+pub(crate) fn old_label(label: &str) -> Option<&'static str> {
     OLD_NODE_LABELS.iter().find(|(old, _)| *old == label).map(|(_, message)| *message)
 }
 
@@ -134,7 +140,7 @@ fn placement(spec: &At<'_>, warnings: &mut Vec<String>) {
 }
 
 /// The values of a required term are validated elsewhere; a preferred one with a bad value just never fits.
-fn node_term(term: &At<'_>, values: bool, warnings: &mut Vec<String>) {
+pub(crate) fn node_term(term: &At<'_>, values: bool, warnings: &mut Vec<String>) {
     for expression in term.field("matchExpressions").items() {
         let key = expression.field("key");
         if let Some(message) = old_label(key.text()) {
@@ -176,17 +182,9 @@ fn repeated(list: &At<'_>, field: &str, warnings: &mut Vec<String>) {
 }
 
 /// Memory and storage come in whole bytes.
-fn fractions(amounts: &At<'_>, warnings: &mut Vec<String>) {
-    for name in ["memory", "ephemeral-storage"] {
-        let at = amounts.key(name);
-        let Some(amount) = at.value().and_then(amount).filter(|amount| *amount > Quantity::zero()) else {
-            continue;
-        };
-        if amount.milli_value() % 1000 != 0 {
-            let path = at.path();
-            warnings.push(format!("{path}: fractional byte value \"{amount}\" is invalid, must be an integer"));
-        }
-    }
+pub(crate) fn fraction(at: &At<'_>) -> Option<String> {
+    let amount = quantity(at).filter(is_fraction)?;
+    Some(format!("{}: fractional byte value \"{amount}\" is invalid, must be an integer", at.path()))
 }
 
 #[cfg(test)]

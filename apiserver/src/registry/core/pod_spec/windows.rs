@@ -55,11 +55,12 @@ pub(super) fn only_on_windows(spec: &At<'_>, errors: &mut Errors) {
         }
     };
     let context = spec.field("securityContext");
-    for field in POD_FIELDS {
-        forbid(spec.field(field), errors);
-    }
+
     for field in POD_CONTEXT_FIELDS {
         forbid(context.field(field), errors);
+    }
+    for field in POD_FIELDS {
+        forbid(spec.field(field), errors);
     }
     for container in all_containers(spec) {
         let context = container.field("securityContext");
@@ -93,7 +94,7 @@ fn user_name(text: &str) -> Vec<String> {
     if text.is_empty() {
         return vec!["runAsUserName cannot be an empty string".to_owned()];
     }
-    if text.chars().any(char::is_control) {
+    if text.chars().any(|c| c.is_ascii_control()) {
         return vec!["runAsUserName cannot contain control characters".to_owned()];
     }
     if text.matches('\\').count() > 1 {
@@ -131,7 +132,7 @@ fn is_netbios_name(domain: &str) -> bool {
 }
 
 fn is_dns_domain(domain: &str) -> bool {
-    names::dns1123_subdomain(&domain.to_lowercase()).is_empty()
+    domain.split('.').all(|label| names::dns1123_label(&label.to_ascii_lowercase()).is_empty())
 }
 
 /// Host-process containers come only all together, and on the host's network.
@@ -163,4 +164,8 @@ pub(super) fn host_process(spec: &At<'_>, errors: &mut Errors) {
         let detail = "hostNetwork must be true if pod contains any hostProcess containers";
         errors.invalid_value(&spec.field("hostNetwork"), false, detail);
     }
+}
+
+pub(super) fn is_windows(spec: &At<'_>) -> bool {
+    spec.field("os").field("name").text() == "windows"
 }

@@ -4,20 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::field::FieldPath;
 use quorate_api::quote::quote;
-use serde_json::{Value, json};
 
 use super::super::super::super::rules::At;
 use super::super::all_containers;
-use super::{USE_SECCOMP_FIELD, fractions};
-
-const SECCOMP_PREFIX: &str = "container.seccomp.security.alpha.kubernetes.io/";
-const APP_ARMOR_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
+use super::super::profiles::{APP_ARMOR_PREFIX, SECCOMP_PREFIX, USE_APP_ARMOR_FIELD, app_armor};
+use super::{IN_BYTES, USE_SECCOMP_FIELD, fraction};
 
 pub(super) fn warn(notes: &At<'_>, spec: &At<'_>, in_template: bool, warnings: &mut Vec<String>) {
     for container in all_containers(spec) {
         profiles(&container, notes, spec, in_template, warnings);
-        for list in ["limits", "requests"] {
-            fractions(&container.field("resources").field(list), warnings);
+        for name in IN_BYTES {
+            let lists = ["limits", "requests"].map(|list| container.field("resources").field(list).key(name));
+            warnings.extend(lists.iter().filter_map(fraction));
         }
         environment(&container, warnings);
     }
@@ -41,17 +39,7 @@ fn profiles(container: &At<'_>, notes: &At<'_>, spec: &At<'_>, in_template: bool
     let pods = spec.field("securityContext").field("appArmorProfile");
     if pods.value() != app_armor(profile.text()).as_ref() || !pods.is_set() {
         let path = profile.path();
-        warnings.push(format!("{path}: deprecated since v1.30; use the \"appArmorProfile\" field instead"));
-    }
-}
-
-/// The field that an annotation stands for.
-fn app_armor(text: &str) -> Option<Value> {
-    match (text, text.strip_prefix("localhost/")) {
-        ("unconfined", _) => Some(json!({"type": "Unconfined"})),
-        ("runtime/default", _) => Some(json!({"type": "RuntimeDefault"})),
-        (_, Some(profile)) if !profile.is_empty() => Some(json!({"type": "Localhost", "localhostProfile": profile})),
-        _ => None,
+        warnings.push(format!("{path}: {USE_APP_ARMOR_FIELD}"));
     }
 }
 

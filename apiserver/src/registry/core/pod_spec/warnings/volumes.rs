@@ -3,6 +3,7 @@
 use quorate_api::quote::quote;
 
 use super::super::super::super::rules::At;
+use super::super::super::persistent_volume_claim::spec_warnings;
 
 const OLD_KINDS: [(&str, &str); 9] = [
     ("photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
@@ -38,18 +39,20 @@ impl File {
 
 pub(super) fn warn(spec: &At<'_>, warnings: &mut Vec<String>) {
     for volume in spec.field("volumes").items() {
-        for (kind, message) in OLD_KINDS {
-            let at = volume.field(kind);
-            if at.is_set() {
-                // Upstream's path is by the name in Go here.
-                let path = if kind == "storageos" { volume.field("storageOS") } else { at };
-                warnings.push(format!("{}: {message}", path.path()));
-            }
-        }
+        warnings.extend(deprecated_source(&volume, &[]));
+        warnings.extend(spec_warnings(&volume.field("ephemeral").field("volumeClaimTemplate").field("spec")));
     }
     for volume in spec.field("volumes").items() {
         overlaps(&volume, warnings);
     }
+}
+
+/// The warning for a volume whose source no longer works, unless that is one of `except`.
+pub(crate) fn deprecated_source(volume: &At<'_>, except: &[&str]) -> Option<String> {
+    let has = |kind: &str| volume.value().is_some_and(|volume| volume[kind].is_object());
+    let (kind, message) = OLD_KINDS.into_iter().find(|(kind, _)| has(kind) && !except.contains(kind))?;
+    // Upstream's path is by the name in Go here.
+    Some(format!("{}: {message}", volume.path().child(if kind == "storageos" { "storageOS" } else { kind })))
 }
 
 fn overlaps(volume: &At<'_>, warnings: &mut Vec<String>) {
