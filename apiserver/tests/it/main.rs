@@ -4,6 +4,7 @@
 
 mod bodies;
 mod certificates;
+mod core_rules;
 mod delete;
 mod early;
 mod examples;

@@ -1,0 +1,144 @@
+//! The hand-made probes of the differential tester, without a peer. The snapshots hold kube-apiserver's answers: accept a
+//! change in them only where `make diff-api` finds no difference.
+
+use std::collections::BTreeSet;
+
+use quorate_api::codec::{FieldValidation, yaml};
+use quorate_api::patch::merge_patch;
+use serde_json::{Value, json};
+
+use crate::world::{Answer, World};
+
+const FILES: &str = "core/configmaps core/limitranges core/namespaces core/nodes core/persistentvolumeclaims \
+    core/persistentvolumes core/pods core/podtemplates core/replicationcontrollers core/resourcequotas core/secrets \
+    core/serviceaccounts events/events";
+const CLUSTER_SCOPED: &[&str] =
+    &["Namespace", "Node", "PersistentVolume", "PriorityClass", "RuntimeClass", "StorageClass"];
+
+/// Each answer's code; and each cause, warning and default the first time that it is met.
+#[derive(Default)]
+struct Transcript {
+    lines: Vec<String>,
+    met: BTreeSet<String>,
+}
+
+impl Transcript {
+    fn answer(&mut self, title: String, answer: &Answer) {
+        let body = answer.json();
+        self.lines.push(format!("{title} {}", answer.code));
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        match body["details"]["causes"].as_array() {
+            Some(causes) if answer.code == 422 => {
+                for cause in causes {
+                    self.note(format!("{}: {}", text(&cause["field"]), text(&cause["message"])));
+                }
+            }
+            // Conflicts name a uid.
+            _ if answer.code >= 400 && answer.code != 409 => self.note(answer.message()),
+            _ => {}
+        }
+        for warning in answer.headers.get_all("warning") {
+            self.note(warning.to_str().unwrap().to_owned());
+        }
+    }
+
+    fn defaults(&mut self, pointer: &str, sent: &Value, stored: &Value) {
+        match stored {
+            Value::Object(fields) => {
+                for (name, field) in fields.iter().filter(|(name, _)| pointer != "/metadata" || *name == "finalizers") {
+                    self.defaults(&format!("{pointer}/{name}"), &sent[name], field);
+                }
+            }
+            Value::Array(items) => {
+                for (index, item) in items.iter().enumerate() {
+                    self.defaults(pointer, &sent[index], item);
+                }
+            }
+            _ if stored == sent || stored.is_null() || pointer.starts_with("/spec/podCIDR") => {}
+            _ if pointer.ends_with("Time") => self.note(format!("{pointer} is set")),
+            _ => self.note(format!("{pointer} = {stored}")),
+        }
+    }
+
+    fn note(&mut self, text: String) {
+        if self.met.insert(text.clone()) {
+            self.lines.push(format!("  {}", text.replace('\n', "\\n")));
+        }
+    }
+}
+
+fn collection(object: &Value) -> String {
+    let [version, kind] = ["apiVersion", "kind"].map(|field| object[field].as_str().unwrap());
+    let root = if version == "v1" { "api" } else { "apis" };
+    let within = if CLUSTER_SCOPED.contains(&kind) { "" } else { "namespaces/seeds/" };
+    format!("/{root}/{version}/{within}{}s", kind.replace("Class", "Classe").to_lowercase())
+}
+
+fn take(object: &mut Value, key: &str) -> Value {
+    object.as_object_mut().unwrap().remove(key).unwrap_or_default()
+}
+
+fn merged(mut base: Value, patch: &Value) -> Value {
+    merge_patch(&mut base, patch);
+    base
+}
+
+async fn replay(world: &World, mut seed: Value, transcript: &mut Transcript) {
+    for needed in take(&mut seed, "needs").as_array().into_iter().flatten() {
+        world.post(&collection(needed), needed).await.expect(201);
+    }
+    let (probes, name) = (take(&mut seed, "probes"), seed["metadata"]["name"].as_str().unwrap().to_owned());
+    let probes = probes.as_array().cloned().unwrap_or_default();
+    let (all, one) = (collection(&seed), format!("{}/{name}", collection(&seed)));
+    for (index, probe) in probes.iter().enumerate().filter(|(_, probe)| probe["subresource"].is_null()) {
+        let sent = merged(seed.clone(), probe);
+        let answer = world.post(&format!("{all}?dryRun=All"), &sent).await;
+        transcript.answer(format!("{name} {index} create"), &answer);
+        if answer.code == 201 {
+            transcript.defaults("", &sent, &answer.json());
+        }
+    }
+    let created = world.post(&all, &seed).await.expect(201);
+    transcript.answer(name.clone(), &created);
+    transcript.defaults("", &seed, &created.json());
+    if seed["status"].is_object() {
+        world.merge(&format!("{one}/status"), &json!({"status": seed["status"]})).await.expect(200);
+    }
+    for (index, mut probe) in probes.into_iter().enumerate() {
+        let part = take(&mut probe, "subresource");
+        let part =
+            part.as_str().or(probe.get("status").map(|_| "status")).map(|part| format!("/{part}")).unwrap_or_default();
+        let path = format!("{one}{part}?dryRun=All");
+        let named = merged(json!({"metadata": {"name": name}}), &probe);
+        let answer = match part.as_str() {
+            "/binding" => world.post(&path, &merged(json!({"target": {"name": "a"}}), &named)).await,
+            "/eviction" => world.post(&path, &named).await,
+            // This server has no key to sign with.
+            "/token" => continue,
+            "/finalize" => world.put(&path, &named).await,
+            _ => world.merge(&path, &probe).await,
+        };
+        transcript.answer(format!("{name} {index} update{part}"), &answer);
+    }
+}
+
+#[tokio::test]
+async fn probes_are_answered_as_by_kube_apiserver() {
+    let world = World::new().await;
+    world.post("/api/v1/namespaces", &json!({"metadata": {"name": "seeds"}})).await.expect(201);
+    let account = json!({"metadata": {"name": "default"}, "automountServiceAccountToken": false});
+    world.post("/api/v1/namespaces/seeds/serviceaccounts", &account).await.expect(201);
+    let mut lines = Vec::new();
+    for file in FILES.split(' ') {
+        let text =
+            std::fs::read_to_string(format!("{}/../tests/seeds/{file}.yaml", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let mut transcript = Transcript::default();
+        for document in text.split("\n---\n") {
+            let seed = yaml::decode(document.as_bytes(), None, FieldValidation::Strict).unwrap().value;
+            replay(&world, seed, &mut transcript).await;
+        }
+        lines.push(format!("== {file}"));
+        lines.extend(transcript.lines);
+    }
+    insta::assert_snapshot!("probes", lines.join("\n"));
+}
