@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Writes printed-1.37.tsv: `printed.py KUBERNETES API APIMACHINERY`, three source folders. See README.md."""
+"""Writes printed-1.37.tsv: `printed.py KUBERNETES API APIMACHINERY APIEXTENSIONS`, source folders. See README.md."""
 import glob
 import re
 import sys
 
 GROUPS = """admissionregistration apps autoscaling batch certificates coordination core discovery flowcontrol networking
-node policy rbac resource scheduling storage storagemigration""".split()
+authorization node policy rbac resource scheduling storage storagemigration""".split()
 PACKAGES = {"api": "core", "corev1": "core", "v1": "core", "metav1": "meta"}
 ZEROS = {"string": '""', "types.UID": '""', "types.NodeName": '""', "bool": "false", "int": "0", "int32": "0",
          "int64": "0", "resource.Quantity": '"0"', "intstr.IntOrString": "0"}
@@ -52,13 +52,19 @@ def fields(struct, within=""):
         yield shown + ("" if source == plain else f"={source}") + ("?" if ",omit" in tag else "") + f":{of}"
 
 
-kubernetes, api, machinery = sys.argv[1:]
+kubernetes, api, machinery, extensions = sys.argv[1:]
 INTERNAL, SERVED, ALIASES = {}, {}, {}
 read("meta", f"{machinery}/pkg/apis/meta/v1/types.go", INTERNAL, ALIASES)
 for group in GROUPS:
     read(group, f"{kubernetes}/pkg/apis/{group}/types*.go", INTERNAL, ALIASES)
     for version in ["v2", "v1", "v1beta1"]:
         read(group, f"{api}/{group}/{version}/types*.go", SERVED, {})
+read("apiextensions", f"{extensions}/pkg/apis/apiextensions/types*.go", INTERNAL, ALIASES)
+read("apiextensions", f"{extensions}/pkg/apis/apiextensions/v1/types*.go", SERVED, {})
+# Declarative validation shows the served types.
+read("resourcev1", f"{api}/resource/v1/types.go", INTERNAL, ALIASES)
+# These unions are their schema in JSON.
+SERVED["apiextensions.JSONSchemaPropsOrArray"] = SERVED["apiextensions.JSONSchemaPropsOrBool"] = [("Schema", "", "")]
 for struct in sorted(INTERNAL):
     if not any(of.endswith("ListMeta") for _, of, _ in INTERNAL[struct]):
         print("\t".join([struct, *fields(struct)]))

@@ -9,8 +9,10 @@ mod node_restriction;
 mod pod_resize;
 mod priority;
 mod requestor;
+mod rights;
 mod runtime_class;
 mod service_account;
+mod signers;
 mod taints;
 mod tolerations;
 pub(crate) mod topology_labels;
@@ -89,6 +91,7 @@ impl Admission {
     pub async fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Object) -> Result<(), Status> {
         service_account::mutate(request, object, &self.storage, &self.env).await?;
         requestor::mutate(request, object)?;
+        requestor::date_conditions(request, object, &self.env);
         taints::mutate(request, object)?;
         device_taints::mutate(request, object, &self.env)?;
         priority::mutate(request, object, &self.storage, &self.priority_classes).await?;
@@ -116,6 +119,7 @@ impl Admission {
             runtime_class::validate(request, object, &self.storage).await?;
             pod_resize::validate(request, object, &self.storage).await?;
         }
+        signers::validate(request, object, &self.authorizer).await?;
         escalation::validate(request, object, &self.authorizer).await
     }
 }

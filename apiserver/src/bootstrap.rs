@@ -5,6 +5,7 @@
 //! A cluster that has been bootstrapped once carries a mark, so that a restarted member need not wait for anything
 //! but its own views.
 
+mod api_services;
 mod client;
 pub(crate) mod controller_roles;
 mod endpoints;
@@ -162,6 +163,7 @@ async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Stat
     founding::record(server.storage(), settings, pki, server.config().replace_authority, fence).await?;
     ensure(client, objects::namespaces()).await?;
     let mut all = policy::objects();
+    all.extend(api_services::all());
     all.extend(objects::all(settings, pki));
     ensure(client, all).await?;
     flow_control::restore(client).await?;

@@ -5,15 +5,18 @@ pub(crate) mod kinds;
 pub mod strategy;
 
 // The kinds, a file each, by group.
+pub(crate) mod access_review;
 mod admission_registration;
+mod api_service;
 mod apps;
 mod autoscaling;
 mod batch;
-mod certificates;
+pub(crate) mod certificates;
 mod coordination;
 pub(crate) mod core;
-mod devices;
+pub(crate) mod devices;
 mod discovery;
+mod extensions;
 mod flow_control;
 pub(crate) mod legacy;
 mod networking;
@@ -26,19 +29,24 @@ mod storage;
 mod storage_migration;
 
 // What kinds are written with.
-mod defaulting;
+mod conditions;
+pub(crate) mod declared;
+pub(crate) mod defaulting;
 mod difference;
 pub(crate) mod display;
 mod formats;
 pub(crate) mod gated;
 mod int_or_percent;
 pub(crate) mod keep;
+mod lists;
+mod naming;
 pub(crate) mod owned;
 mod replicas;
-mod rules;
+pub(crate) mod rules;
 mod selectors;
 #[cfg(test)]
 mod testing;
+mod webhook_client;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -42,7 +42,7 @@ pub enum Question {
     SelfRules,
 }
 
-const QUESTIONS: [(&str, &str, Question); 6] = [
+pub(crate) const QUESTIONS: [(&str, &str, Question); 6] = [
     ("authentication.k8s.io", "selfsubjectreviews", Question::Myself),
     ("authentication.k8s.io", "tokenreviews", Question::Token),
     ("authorization.k8s.io", "localsubjectaccessreviews", Question::LocalAccess),
@@ -64,19 +64,34 @@ pub(crate) async fn handle(call: &mut Call, row: &Row, question: Question) -> Re
     let output = Output::negotiate(&call.parts.headers, false)?;
     let body = call.read_body().await?;
     let mut review = decode::object(call, &body, &row.gvk(), options.field_validation)?;
+    place(&mut review, &call.info.namespace)?;
     note_managers(call, row, &mut review)?;
     let server = &call.server;
     let reviewer =
         Reviewer { authenticator: server.authenticator(), authorizer: server.authorizer(), env: server.env() };
-    let answer = reviewer.answer(question, &call.identity, &call.info.namespace, review).await?;
+    let answer = reviewer.answer(question, &call.identity, review).await?;
     encoded(StatusCode::CREATED, output.encoding, answer.into_value().to_string().into_bytes())
+}
+
+/// As for any create: the namespace is the path's, and what the server sets in metadata is not the client's to give.
+fn place(review: &mut Object, namespace: &str) -> Result<(), Status> {
+    if !namespace.is_empty() && review.namespace().is_some_and(|own| own != namespace) {
+        return Err(Status::bad_request(
+            "the namespace of the provided object does not match the namespace sent on the request",
+        ));
+    }
+    review.set_namespace(Some(namespace).filter(|namespace| !namespace.is_empty()));
+    for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
+        review.metadata_mut().remove(field);
+    }
+    Ok(())
 }
 
 /// A review comes back with its asker as the manager of its question, as any object does that is created.
 fn note_managers(call: &Call, row: &Row, review: &mut Object) -> Result<(), Status> {
     // Of these upstream makes a new object.
     if matches!(row.resource.kind.as_str(), "SelfSubjectReview" | "SelfSubjectRulesReview") {
-        review.metadata_mut().remove(MANAGED_FIELDS);
+        review.metadata_mut().clear();
         return Ok(());
     }
     let writer = Writer::of_path(call, row, true);
@@ -97,20 +112,18 @@ pub struct Reviewer<'a> {
 }
 
 impl Reviewer<'_> {
-    /// Answers a review asked by `identity`; `namespace` is that of the request's path, or empty.
-    pub async fn answer(
-        &self,
-        question: Question,
-        identity: &Identity,
-        namespace: &str,
-        mut review: Object,
-    ) -> Result<Object, Status> {
+    /// Answers a review asked by `identity`.
+    pub async fn answer(&self, question: Question, identity: &Identity, mut review: Object) -> Result<Object, Status> {
         let status = match question {
             Question::Token => token::answer(self.authenticator, &review).await?,
-            Question::Access => access::subject(self.authorizer, &review).await?,
-            Question::LocalAccess => access::local(self.authorizer, &review, namespace).await?,
-            Question::SelfAccess => access::own(self.authorizer, &review, identity).await?,
-            Question::SelfRules => rules::answer(self.authorizer, &review, identity)?,
+            Question::Access | Question::LocalAccess | Question::SelfAccess => {
+                access::answer(self.authorizer, &review, question, identity).await?
+            }
+            Question::SelfRules => {
+                let status = rules::answer(self.authorizer, &review, identity)?;
+                review.as_map_mut().insert("spec".to_owned(), json!({}));
+                status
+            }
             Question::Myself => {
                 review.set_creation_timestamp(Some(quorate_api::time::Time::from_timestamp(self.env.clock.wall())));
                 json!({"userInfo": user_info(identity)})

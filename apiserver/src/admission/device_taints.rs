@@ -4,7 +4,7 @@ use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
 use quorate_env::Env;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::AdmissionRequest;
 
@@ -18,7 +18,7 @@ pub(super) fn mutate(request: &AdmissionRequest<'_>, rule: &mut Object, env: &En
     let effect = |of: &Object| of.get("/spec/taint/effect").cloned();
     let given = rule.get(SINCE).filter(|time| !time.is_null());
     let outdated = request.old.is_some_and(|old| given == old.get(SINCE) && effect(old) != effect(rule));
-    if (given.is_none() || outdated) && rule.get("/spec/taint").is_some_and(Value::is_object) {
+    if outdated {
         return super::put(rule, SINCE, json!(Time::from_timestamp(env.clock.wall())));
     }
     Ok(())

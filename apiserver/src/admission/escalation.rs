@@ -83,7 +83,7 @@ async fn binding(request: &AdmissionRequest<'_>, object: &Object, authorizer: &A
 }
 
 /// Whether nothing differs but what the garbage collector needs to let an object go.
-fn only_for_the_collector(old: Option<&Object>, new: &Object) -> bool {
+pub(super) fn only_for_the_collector(old: Option<&Object>, new: &Object) -> bool {
     let Some(old) = old else { return false };
     let mut same = new.clone();
     for field in ["ownerReferences", "finalizers", "managedFields"] {

@@ -1,6 +1,7 @@
 //! A node changes its own Node, its own Lease and its own pods, and labels itself within limits.
 
 mod audience;
+mod certificates;
 
 use quorate_api::object::Object;
 use quorate_api::quote::quote;
@@ -56,6 +57,10 @@ pub(super) async fn validate(
         ("", "nodes", _) => nodes(node, request, object),
         ("", "persistentvolumeclaims", "status") => claim_status(node, request, object),
         ("", "persistentvolumeclaims", _) => Err("may only update PVC status".to_owned()),
+        ("certificates.k8s.io", "certificatesigningrequests", "") => certificates::signing_request(request, object),
+        ("certificates.k8s.io", "podcertificaterequests", _) => {
+            certificates::pod_request(node, request, object, storage, authorizer).await?
+        }
         ("resource.k8s.io", "resourceslices", _) => resource_slices(node, request, object),
         ("", "serviceaccounts", "token") => token(node, request, object, storage, authorizer).await?,
         ("coordination.k8s.io", "leases", "") | ("storage.k8s.io", "csinodes", "") => {
@@ -299,7 +304,12 @@ async fn token(
     audience::check(request, wanted, &pod, storage, authorizer).await
 }
 
-async fn object(storage: &Storage, home: &Home, namespace: &str, name: &str) -> Result<Option<Object>, Status> {
+pub(super) async fn object(
+    storage: &Storage,
+    home: &Home,
+    namespace: &str,
+    name: &str,
+) -> Result<Option<Object>, Status> {
     for consistency in [Consistency::Local, Consistency::Linearizable] {
         if let Some(stored) = storage.get(home, namespace, name, consistency).await? {
             return stored.object().map(Some).map_err(stored_status);

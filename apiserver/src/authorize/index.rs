@@ -212,6 +212,35 @@ impl RoleIndex {
         Err(dangling)
     }
 
+    /// Which binding allows a request, as access reviews tell it. Cluster-wide bindings are named first.
+    pub(crate) fn reason_to_allow(&self, attributes: &Attributes<'_>) -> Option<String> {
+        let who = attributes.identity;
+        let grants = |(key, binding): &(&Key, &Binding)| {
+            let rules = self.role_rules(&binding.role_ref, &key.0);
+            rules.is_ok_and(|rules| rules.iter().any(|rule| rule.allows(attributes)))
+        };
+        let ((scope, name), binding) =
+            self.bindings_of(who, attributes.namespace).filter(grants).min_by_key(|(key, _)| *key)?;
+        let subject = binding.subjects.iter().flatten().find_map(|Subject { kind, name, namespace }| {
+            let home = namespace.as_deref().unwrap_or(scope);
+            match kind {
+                SubjectKind::User if *name == who.user => Some(format!("User {name:?}")),
+                SubjectKind::Group if who.in_group(name) => Some(format!("Group {name:?}")),
+                SubjectKind::ServiceAccount if who.service_account_name() == Some((home, name)) => {
+                    Some(format!("ServiceAccount \"{name}/{home}\""))
+                }
+                _ => None,
+            }
+        })?;
+        let by = if scope.is_empty() {
+            format!("ClusterRoleBinding {name:?}")
+        } else {
+            format!("RoleBinding \"{name}/{scope}\"")
+        };
+        let RoleRef { kind, name: role } = &binding.role_ref;
+        Some(format!("RBAC: allowed by {by} of {kind:?} {role:?} to {subject}"))
+    }
+
     /// Everything `identity` holds in `namespace`, cluster-wide grants included.
     pub fn rules_for(&self, identity: &Identity, namespace: &str) -> Resolved<'_> {
         let mut resolved = Resolved::default();

@@ -145,7 +145,24 @@ pub(super) fn decide(node: &str, attributes: &Attributes<'_>, graph: &NodeGraph)
         ("", "nodes") => nodes(node, attributes),
         ("coordination.k8s.io", "leases") => leases(node, attributes),
         ("storage.k8s.io", "csinodes") => named_like_the_node(node, attributes, "CSINode"),
+        ("certificates.k8s.io", "podcertificaterequests") => pod_certificates(node, attributes),
         _ => by_rules(attributes),
+    }
+}
+
+/// Admission judges what a node creates. The graph has no requests, so a node reads its own by list and watch only.
+fn pod_certificates(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    match Verb::parse(attributes.verb) {
+        _ if !attributes.subresource.is_empty() => {
+            refuse("nodes may not access the status subresource of PodCertificateRequests")
+        }
+        Some(Verb::Create) => Ok(()),
+        Some(Verb::Get) => unrelated(node),
+        Some(Verb::List | Verb::Watch) if selects_node(attributes.field_selector, node) => Ok(()),
+        Some(Verb::List | Verb::Watch) => {
+            refuse("can only list/watch podcertificaterequests with nodeName field selector")
+        }
+        _ => Err(format!("nodes may not {} podcertificaterequests", attributes.verb)),
     }
 }
 

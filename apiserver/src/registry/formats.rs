@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
+use quorate_api::field::FieldPath;
 use quorate_api::validate as names;
 
 const BAD_IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
@@ -13,6 +14,55 @@ type Messages = Vec<String>;
 
 fn unless(fine: bool, message: &str) -> Messages {
     if fine { Vec::new() } else { vec![message.to_owned()] }
+}
+
+/// An address as the oldest fields read it: numbers may have leading zeros, and an IPv4-mapped address is IPv4.
+pub(crate) fn sloppy_ip(text: &str) -> Option<IpAddr> {
+    unpadded(text).parse::<IpAddr>().ok().map(|address| address.to_canonical())
+}
+
+/// Likewise a range. Bits beyond the prefix are kept.
+pub(crate) fn sloppy_cidr(text: &str) -> Option<IpNet> {
+    const MAPPED_PREFIX: u8 = 96;
+    let range = unpadded(text).parse::<IpNet>().ok()?;
+    match range.prefix_len().checked_sub(MAPPED_PREFIX) {
+        Some(prefix) if is_mapped(range.addr()) => IpNet::new(range.addr().to_canonical(), prefix).ok(),
+        _ => Some(range),
+    }
+}
+
+fn unpadded(text: &str) -> String {
+    let numbers = text.split_inclusive(['.', ':', '/']).map(|mut number| {
+        while number.starts_with('0') && number.as_bytes().get(1).is_some_and(u8::is_ascii_hexdigit) {
+            number = &number[1..];
+        }
+        number
+    });
+    numbers.collect()
+}
+
+fn is_mapped(address: IpAddr) -> bool {
+    address != address.to_canonical()
+}
+
+/// The warning for an address that is accepted but not spelled canonically.
+pub(crate) fn ip_warning(path: &FieldPath, text: &str) -> Option<String> {
+    let spelling = sloppy_ip(text).map(|address| address.to_string()).filter(|spelling| spelling != text)?;
+    Some(if ip(text).is_empty() {
+        format!("{path}: IPv6 address {text:?} should be in RFC 5952 canonical format ({spelling:?})")
+    } else {
+        format!("{path}: non-standard IP address {text:?} is invalid: use {spelling:?}")
+    })
+}
+
+/// Likewise for a range.
+pub(crate) fn cidr_warning(path: &FieldPath, text: &str) -> Option<String> {
+    let spelling = sloppy_cidr(text).map(|range| range.trunc().to_string()).filter(|spelling| spelling != text)?;
+    Some(if cidr(text).is_empty() {
+        format!("{path}: IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({spelling:?})")
+    } else {
+        format!("{path}: non-standard CIDR value {text:?} is invalid: use {spelling:?}")
+    })
 }
 
 pub(crate) fn ip(text: &str) -> Messages {

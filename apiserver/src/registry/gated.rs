@@ -25,6 +25,12 @@ const FIELDS: &[(&str, &str, &str)] = &[
     ("resource.k8s.io", "ResourceClaimTemplate", "spec/spec/devices/requests/*/exactly/derivedAttributes"),
     ("resource.k8s.io", "ResourceClaimTemplate", "spec/spec/devices/requests/*/firstAvailable/*/derivedAttributes"),
     ("resource.k8s.io", "ResourceSlice", "spec/devices/*/consumesCounters/*/compatibilityGroups"),
+    ("resource.k8s.io", "ResourceSlice", "spec/devices/*/attributes/*/bools|ints|strings|versions"),
+    ("resource.k8s.io", "ResourceSlice", "spec/devices/*/nodeAllocatableResources"),
+    ("resource.k8s.io", "ResourceSlice", "spec/partitionTypeAttribute"),
+    ("resource.k8s.io", "ResourceSlice", "spec/skipNodeOperations"),
+    ("resource.k8s.io", "ResourceClaim", "status/allocation/devices/results/*/skipNodeOperations"),
+    ("storage.k8s.io", "CSINode", "status/storageHealth"),
 ];
 
 /// Where kinds have their pod spec.
@@ -40,7 +46,7 @@ const POD_SPECS: &[(&str, &str, &str)] = &[
     ("batch", "Job", "spec/template/spec"),
 ];
 
-/// Places in a pod spec. `*` is each item of a list, `|` separates names.
+/// Places in a pod spec. `*` is each item of a list or map, `|` separates names.
 const POD_SPEC_FIELDS: &[&str] = &[
     "evictionResponders",
     "schedulingGroup",
@@ -86,6 +92,7 @@ fn has(value: &Value, place: &str) -> bool {
     let found = |value: &Value| rest.map_or(!value.is_null(), |rest| has(value, rest));
     match value {
         Value::Array(items) if step == "*" => items.iter().any(found),
+        Value::Object(entries) if step == "*" => entries.values().any(found),
         Value::Object(fields) => step.split('|').filter_map(|name| fields.get(name)).any(found),
         _ => false,
     }
@@ -99,6 +106,11 @@ fn strip(value: &mut Value, place: &str) {
                 for item in items {
                     strip(item, rest);
                 }
+            }
+        }
+        Value::Object(entries) if step == "*" => {
+            if let Some(rest) = rest {
+                entries.values_mut().for_each(|entry| strip(entry, rest));
             }
         }
         Value::Object(fields) => {

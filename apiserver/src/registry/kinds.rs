@@ -6,14 +6,14 @@ mod tests;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 
-use super::admission_registration::{policy as admission_policy, webhook};
+use super::admission_registration::{binding as policy_binding, policy as admission_policy, webhook};
 use super::core::{self, event};
 use super::rbac::{binding, role};
 use super::storage::{csi, storage_class, volume_attachment};
 use super::strategy::{Conversion, Strategy};
 use super::{
-    apps, autoscaling, batch, certificates, coordination, devices, discovery, flow_control, legacy, networking, node,
-    policy, scheduling, storage_migration,
+    api_service, apps, autoscaling, batch, certificates, coordination, devices, discovery, extensions, flow_control,
+    legacy, networking, node, policy, scheduling, storage_migration,
 };
 
 /// What an update through a subresource must keep to.
@@ -47,29 +47,33 @@ const STRATEGIES: &[(&str, &str, &Strategy)] = &[
     ("batch", "jobs", &batch::job::STRATEGY),
     ("policy", "poddisruptionbudgets", &policy::pod_disruption_budget::STRATEGY),
     ("certificates.k8s.io", "certificatesigningrequests", &certificates::signing_request::STRATEGY),
+    ("certificates.k8s.io", "clustertrustbundles", &certificates::trust_bundle::STRATEGY),
+    ("certificates.k8s.io", "podcertificaterequests", &certificates::pod_request::STRATEGY),
+    ("apiextensions.k8s.io", "customresourcedefinitions", &extensions::STRATEGY),
+    ("apiregistration.k8s.io", "apiservices", &api_service::STRATEGY),
     ("rbac.authorization.k8s.io", "clusterrolebindings", &binding::CLUSTER_ROLE_BINDING),
     ("rbac.authorization.k8s.io", "clusterroles", &role::CLUSTER_ROLE),
     ("admissionregistration.k8s.io", "mutatingadmissionpolicies", &admission_policy::MUTATING),
-    ("admissionregistration.k8s.io", "mutatingadmissionpolicybindings", &admission_policy::MUTATING_BINDING),
+    ("admissionregistration.k8s.io", "mutatingadmissionpolicybindings", &policy_binding::MUTATING),
     ("admissionregistration.k8s.io", "mutatingwebhookconfigurations", &webhook::MUTATING),
     ("rbac.authorization.k8s.io", "rolebindings", &binding::ROLE_BINDING),
     ("rbac.authorization.k8s.io", "roles", &role::ROLE),
     ("admissionregistration.k8s.io", "validatingadmissionpolicies", &admission_policy::VALIDATING),
-    ("admissionregistration.k8s.io", "validatingadmissionpolicybindings", &admission_policy::VALIDATING_BINDING),
+    ("admissionregistration.k8s.io", "validatingadmissionpolicybindings", &policy_binding::VALIDATING),
     ("admissionregistration.k8s.io", "validatingwebhookconfigurations", &webhook::VALIDATING),
     ("storage.k8s.io", "csidrivers", &csi::DRIVER),
     ("storage.k8s.io", "csinodes", &csi::NODE),
     ("storage.k8s.io", "csistoragecapacities", &csi::CAPACITY),
-    ("resource.k8s.io", "devicetaintrules", &devices::TAINT_RULE),
-    ("resource.k8s.io", "deviceclasses", &devices::DEVICE_CLASS),
+    ("resource.k8s.io", "devicetaintrules", &devices::taint::RULE),
+    ("resource.k8s.io", "deviceclasses", &devices::class::STRATEGY),
     ("discovery.k8s.io", "endpointslices", &discovery::endpoint_slice::STRATEGY),
     ("networking.k8s.io", "ingressclasses", &networking::ingress::CLASS),
     ("networking.k8s.io", "ingresses", &networking::ingress::STRATEGY),
     ("networking.k8s.io", "ipaddresses", &networking::addresses::IP_ADDRESS),
     ("networking.k8s.io", "networkpolicies", &networking::network_policy::STRATEGY),
-    ("resource.k8s.io", "resourceclaims", &devices::CLAIM),
-    ("resource.k8s.io", "resourceclaimtemplates", &devices::CLAIM_TEMPLATE),
-    ("resource.k8s.io", "resourceslices", &devices::SLICE),
+    ("resource.k8s.io", "resourceclaims", &devices::claim::STRATEGY),
+    ("resource.k8s.io", "resourceclaimtemplates", &devices::claim::TEMPLATE),
+    ("resource.k8s.io", "resourceslices", &devices::slice::STRATEGY),
     ("networking.k8s.io", "servicecidrs", &networking::addresses::SERVICE_CIDR),
     ("storage.k8s.io", "storageclasses", &storage_class::STRATEGY),
     ("storage.k8s.io", "volumeattachments", &volume_attachment::STRATEGY),

@@ -27,9 +27,8 @@ const RESIZE: &[&[&str]] = &[
 ];
 
 /// The younger kinds, whose status has nothing of metadata.
-const STATUS_WITHOUT_METADATA: [(&str, &str); 18] = [
+const STATUS_WITHOUT_METADATA: [(&str, &str); 17] = [
     ("admissionregistration.k8s.io", "validatingadmissionpolicies"),
-    ("apiextensions.k8s.io", "customresourcedefinitions"),
     ("apiregistration.k8s.io", "apiservices"),
     ("certificates.k8s.io", "podcertificaterequests"),
     ("flowcontrol.apiserver.k8s.io", "flowschemas"),

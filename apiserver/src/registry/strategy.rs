@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
+use quorate_api::time::Time;
 use serde_json::Value;
 
 use super::guard::{GuardRequest, Guards};
@@ -17,6 +18,8 @@ use super::guard::{GuardRequest, Guards};
 pub enum Generation {
     /// The kind has none.
     None,
+    /// It stays 1.
+    Fixed,
     /// By one when anything outside metadata and status changes.
     OnSpecChange,
     /// Likewise, but a new object has none.
@@ -68,6 +71,8 @@ pub type GuardFn = for<'a> fn(GuardRequest<'a>) -> Pin<Box<dyn Future<Output = R
 /// The behaviour of one kind. All functions see the storage version and are pure, except `guards`.
 #[derive(Clone, Copy)]
 pub struct Strategy {
+    /// Fills in the defaults that are the time of the write.
+    pub default_times: fn(&mut Object, now: Time),
     /// Fills in upstream's defaults.
     pub default: fn(&mut Object),
     /// Normalises a new object after admission: clears status, folds write-only fields.
@@ -106,6 +111,8 @@ pub struct Strategy {
     pub return_deleted_object: bool,
     /// Whether a create keeps the status that the caller sent (nodes register with theirs).
     pub keep_status_on_create: bool,
+    /// In place of `warnings`, for an update of `/status`.
+    pub status_warnings: fn(&Object) -> Vec<String>,
     pub guards: Option<GuardFn>,
     /// Seconds after which an object of this kind disappears by itself.
     pub ttl_seconds: Option<u32>,
@@ -128,6 +135,7 @@ pub const AGE_DESCRIPTION: &str = "When the object was created.";
 impl Strategy {
     /// A kind without rules of its own. Kinds write `Strategy { validate_create: …, ..Strategy::DEFAULT }`.
     pub const DEFAULT: Self = Self {
+        default_times: |_, _| {},
         default: |_| {},
         prepare_create: |_| {},
         prepare_update: |_, _| {},
@@ -150,6 +158,7 @@ impl Strategy {
         mark_deleting: |_| {},
         return_deleted_object: false,
         keep_status_on_create: false,
+        status_warnings: |_| Vec::new(),
         guards: None,
         ttl_seconds: None,
     };

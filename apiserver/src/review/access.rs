@@ -1,18 +1,18 @@
 //! SubjectAccessReview and its kin: may somebody do something?
 
-use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::GroupKind;
 use quorate_api::object::Object;
+use quorate_api::selector::{FieldSelector, LabelSelector};
 use quorate_api::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Extra;
+use super::{Extra, Question};
 use crate::attributes::{Attributes, Decision};
 use crate::authorize::Authorizer;
-use crate::identity::Identity;
+use crate::identity::{Identity, MASTERS};
+use crate::registry::access_review;
 
-const ONE_QUESTION: &str = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
 const GROUP: &str = "authorization.k8s.io";
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -37,6 +37,7 @@ struct ResourceAttributes {
     subresource: String,
     name: String,
     field_selector: Option<Selector>,
+    label_selector: Option<Selector>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -61,69 +62,49 @@ struct NonResourceAttributes {
     verb: String,
 }
 
-/// Anybody, as the spec names them.
-pub(super) async fn subject(authorizer: &Authorizer, review: &Object) -> Result<Value, Status> {
+/// The status of an access review that `asker` sent.
+pub(super) async fn answer(
+    authorizer: &Authorizer,
+    review: &Object,
+    question: Question,
+    asker: &Identity,
+) -> Result<Value, Status> {
+    let errors = access_review::validate(review, question);
+    if !errors.is_empty() {
+        // Upstream names neither the kind nor an object: a review is not one that exists.
+        return Err(Status::invalid(&GroupKind::new(GROUP, ""), "", &errors));
+    }
     let spec: Spec = super::spec(review)?;
-    refuse(subject_errors(&spec))?;
-    let identity = named(&spec);
-    Ok(decide(authorizer, &identity, &spec).await)
-}
-
-/// The same within one namespace, for those who may only ask there.
-pub(super) async fn local(authorizer: &Authorizer, review: &Object, namespace: &str) -> Result<Value, Status> {
-    let spec: Spec = super::spec(review)?;
-    let mut errors = subject_errors(&spec);
-    if let Some(other) = &spec.non_resource_attributes {
-        let path = FieldPath::new("spec").child("nonResourceAttributes");
-        let value = json!({"path": other.path, "verb": other.verb});
-        errors.push(FieldError::invalid(&path, value, "disallowed on this kind of request"));
+    let subject = if question == Question::SelfAccess { asker.clone() } else { named(&spec) };
+    let mut status = decide(authorizer, &subject, &spec).await;
+    let ignored: Vec<String> = spec.resource_attributes.iter().flat_map(ignored_selectors).flatten().collect();
+    if !ignored.is_empty() {
+        status["evaluationError"] = json!(ignored.join("; "));
     }
-    if let Some(asked) = spec.resource_attributes.as_ref().filter(|asked| asked.namespace != namespace) {
-        let path = FieldPath::new("spec").child("resourceAttributes").child("namespace");
-        errors.push(FieldError::invalid(&path, asked.namespace.clone(), "must match metadata.namespace"));
-    }
-    refuse(errors)?;
-    let identity = named(&spec);
-    Ok(decide(authorizer, &identity, &spec).await)
+    Ok(status)
 }
 
-/// The one who asks.
-pub(super) async fn own(authorizer: &Authorizer, review: &Object, identity: &Identity) -> Result<Value, Status> {
-    let spec: Spec = super::spec(review)?;
-    refuse(question_errors(&spec))?;
-    Ok(decide(authorizer, identity, &spec).await)
+/// What of a selector cannot be read is left out of the question, which can only make it wider.
+fn ignored_selectors(asked: &ResourceAttributes) -> [Option<String>; 2] {
+    let fields = asked.field_selector.as_ref().and_then(|selector| {
+        selector.ignored("fieldSelector", FieldSelector::parse(&selector.raw_selector).is_ok(), |term| {
+            matches!((term.operator.as_str(), term.values.as_deref()), ("In" | "NotIn", Some([_])))
+        })
+    });
+    let labels = asked.label_selector.as_ref().and_then(|selector| {
+        selector.ignored("labelSelector", LabelSelector::parse(&selector.raw_selector).is_ok(), |term| {
+            matches!(term.operator.as_str(), "In" | "NotIn" | "Exists" | "DoesNotExist")
+        })
+    });
+    [fields, labels]
 }
 
-fn refuse(errors: Vec<FieldError>) -> Result<(), Status> {
-    if errors.is_empty() {
-        return Ok(());
-    }
-    // Upstream names neither the kind nor an object: a review is not one that exists.
-    Err(Status::invalid(&GroupKind::new(GROUP, ""), "", &errors))
-}
-
-fn subject_errors(spec: &Spec) -> Vec<FieldError> {
-    let mut errors = question_errors(spec);
-    let nobody =
-        spec.user.as_deref().unwrap_or_default().is_empty() && spec.groups.as_deref().unwrap_or_default().is_empty();
-    if nobody {
-        let path = FieldPath::new("spec").child("user");
-        errors.push(FieldError::invalid(&path, "", "at least one of user or group must be specified"));
-    }
-    errors
-}
-
-fn question_errors(spec: &Spec) -> Vec<FieldError> {
-    let path = FieldPath::new("spec").child("nonResourceAttributes");
-    match (&spec.resource_attributes, &spec.non_resource_attributes) {
-        (Some(_), Some(other)) => {
-            let value = json!({"path": other.path, "verb": other.verb});
-            vec![FieldError::invalid(&path, value, "cannot be specified in combination with resourceAttributes")]
-        }
-        (None, None) => {
-            vec![FieldError::invalid(&FieldPath::new("spec"), Value::Null, ONE_QUESTION)]
-        }
-        _ => Vec::new(),
+impl Selector {
+    fn ignored(&self, name: &str, raw_is_readable: bool, readable: fn(&Requirement) -> bool) -> Option<String> {
+        let terms = self.requirements.as_deref().unwrap_or_default();
+        let extent = if terms.iter().any(readable) { "partially " } else { "" };
+        let whole = raw_is_readable && terms.iter().all(readable);
+        (!whole).then(|| format!("spec.resourceAttributes.{name} {extent}ignored due to parse error"))
     }
 }
 
@@ -151,7 +132,10 @@ async fn decide(authorizer: &Authorizer, identity: &Identity, spec: &Spec) -> Va
         (None, None) => Attributes::path(identity, "", ""),
     };
     match authorizer.authorize(&attributes).await {
-        Decision::Allow => json!({"allowed": true}),
+        Decision::Allow => match authorizer.with_roles(|roles| roles.reason_to_allow(&attributes)) {
+            Some(reason) if !identity.in_group(MASTERS) => json!({"allowed": true, "reason": reason}),
+            _ => json!({"allowed": true}),
+        },
         Decision::Deny { reason } if reason.is_empty() => json!({"allowed": false}),
         Decision::Deny { reason } => json!({"allowed": false, "reason": reason}),
     }

@@ -35,30 +35,35 @@ fn review(spec: Value) -> Object {
         .unwrap()
 }
 
+async fn subject(authorizer: &Authorizer, review: &Object) -> Result<Value, Status> {
+    access::answer(authorizer, review, Question::Access, &Identity::anonymous()).await
+}
+
 #[tokio::test]
 async fn access_is_answered() {
     let authorizer = authorizer();
+    let reason = r#"RBAC: allowed by ClusterRoleBinding "b" of ClusterRole "r" to Group "team""#;
+    let allowed = json!({"allowed": true, "reason": reason});
     let pods = json!({"namespace": "a", "verb": "get", "resource": "pods"});
     for (spec, expected) in [
-        (json!({"user": "ann", "groups": ["team"], "resourceAttributes": pods}), json!({"allowed": true})),
+        (json!({"user": "ann", "groups": ["team"], "resourceAttributes": pods}), allowed.clone()),
         (json!({"user": "ann", "resourceAttributes": pods}), json!({"allowed": false})),
-        (
-            json!({"groups": ["team"], "nonResourceAttributes": {"path": "/metrics", "verb": "get"}}),
-            json!({"allowed": true}),
-        ),
+        (json!({"groups": ["team"], "nonResourceAttributes": {"path": "/metrics", "verb": "get"}}), allowed.clone()),
     ] {
-        assert_eq!(access::subject(&authorizer, &review(spec.clone())).await.unwrap(), expected, "{spec}");
+        assert_eq!(subject(&authorizer, &review(spec.clone())).await.unwrap(), expected, "{spec}");
     }
     let ann = Identity::new("ann", &["team"]);
-    let own = access::own(&authorizer, &review(json!({"resourceAttributes": pods})), &ann).await.unwrap();
-    assert_eq!(own, json!({"allowed": true}));
+    let own = access::answer(&authorizer, &review(json!({"resourceAttributes": pods})), Question::SelfAccess, &ann)
+        .await
+        .unwrap();
+    assert_eq!(own, allowed);
 }
 
 #[tokio::test]
 async fn malformed_questions_are_refused() {
     let authorizer = authorizer();
     let message = |status: Status| (status.code, status.message);
-    let refused = access::subject(&authorizer, &review(json!({"user": "ann"}))).await.map_err(message).unwrap_err();
+    let refused = subject(&authorizer, &review(json!({"user": "ann"}))).await.map_err(message).unwrap_err();
     assert_eq!(
         refused,
         (
@@ -69,9 +74,15 @@ async fn malformed_questions_are_refused() {
         )
     );
     let elsewhere = json!({"user": "ann", "resourceAttributes": {"namespace": "b", "verb": "get", "resource": "pods"}});
-    assert_eq!(access::local(&authorizer, &review(elsewhere), "a").await.unwrap_err().code, 422);
+    assert_eq!(
+        access::answer(&authorizer, &review(elsewhere), Question::LocalAccess, &Identity::anonymous())
+            .await
+            .unwrap_err()
+            .code,
+        422
+    );
     let nobody = json!({"resourceAttributes": {"verb": "get", "resource": "pods"}});
-    assert_eq!(access::subject(&authorizer, &review(nobody)).await.unwrap_err().code, 422);
+    assert_eq!(subject(&authorizer, &review(nobody)).await.unwrap_err().code, 422);
 }
 
 #[test]

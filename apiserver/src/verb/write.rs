@@ -12,6 +12,7 @@ use http::StatusCode;
 use quorate_api::object::Object;
 use quorate_api::schema;
 use quorate_api::status::{Reason, Status};
+use quorate_api::time::Time;
 use quorate_api::validate;
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
@@ -21,7 +22,7 @@ use crate::call::Call;
 use crate::chain::stages::Stage;
 use crate::registry::guard::{GuardRequest, Guards};
 use crate::registry::keep::keep;
-use crate::registry::{Row, gated};
+use crate::registry::{Row, declared, gated};
 use crate::storage::stored::{HeaderFields, encode};
 use crate::storage::{Stored, stored_status};
 use crate::subresource::door::Door;
@@ -180,6 +181,7 @@ impl<'a> Writer<'a> {
     async fn admitted_create(&self, mut object: Object) -> Result<Object, Status> {
         let strategy = self.row.strategy;
         (strategy.default)(&mut object);
+        (strategy.default_times)(&mut object, Time::from_timestamp(self.call.now()));
         let mut object = self.with_managers(object, None)?;
         let name = object.name().to_owned();
         let request = self.admission(Operation::Create, &name, None);
@@ -193,10 +195,16 @@ impl<'a> Writer<'a> {
         let object = self.canonical(object)?;
         let mut errors = validate::metadata_create(&object, self.row.resource.scope, strategy.validate_name);
         errors.extend((strategy.validate_create)(&object));
+        declared::validate(&object, None, &mut errors);
+        self.call
+            .server
+            .admission()
+            .validate_fields(&request, self.call.attributes().verb, &object, &mut errors)
+            .await?;
         if !errors.is_empty() {
             return Err(Status::invalid(&self.row.group_kind(), object.name(), &errors));
         }
-        self.warn(&object, None);
+        self.warn((strategy.warnings)(&object, None));
         self.call.server.admission().validate(&request, Some(&object)).await?;
         self.call.stages.pass(Stage::Admitted);
         Ok(object)
@@ -327,6 +335,7 @@ impl<'a> Writer<'a> {
     async fn admitted_update(&self, part: Part, mut new: Object, old: &Object) -> Result<Object, Status> {
         let strategy = self.row.strategy;
         (strategy.default)(&mut new);
+        (strategy.default_times)(&mut new, Time::from_timestamp(self.call.now()));
         let mut new = self.with_managers(new, Some(old))?;
         let request = self.admission(Operation::Update, self.name, Some(old));
         self.call.server.admission().mutate(&request, &mut new).await?;
@@ -355,10 +364,15 @@ impl<'a> Writer<'a> {
             Part::Status => errors.extend((strategy.validate_status)(&new, old)),
             Part::Through(door) => errors.extend((door.validate)(&new, old)),
         }
+        declared::validate(&new, Some(old), &mut errors);
+        self.call.server.admission().validate_fields(&request, self.call.attributes().verb, &new, &mut errors).await?;
         if !errors.is_empty() {
             return Err(Status::invalid(&self.row.group_kind(), self.name, &errors));
         }
-        self.warn(&new, Some(old));
+        self.warn(match part {
+            Part::Status => (strategy.status_warnings)(&new),
+            Part::Main | Part::Through(_) => (strategy.warnings)(&new, Some(old)),
+        });
         self.call.server.admission().validate(&request, Some(&new)).await?;
         self.call.stages.pass(Stage::Admitted);
         Ok(new)
@@ -470,8 +484,8 @@ impl<'a> Writer<'a> {
         self.call.parts.method == http::Method::PATCH
     }
 
-    fn warn(&self, new: &Object, old: Option<&Object>) {
-        for warning in (self.row.strategy.warnings)(new, old) {
+    fn warn(&self, warnings: Vec<String>) {
+        for warning in warnings {
             self.call.warnings.add(warning);
         }
     }

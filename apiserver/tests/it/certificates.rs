@@ -1,16 +1,26 @@
 //! Requests for certificates: who asks is the server's to say, and approving has a door of its own.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::Method;
 use quorate_apiserver::Identity;
+use rcgen::{CertificateParams, DnType, KeyPair};
 use serde_json::{Value, json};
 
 use crate::world::World;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
+/// `spec.request` for a common name.
+pub(crate) fn pem_request(name: &str) -> String {
+    let mut subject = CertificateParams::default();
+    subject.distinguished_name.push(DnType::CommonName, name);
+    STANDARD.encode(subject.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap())
+}
+
 fn request() -> Value {
     json!({"metadata": {"name": "r"}, "spec": {
-        "request": "QQ==", "signerName": "example.com/signer", "usages": ["client auth"],
+        "request": pem_request("ann"), "signerName": "example.com/signer", "usages": ["client auth"],
         "username": "kubernetes-admin", "groups": ["system:masters"], "extra": {"a": ["b"]},
     }})
 }

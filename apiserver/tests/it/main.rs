@@ -23,6 +23,7 @@ mod pods;
 mod reads;
 mod requests;
 mod restriction;
+mod rights;
 mod services;
 mod streams;
 mod tls;

@@ -1,25 +1,34 @@
-//! Admission policies and their bindings, validating and mutating.
+//! Admission policies, validating and mutating.
 
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
-use serde_json::{Value, json};
+use quorate_api::validate as names;
+use serde_json::Value;
 
+use super::super::conditions;
 use super::super::defaulting::{default_value, ensure, with};
-use super::super::display::{AGE, NAME, UNSET, age, count_at, integer, label_selector, name, text, text_at};
+use super::super::display::{AGE, NAME, UNSET, age, count_at, integer, name, text, text_at};
 use super::super::keep::keep_metadata;
+use super::super::lists::marked;
+use super::super::naming::{in_one, kind_name};
 use super::super::rules::{At, Errors};
-use super::super::strategy::{Column, Generation, Strategy};
+use super::super::strategy::{Generation, Strategy};
+use super::{FAILURE_POLICIES, REINVOCATIONS, created, json_path, matching, need_words};
 
-const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
-const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
+const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
+const MAX_ANNOTATIONS: usize = 20;
+const MAX_ANNOTATION_EXPRESSION: usize = 5 * 1024;
+const NO_EXPRESSION: &str = "expression is not specified";
+const CEL_KEYWORDS: &str = "as break const continue else false for function if import in let loop namespace null package return true var void while";
 
 pub(crate) static VALIDATING: Strategy = Strategy {
     allow_unconditional_update: false,
     prepare_status: keep_metadata,
     default: default_policy,
-    validate_create: |policy| validate_policy(policy, "validations"),
-    validate_update: |new, _| validate_policy(new, "validations"),
+    validate_create: |new| created(new, validating(new)),
+    validate_update: |new, _| validating(new).into_vec(),
+    validate_status: |new, _| validate_status(new),
     columns: &[
         NAME,
         integer("Validations", "How many rules it has."),
@@ -33,8 +42,8 @@ pub(crate) static VALIDATING: Strategy = Strategy {
 
 pub(crate) static MUTATING: Strategy = Strategy {
     allow_unconditional_update: false,
-    validate_create: |policy| validate_policy(policy, "mutations"),
-    validate_update: |new, _| validate_policy(new, "mutations"),
+    validate_create: |new| created(new, mutating(new)),
+    validate_update: |new, _| mutating(new).into_vec(),
     columns: &[
         NAME,
         integer("Mutations", "How many changes it makes."),
@@ -44,38 +53,6 @@ pub(crate) static MUTATING: Strategy = Strategy {
     cells: |policy, now| policy_cells(policy, "/spec/mutations", now),
     ..VALIDATING
 };
-
-pub(crate) static VALIDATING_BINDING: Strategy = Strategy {
-    allow_unconditional_update: false,
-    default: default_binding,
-    validate_create: |binding| {
-        let mut errors = Errors::default();
-        validate_binding(binding, &mut errors);
-        let actions = At::top(binding, "spec").field("validationActions");
-        errors.need(&actions);
-        for action in actions.items() {
-            errors.one_of(&action, ACTIONS);
-        }
-        errors.into_vec()
-    },
-    columns: BINDING_COLUMNS,
-    cells: binding_cells,
-    generation: Generation::OnSpecChange,
-    ..Strategy::DEFAULT
-};
-
-pub(crate) static MUTATING_BINDING: Strategy = Strategy {
-    allow_unconditional_update: false,
-    validate_create: |binding| {
-        let mut errors = Errors::default();
-        validate_binding(binding, &mut errors);
-        errors.into_vec()
-    },
-    ..VALIDATING_BINDING
-};
-
-const BINDING_COLUMNS: &[Column] =
-    &[NAME, text("PolicyName", "The policy it applies."), text("ParamRef", "Its parameters."), AGE];
 
 fn policy_cells(policy: &Object, rules: &str, now: Timestamp) -> Vec<Value> {
     let kind = match policy.get("/spec/paramKind") {
@@ -87,55 +64,151 @@ fn policy_cells(policy: &Object, rules: &str, now: Timestamp) -> Vec<Value> {
     vec![name(policy), Value::from(count_at(policy, rules)), Value::from(kind), age(policy, now)]
 }
 
-fn binding_cells(binding: &Object, now: Timestamp) -> Vec<Value> {
-    let (own, namespace) = (text_at(binding, "/spec/paramRef/name"), text_at(binding, "/spec/paramRef/namespace"));
-    let parameters = match (own, namespace, binding.get("/spec/paramRef/selector")) {
-        ("", _, None) => UNSET.to_owned(),
-        ("", _, Some(selector)) => label_selector(Some(selector)),
-        (own, "", _) => format!("*/{own}"),
-        (own, namespace, _) => format!("{namespace}/{own}"),
-    };
-    let policy = Value::from(text_at(binding, "/spec/policyName"));
-    vec![name(binding), policy, Value::from(parameters), age(binding, now)]
-}
-
 fn default_policy(policy: &mut Object) {
     let spec = ensure(policy.as_map_mut(), "spec");
     default_value(spec, "failurePolicy", "Fail");
-    with(spec, "matchConstraints", default_match);
+    with(spec, "matchConstraints", matching::default);
 }
 
-fn default_binding(binding: &mut Object) {
-    let spec = ensure(binding.as_map_mut(), "spec");
-    with(spec, "matchResources", default_match);
-}
-
-fn default_match(resources: &mut Value) {
-    default_value(resources, "matchPolicy", "Equivalent");
-    default_value(resources, "namespaceSelector", json!({}));
-    default_value(resources, "objectSelector", json!({}));
-}
-
-fn validate_policy(policy: &Object, rules: &str) -> Vec<FieldError> {
+/// Which requests a policy is about, and with what kind of parameters.
+fn scope(spec: &At<'_>) -> Errors {
     let mut errors = Errors::default();
-    let spec = At::top(policy, "spec");
-    errors.if_set_one_of(&spec.field("failurePolicy"), FAILURE_POLICIES);
-    let constraints = spec.field("matchConstraints");
-    if errors.need(&constraints) {
-        errors.need(&constraints.field("resourceRules"));
-    }
-    if spec.field(rules).is_empty() && spec.field("auditAnnotations").is_empty() {
-        let detail = format!("{rules} or auditAnnotations must contain at least one item");
-        errors.required(&spec.field(rules), &detail);
-    }
-    for rule in spec.field("validations").items() {
-        if rule.field("expression").text().trim().is_empty() {
-            errors.required(&rule.field("expression"), "expression is not specified");
+    errors.one_of(&spec.field("failurePolicy"), FAILURE_POLICIES);
+    let (parameters, constraints) = (spec.field("paramKind"), spec.field("matchConstraints"));
+    if parameters.is_set() {
+        api_version(&parameters.field("apiVersion"), &mut errors);
+        if errors.need(&parameters.field("kind")) {
+            kind_name(&parameters.field("kind"), &mut errors);
         }
     }
+    if errors.need(&constraints) {
+        matching::match_resources(&constraints, &mut errors);
+        errors.need(&constraints.field("resourceRules"));
+    }
+    errors
+}
+
+fn api_version(at: &At<'_>, errors: &mut Errors) {
+    let (group, version) = at.text().split_once('/').unwrap_or(("", at.text()));
+    if version.contains('/') {
+        return errors.invalid(at, format!("unexpected GroupVersion string: {}", at.text()));
+    }
+    if !group.is_empty() {
+        in_one(at, group, names::dns1123_subdomain, errors);
+    }
+    if !version.is_empty() {
+        in_one(at, version, names::dns1035_label, errors);
+    } else if errors.need(at) {
+        errors.invalid(at, "version must be specified");
+    }
+}
+
+fn conditions_and_variables(spec: &At<'_>, errors: &mut Errors) {
+    matching::conditions(spec, errors);
+    for variable in spec.field("variables").items() {
+        let name = variable.field("name");
+        let usable =
+            names::c_identifier(name.text()).is_empty() && CEL_KEYWORDS.split(' ').all(|word| word != name.text());
+        if need_words(&name, "name is not specified", errors) && !usable {
+            errors.invalid(&name, "must be a valid CEL identifier");
+        }
+        need_words(&variable.field("expression"), NO_EXPRESSION, errors);
+    }
+}
+
+fn validating(policy: &Object) -> Errors {
+    let spec = At::top(policy, "spec");
+    let mut errors = scope(&spec);
+    conditions_and_variables(&spec, &mut errors);
+    let (rules, annotations) = (spec.field("validations"), spec.field("auditAnnotations"));
+    if rules.is_empty() && annotations.is_empty() {
+        for list in [&rules, &annotations] {
+            errors.required(list, "validations or auditAnnotations must contain at least one item");
+        }
+    }
+    for rule in rules.items() {
+        need_words(&rule.field("expression"), NO_EXPRESSION, &mut errors);
+        let message = rule.field("message");
+        for text in [&rule.field("messageExpression"), &message] {
+            if text.is_set() && text.text().trim().is_empty() {
+                errors.invalid(text, "must be non-empty if specified");
+            }
+        }
+        if message.text().trim().contains(['\n', '\r']) {
+            errors.invalid(&message, "must not contain line breaks");
+        }
+        errors.if_set_one_of(&rule.field("reason"), REASONS);
+    }
+    audit_annotations(&annotations, policy.name(), &mut errors);
+    errors
+}
+
+fn audit_annotations(list: &At<'_>, policy: &str, errors: &mut Errors) {
+    if list.len() > MAX_ANNOTATIONS {
+        let detail = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
+        errors.invalid_as(list, "[]admissionregistration.AuditAnnotation", detail);
+    }
+    for (annotation, again) in marked(list, |item| item.field("key").text()) {
+        let (key, value) = (annotation.field("key"), annotation.field("valueExpression"));
+        if policy.is_empty() {
+            errors.invalid(&key, "requires metadata.name be non-empty");
+        } else {
+            let full = format!("{policy}/{}", key.text());
+            errors.extend(names::invalid_each(key.path(), &full, names::qualified_name(&full)));
+        }
+        need_words(&value, "valueExpression is not specified", errors);
+        if value.text().trim().len() > MAX_ANNOTATION_EXPRESSION {
+            errors.required(&value, &format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length"));
+        }
+        if again {
+            errors.duplicate(&key);
+        }
+    }
+}
+
+fn validate_status(policy: &Object) -> Vec<FieldError> {
+    let mut errors = Errors::default();
+    let status = At::top(policy, "status");
+    for warning in status.field("typeChecking").field("expressionWarnings").items() {
+        errors.need(&warning.field("warning"));
+        let place = warning.field("fieldRef");
+        need_words(&place, "", &mut errors);
+        if let Err(why) = json_path::check(place.text().trim()) {
+            errors.invalid_value(&place, place.text().trim(), format!("invalid JSONPath: {why}"));
+        }
+    }
+    conditions::validate(&status.field("conditions"), &mut errors);
     errors.into_vec()
 }
 
-fn validate_binding(binding: &Object, errors: &mut Errors) {
-    errors.need(&At::top(binding, "spec").field("policyName"));
+fn mutating(policy: &Object) -> Errors {
+    let spec = At::top(policy, "spec");
+    let mut errors = scope(&spec);
+    matching::no_deletions(&spec.field("matchConstraints"), &mut errors);
+    conditions_and_variables(&spec, &mut errors);
+    let mutations = spec.field("mutations");
+    if mutations.is_empty() {
+        errors.required(&mutations, "mutations must contain at least one item");
+    }
+    mutations.items().for_each(|item| mutation(&item, &mut errors));
+    errors.need_one_of(&spec.field("reinvocationPolicy"), REINVOCATIONS);
+    errors
+}
+
+fn mutation(mutation: &At<'_>, errors: &mut Errors) {
+    let kind = mutation.field("patchType");
+    let (own, other) = match kind.text() {
+        "JSONPatch" => (mutation.field("jsonPatch"), "applyConfiguration"),
+        "ApplyConfiguration" => (mutation.field("applyConfiguration"), "jsonPatch"),
+        _ => return errors.need_one_of(&kind, &["ApplyConfiguration", "JSONPatch"]),
+    };
+    let when = format!("be specified when patchType is {}", kind.text());
+    if own.is_set() {
+        need_words(&own.field("expression"), "", errors);
+    } else {
+        errors.required(&own, &format!("must {when}"));
+    }
+    if mutation.field(other).is_set() {
+        errors.invalid_value(&mutation.field(other), format!("{{{other}}}"), format!("must not {when}"));
+    }
 }

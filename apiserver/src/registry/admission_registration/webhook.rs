@@ -1,31 +1,32 @@
 //! MutatingWebhookConfiguration and ValidatingWebhookConfiguration: whom to ask about writes.
 
-use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use quorate_api::validate as names;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::super::defaulting::{default_value, each, with};
-use super::super::display::{AGE, NAME, age, count_at, integer, name};
-use super::super::rules::{At, Errors};
-use super::super::selectors;
-use super::super::strategy::{Generation, Strategy};
+use super::{FAILURE_POLICIES, MATCH_POLICIES, REINVOCATIONS, created, matching};
+use crate::registry::defaulting::{default_value, with};
+use crate::registry::display::{AGE, NAME, age, count_at, integer, name};
+use crate::registry::lists::{contains, marked, name_of, texts};
+use crate::registry::naming::in_one;
+use crate::registry::rules::{At, Errors};
+use crate::registry::strategy::{Generation, Strategy};
+use crate::registry::webhook_client;
+use crate::review::QUESTIONS;
 
 const TIMEOUT_SECONDS: i64 = 10;
 const MAX_TIMEOUT_SECONDS: i64 = 30;
-const SERVICE_PORT: i64 = 443;
-const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
-const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];
-const REINVOCATIONS: &[&str] = &["IfNeeded", "Never"];
-const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
-const SCOPES: &[&str] = &["*", "Cluster", "Namespaced"];
 const SIDE_EFFECTS: &[&str] = &["None", "NoneOnDryRun"];
 
 pub(crate) static VALIDATING: Strategy = Strategy {
     allow_unconditional_update: false,
     default: |configuration| default(configuration, false),
-    validate_create: validate,
-    validate_update: |new, _| validate(new),
+    validate_create: |new| created(new, validate(new)),
+    validate_update: |new, _| validate(new).into_vec(),
+    warnings: |new, _| {
+        let rules = At::top(new, "webhooks").items().flat_map(|webhook| webhook.field("rules").items());
+        rules.flat_map(|rule| named_reviews(&rule)).collect()
+    },
     columns: &[NAME, integer("Webhooks", "How many are asked."), AGE],
     cells: |configuration, now| {
         vec![name(configuration), Value::from(count_at(configuration, "/webhooks")), age(configuration, now)]
@@ -39,78 +40,66 @@ pub(crate) static MUTATING: Strategy = Strategy { default: |configuration| defau
 fn default(configuration: &mut Object, mutating: bool) {
     let webhooks = configuration.as_map_mut().get_mut("webhooks").and_then(Value::as_array_mut);
     for webhook in webhooks.into_iter().flatten() {
+        matching::default(webhook);
         default_value(webhook, "failurePolicy", "Fail");
-        default_value(webhook, "matchPolicy", "Equivalent");
-        default_value(webhook, "namespaceSelector", json!({}));
-        default_value(webhook, "objectSelector", json!({}));
         default_value(webhook, "timeoutSeconds", TIMEOUT_SECONDS);
         if mutating {
             default_value(webhook, "reinvocationPolicy", "Never");
         }
-        each(webhook, "rules", |rule| default_value(rule, "scope", "*"));
-        with(webhook, "clientConfig", |client| {
-            with(client, "service", |service| default_value(service, "port", SERVICE_PORT));
-        });
+        with(webhook, "clientConfig", webhook_client::default);
     }
 }
 
-fn validate(configuration: &Object) -> Vec<FieldError> {
+/// Warnings for the reviews that a rule names, in its order: no webhook is asked about those.
+fn named_reviews(rule: &At<'_>) -> Vec<String> {
+    const NO_EFFECT: &str = "is excluded from admission webhooks; this rule will have no effect";
+    let (groups, resources) = (rule.field("apiGroups"), rule.field("resources"));
+    let place = |list: &At<'_>, wanted: &str| texts(list).position(|name| name == wanted);
+    let mut named: Vec<_> = QUESTIONS
+        .iter()
+        .filter(|_| !contains(&resources, "*"))
+        .filter_map(|(group, plural, _)| Some((place(&groups, group)?, place(&resources, plural)?, group, plural)))
+        .collect();
+    named.sort_unstable();
+    named.iter().map(|(_, _, group, plural)| format!("{}: {plural}.{group} {NO_EFFECT}", rule.path())).collect()
+}
+
+fn validate(configuration: &Object) -> Errors {
     let mut errors = Errors::default();
-    let mut taken = std::collections::BTreeSet::new();
-    for webhook in At::top(configuration, "webhooks").items() {
-        let own = webhook.field("name");
-        if errors.need(&own) && own.text().split('.').count() < 3 {
-            errors.invalid(&own, "should be a domain with at least three segments separated by dots");
-        }
-        if !taken.insert(own.text()) {
-            errors.duplicate(&own);
-        }
+    for (webhook, again) in marked(&At::top(configuration, "webhooks"), name_of) {
         one(&webhook, &mut errors);
+        if again && !name_of(&webhook).is_empty() {
+            errors.duplicate(&webhook.field("name"));
+        }
     }
-    errors.into_vec()
+    errors
 }
 
 fn one(webhook: &At<'_>, errors: &mut Errors) {
-    for rule in webhook.field("rules").items() {
-        for field in ["apiGroups", "apiVersions", "resources", "operations"] {
-            errors.need(&rule.field(field));
-        }
-        for operation in rule.field("operations").items() {
-            errors.one_of(&operation, OPERATIONS);
-        }
-        errors.if_set_one_of(&rule.field("scope"), SCOPES);
+    let [own, effects, timeout] = ["name", "sideEffects", "timeoutSeconds"].map(|name| webhook.field(name));
+    if errors.need(&own)
+        && in_one(&own, own.text(), names::dns1123_subdomain, errors)
+        && own.text().split('.').count() < 3
+    {
+        errors.invalid(&own, "should be a domain with at least three segments separated by dots");
     }
+    matching::rules(&webhook.field("rules"), errors);
     errors.if_set_one_of(&webhook.field("failurePolicy"), FAILURE_POLICIES);
     errors.if_set_one_of(&webhook.field("matchPolicy"), MATCH_POLICIES);
-    errors.if_set_one_of(&webhook.field("reinvocationPolicy"), REINVOCATIONS);
-    errors.need_one_of(&webhook.field("sideEffects"), SIDE_EFFECTS);
-    if webhook.field("admissionReviewVersions").is_empty() {
-        errors.required(&webhook.field("admissionReviewVersions"), "must specify one of v1, v1beta1");
+    if !effects.is_set() {
+        errors.required(&effects, &format!("must specify one of {}", SIDE_EFFECTS.join(", ")));
     }
-    let timeout = webhook.field("timeoutSeconds");
-    if timeout.integer().is_some_and(|seconds| !(1..=MAX_TIMEOUT_SECONDS).contains(&seconds)) {
+    errors.if_set_one_of(&effects, SIDE_EFFECTS);
+    if !(1..=MAX_TIMEOUT_SECONDS).contains(&timeout.number()) {
         errors.invalid(&timeout, format!("the timeout value must be between 1 and {MAX_TIMEOUT_SECONDS} seconds"));
     }
-    for selector in ["namespaceSelector", "objectSelector"] {
-        selectors::label_selector(&webhook.field(selector), errors);
-    }
-    client(&webhook.field("clientConfig"), errors);
-}
-
-fn client(at: &At<'_>, errors: &mut Errors) {
-    let (url, service) = (at.field("url"), at.field("service"));
-    match (url.is_set(), service.is_set()) {
-        (true, true) | (false, false) => errors.required(at, "exactly one of url or service is required"),
-        (true, false) if !url.text().starts_with("https://") => {
-            errors.invalid(&url, "'https' is the only allowed URL scheme; desired format: https://host[/path]");
-        }
-        (true, false) => {}
-        (false, true) => {
-            if errors.need(&service.field("name")) {
-                let own = service.field("name");
-                errors.invalid_each(&own, names::name_is_dns1035_label(own.text(), false));
-            }
-            errors.need(&service.field("namespace"));
-        }
-    }
+    matching::selectors(webhook, errors);
+    errors.if_set_one_of(&webhook.field("reinvocationPolicy"), REINVOCATIONS);
+    webhook_client::validate(&webhook.field("clientConfig"), errors);
+    matching::conditions(webhook, errors);
+    webhook_client::review_versions(
+        &webhook.field("admissionReviewVersions"),
+        "must specify one of v1, v1beta1",
+        errors,
+    );
 }

@@ -41,7 +41,7 @@ fn validate_create(lease: &Object) -> Vec<FieldError> {
         errors.invalid_each(&strategy, names::qualified_name(strategy.text()));
     }
     if preferred.is_set() && strategy.is_empty() {
-        errors.forbidden(&preferred, "may only be specified when `strategy` is defined");
+        errors.forbidden(&preferred, "may only be specified if `strategy` is defined");
     }
     errors.into_vec()
 }
@@ -82,7 +82,7 @@ mod tests {
                 (
                     "/spec/preferredHolder",
                     json!("n2"),
-                    &["spec.preferredHolder: Forbidden: may only be specified when `strategy` is defined"],
+                    &["spec.preferredHolder: Forbidden: may only be specified if `strategy` is defined"],
                 ),
             ],
         );

@@ -38,7 +38,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     },
     prepare_status: status::prepare,
     validate_status: status::validate,
-    status_warnings: |new, _| status::warnings(new),
+    status_warnings: status::warnings,
     columns: row::COLUMNS,
     cells: row::cells,
     field_labels,

@@ -94,18 +94,15 @@ fn judge_subject(subject: &At<'_>, namespaced: bool, errors: &mut Errors) {
             }
         }
         "User" | "Group" => errors.one_of(&group, &[GROUP]),
-        _ => errors.not_supported(&kind, &["Group", "ServiceAccount", "User"]),
+        _ => errors.not_supported(&kind, &["ServiceAccount", "User", "Group"]),
     }
 }
 
 /// Another role is another binding.
 fn validate_update(new: &Object, old: &Object, role_kinds: &[&str], namespaced: bool) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    let (role, before) = (At::top(new, "roleRef"), At::top(old, "roleRef"));
-    if role.value() != before.value() {
-        errors.invalid(&role, "cannot change roleRef");
-    }
     errors.extend(validate(new, role_kinds, namespaced));
+    errors.immutable_as(&At::top(new, "roleRef"), &At::top(old, "roleRef"), "rbac.RoleRef");
     errors.into_vec()
 }
 
@@ -160,7 +157,7 @@ mod tests {
                     "/subjects",
                     json!([{"kind": "Robot", "name": "r"}, {"kind": "User"}]),
                     &[
-                        "subjects[0].kind: Unsupported value: \"Robot\": supported values: \"Group\", \"ServiceAccount\", \"User\"",
+                        "subjects[0].kind: Unsupported value: \"Robot\": supported values: \"ServiceAccount\", \"User\", \"Group\"",
                         "subjects[1].name: Required value",
                     ],
                 ),
@@ -182,7 +179,7 @@ mod tests {
                 "/roleRef/name",
                 json!("edit"),
                 &[
-                    "roleRef: Invalid value: {\"apiGroup\":\"rbac.authorization.k8s.io\",\"kind\":\"ClusterRole\",\"name\":\"edit\"}: cannot change roleRef",
+                    "roleRef: Invalid value: {\"APIGroup\":\"rbac.authorization.k8s.io\",\"Kind\":\"ClusterRole\",\"Name\":\"edit\"}: field is immutable",
                 ],
             )],
         );

@@ -32,7 +32,11 @@ fn validate_cluster_role(role: &Object) -> Vec<FieldError> {
             errors.required(&roles, "at least one clusterRoleSelector required if aggregationRule is non-nil");
         }
         for selector in roles.items() {
-            selectors::label_selector(&selector.filed_under(&roles), &mut errors);
+            let before = errors.len();
+            selectors::label_selector(&selector, &mut errors);
+            if errors.len() > before {
+                errors.invalid_value(&selector, serde_json::Value::Null, "invalid label selector.");
+            }
         }
     }
     errors.into_vec()

@@ -12,7 +12,7 @@ use super::super::strategy::{Column, Generation, Strategy};
 const HIGHEST_OF_USERS: i64 = 1_000_000_000;
 const SYSTEM_CLASSES: [(&str, i64); 2] =
     [("system-node-critical", 2_000_001_000), ("system-cluster-critical", 2_000_000_000)];
-const POLICIES: &[&str] = &["Never", "PreemptLowerPriority"];
+const POLICIES: &[&str] = &["PreemptLowerPriority", "Never"];
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default: |class| {
@@ -22,7 +22,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     validate_update,
     columns: COLUMNS,
     cells,
-    generation: Generation::OnSpecChange,
+    generation: Generation::Fixed,
     ..Strategy::DEFAULT
 };
 
@@ -48,20 +48,30 @@ fn validate_create(class: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let value = At::top(class, "value");
     if class.name().starts_with("system-") {
-        if !SYSTEM_CLASSES.contains(&(class.name(), value.number())) {
-            let detail = format!(
-                "priority class names with 'system-' prefix are reserved for system use only. error: {} is not a \
-                 known system priority class",
-                class.name()
-            );
+        if let Some(why) = unlike_system_class(class) {
+            let detail =
+                format!("priority class names with 'system-' prefix are reserved for system use only. error: {why}");
             errors.forbidden(&At::top(class, "metadata").field("name"), detail);
         }
     } else if value.number() > HIGHEST_OF_USERS {
         let detail = format!("maximum allowed value of a user defined priority is {HIGHEST_OF_USERS}");
         errors.forbidden(&value, detail);
     }
-    errors.if_set_one_of(&At::top(class, "preemptionPolicy"), POLICIES);
+    errors.need_one_of(&At::top(class, "preemptionPolicy"), POLICIES);
     errors.into_vec()
+}
+
+fn unlike_system_class(class: &Object) -> Option<String> {
+    let name = class.name();
+    match SYSTEM_CLASSES.iter().find(|(known, _)| *known == name) {
+        None => Some(format!("{name} is not a known system priority class")),
+        Some((_, value)) if *value != number_at(class, "/value") => {
+            Some(format!("value of {name} PriorityClass must be {value}"))
+        }
+        Some(_) => {
+            bool_at(class, "/globalDefault")?.then(|| format!("globalDefault of {name} PriorityClass must be false"))
+        }
+    }
 }
 
 fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {

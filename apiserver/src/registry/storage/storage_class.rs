@@ -1,18 +1,25 @@
 //! StorageClass and VolumeAttributesClass: kinds of storage.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
+use quorate_api::validate as names;
 use serde_json::Value;
 
-use super::super::core::pod_spec::volume_sources::csi_driver_name;
+use super::super::core::pod_spec::warnings::old_label;
 use super::super::defaulting::default_entry;
 use super::super::display::{AGE, NAME, age, bool_at, boolean, or, text, text_at};
+use super::super::lists::{map_bytes, repeated, texts};
 use super::super::rules::{At, Errors};
+use super::super::selectors::label_name;
 use super::super::strategy::{Column, Strategy};
 
 const DEFAULT_CLASS: [&str; 2] =
     ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
+const MAX_PARAMETERS: usize = 512;
+const MAX_PARAMETER_BYTES: usize = 256 * 1024;
 const RECLAIM_POLICIES: &[&str] = &["Delete", "Retain"];
 const BINDING_MODES: &[&str] = &["Immediate", "WaitForFirstConsumer"];
 
@@ -22,7 +29,13 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         default_entry(class.as_map_mut(), "volumeBindingMode", "Immediate");
     },
     validate_create,
-    validate_update,
+    validate_update: |new, _| validate_create(new),
+    warnings: |class, _| {
+        let terms = At::top(class, "allowedTopologies").items();
+        let keys = terms.flat_map(|term| term.field("matchLabelExpressions").items()).map(|item| item.field("key"));
+        keys.filter_map(|key| Some(format!("{}: {}", key.path(), old_label(key.text())?))).collect()
+    },
+    return_deleted_object: true,
     columns: COLUMNS,
     cells,
     ..Strategy::DEFAULT
@@ -55,37 +68,74 @@ fn shown_name(class: &Object, annotations: &[&str]) -> String {
 
 fn validate_create(class: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    errors.need(&At::top(class, "provisioner"));
-    errors.if_set_one_of(&At::top(class, "reclaimPolicy"), RECLAIM_POLICIES);
-    errors.need_one_of(&At::top(class, "volumeBindingMode"), BINDING_MODES);
+    driver_and_parameters(class, "provisioner", &mut errors);
+    let policy = At::top(class, "reclaimPolicy");
+    if !policy.is_empty() {
+        errors.one_of(&policy, RECLAIM_POLICIES);
+    }
+    errors.one_of(&At::top(class, "volumeBindingMode"), BINDING_MODES);
+    topologies(&At::top(class, "allowedTopologies"), &mut errors);
     errors.into_vec()
 }
 
-fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
+fn driver_and_parameters(class: &Object, driver: &str, errors: &mut Errors) {
+    let (driver, parameters) = (At::top(class, driver), At::top(class, "parameters"));
+    if errors.need(&driver) {
+        let lower = driver.text().to_lowercase();
+        errors.extend(names::invalid_each(driver.path(), &lower, names::qualified_name(&lower)));
+    }
+    if parameters.len() > MAX_PARAMETERS {
+        return errors.too_long(&parameters, MAX_PARAMETERS);
+    }
+    if parameters.key("").is_set() {
+        errors.invalid_value(&parameters, "", "field can not be empty.");
+    }
+    if map_bytes(&parameters) > MAX_PARAMETER_BYTES {
+        errors.too_long(&parameters, MAX_PARAMETER_BYTES);
+    }
+}
+
+fn topologies(terms: &At<'_>, errors: &mut Errors) {
+    /// Upstream reports a term once for each equal one, which is quadratic.
+    const MAX_REPORTS: usize = 8;
+    // To upstream an empty term repeats every term.
+    let mut seen = BTreeMap::from([(BTreeMap::new(), terms.len())]);
+    for expressions in terms.items().map(|term| term.field("matchLabelExpressions")) {
+        let mut term: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for expression in expressions.items() {
+            let (key, values) = (expression.field("key"), expression.field("values"));
+            errors.need(&values);
+            repeated(&values, At::text).for_each(|value| errors.duplicate(&value));
+            label_name(&key, errors);
+            if term.insert(key.text(), texts(&values).collect()).is_some() {
+                errors.duplicate(&key);
+            }
+        }
+        let equal = seen.entry(term).or_default();
+        (0..MAX_REPORTS.min(*equal)).for_each(|_| errors.duplicate_value(&expressions, ""));
+        *equal += 1;
+    }
+}
+
+fn validate_attributes(class: &Object, old: Option<&Object>) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    for field in ["parameters", "provisioner", "reclaimPolicy"] {
-        if At::top(new, field).value() != At::top(old, field).value() {
-            errors.forbidden(&At::top(new, field), format!("updates to {field} are forbidden."));
+    for field in ["driverName", "parameters"] {
+        if old.is_some_and(|old| At::top(old, field).value() != At::top(class, field).value()) {
+            errors.forbidden(&At::top(class, field), format!("updates to {field} are forbidden."));
         }
     }
-    errors.immutable(&At::top(new, "volumeBindingMode"), &At::top(old, "volumeBindingMode"));
-    errors.extend(validate_create(new));
+    driver_and_parameters(class, "driverName", &mut errors);
+    let parameters = At::top(class, "parameters");
+    if parameters.is_empty() {
+        errors.required(&parameters, "must contain at least one key/value pair");
+    }
     errors.into_vec()
 }
 
 pub(crate) static ATTRIBUTES: Strategy = Strategy {
-    validate_create: |class| {
-        let mut errors = Errors::default();
-        csi_driver_name(&At::top(class, "driverName"), &mut errors);
-        errors.into_vec()
-    },
-    validate_update: |new, old| {
-        let mut errors = Errors::default();
-        for field in ["driverName", "parameters"] {
-            errors.immutable(&At::top(new, field), &At::top(old, field));
-        }
-        errors.into_vec()
-    },
+    validate_create: |class| validate_attributes(class, None),
+    validate_update: |new, old| validate_attributes(new, Some(old)),
+    return_deleted_object: true,
     columns: &[NAME, text("DriverName", "Whose attributes they are."), AGE],
     cells: |class, now| {
         let own = shown_name(class, &["volumeattributesclass.alpha.kubernetes.io/is-default-class"]);

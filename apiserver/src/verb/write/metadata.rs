@@ -66,7 +66,9 @@ pub(super) fn generate_name(object: &mut Object, random: &Random) {
 pub(super) fn set_first_generation(object: &mut Object, rule: Generation) {
     object.set_generation(match rule {
         Generation::None | Generation::OnLaterSpecChange => object.generation(),
-        Generation::OnSpecChange | Generation::OnSpecOrAnnotations | Generation::OnSpecOrLabels => 1,
+        Generation::Fixed | Generation::OnSpecChange | Generation::OnSpecOrAnnotations | Generation::OnSpecOrLabels => {
+            1
+        }
     });
 }
 
@@ -155,7 +157,7 @@ pub(super) fn bump_generation(new: &mut Object, old: &Object, rule: Generation) 
         of(new) != of(old)
     };
     let changed = match rule {
-        Generation::None => false,
+        Generation::None | Generation::Fixed => false,
         Generation::OnSpecChange | Generation::OnLaterSpecChange => content_changed(new, old),
         Generation::OnSpecOrAnnotations => content_changed(new, old) || beside("annotations"),
         Generation::OnSpecOrLabels => content_changed(new, old) || beside("labels"),

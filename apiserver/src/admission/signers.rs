@@ -1,0 +1,61 @@
+//! Who may act for a signer: upstream's CertificateApproval, CertificateSigning, ClusterTrustBundleAttest and
+//! CertificateSubjectRestriction.
+
+use quorate_api::object::Object;
+use quorate_api::quote::quote;
+use quorate_api::status::Status;
+
+use super::escalation::only_for_the_collector;
+use super::{AdmissionRequest, forbidden};
+use crate::attributes::{Attributes, Decision};
+use crate::authorize::Authorizer;
+use crate::identity::{Identity, MASTERS};
+use crate::registry::certificates::x509::Request;
+use crate::registry::display::text_at;
+
+const GROUP: &str = "certificates.k8s.io";
+const REQUESTS: &str = "certificatesigningrequests";
+const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
+
+pub(super) async fn validate(
+    request: &AdmissionRequest<'_>,
+    object: Option<&Object>,
+    authorizer: &Authorizer,
+) -> Result<(), Status> {
+    let Some(new) = object.filter(|_| request.resource().group == GROUP) else { return Ok(()) };
+    let signer = text_at(new, "/spec/signerName");
+    let (verb, what) = match (request.resource().plural.as_str(), request.subresource, request.old) {
+        (REQUESTS, "", None) if signer == CLIENT_SIGNER && asks_for_masters(new) => {
+            return Err(forbidden(
+                request,
+                object,
+                &format!("use of {signer} signer with {MASTERS} group is not allowed"),
+            ));
+        }
+        (REQUESTS, "approval", _) => ("approve", "requests with"),
+        (REQUESTS, "status", Some(old)) if old.get("/status") != new.get("/status") => ("sign", "requests with"),
+        ("clustertrustbundles", _, old) if !signer.is_empty() && !only_for_the_collector(old, new) => ("attest", "for"),
+        _ => return Ok(()),
+    };
+    if may(authorizer, request.identity, verb, signer).await {
+        return Ok(());
+    }
+    Err(forbidden(request, object, &format!("user not permitted to {verb} {what} signerName {}", quote(signer))))
+}
+
+fn asks_for_masters(request: &Object) -> bool {
+    let asked = Request::from_field(text_at(request, "/spec/request"));
+    asked.is_ok_and(|asked| asked.organizations.iter().any(|group| group == MASTERS))
+}
+
+/// The right is given for one signer, or for all of a domain as `DOMAIN/*`.
+pub(super) async fn may(authorizer: &Authorizer, identity: &Identity, verb: &str, signer: &str) -> bool {
+    let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
+    for name in [signer, &domain] {
+        let question = Attributes { name, ..Attributes::resource(identity, verb, GROUP, "signers") };
+        if authorizer.authorize(&question).await == Decision::Allow {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,3 @@
+apiVersion: authentication.k8s.io/v1
+kind: SelfSubjectReview
+metadata: {}

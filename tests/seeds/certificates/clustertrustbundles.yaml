@@ -1,0 +1,20 @@
+apiVersion: certificates.k8s.io/v1
+kind: ClusterTrustBundle
+metadata: {name: minimal}
+spec:
+  trustBundle: "-----BEGIN CERTIFICATE-----\nMIHZMIGMoAMCAQICAQEwBQYDK2VwMAwxCjAIBgNVBAMMAWEwHhcNMjAwMTAxMDAw\nMDAwWhcNMjAwMTAyMDAwMDAwWjAMMQowCAYDVQQDDAFhMCowBQYDK2VwAyEAzjOx\njVkLX1NOJakSNOUB5KRQGvY6Opj2YaAvaWlDBw2jEzARMA8GA1UdEwEB/wQFMAMB\nAf8wBQYDK2VwA0EA8aXqvbuoz6KbsPxNUAkCQjPGOsaFivo9pH4aQXOzkSOPqntD\nuVAHu3WRxeUX5EIbVD4nY/rfhvn3InhWZXvuCQ==\n-----END CERTIFICATE-----\n"
+probes:
+- spec: {signerName: example.com/signer, trustBundle: nothing}
+- spec: {trustBundle: "-----BEGIN KEY-----\nQQ==\n-----END KEY-----\n-----BEGIN CERTIFICATE-----\nQQ==\n-----END CERTIFICATE-----\n-----BEGIN CERTIFICATE-----\nA: b\n\nQQ==\n-----END CERTIFICATE-----\n"}
+# No authority; the same root twice.
+- spec: {trustBundle: "-----BEGIN CERTIFICATE-----\nMIHWMIGJoAMCAQICAQEwBQYDK2VwMAwxCjAIBgNVBAMMAWEwHhcNMjAwMTAxMDAw\nMDAwWhcNMjAwMTAyMDAwMDAwWjAMMQowCAYDVQQDDAFhMCowBQYDK2VwAyEA0o/v\ntA+Z3HnmtrHo9g3NWVdS+qzxmNy8e2i2FLDDHtOjEDAOMAwGA1UdEwEB/wQCMAAw\nBQYDK2VwA0EAFHqmNohF3nu4RNlsfGG8LY6l+A5Sm/kl+Oss/LIyAUOFZZ+18+LC\nzB8Ik5wNiyvx6i8Zc2dTJsAUbOzROeH+Dw==\n-----END CERTIFICATE-----\n"}
+- spec: {trustBundle: "-----BEGIN CERTIFICATE-----\nMIHZMIGMoAMCAQICAQEwBQYDK2VwMAwxCjAIBgNVBAMMAWEwHhcNMjAwMTAxMDAw\nMDAwWhcNMjAwMTAyMDAwMDAwWjAMMQowCAYDVQQDDAFhMCowBQYDK2VwAyEAzjOx\njVkLX1NOJakSNOUB5KRQGvY6Opj2YaAvaWlDBw2jEzARMA8GA1UdEwEB/wQFMAMB\nAf8wBQYDK2VwA0EA8aXqvbuoz6KbsPxNUAkCQjPGOsaFivo9pH4aQXOzkSOPqntD\nuVAHu3WRxeUX5EIbVD4nY/rfhvn3InhWZXvuCQ==\n-----END CERTIFICATE-----\n-----BEGIN CERTIFICATE-----\nMIHZMIGMoAMCAQICAQEwBQYDK2VwMAwxCjAIBgNVBAMMAWEwHhcNMjAwMTAxMDAw\nMDAwWhcNMjAwMTAyMDAwMDAwWjAMMQowCAYDVQQDDAFhMCowBQYDK2VwAyEAzjOx\njVkLX1NOJakSNOUB5KRQGvY6Opj2YaAvaWlDBw2jEzARMA8GA1UdEwEB/wQFMAMB\nAf8wBQYDK2VwA0EA8aXqvbuoz6KbsPxNUAkCQjPGOsaFivo9pH4aQXOzkSOPqntD\nuVAHu3WRxeUX5EIbVD4nY/rfhvn3InhWZXvuCQ==\n-----END CERTIFICATE-----\n"}
+---
+apiVersion: certificates.k8s.io/v1
+kind: ClusterTrustBundle
+metadata: {name: "example.com:signer:roots"}
+spec:
+  signerName: example.com/signer
+  trustBundle: "-----BEGIN CERTIFICATE-----\nMIHZMIGMoAMCAQICAQEwBQYDK2VwMAwxCjAIBgNVBAMMAWEwHhcNMjAwMTAxMDAw\nMDAwWhcNMjAwMTAyMDAwMDAwWjAMMQowCAYDVQQDDAFhMCowBQYDK2VwAyEAzjOx\njVkLX1NOJakSNOUB5KRQGvY6Opj2YaAvaWlDBw2jEzARMA8GA1UdEwEB/wQFMAMB\nAf8wBQYDK2VwA0EA8aXqvbuoz6KbsPxNUAkCQjPGOsaFivo9pH4aQXOzkSOPqntD\nuVAHu3WRxeUX5EIbVD4nY/rfhvn3InhWZXvuCQ==\n-----END CERTIFICATE-----\n"
+probes:
+- spec: {signerName: null}
