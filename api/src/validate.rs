@@ -13,7 +13,7 @@ mod texts;
 
 pub use metadata::{
     ANNOTATIONS_MAX_BYTES, annotations, finalizer_name, finalizers, labels, managed_fields, metadata_create,
-    metadata_update, owner_references,
+    metadata_update, owner_references, unqualified_finalizers,
 };
 pub use names::{
     DNS1035_LABEL_MAX_LENGTH, DNS1123_LABEL_MAX_LENGTH, DNS1123_SUBDOMAIN_MAX_LENGTH, LABEL_VALUE_MAX_LENGTH,

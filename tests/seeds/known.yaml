@@ -8,8 +8,24 @@
   where:
     - {at: '^cause repeated$', ours: '^\(nothing\)$'}
 
-- what: Answers name no flow schema, and the items of a list carry their type.
-  why: Priority and fairness is not there yet, and items are sent as they are stored.
+- what: Messages do not name Go source lines, Go values or etcd keys.
+  why: They tell of kube-apiserver's insides. Code and reason are the same, and so is the rest of the message.
   where:
-    - {at: '^/headers/x-kubernetes-pf'}
-    - {at: '^/body/items/\d+/(apiVersion|kind)$'}
+    - {at: '^/body/message$', except: ' in scheme "[^"]*"|StorageError: invalid object, Code: 4, .*AdditionalErrorMsg: '}
+    - {at: '^/body/message$', theirs: '^requested &user.DefaultInfo|^no kind "ListOptions"'}
+
+- what: Keys are in alphabetical order, also where a refusal quotes the patched object.
+  why: Objects are stored and sent as canonical JSON; kube-apiserver writes fields in the order of its Go types.
+  where:
+    - {at: '^cause$', except: '^patch: Invalid value: "\{.*\}": '}
+
+- what: A dry run does not echo a selfLink, nor a resourceVersion that was sent with a create.
+  why: It shows what would be stored. kube-apiserver clears or refuses these two only when it writes to etcd.
+  where:
+    - {case: '^scripts/metadata: create with .*revision', at: '^(/body/metadata/resourceVersion|/revisionMoved)$'}
+    - {case: '^scripts/metadata: ', at: '^/body/metadata/selfLink$'}
+
+- what: An update may set generateName to any path segment.
+  why: The field has no effect after creation. kube-apiserver checks it again by the kind's rule for names, for some kinds only.
+  where:
+    - {case: '^scripts/metadata: .* malformed prefix', at: '^cause$', theirs: 'RFC 1123'}

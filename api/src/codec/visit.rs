@@ -236,7 +236,7 @@ impl Place<'_> {
             let path = Path::Field(&self.path, field.name);
             let place = Place { session: self.session, path, expect: Expect::Field(field), owner: Some(of) };
             let value = map.next_value_seed(place)?;
-            object.insert(name, value);
+            insert_field(&mut object, name, field, value);
         }
         self.session.count(true)?;
         object.retain(|_, value| !value.is_null());
@@ -250,8 +250,10 @@ impl Place<'_> {
 
     fn map<'de, A: MapAccess<'de>>(&self, values: Expect, mut map: A) -> Result<Value, A::Error> {
         let mut object = Map::new();
+        // Upstream keeps the bytes of an embedded object without looking into them.
+        let is_embedded = self.owner.is_some() && matches!(values, Expect::Anything);
         while let Some(name) = map.next_key::<String>()? {
-            if object.contains_key(&name) {
+            if !is_embedded && object.contains_key(&name) {
                 self.session.report("duplicate", self.path, &name);
             }
             let path = Path::Key(&self.path, &name);
@@ -284,6 +286,21 @@ impl Place<'_> {
         let result = read();
         self.session.depth.set(depth);
         result
+    }
+}
+
+/// Go decodes a repeated field into what is there already: messages and maps merge, anything else is replaced.
+fn insert_field(object: &mut Map<String, Value>, name: String, field: &Field, value: Value) {
+    match (object.entry(name).or_insert(Value::Null), value, field.message()) {
+        (Value::Object(earlier), Value::Object(later), _) if field.shape == Shape::Map => earlier.extend(later),
+        (Value::Object(earlier), Value::Object(later), Some(of)) => {
+            for (name, value) in later {
+                if let Some(field) = of.field(&name).or_else(|| normal::type_meta(&name)) {
+                    insert_field(earlier, name, field, value);
+                }
+            }
+        }
+        (place, value, _) => *place = value,
     }
 }
 

@@ -136,10 +136,7 @@ impl Checker {
 
 /// As Go prints a wrapped value.
 fn shown(value: &Value) -> String {
-    match value {
-        Value::String(text) => format!("&{{{text}}}"),
-        other => format!("&{{{other}}}"),
-    }
+    format!("&{{{}}}", crate::patch::go_text(value))
 }
 
 fn go_syntax(value: &Value) -> String {

@@ -110,11 +110,12 @@ impl Managed {
     /// With the fields as the schemas of today tell them apart.
     #[must_use]
     pub fn reconciled(mut self, versions: &dyn Versions) -> Self {
-        for owned in self.0.values_mut() {
-            if let Some(shape) = versions.shape(&owned.api_version) {
-                owned.fields = reconciled(&owned.fields, shape);
-            }
-        }
+        self.0.retain(|_, owned| {
+            // A manager of a version that is not served owns nothing that could be told.
+            let Some(shape) = versions.shape(&owned.api_version) else { return false };
+            owned.fields = reconciled(&owned.fields, shape);
+            true
+        });
         self
     }
 

@@ -85,6 +85,8 @@ impl<'a> Operation<'a> {
 
     fn run(self, document: &mut Value, copied: &mut usize) -> Result<(), PatchError> {
         match self {
+            // RFC 6902 allows it; upstream takes a whole document from `replace` only.
+            Self::Add { path, .. } if path.tokens.is_empty() => Err(path.missing("add")),
             Self::Add { path, value } => {
                 path.check_depth(value)?;
                 path.insert(document, value.clone(), "add")

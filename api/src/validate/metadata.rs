@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::names::{NameCheck, label_key, label_value, name_is_dns_label};
+use super::names::{NameCheck, label_key, label_value, name_is_dns_label, name_is_path_segment};
 use super::options::field_manager;
 use super::{immutable, invalid_each, non_negative};
 use crate::field::{FieldError, FieldPath};
@@ -41,12 +41,8 @@ pub fn metadata_create(object: &Object, scope: Scope, name: NameCheck) -> Vec<Fi
         (Scope::Cluster, None) => {}
     }
     errors.extend(non_negative(object.generation(), &at.child("generation")));
-    errors.extend(labels(object.labels(), &at.child("labels")));
-    errors.extend(annotations(object.annotations(), &at.child("annotations")));
-    errors.extend(owner_references(&object.owner_references(), &at.child("ownerReferences")));
-    errors.extend(finalizers(&object.finalizers(), &at.child("finalizers")));
-    errors.extend(unqualified_finalizers(object, &at.child("finalizers")));
-    errors.extend(managed_fields(object, &at.child("managedFields")));
+    errors.extend(client_fields(object, &at));
+    errors.extend(finalizers_by_kind(object));
     errors
 }
 
@@ -54,8 +50,10 @@ pub fn metadata_create(object: &Object, scope: Scope, name: NameCheck) -> Vec<Fi
 pub fn metadata_update(new: &Object, old: &Object) -> Vec<FieldError> {
     let at = FieldPath::new("metadata");
     let mut errors = Vec::new();
-    errors.extend(finalizers(&new.finalizers(), &at.child("finalizers")));
-    errors.extend(unqualified_finalizers(new, &at.child("finalizers")));
+    if let Some(prefix) = new.generate_name() {
+        errors.extend(invalid_each(&at.child("generateName"), prefix, name_is_path_segment(prefix, true)));
+    }
+    errors.extend(client_fields(new, &at));
     if old.is_deleting() {
         errors.extend(no_new_finalizers(new, old, &at.child("finalizers")));
     }
@@ -82,10 +80,17 @@ pub fn metadata_update(new: &Object, old: &Object) -> Vec<FieldError> {
     for (field, new, old) in &kept {
         errors.extend(immutable(Some(new), Some(old), &at.child(field)));
     }
-    errors.extend(labels(new.labels(), &at.child("labels")));
-    errors.extend(annotations(new.annotations(), &at.child("annotations")));
-    errors.extend(owner_references(&new.owner_references(), &at.child("ownerReferences")));
-    errors.extend(managed_fields(new, &at.child("managedFields")));
+    errors.extend(finalizers_by_kind(new));
+    errors
+}
+
+/// The fields that a client may set at any time.
+fn client_fields(object: &Object, at: &FieldPath) -> Vec<FieldError> {
+    let mut errors = labels(object.labels(), &at.child("labels"));
+    errors.extend(annotations(object.annotations(), &at.child("annotations")));
+    errors.extend(owner_references(&object.owner_references(), &at.child("ownerReferences")));
+    errors.extend(finalizers(&object.finalizers(), &at.child("finalizers")));
+    errors.extend(managed_fields(object, &at.child("managedFields")));
     errors
 }
 
@@ -129,7 +134,7 @@ pub fn owner_references(owners: &[OwnerReference], path: &FieldPath) -> Vec<Fiel
             let message = format!(
                 "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {name}"
             );
-            errors.push(FieldError::invalid(path, shown(owners), message));
+            errors.push(FieldError::invalid(path, Value::Null, message).showing(in_field_order(owners)));
         } else {
             controller = Some(name);
         }
@@ -155,7 +160,7 @@ fn owner_reference(owner: &OwnerReference, path: &FieldPath) -> Vec<FieldError> 
     let banned = Gvk::new("", "v1", "Event");
     if gvk.is_ok_and(|gvk| gvk == banned) {
         let message = format!("{banned} is disallowed from being an owner");
-        errors.push(FieldError::invalid(path, shown(owner), message));
+        errors.push(FieldError::invalid(path, Value::Null, message).showing(in_field_order(owner)));
     }
     errors
 }
@@ -164,7 +169,7 @@ pub fn finalizers(finalizers: &[&str], path: &FieldPath) -> Vec<FieldError> {
     let mut errors: Vec<FieldError> = finalizers.iter().flat_map(|name| finalizer_name(name, path)).collect();
     if finalizers.contains(&FINALIZER_ORPHAN) && finalizers.contains(&FINALIZER_FOREGROUND) {
         let message = format!("finalizer {FINALIZER_ORPHAN} and {FINALIZER_FOREGROUND} cannot be both set");
-        errors.push(FieldError::invalid(path, shown(&finalizers), message));
+        errors.push(FieldError::invalid(path, finalizers, message));
     }
     errors
 }
@@ -173,13 +178,24 @@ pub fn finalizer_name(name: &str, path: &FieldPath) -> Vec<FieldError> {
     invalid_each(path, name, label_key(name))
 }
 
-/// Upstream's `validateKubeFinalizerName`, which some groups do without.
-fn unqualified_finalizers(object: &Object, path: &FieldPath) -> Vec<FieldError> {
+/// Some groups take any finalizer. So do events, unless they come through `events.k8s.io`, whose strategy sees to it.
+fn finalizers_by_kind(object: &Object) -> Vec<FieldError> {
+    const EXEMPT: [&str; 6] = [
+        "admissionregistration.k8s.io",
+        "apiextensions.k8s.io",
+        "apiregistration.k8s.io",
+        "coordination.k8s.io",
+        "node.k8s.io",
+        "policy",
+    ];
+    let is_exempt = object.gvk().is_ok_and(|gvk| EXEMPT.contains(&&*gvk.group) || gvk.kind == "Event");
+    if is_exempt { Vec::new() } else { unqualified_finalizers(object) }
+}
+
+/// Upstream's `validateKubeFinalizerName`.
+pub fn unqualified_finalizers(object: &Object) -> Vec<FieldError> {
     const STANDARD: [&str; 3] = [FINALIZER_ORPHAN, FINALIZER_FOREGROUND, "kubernetes"];
-    const EXEMPT: [&str; 2] = ["coordination.k8s.io", "admissionregistration.k8s.io"];
-    if object.gvk().is_ok_and(|gvk| EXEMPT.contains(&&*gvk.group)) {
-        return Vec::new();
-    }
+    let path = FieldPath::new("metadata").child("finalizers");
     let unqualified = |(index, name): (usize, &str)| {
         let message = "name is neither a standard finalizer name nor is it fully qualified";
         (!name.contains('/') && !STANDARD.contains(&name))
@@ -232,6 +248,6 @@ fn managed_entry(entry: &Value, path: &FieldPath) -> Vec<FieldError> {
 }
 
 /// Plain data always has a JSON form.
-fn shown<T: serde::Serialize + ?Sized>(value: &T) -> Value {
-    serde_json::to_value(value).unwrap_or(Value::Null)
+fn in_field_order<T: serde::Serialize + ?Sized>(value: &T) -> String {
+    serde_json::to_string(value).unwrap_or_default()
 }

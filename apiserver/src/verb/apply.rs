@@ -143,7 +143,12 @@ impl Configuration {
         let read = codec::json::check(Value::Object(merged), schema::for_gvk(&self.kind), FieldValidation::Ignore);
         Ok(read
             .map_err(|error| {
-                failed(format!("failed to convert new object ({}) to proper version: {error}", self.shown()))
+                let why = match &error {
+                    DecodeError::WrongType { found, expected, .. } => super::patch::converter_text(found, expected),
+                    other => other.to_string(),
+                };
+                let why = format!("unable to convert unstructured object to {}: {why}", self.kind);
+                failed(format!("failed to convert new object ({}) to proper version: {why}", self.shown()))
             })?
             .value)
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::Response;
 use quorate_api::status::{Reason, Status};
 use quorate_raft_store::{Consistency, Range, Revision};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::get::presenter;
 use super::list;
@@ -77,9 +77,28 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         }
         match page.next_start() {
             Some(next) if rest.is_none() => selection.start = next,
-            _ => return out.respond(call, shown, rest.as_ref()),
+            _ => return out.respond(call, &list_metadata(call, row, &selection, shown, rest).await?),
         }
     }
+}
+
+/// `rest` is the first object that the limit left.
+async fn list_metadata(
+    call: &Call,
+    row: &Row,
+    selection: &Selection,
+    revision: Revision,
+    rest: Option<Bytes>,
+) -> Result<Value, Status> {
+    let mut metadata = json!({"resourceVersion": revision.to_string()});
+    let Some(key) = rest else { return Ok(metadata) };
+    let (revision, start) = (Some(revision), String::from_utf8_lossy(row.home.relative(&key)).into_owned());
+    metadata["continue"] = Continuation { revision, start }.encode().into();
+    if selection.is_everything() {
+        let rest = Range { start: key, end: selection.end.clone(), revision, count_only: true, ..Range::default() };
+        metadata["remainingItemCount"] = call.server.storage().page(rest, Consistency::Local).await?.remaining.into();
+    }
+    Ok(metadata)
 }
 
 async fn delete_one(
@@ -126,17 +145,11 @@ impl Items {
         self.presenter.push_item(&stored.borrowed(), self.count == 1, &mut self.bytes)
     }
 
-    /// `rest` is the first object that the limit left.
-    fn respond(self, call: &Call, revision: Revision, rest: Option<&Bytes>) -> Result<Response<Body>, Status> {
-        let mut metadata = json!({"resourceVersion": revision.to_string()});
-        if let Some(key) = rest {
-            let start = String::from_utf8_lossy(self.presenter.row.home.relative(key)).into_owned();
-            metadata["continue"] = Continuation { revision: Some(revision), start }.encode().into();
-        }
+    fn respond(self, call: &Call, metadata: &Value) -> Result<Response<Body>, Status> {
         if self.left_out > 0 {
             let all = self.count + self.left_out;
             call.warnings.add(format!("{all} objects were deleted, the answer holds the first {} of them", self.count));
         }
-        self.presenter.respond_list(&metadata, self.bytes)
+        self.presenter.respond_list(metadata, self.bytes)
     }
 }

@@ -74,8 +74,12 @@ fn patched(call: &Call, row: &Row, patch: &Patch, old: &Object) -> Result<Object
     let gvk = row.gvk();
     let current = served.into_value();
     let mut object = patch.applied_to(&current, schema::for_gvk(&gvk), call)?;
-    let is_untyped = object.api_version().is_empty() && object.kind().is_empty();
-    if is_untyped || matches!(patch.change, Change::Strategic(..)) {
+    if object.api_version().is_empty() && object.kind().is_empty() && !matches!(patch.change, Change::Strategic(..)) {
+        // Upstream reads it as its internal type, in which it finds no name.
+        object.set_name("");
+        check_path(call, row, &mut object)?;
+    }
+    if let Change::Strategic(..) = patch.change {
         // It is merged into an object of the kind, whatever it says of itself.
         object.set_gvk(&gvk);
     }
@@ -110,10 +114,11 @@ impl Patch {
             DecodeError::Syntax(_) => Status::bad_request("invalid JSON patch"),
             other => Status::bad_request(format!("error decoding patch: {other}")),
         })?;
-        let (change, mut findings) = (Change::of(&media, decoded.value, schema)?, decoded.warnings);
+        let (change, mut findings) = (Change::of(&media, decoded.value, schema, validation)?, decoded.warnings);
         if let Change::Json(Value::Array(operations)) = &change
             && validation != FieldValidation::Ignore
         {
+            check_operations(operations)?;
             findings.extend(unknown_members(operations));
             for finding in &mut findings {
                 finding.insert_str(0, "json patch ");
@@ -148,6 +153,27 @@ fn gathering(validation: FieldValidation) -> FieldValidation {
     if validation == FieldValidation::Strict { FieldValidation::Warn } else { validation }
 }
 
+fn check_operations(operations: &[Value]) -> Result<(), Status> {
+    let refuse = |value: &Value, target: &str| {
+        Err(Status::bad_request(format!("error decoding patch: {}", unmarshal_text(value, target))))
+    };
+    for operation in operations {
+        if !operation.is_object() && !operation.is_null() {
+            return refuse(operation, "value of type handlers.jsonPatchOp");
+        }
+        let is_no_text = |name: &&str| !operation[*name].is_string() && !operation[*name].is_null();
+        if let Some(name) = ["op", "path", "from"].into_iter().find(is_no_text) {
+            return refuse(&operation[name], &format!("struct field jsonPatchOp.{name} of type string"));
+        }
+    }
+    Ok(())
+}
+
+fn unmarshal_text(value: &Value, target: &str) -> String {
+    let found = if value.is_boolean() { "bool" } else { quorate_api::object::json_type(value) };
+    format!("json: cannot unmarshal {found} into Go {target}")
+}
+
 fn unknown_members(operations: &[Value]) -> impl Iterator<Item = String> {
     let unknown = operations.iter().enumerate().flat_map(|(index, operation)| {
         let names = operation.as_object().into_iter().flat_map(Map::keys);
@@ -162,22 +188,20 @@ fn unknown_members(operations: &[Value]) -> impl Iterator<Item = String> {
 
 impl Change {
     /// A patch is a list of operations or an object; `null` stands for an empty one in two of the languages.
-    fn of(media: &str, value: Value, schema: Option<&'static Type>) -> Result<Self, Status> {
+    fn of(
+        media: &str,
+        value: Value,
+        schema: Option<&'static Type>,
+        validation: FieldValidation,
+    ) -> Result<Self, Status> {
         const OBJECT: &str = "map[string]interface {}";
-        let other = |value: &Value, wanted: &str| {
-            let found = match value {
-                Value::Null => "null",
-                Value::Bool(_) => "bool",
-                Value::Number(_) => "number",
-                Value::String(_) => "string",
-                Value::Array(_) => "array",
-                Value::Object(_) => "object",
-            };
-            format!("json: cannot unmarshal {found} into Go value of type {wanted}")
-        };
+        let other = |value: &Value, wanted: &str| unmarshal_text(value, &format!("value of type {wanted}"));
         match (media, schema, value) {
             (JSON_PATCH, _, Value::Null) => Ok(Self::Json(Value::Array(Vec::new()))),
             (JSON_PATCH, _, operations @ Value::Array(_)) => Ok(Self::Json(operations)),
+            (JSON_PATCH, _, value) if validation == FieldValidation::Ignore => {
+                Err(Status::bad_request(other(&value, "jsonpatch.Patch")))
+            }
             (JSON_PATCH, _, value) => {
                 Err(Status::bad_request(format!("error decoding patch: {}", other(&value, "[]handlers.jsonPatchOp"))))
             }
@@ -218,7 +242,7 @@ impl Change {
     }
 }
 
-fn converter_text(found: &str, expected: &str) -> String {
+pub(super) fn converter_text(found: &str, expected: &str) -> String {
     let found = match found.split_once(' ').map_or(found, |(kind, _)| kind) {
         "number" if found.contains('.') => "float64",
         "number" => "int64",

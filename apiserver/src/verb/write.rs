@@ -9,6 +9,7 @@ pub(crate) mod owners;
 
 use bytes::Bytes;
 use http::StatusCode;
+use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
 use quorate_api::schema;
 use quorate_api::status::{Reason, Status};
@@ -137,7 +138,8 @@ impl<'a> Writer<'a> {
         let generated = metadata::begin_create(&mut object, self.namespace, self.row, random, self.call.now())?;
         let namespaces = self.call.server.namespaces();
         if self.row.namespaced() {
-            namespaces.guard(self.namespace, &self.row.group_resource, object.name()).await?;
+            let called = object.generate_name().filter(|_| generated).unwrap_or(object.name());
+            namespaces.guard(self.namespace, &self.row.group_resource, called).await?;
         }
         let mut object = self.admitted_create(object).await?;
         if names_revision && !self.dry_run {
@@ -289,8 +291,11 @@ impl<'a> Writer<'a> {
         };
         let old = self.at_this_level(&stored)?;
         let mut new = transform(&old)?;
-        if !self.is_patch() || self.subresource == "scale" {
-            metadata::check_uid(&new, &old, self.row)?;
+        if !self.is_patch() {
+            metadata::check_uid(&new, &old, &self.row.group_resource)?;
+        } else if self.subresource == "scale" {
+            let scale = GroupResource::new(&self.row.resource.group, format!("{}/scale", self.row.resource.plural));
+            metadata::check_uid(&new, &old, &scale)?;
         }
         metadata::begin_update(&mut new, &old, self.row)?;
         let mut new = self.admitted_update(part, new, &old).await?;

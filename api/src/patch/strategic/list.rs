@@ -19,7 +19,11 @@ pub(super) fn merge(
     let identity = identity(field)?;
     check_types(&current, patch)?;
     let wanted = wanted_order(order, patch, identity)?;
-    let before: Vec<Value> = current.iter().map(|element| identity.of(element).cloned().unwrap_or_default()).collect();
+    // An element that is deleted and added again is new.
+    let deleted: HashSet<_> =
+        patch.iter().filter(|element| element[PATCH] == "delete").map(|element| identity.of(element)).collect();
+    let names = current.iter().map(|element| identity.of(element)).filter(|name| !deleted.contains(name));
+    let before: Vec<Value> = names.map(|name| name.cloned().unwrap_or_default()).collect();
     let merged = match identity {
         Identity::Itself => merge_scalars(current, patch),
         Identity::Key(key) => match merge_objects(current, patch, key, field)? {

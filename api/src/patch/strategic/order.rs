@@ -40,7 +40,7 @@ pub(super) fn arrange(elements: Vec<Value>, wanted: &[Value], before: &[Value], 
         }
     }
     named.sort_by_key(|(place, _, _)| *place);
-    others.sort_by_key(|(place_before, _)| *place_before);
+    others.sort_by_key(|(place_before, _)| place_before.unwrap_or(usize::MAX));
 
     let mut arranged = Vec::with_capacity(named.len() + others.len());
     let mut named = named.into_iter().peekable();

@@ -24,7 +24,7 @@ fn check(schema: &'static Type, current: Value, patch: Value, expected: Value) {
 fn refused(schema: &'static Type, current: Value, patch: Value, message: &str) {
     let error = apply(&current, &patch, schema).unwrap_err();
     assert_eq!(error.to_string(), message);
-    assert_eq!(error.code(), 400);
+    assert_eq!(error.code(), if message.starts_with("invalid patch format") { 400 } else { 500 });
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn patch_replace_and_delete() {
     check(
         pod_spec(),
         json!({"containers": [{"name": "a", "image": "i", "tty": true}]}),
-        json!({"containers": [{"name": "a", "$patch": "merge", "tty": false}]}),
+        json!({"containers": [{"name": "a", "tty": false}]}),
         json!({"containers": [{"name": "a", "image": "i", "tty": false}]}),
     );
 }
@@ -204,14 +204,24 @@ fn fields_without_schema_merge_as_plain_json() {
 #[test]
 fn malformed_patches_are_refused() {
     let current = json!({"containers": [{"name": "a"}], "volumes": [{"name": "v"}]});
-    refused(pod_spec(), current.clone(), json!({"$patch": "explode"}), r#"unknown patch type: "explode""#);
+    refused(
+        pod_spec(),
+        current.clone(),
+        json!({"$patch": "explode"}),
+        "unknown patch type: explode in map: map[$patch:explode]",
+    );
     refused(
         pod_spec(),
         current.clone(),
         json!({"containers": [{"image": "x"}]}),
-        r#"map: {"image":"x"} does not contain declared merge key: name"#,
+        "map: map[image:x] does not contain declared merge key: name",
     );
-    refused(pod_spec(), current.clone(), json!({"containers": ["x"]}), r#"containers is a list of objects, found "x""#);
+    refused(
+        pod_spec(),
+        current.clone(),
+        json!({"containers": ["x"]}),
+        "list element types are not identical: [[map[name:a]] [x]]",
+    );
     refused(
         pod_spec(),
         current.clone(),
@@ -222,12 +232,12 @@ fn malformed_patches_are_refused() {
         pod_spec(),
         current.clone(),
         json!({"$setElementOrder/containers": [{"name": "a"}], "containers": [{"name": "b"}]}),
-        r#"The order in patch list: containers doesn't match $setElementOrder list: [{"name":"a"}]"#,
+        "The order in patch list:\n[map[name:b]]\n doesn't match $setElementOrder list:\n[map[name:a]]\n",
     );
     refused(
         kind("v1", "Pod"),
         json!({"metadata": {"finalizers": ["a"]}}),
-        json!({"metadata": {"$deleteFromPrimitiveList/finalizers": "a"}}),
+        json!({"metadata": {"$deleteFromPrimitiveList": ["a"]}}),
         "invalid patch format of primitive list",
     );
     assert!(matches!(apply(&current, &json!([]), pod_spec()), Err(PatchError::Malformed(_))));

@@ -50,7 +50,7 @@ fn what_does_not_fit_is_refused() {
         json!({"op": "replace", "path": "/x/y", "value": 1}),
         json!({"op": "add", "path": "/x/y", "value": 1}),
         json!({"op": "add", "path": "/a/b/2", "value": 1}),
-        json!({"op": "add", "path": "/a/b/01", "value": 1}),
+        json!({"op": "add", "path": "", "value": 1}),
         json!({"op": "add", "path": "/a/b/x", "value": 1}),
         json!({"op": "add", "path": "/s/x", "value": 1}),
         json!({"op": "move", "from": "/x", "path": "/y"}),

@@ -68,8 +68,10 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 
 /// The stricter rules of `events.k8s.io`.
 pub(crate) static EVENTS_STRATEGY: Strategy = Strategy {
-    validate_create: validate_new_form,
-    validate_update: validate_new_form_update,
+    validate_create: |event| [quorate_api::validate::unqualified_finalizers(event), validate_new_form(event)].concat(),
+    validate_update: |new, old| {
+        [quorate_api::validate::unqualified_finalizers(new), validate_new_form_update(new, old)].concat()
+    },
     validate_name: names::name_is_dns_subdomain,
     ..STRATEGY
 };

@@ -5,7 +5,7 @@ use std::num::{IntErrorKind, ParseIntError};
 
 use jiff::Timestamp;
 use quorate_api::field::{FieldError, FieldPath};
-use quorate_api::name::GroupKind;
+use quorate_api::name::{GroupKind, GroupResource};
 use quorate_api::object::Object;
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
@@ -103,11 +103,11 @@ pub(super) fn merge_repeated_owners(object: &mut Object, is_patch: bool) -> Opti
 }
 
 /// The uid in an object that is sent whole is a precondition.
-pub(super) fn check_uid(new: &Object, old: &Object, row: &Row) -> Result<(), Status> {
+pub(super) fn check_uid(new: &Object, old: &Object, resource: &GroupResource) -> Result<(), Status> {
     match (new.uid(), old.uid()) {
         (Some(wanted), Some(uid)) if wanted != uid => {
             let why = format!("Precondition failed: UID in precondition: {wanted}, UID in object meta: {uid}");
-            Err(Status::conflict(&row.group_resource, old.name(), why))
+            Err(Status::conflict(resource, old.name(), why))
         }
         _ => Ok(()),
     }
