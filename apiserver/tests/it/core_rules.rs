@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use quorate_api::codec::{FieldValidation, yaml};
-use quorate_api::patch::merge_patch;
+use quorate_api::patch::merge;
 use serde_json::{Value, json};
 
 use crate::world::{Answer, World};
@@ -78,11 +78,6 @@ fn take(object: &mut Value, key: &str) -> Value {
     object.as_object_mut().unwrap().remove(key).unwrap_or_default()
 }
 
-fn merged(mut base: Value, patch: &Value) -> Value {
-    merge_patch(&mut base, patch);
-    base
-}
-
 async fn replay(world: &World, mut seed: Value, transcript: &mut Transcript) {
     for needed in take(&mut seed, "needs").as_array().into_iter().flatten() {
         world.post(&collection(needed), needed).await.expect(201);
@@ -91,7 +86,7 @@ async fn replay(world: &World, mut seed: Value, transcript: &mut Transcript) {
     let probes = probes.as_array().cloned().unwrap_or_default();
     let (all, one) = (collection(&seed), format!("{}/{name}", collection(&seed)));
     for (index, probe) in probes.iter().enumerate().filter(|(_, probe)| probe["subresource"].is_null()) {
-        let sent = merged(seed.clone(), probe);
+        let sent = merge::apply(&seed, probe);
         let answer = world.post(&format!("{all}?dryRun=All"), &sent).await;
         transcript.answer(format!("{name} {index} create"), &answer);
         if answer.code == 201 {
@@ -109,9 +104,9 @@ async fn replay(world: &World, mut seed: Value, transcript: &mut Transcript) {
         let part =
             part.as_str().or(probe.get("status").map(|_| "status")).map(|part| format!("/{part}")).unwrap_or_default();
         let path = format!("{one}{part}?dryRun=All");
-        let named = merged(json!({"metadata": {"name": name}}), &probe);
+        let named = merge::apply(&json!({"metadata": {"name": name}}), &probe);
         let answer = match part.as_str() {
-            "/binding" => world.post(&path, &merged(json!({"target": {"name": "a"}}), &named)).await,
+            "/binding" => world.post(&path, &merge::apply(&json!({"target": {"name": "a"}}), &named)).await,
             "/eviction" => world.post(&path, &named).await,
             // This server has no key to sign with.
             "/token" => continue,
