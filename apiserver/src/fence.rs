@@ -26,6 +26,11 @@ impl Fence {
         Compare::Value { key: leadership_key(), value: self.value.clone() }
     }
 
+    pub(crate) async fn is_taken(storage: &Storage) -> Result<bool, Status> {
+        let found = storage.store().get(leadership_key(), Consistency::Linearizable).await;
+        Ok(found.map_err(read_status)?.0.is_some())
+    }
+
     /// Writes the leadership key, unless a later term already has.
     pub(crate) async fn take(storage: &Storage, term: u64, member: &str) -> Result<Self, FenceError> {
         let value = Bytes::from(format!("1 {term} {member}"));

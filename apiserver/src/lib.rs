@@ -53,6 +53,7 @@ pub mod body;
 pub mod bootstrap;
 pub mod call;
 mod chain;
+mod components;
 mod compress;
 mod decode;
 mod discovery;

@@ -67,7 +67,8 @@ impl Presenter {
         place: Place,
         make: impl FnOnce() -> Result<Vec<u8>, Status>,
     ) -> Result<Bytes, Status> {
-        if matches!(self.output.form, Form::Table(_)) {
+        // What has no revision was never stored, and may be different next time.
+        if matches!(self.output.form, Form::Table(_)) || stored.revision.0 == 0 {
             return make().map(Bytes::from);
         }
         let (row, key) = (Arc::clone(&self.row), Bytes::copy_from_slice(stored.key));
@@ -112,6 +113,10 @@ impl Presenter {
         let cells = (self.row.strategy.cells)(&object, self.now);
         out.extend(b"{\"cells\":");
         push_json(out, &cells);
+        if let Some(condition) = (self.row.strategy.row_condition)(&object) {
+            out.extend(b",\"conditions\":");
+            push_json(out, &[condition]);
+        }
         match self.include {
             table::Include::None => out.extend(b",\"object\":null"),
             table::Include::Metadata => {

@@ -63,6 +63,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         negotiate::check_number(&call.parts.headers, &row.resource, verb == Verb::List)?;
     }
     match verb {
+        Verb::Get | Verb::List if row.is("", "componentstatuses") => crate::components::handle(call, &row).await,
         Verb::Get => get::handle(call, &row).await,
         Verb::List => list::handle(call, &row).await,
         Verb::Watch => watch::handle(call, &row).await,

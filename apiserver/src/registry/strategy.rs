@@ -93,6 +93,10 @@ pub struct Strategy {
     /// All columns, `Name` and `Age` included.
     pub columns: &'static [Column],
     pub cells: fn(&Object, now: Timestamp) -> Vec<Value>,
+    /// The `TableRowCondition` of a row that has one.
+    pub row_condition: fn(&Object) -> Option<Value>,
+    /// Labels that this version refuses in field selectors, by prefix, although objects have values for them.
+    pub unselectable: &'static [&'static str],
     /// Values of field selectors beyond `metadata.name` and `metadata.namespace`; the same labels for every object.
     pub field_labels: fn(&Object) -> Vec<(&'static str, String)>,
     /// Whether a PUT without resourceVersion overwrites whatever is there.
@@ -148,6 +152,8 @@ impl Strategy {
         validate_status: |_, _| Vec::new(),
         columns: DEFAULT_COLUMNS,
         cells: default_cells,
+        row_condition: |_| None,
+        unselectable: &[],
         field_labels: |_| Vec::new(),
         allow_unconditional_update: true,
         allow_create_on_update: false,

@@ -127,7 +127,8 @@ fn exact<'a>(fields: &'a FieldSelector, field: &str) -> Option<&'a str> {
 }
 
 fn is_supported(row: &Row, field: &str) -> bool {
-    matches!(field, "metadata.name" | "metadata.namespace") || own_labels(row).contains(&field)
+    let known = matches!(field, "metadata.name" | "metadata.namespace") || own_labels(row).contains(&field);
+    known && !row.strategy.unselectable.iter().any(|prefix| field.starts_with(prefix))
 }
 
 fn own_labels(row: &Row) -> Vec<&'static str> {

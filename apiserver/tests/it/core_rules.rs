@@ -137,3 +137,18 @@ async fn probes_are_answered_as_by_kube_apiserver() {
     }
     insta::assert_snapshot!("probes", lines.join("\n"));
 }
+
+#[tokio::test]
+async fn components_are_healthy_under_a_leader() {
+    let world = World::new().await;
+    let health = async || {
+        let list = world.get("/api/v1/componentstatuses").await.expect(200).field("/items");
+        let items = list.as_array().unwrap().iter();
+        items
+            .map(|item| (item["metadata"]["name"].as_str().unwrap(), item["conditions"][0]["status"] == "True"))
+            .collect::<Value>()
+    };
+    assert_eq!(health().await, json!({"controller-manager": false, "etcd-0": true, "scheduler": false}));
+    world.server.take_leadership(1).await.unwrap();
+    assert_eq!(health().await, json!({"controller-manager": true, "etcd-0": true, "scheduler": true}));
+}

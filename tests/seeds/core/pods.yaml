@@ -243,8 +243,8 @@ metadata: {name: windows}
 spec:
   os: {name: windows}
   hostNetwork: true
-  securityContext: {windowsOptions: {hostProcess: true, gmsaCredentialSpecName: a, gmsaCredentialSpec: s, runAsUserName: 'domain\user'}}
-  containers: [{name: c, image: a, ports: [{containerPort: 80}], securityContext: {windowsOptions: {hostProcess: true}}}]
+  securityContext: {windowsOptions: {hostProcess: false, gmsaCredentialSpecName: a, gmsaCredentialSpec: s, runAsUserName: 'domain\user'}}
+  containers: [{name: c, image: a, ports: [{containerPort: 80}], securityContext: {windowsOptions: {hostProcess: false}}}]
 probes:
 - spec: {resources: {limits: {cpu: 1}}, hostPID: true, securityContext: {runAsUser: 1}}
 ---

@@ -6,7 +6,7 @@ use quorate_api::object::Object;
 use quorate_api::validate as names;
 use serde_json::{Map, Value};
 
-use super::super::display::{NAME, elapsed, field, integer, name, number_at, or, since, text, text_at, time, wide};
+use super::super::display::{NAME, elapsed, field, name, number_at, or, since, text, text_at, time, wide};
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Conversion, Dependents, Strategy};
 
@@ -60,6 +60,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     columns: COLUMNS,
     cells,
     field_labels,
+    unselectable: &["regarding.", NEWER_REPORTER],
     allow_create_on_update: true,
     dependents: Dependents::Never,
     ttl_seconds: Some(TTL_SECONDS),
@@ -73,6 +74,7 @@ pub(crate) static EVENTS_STRATEGY: Strategy = Strategy {
         [quorate_api::validate::unqualified_finalizers(new), validate_new_form_update(new, old)].concat()
     },
     validate_name: names::name_is_dns_subdomain,
+    unselectable: &["involvedObject.", REPORTER, "source"],
     ..STRATEGY
 };
 
@@ -100,7 +102,7 @@ const COLUMNS: &[Column] = &[
     wide(text("Source", "Who tells.")),
     text("Message", "What happened."),
     wide(text("First Seen", "How long ago it happened first.")),
-    wide(integer("Count", "How often it happened.")),
+    wide(text("Count", "How often it happened.")),
     wide(NAME),
 ];
 

@@ -33,6 +33,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     },
     columns: COLUMNS,
     cells,
+    unselectable: &["metadata.namespace"],
     field_labels: |namespace| vec![("status.phase", text_at(namespace, "/status/phase").to_owned())],
     ..Strategy::DEFAULT
 };

@@ -30,6 +30,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     keep_status_on_create: true,
     columns: COLUMNS,
     cells,
+    unselectable: &["metadata.namespace"],
     field_labels: |node| {
         let cordoned = bool_at(node, "/spec/unschedulable").unwrap_or_default();
         vec![("spec.unschedulable", cordoned.to_string())]

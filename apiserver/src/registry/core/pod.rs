@@ -41,6 +41,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     status_warnings: status::warnings,
     columns: row::COLUMNS,
     cells: row::cells,
+    row_condition: row::condition,
     field_labels,
     generation: Generation::OnSpecChange,
     guards: Some(crate::subresource::ledger::guards),

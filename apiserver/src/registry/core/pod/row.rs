@@ -44,6 +44,16 @@ pub(super) fn cells(pod: &Object, now: Timestamp) -> Vec<Value> {
     ]
 }
 
+pub(super) fn condition(pod: &Object) -> Option<Value> {
+    let phase = text_at(pod, "/status/phase");
+    let message = match phase {
+        "Succeeded" => "The pod has completed successfully.",
+        "Failed" => "The pod failed.",
+        _ => return None,
+    };
+    Some(serde_json::json!({"type": "Completed", "status": "True", "reason": phase, "message": message}))
+}
+
 /// What is gathered while looking at the containers one after another.
 struct View<'a> {
     pod: &'a Object,

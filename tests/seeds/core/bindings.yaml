@@ -1,0 +1,5 @@
+apiVersion: v1
+kind: Binding
+metadata: {name: absent}
+target: {kind: Node, name: a}
+mutate: false

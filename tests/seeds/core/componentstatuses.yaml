@@ -1,0 +1,4 @@
+apiVersion: v1
+kind: ComponentStatus
+metadata: {name: etcd-0}
+mutate: false
