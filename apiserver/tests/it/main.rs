@@ -18,6 +18,7 @@ mod identity;
 mod list;
 mod member_certificates;
 mod members;
+mod metadata;
 mod owners;
 mod pods;
 mod reads;

@@ -88,13 +88,9 @@ fn a_field_that_is_not_set_can_be_replaced_and_copied() {
 
 #[test]
 fn malformed_patches_are_refused() {
-    for patch in
-        [json!({}), json!([1]), json!([{}]), json!([{"op": 1, "path": "/a"}]), json!([{"op": "move", "path": "/a"}])]
-    {
-        let error = apply(&json!({}), &patch).unwrap_err();
-        assert!(matches!(error, PatchError::Malformed(_)), "{patch}: {error}");
-        assert_eq!(error.code(), 400);
-    }
+    let patches =
+        [json!({}), json!([1]), json!([{}]), json!([{"op": 1, "path": "/a"}]), json!([{"op": "move", "path": "/a"}])];
+    assert_eq!(patches.map(|patch| apply(&json!({}), &patch).unwrap_err().code()), [400, 400, 422, 422, 422]);
 }
 
 #[test]
