@@ -110,7 +110,8 @@ pub(crate) struct ApiFlags {
     /// kubeconfig, node and token must then be made anew.
     #[arg(long)]
     pub replace_pki: bool,
-    /// Addresses of Services; a cluster keeps those that it was made with.
+    /// Addresses of Services; a cluster keeps those that it was made with. An IPv6 range after a comma, which may be
+    /// added later, lets the API allocate dual-stack Services.
     #[arg(long, value_name = "CIDR", default_value = "10.96.0.0/16")]
     pub service_cidr: String,
     /// Addresses of pods, each node gets a /24 of it; a cluster keeps those that it was made with.

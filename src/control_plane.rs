@@ -261,7 +261,7 @@ pub(crate) fn open_pki(flags: &ApiFlags, membership: &Membership, env: &Env) -> 
 }
 
 fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings> {
-    let service_cidr = flags::range("--service-cidr", &flags.service_cidr)?;
+    let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
     let pod_network =
         PodNetwork { cidr: flags::range("--cluster-cidr", &flags.cluster_cidr)?, ..PodNetwork::default() };
     let pods = pod_network.cidr;
@@ -279,6 +279,7 @@ fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings>
     }
     Ok(Settings {
         service_cidr,
+        secondary_service_cidr,
         pod_network,
         cluster_dns: IpAddr::V4(dns),
         cluster_domain: CLUSTER_DOMAIN.to_owned(),

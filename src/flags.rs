@@ -180,6 +180,22 @@ pub(crate) fn range(flag: &str, text: &str) -> anyhow::Result<Ipv4Net> {
     }
 }
 
+/// `--service-cidr`: an IPv4 range, and after a comma an IPv6 range.
+pub(crate) fn service_ranges(text: &str) -> anyhow::Result<(Ipv4Net, Option<ipnet::Ipv6Net>)> {
+    const FLAG: &str = "--service-cidr";
+    const PREFIXES: std::ops::RangeInclusive<u8> = 64..=124;
+    let (primary, secondary) = text.split_once(',').map_or((text, None), |(first, second)| (first, Some(second)));
+    if primary.parse::<ipnet::Ipv6Net>().is_ok() {
+        bail!("{FLAG} {text:?}: an IPv4 range must come first, as in 10.96.0.0/16,fd00:10:96::/112");
+    }
+    let primary = range(FLAG, primary)?;
+    match secondary.map(str::parse::<ipnet::Ipv6Net>) {
+        None => Ok((primary, None)),
+        Some(Ok(secondary)) if PREFIXES.contains(&secondary.prefix_len()) => Ok((primary, Some(secondary.trunc()))),
+        Some(_) => bail!("{FLAG} {text:?}: the second range must be IPv6, from /64 to /124, such as fd00:10:96::/112"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -190,6 +206,16 @@ mod tests {
 
     fn refusal<T: std::fmt::Debug>(outcome: anyhow::Result<T>) -> String {
         format!("{:#}", outcome.unwrap_err())
+    }
+
+    #[test]
+    fn services_may_have_a_second_family() {
+        let both = ("10.96.0.0/16".parse().unwrap(), "fd00::/112".parse().ok());
+        assert_eq!(service_ranges("10.96.0.0/16,fd00::7/112").unwrap(), both);
+        for bad in ["10.96.0.0/16,10.97.0.0/16", "10.96.0.0/16,fd00::/48", "10.96.0.0/16,"] {
+            let why = "the second range must be IPv6, from /64 to /124, such as fd00:10:96::/112";
+            assert_eq!(refusal(service_ranges(bad)), format!("--service-cidr {bad:?}: {why}"));
+        }
     }
 
     #[test]

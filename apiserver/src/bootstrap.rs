@@ -13,6 +13,7 @@ mod flow_control;
 mod objects;
 mod policy;
 pub(crate) mod roles;
+mod service_cidr;
 pub mod token;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -20,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use quorate_api::status::Status;
 use quorate_env::{Backoff, Scope};
 use quorate_raft_store::{Consistency, Numbering, Op, Transaction, WatchRange};
@@ -43,11 +44,15 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 /// The steps of start-up as `/readyz` names them.
 const ROLES_CHECK: &str = "poststarthook/rbac/bootstrap-roles";
 const OBJECTS_CHECK: &str = "poststarthook/bootstrap-controller";
+/// The name of the ServiceCIDR that is made from the settings.
+pub(crate) const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
 
 /// The cluster's addresses and names; the same on every member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub service_cidr: Ipv4Net,
+    /// With it, Services may be IPv6 or dual-stack.
+    pub secondary_service_cidr: Option<Ipv6Net>,
     pub pod_network: PodNetwork,
     pub cluster_dns: IpAddr,
     pub cluster_domain: String,
@@ -61,6 +66,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             service_cidr: Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 16),
+            secondary_service_cidr: None,
             pod_network: PodNetwork::default(),
             cluster_dns: IpAddr::V4(Ipv4Addr::new(10, 96, 0, 10)),
             cluster_domain: "cluster.local".to_owned(),
@@ -71,6 +77,11 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// One range for each family of Services, the primary first.
+    pub fn service_cidrs(&self) -> Vec<IpNet> {
+        [IpNet::V4(self.service_cidr)].into_iter().chain(self.secondary_service_cidr.map(IpNet::V6)).collect()
+    }
+
     /// The first address of the service network is the API's.
     pub fn api_service_ip(&self) -> IpAddr {
         IpAddr::V4(Ipv4Addr::from(u32::from(self.service_cidr.network()) + 1))
@@ -145,7 +156,8 @@ async fn work(server: &Server, term: u64) {
     tokio::join!(
         endpoints::keep(server, &client),
         ledger::check::keep(server, &fence),
-        flow_control::keep(server, &client)
+        flow_control::keep(server, &client),
+        service_cidr::keep(server, &client, &fence)
     );
 }
 
@@ -162,6 +174,7 @@ async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Stat
     let pki = server.pki().map(AsRef::as_ref);
     founding::record(server.storage(), settings, pki, server.config().replace_authority, fence).await?;
     ensure(client, objects::namespaces()).await?;
+    service_cidr::ensure(server, client).await?;
     let mut all = policy::objects();
     all.extend(api_services::all());
     all.extend(objects::all(settings, pki));

@@ -11,9 +11,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::projection::{
-    ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, Lease, Namespace, Node,
+    ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, IpAddress, Lease, Namespace, Node,
     PersistentVolume, PersistentVolumeClaim, Pod, PodDisruptionBudget, Projected, ReplicaSet, ReplicationController,
-    Secret, Service, ServiceAccount, StatefulSet, VolumeAttributesClass,
+    Secret, Service, ServiceAccount, ServiceCidr, StatefulSet, VolumeAttributesClass,
 };
 use crate::resource::Kind;
 
@@ -278,6 +278,8 @@ cached! {
     Service => services,
     Endpoints => endpoints,
     EndpointSlice => endpoint_slices,
+    ServiceCidr => service_cidrs,
+    IpAddress => ip_addresses,
     ServiceAccount => service_accounts,
     ConfigMap => config_maps,
     Secret => secrets in TOKENS,

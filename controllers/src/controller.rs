@@ -36,6 +36,7 @@ pub mod replicaset;
 pub mod revisions;
 pub mod rootca;
 pub mod serviceaccount;
+pub mod servicecidr;
 pub mod slices;
 pub mod statefulset;
 pub mod tainteviction;
@@ -53,6 +54,7 @@ pub fn all(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(endpointslice::controller()),
         Box::new(endpoints::controller()),
         Box::new(mirror::controller()),
+        Box::new(servicecidr::controller()),
         Box::new(namespace::NamespaceController::new((config.client_for)(namespace::ACCOUNT))),
         Box::new(serviceaccount::controller()),
         Box::new(rootca::RootCa::new(config.cluster_ca_pem.clone())),

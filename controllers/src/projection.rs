@@ -21,8 +21,8 @@ pub use cluster::{
     SecretData, ServiceAccount, Taint,
 };
 pub use network::{
-    Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSlice, EndpointSubset, Endpoints, Service,
-    ServicePort, ServiceSpec, TargetRef,
+    Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSlice, EndpointSubset, Endpoints, IpAddress,
+    Service, ServiceCidr, ServiceCidrSpec, ServiceCidrStatus, ServicePort, ServiceSpec, TargetRef,
 };
 pub use ordered::{
     ControllerRevision, DaemonSet, DaemonSetSpec, DaemonSetStatus, OrderedRollingUpdate, OrderedStrategy, StatefulSet,

@@ -11,6 +11,7 @@ pub enum Kind {
     Deployment,
     Endpoints,
     EndpointSlice,
+    IpAddress,
     Lease,
     Namespace,
     Node,
@@ -23,6 +24,7 @@ pub enum Kind {
     Secret,
     Service,
     ServiceAccount,
+    ServiceCidr,
     StatefulSet,
     VolumeAttributesClass,
 }
@@ -48,6 +50,9 @@ impl Kind {
             Self::Deployment => typed("apps", "deployments", "Deployment"),
             Self::Endpoints => core("endpoints", "Endpoints", true),
             Self::EndpointSlice => typed("discovery.k8s.io", "endpointslices", "EndpointSlice"),
+            Self::IpAddress => {
+                ResourceType { namespaced: false, ..typed("networking.k8s.io", "ipaddresses", "IPAddress") }
+            }
             Self::Lease => typed("coordination.k8s.io", "leases", "Lease"),
             Self::Namespace => core("namespaces", "Namespace", false),
             Self::Node => core("nodes", "Node", false),
@@ -60,6 +65,9 @@ impl Kind {
             Self::Secret => core("secrets", "Secret", true),
             Self::Service => core("services", "Service", true),
             Self::ServiceAccount => core("serviceaccounts", "ServiceAccount", true),
+            Self::ServiceCidr => {
+                ResourceType { namespaced: false, ..typed("networking.k8s.io", "servicecidrs", "ServiceCIDR") }
+            }
             Self::StatefulSet => typed("apps", "statefulsets", "StatefulSet"),
             Self::VolumeAttributesClass => ResourceType {
                 namespaced: false,

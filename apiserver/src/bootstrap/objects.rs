@@ -19,7 +19,6 @@ pub(super) fn all(settings: &Settings, pki: Option<&Pki>) -> Vec<Value> {
     let mut all = priority_classes();
     all.push(kubernetes_service(settings));
     all.push(dns_service(settings));
-    all.push(service_cidr(settings));
     if let Some(pki) = pki {
         all.push(extension_authentication(pki));
         all.push(cluster_info(settings, pki));
@@ -74,14 +73,6 @@ fn dns_service(settings: &Settings) -> Value {
                 {"name": "dns-tcp", "port": 53, "protocol": "TCP", "targetPort": 53},
             ],
         },
-    })
-}
-
-fn service_cidr(settings: &Settings) -> Value {
-    json!({
-        "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
-        "metadata": {"name": "kubernetes"},
-        "spec": {"cidrs": [settings.service_cidr.to_string()]},
     })
 }
 

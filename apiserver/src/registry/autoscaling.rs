@@ -1,4 +1,5 @@
 //! The kinds of the autoscaling group.
 
 pub(crate) mod horizontal_pod_autoscaler;
+mod rules;
 mod v1;

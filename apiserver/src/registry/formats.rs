@@ -1,14 +1,15 @@
 //! Addresses and domains inside objects, each format answering in upstream's words what is wrong.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use quorate_api::field::FieldPath;
 use quorate_api::validate as names;
 
+use super::rules::{At, Errors};
+
 const BAD_IP: &str = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
 const BAD_CIDR: &str = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
-const FEW_SEGMENTS: &str = "should be a domain with at least two segments separated by dots";
 
 type Messages = Vec<String>;
 
@@ -45,6 +46,34 @@ fn is_mapped(address: IpAddr) -> bool {
     address != address.to_canonical()
 }
 
+/// An unambiguous address, in any spelling (upstream's `IsValidIPForLegacyField`).
+pub(crate) fn ip(text: &str) -> Messages {
+    match text.parse::<IpAddr>() {
+        Ok(address) => unless(!is_mapped(address), "must not be an IPv4-mapped IPv6 address"),
+        Err(_padded) if sloppy_ip(text).is_some() => vec!["must not have leading 0s".to_owned()],
+        Err(_invalid) => vec![BAD_IP.to_owned()],
+    }
+}
+
+/// An address in its one canonical spelling (upstream's `IsValidIP`).
+pub(crate) fn canonical_ip(text: &str) -> Messages {
+    canonical(text, ip(text), sloppy_ip(text))
+}
+
+/// A range in its one canonical spelling (upstream's `IsValidCIDR`).
+pub(crate) fn canonical_cidr(text: &str) -> Messages {
+    canonical(text, cidr(text), sloppy_cidr(text))
+}
+
+fn canonical(text: &str, faults: Messages, parsed: Option<impl ToString>) -> Messages {
+    match parsed.map(|parsed| parsed.to_string()) {
+        Some(spelling) if faults.is_empty() && spelling != text => {
+            vec![format!("must be in canonical form ({spelling:?})")]
+        }
+        _ => faults,
+    }
+}
+
 /// The warning for an address that is accepted but not spelled canonically.
 pub(crate) fn ip_warning(path: &FieldPath, text: &str) -> Option<String> {
     let spelling = sloppy_ip(text).map(|address| address.to_string()).filter(|spelling| spelling != text)?;
@@ -65,28 +94,21 @@ pub(crate) fn cidr_warning(path: &FieldPath, text: &str) -> Option<String> {
     })
 }
 
-pub(crate) fn ip(text: &str) -> Messages {
-    unless(text.parse::<IpAddr>().is_ok(), BAD_IP)
-}
-
-pub(crate) fn ipv4(text: &str) -> Messages {
-    unless(text.parse::<Ipv4Addr>().is_ok(), "must be a valid IPv4 address")
-}
-
-pub(crate) fn ipv6(text: &str) -> Messages {
-    unless(text.parse::<Ipv6Addr>().is_ok(), "must be a valid IPv6 address")
-}
-
+/// An unambiguous range, in any spelling (upstream's `IsValidCIDRForLegacyField`).
 pub(crate) fn cidr(text: &str) -> Messages {
-    match text.parse::<IpNet>() {
-        Ok(range) => unless(range == range.trunc(), "must not have bits set beyond the prefix length"),
-        Err(_invalid) => vec![BAD_CIDR.to_owned()],
+    let Some((range, (address, prefix))) = sloppy_cidr(text).zip(text.split_once('/')) else {
+        return vec![BAD_CIDR.to_owned()];
+    };
+    match address.parse::<IpAddr>().ok().filter(|_| unpadded(prefix) == prefix) {
+        None => vec!["must not have leading 0s in IP or prefix length".to_owned()],
+        Some(address) if is_mapped(address) => vec!["must not have an IPv4-mapped IPv6 address".to_owned()],
+        Some(_) => unless(range == range.trunc(), "must not have bits set beyond the prefix length"),
     }
 }
 
 /// An address that a client may be sent to: neither unspecified, loopback nor link-local.
 pub(crate) fn routable_ip(text: &str) -> Messages {
-    let Ok(address) = text.parse::<IpAddr>() else {
+    let Some(address) = sloppy_ip(text) else {
         return vec!["must be a valid IP address".to_owned()];
     };
     let (link_local, link_local_multicast) = match address {
@@ -104,7 +126,7 @@ pub(crate) fn routable_ip(text: &str) -> Messages {
 }
 
 pub(crate) fn is_ipv6(text: &str) -> bool {
-    text.parse::<Ipv6Addr>().is_ok()
+    sloppy_ip(text).is_some_and(|address| address.is_ipv6())
 }
 
 /// Whether the addresses are of both families.
@@ -120,11 +142,35 @@ pub(crate) fn dns_subdomain_with_underscore(text: &str) -> Messages {
     names::dns1123_subdomain(&parts.join("."))
 }
 
-/// A domain of at least two labels; a dot at its end is fine.
-pub(crate) fn full_domain_name(text: &str) -> Messages {
-    let domain = text.strip_suffix('.').unwrap_or(text);
-    let messages = names::dns1123_subdomain(domain);
-    if messages.is_empty() { unless(domain.contains('.'), FEW_SEGMENTS) } else { messages }
+/// A domain of at least two labels; a dot at its end is fine (upstream's `IsFullyQualifiedDomainName`).
+pub(crate) fn full_domain_name(at: &At<'_>, errors: &mut Errors) {
+    if !errors.need(at) {
+        return;
+    }
+    let domain = at.text().strip_suffix('.').unwrap_or(at.text());
+    let few = unless(domain.contains('.'), "should be a domain with at least two segments separated by dots");
+    let labels = domain.split('.').map(|label| (label, names::dns1123_label(label)));
+    let mut checks = [(domain, names::dns1123_subdomain(domain)), (domain, few)].into_iter().chain(labels);
+    if let Some((value, messages)) = checks.find(|(_, messages)| !messages.is_empty()) {
+        errors.invalid_value(at, value, messages.join(","));
+    }
+}
+
+/// A name such as `example.com/controller` (upstream's `IsDomainPrefixedPath`).
+pub(crate) fn domain_prefixed_path(at: &At<'_>, errors: &mut Errors) {
+    const BAD_PATH: &str = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
+    if !errors.need(at) {
+        return;
+    }
+    let Some((domain, path)) =
+        at.text().split_once('/').filter(|(domain, path)| !domain.is_empty() && !path.is_empty())
+    else {
+        return errors.invalid(at, "must be a domain-prefixed path (such as \"acme.io/foo\")");
+    };
+    errors.extend(names::invalid_each(at.path(), domain, names::dns1123_subdomain(domain)));
+    if !path.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c)) {
+        errors.invalid_value(at, path, BAD_PATH);
+    }
 }
 
 #[cfg(test)]
@@ -149,11 +195,5 @@ mod tests {
         assert_eq!(cidr("10.0.0.0/8"), Messages::new());
         assert_eq!(cidr("10.0.0.1/8"), ["must not have bits set beyond the prefix length"]);
         assert_eq!(cidr("10.0.0.1"), [BAD_CIDR]);
-    }
-
-    #[test]
-    fn domains_have_two_labels() {
-        assert_eq!(full_domain_name("a.example."), Messages::new());
-        assert_eq!(full_domain_name("example"), [FEW_SEGMENTS]);
     }
 }

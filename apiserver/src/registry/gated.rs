@@ -7,6 +7,8 @@ use serde_json::Value;
 
 /// Places in objects beside pod specs, by kind.
 const FIELDS: &[(&str, &str, &str)] = &[
+    ("batch", "CronJob", "spec/jobTemplate/spec/scheduling"),
+    ("batch", "Job", "spec/scheduling"),
     ("coordination.k8s.io", "Lease", "spec/preferredHolder"),
     ("coordination.k8s.io", "Lease", "spec/strategy"),
     ("", "Node", "spec/podPreemptionPolicy"),

@@ -24,7 +24,7 @@ pub(crate) fn at_most_all(at: &At<'_>, errors: &mut Errors) {
 
 /// The number as it is, a percentage's digits.
 pub(crate) fn magnitude(at: &At<'_>) -> i64 {
-    percent(at.text()).unwrap_or_else(|| at.number())
+    percent(at.text()).or_else(|| at.text().parse().ok()).unwrap_or_else(|| at.number())
 }
 
 /// As cells show it.
@@ -38,7 +38,7 @@ pub(crate) fn shown(value: Option<&Value>, otherwise: &str) -> String {
 
 fn percent(text: &str) -> Option<i64> {
     let digits = text.strip_suffix('%')?;
-    if digits.bytes().all(|b| b.is_ascii_digit()) { digits.parse().ok() } else { None }
+    (!digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit())).then(|| digits.parse().unwrap_or(i64::MAX))
 }
 
 #[cfg(test)]

@@ -67,7 +67,7 @@ const STRATEGIES: &[(&str, &str, &Strategy)] = &[
     ("resource.k8s.io", "devicetaintrules", &devices::taint::RULE),
     ("resource.k8s.io", "deviceclasses", &devices::class::STRATEGY),
     ("discovery.k8s.io", "endpointslices", &discovery::endpoint_slice::STRATEGY),
-    ("networking.k8s.io", "ingressclasses", &networking::ingress::CLASS),
+    ("networking.k8s.io", "ingressclasses", &networking::ingress_class::STRATEGY),
     ("networking.k8s.io", "ingresses", &networking::ingress::STRATEGY),
     ("networking.k8s.io", "ipaddresses", &networking::addresses::IP_ADDRESS),
     ("networking.k8s.io", "networkpolicies", &networking::network_policy::STRATEGY),

@@ -2,13 +2,15 @@
 
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
-use quorate_api::object::Object;
+use quorate_api::object::{Object, StringMap};
+use quorate_api::selector::LabelSelector;
 use serde_json::{Value, json};
 
 use super::core::pod_spec::{template, warnings};
 use super::display::{
     AGE, CONTAINERS, IMAGES, NAME, SELECTOR, age, containers_and_images, integer, name, number_at, selector_of,
 };
+use super::printed::printed;
 use super::rules::{At, Errors};
 use super::selectors;
 use super::strategy::{Column, Generation, Strategy};
@@ -20,13 +22,16 @@ pub(crate) const REPLICATED: Strategy = Strategy {
         set.as_map_mut().insert("status".to_owned(), json!({"replicas": 0}));
     },
     warnings: |new, old| warnings::workload(new, old, &warnings::spec_template(new), true),
-    validate_status: |new, _| validate_status(new),
+    validate_status: |new, old| COUNTS.validate(new, old),
     columns: COLUMNS,
     cells,
     field_labels: |set| vec![("status.replicas", number_at(set, "/status/replicas").to_string())],
     generation: Generation::OnSpecChange,
     ..Strategy::DEFAULT
 };
+
+/// The type by which messages print a selector.
+pub(crate) const SELECTOR_TYPE: &str = "*meta.LabelSelector";
 
 const COLUMNS: &[Column] = &[
     NAME,
@@ -65,23 +70,48 @@ pub(crate) fn always_restarting(pod_spec: &At<'_>, owner: &str, errors: &mut Err
     }
 }
 
-/// The counts of a status are not negative, and a part is not more than the whole.
-pub(crate) fn validate_status(object: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let status = At::top(object, "status");
-    for count in ["replicas", "fullyLabeledReplicas", "readyReplicas", "availableReplicas", "observedGeneration"] {
-        errors.not_negative(&status.field(count));
-    }
-    for part in ["fullyLabeledReplicas", "readyReplicas", "availableReplicas"] {
-        at_most(&status, part, "replicas", "cannot be greater than status.replicas", &mut errors);
-    }
-    at_most(&status, "availableReplicas", "readyReplicas", "cannot be greater than readyReplicas", &mut errors);
-    errors.into_vec()
+/// The counts in the status of a workload, each list in the order of its errors.
+#[derive(Debug)]
+pub(crate) struct Counts {
+    pub(crate) not_negative: &'static [&'static str],
+    /// Those that count some of `replicas`.
+    pub(crate) parts: &'static [&'static str],
+    /// What messages call `readyReplicas`, which bounds `availableReplicas`.
+    pub(crate) ready: &'static str,
 }
 
-pub(crate) fn at_most(status: &At<'_>, part: &str, whole: &str, detail: &str, errors: &mut Errors) {
-    if status.field(part).number() > status.field(whole).number() {
-        errors.invalid(&status.field(part), detail);
+const COUNTS: Counts = Counts {
+    not_negative: &[
+        "replicas",
+        "fullyLabeledReplicas",
+        "readyReplicas",
+        "availableReplicas",
+        "observedGeneration",
+        "terminatingReplicas",
+    ],
+    parts: &["fullyLabeledReplicas", "readyReplicas", "availableReplicas"],
+    ready: "readyReplicas",
+};
+
+impl Counts {
+    pub(crate) fn validate(&self, new: &Object, old: &Object) -> Vec<FieldError> {
+        let mut errors = Errors::default();
+        let status = At::top(new, "status");
+        for count in self.not_negative {
+            errors.not_negative(&status.field(count));
+        }
+        let bounds = self.parts.iter().map(|part| (*part, "replicas", "status.replicas"));
+        for (part, whole, called) in bounds.chain([("availableReplicas", "readyReplicas", self.ready)]) {
+            let part = status.field(part);
+            if part.number() > status.field(whole).number() {
+                errors.invalid_value(&part, part.number(), format!("cannot be greater than {called}"));
+            }
+        }
+        let collisions = status.field("collisionCount");
+        if collisions.integer() < At::top(old, "status").field("collisionCount").integer() {
+            errors.invalid_value(&collisions, collisions.number(), "cannot be decremented");
+        }
+        errors.into_vec()
     }
 }
 
@@ -100,20 +130,35 @@ pub(crate) fn selector(spec: &At<'_>, owner: &str, errors: &mut Errors) {
 /// The template, in the words of a ReplicaSet, which the kinds built on it share.
 pub(crate) fn template(spec: &At<'_>, owner: &str, errors: &mut Errors) {
     let pods = spec.field("template");
-    template_labels(spec, &pods, errors);
+    if !template_labels(spec, errors) {
+        return errors.invalid_as(&spec.field("selector"), SELECTOR_TYPE, "invalid label selector");
+    }
     template::validate(&pods, errors);
     always_restarting(&pods.field("spec"), owner, errors);
 }
 
-pub(crate) fn template_labels(spec: &At<'_>, pods: &At<'_>, errors: &mut Errors) {
-    let labels = pods.field("metadata").field("labels");
-    let selector = spec.field("selector").value();
-    if selector.is_some_and(|selector| !selectors::matches(selector, labels.value())) {
+/// The selector matches the template; an absent one matches nothing. Answers whether the selector can be parsed.
+pub(crate) fn template_labels(spec: &At<'_>, errors: &mut Errors) -> bool {
+    let Ok(selector) = LabelSelector::from_json(spec.field("selector").value()) else { return false };
+    let labels = spec.field("template").field("metadata").field("labels");
+    if !selector.matches(&StringMap::new(labels.value())) {
         errors.invalid(&labels, "`selector` does not match template `labels`");
     }
+    true
 }
 
 /// Which pods belong to a controller never changes.
 pub(crate) fn fixed_selector(new: &Object, old: &Object, errors: &mut Errors) {
-    errors.immutable(&At::top(new, "spec").field("selector"), &At::top(old, "spec").field("selector"));
+    errors.immutable_as(
+        &At::top(new, "spec").field("selector"),
+        &At::top(old, "spec").field("selector"),
+        SELECTOR_TYPE,
+    );
+}
+
+/// An update strategy of an unknown type, which upstream reports with the whole strategy as the value.
+pub(crate) fn unknown_strategy(strategy: &At<'_>, go_type: &str, types: &[&str], errors: &mut Errors) {
+    errors.push(
+        FieldError::not_supported(strategy.path(), Value::Null, types).showing(printed(go_type, strategy.value())),
+    );
 }

@@ -68,7 +68,10 @@ pub struct Conversion {
 /// Extra compares and operations for a write's transaction (allocations, ledgers); may read the store.
 pub type GuardFn = for<'a> fn(GuardRequest<'a>) -> Pin<Box<dyn Future<Output = Result<Guards, Status>> + Send + 'a>>;
 
-/// The behaviour of one kind. All functions see the storage version and are pure, except `guards`.
+/// Fills in what a write needs of a shared pool; reads the store and changes nothing in it.
+pub type AllocateFn = for<'a> fn(GuardRequest<'a>) -> Pin<Box<dyn Future<Output = Result<(), Status>> + Send + 'a>>;
+
+/// The behaviour of one kind. All functions see the storage version and are pure, except `allocate` and `guards`.
 #[derive(Clone, Copy)]
 pub struct Strategy {
     /// Fills in the defaults that are the time of the write.
@@ -115,8 +118,17 @@ pub struct Strategy {
     pub return_deleted_object: bool,
     /// Whether a create keeps the status that the caller sent (nodes register with theirs).
     pub keep_status_on_create: bool,
+    /// Why upstream cannot convert the object to its internal version, in which some annotations are fields.
+    pub unconvertible: fn(&Object) -> Option<String>,
+    /// A pointer to the labels that a new object without any gets, once it is prepared.
+    pub labels_from: Option<&'static str>,
     /// In place of `warnings`, for an update of `/status`.
     pub status_warnings: fn(&Object) -> Vec<String>,
+    /// What a delete that names no propagation policy is told.
+    pub orphaning_warning: Option<&'static str>,
+    /// Runs between mutating admission and `prepare_create` or `prepare_update`. `guards` claims what it chose; if that
+    /// loses a race, the write begins again.
+    pub allocate: Option<AllocateFn>,
     pub guards: Option<GuardFn>,
     /// Seconds after which an object of this kind disappears by itself.
     pub ttl_seconds: Option<u32>,
@@ -164,7 +176,11 @@ impl Strategy {
         mark_deleting: |_| {},
         return_deleted_object: false,
         keep_status_on_create: false,
+        unconvertible: |_| None,
+        labels_from: None,
         status_warnings: |_| Vec::new(),
+        orphaning_warning: None,
+        allocate: None,
         guards: None,
         ttl_seconds: None,
     };

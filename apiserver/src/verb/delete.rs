@@ -34,6 +34,7 @@ const DELETE_ATTEMPTS: u32 = 16;
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let presenter = presenter(call, row)?;
     let options = DeleteOptions::read(call).await?;
+    warn_of_orphans(call, row, &options);
     let dry_run = options.is_dry_run() || call.query.get("dryRun") == "All";
     let writer = Writer::of_path(call, row, dry_run);
     if options.is_unsafe() {
@@ -48,6 +49,13 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         Deletion::Begun(stored) | Deletion::Pending(stored) => {
             presenter.respond(if orphans_refused { StatusCode::ACCEPTED } else { StatusCode::OK }, &stored)
         }
+    }
+}
+
+pub(super) fn warn_of_orphans(call: &Call, row: &Row, options: &DeleteOptions) {
+    let names_no_policy = options.propagation_policy.is_none() && options.orphan_dependents.is_none();
+    if let Some(warning) = row.strategy.orphaning_warning.filter(|_| names_no_policy) {
+        call.warnings.add(warning.to_owned());
     }
 }
 

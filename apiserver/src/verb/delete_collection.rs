@@ -36,6 +36,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let snapshot = Snapshot::of_list(&call.query, limit)?;
     let options = DeleteOptions::read(call).await?;
     options.check_for_collection()?;
+    super::delete::warn_of_orphans(call, row, &options);
     let dry_run = options.is_dry_run() || call.query.get("dryRun") == "All";
     reach(&call.server, snapshot.consistency()).await?;
     if let Snapshot::Continue(continuation) = &snapshot {

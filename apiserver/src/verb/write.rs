@@ -10,7 +10,7 @@ pub(crate) mod owners;
 use bytes::Bytes;
 use http::StatusCode;
 use quorate_api::name::GroupResource;
-use quorate_api::object::Object;
+use quorate_api::object::{Object, StringMap};
 use quorate_api::schema;
 use quorate_api::status::{Reason, Status};
 use quorate_api::time::Time;
@@ -42,7 +42,7 @@ const UPDATE_ATTEMPTS: u32 = 64;
 /// A client whose generated name was taken comes back after this.
 const GENERATE_RETRY_SECONDS: u32 = 1;
 /// The level of the schemas that objects are stored under. Since 2 the canonical form has the `null`s that Go writes.
-const SCHEMA_LEVEL: u16 = 2;
+pub(crate) const SCHEMA_LEVEL: u16 = 2;
 
 /// A transform from the stored object to the wanted one; runs again when the stored one has changed.
 pub(crate) type Transform<'a> = dyn Fn(&Object) -> Result<Object, Status> + Send + Sync + 'a;
@@ -141,6 +141,7 @@ impl<'a> Writer<'a> {
             let called = object.generate_name().filter(|_| generated).unwrap_or(object.name());
             namespaces.guard(self.namespace, &self.row.group_resource, called).await?;
         }
+        let unallocated = self.row.strategy.allocate.map(|_| object.clone());
         let mut object = self.admitted_create(object).await?;
         if names_revision && !self.dry_run {
             return Err(super::apply::failed("resourceVersion should not be set on objects to be created".to_owned()));
@@ -160,7 +161,11 @@ impl<'a> Writer<'a> {
                     metadata::generate_name(&mut object, random);
                 }
                 Step::Raced(Race::Namespace) => namespaces.forget(self.namespace).await?,
-                Step::Raced(Race::Guard) => {}
+                Step::Raced(Race::Guard) => {
+                    if let Some(sent) = &unallocated {
+                        object = Box::pin(self.admitted_create(sent.clone())).await?;
+                    }
+                }
             }
             self.count_retry("create");
             guarded += 1;
@@ -182,6 +187,8 @@ impl<'a> Writer<'a> {
 
     async fn admitted_create(&self, mut object: Object) -> Result<Object, Status> {
         let strategy = self.row.strategy;
+        let labels_from = strategy.labels_from.filter(|_| object.labels().is_empty());
+        self.convertible(&object)?;
         (strategy.default)(&mut object);
         (strategy.default_times)(&mut object, Time::from_timestamp(self.call.now()));
         let mut object = self.with_managers(object, None)?;
@@ -192,9 +199,13 @@ impl<'a> Writer<'a> {
         if self.row.has_status() && !strategy.keep_status_on_create {
             object.remove("/status");
         }
+        self.allocate(&mut object, None).await?;
         (strategy.prepare_create)(&mut object);
+        if !object.labels().is_empty() {
+            inherit_labels(&mut object, labels_from);
+        }
         metadata::set_first_generation(&mut object, strategy.generation);
-        let object = self.canonical(object)?;
+        let mut object = self.canonical(object)?;
         let mut errors = validate::metadata_create(&object, self.row.resource.scope, strategy.validate_name);
         errors.extend((strategy.validate_create)(&object));
         declared::validate(&object, None, &mut errors);
@@ -206,6 +217,8 @@ impl<'a> Writer<'a> {
         if !errors.is_empty() {
             return Err(Status::invalid(&self.row.group_kind(), object.name(), &errors));
         }
+        // Upstream defaults them once more as it reads what it stored, so these are not validated.
+        inherit_labels(&mut object, labels_from);
         self.warn((strategy.warnings)(&object, None));
         self.call.server.admission().validate(&request, Some(&object)).await?;
         self.call.stages.pass(Stage::Admitted);
@@ -339,6 +352,7 @@ impl<'a> Writer<'a> {
 
     async fn admitted_update(&self, part: Part, mut new: Object, old: &Object) -> Result<Object, Status> {
         let strategy = self.row.strategy;
+        self.convertible(&new)?;
         (strategy.default)(&mut new);
         (strategy.default_times)(&mut new, Time::from_timestamp(self.call.now()));
         let mut new = self.with_managers(new, Some(old))?;
@@ -350,6 +364,7 @@ impl<'a> Writer<'a> {
                 if self.row.has_status() {
                     keep(&mut new, old, "status");
                 }
+                self.allocate(&mut new, Some(old)).await?;
                 (strategy.prepare_update)(&mut new, old);
             }
             Part::Status => {
@@ -456,16 +471,30 @@ impl<'a> Writer<'a> {
 
     pub(crate) async fn guards(&self, new: Option<&mut Object>, old: Option<&Object>) -> Result<Guards, Status> {
         let Some(guards) = self.row.strategy.guards else { return Ok(Guards::default()) };
+        guards(self.guard_request(new, old)).await
+    }
+
+    async fn allocate(&self, new: &mut Object, old: Option<&Object>) -> Result<(), Status> {
+        let Some(allocate) = self.row.strategy.allocate else { return Ok(()) };
+        allocate(self.guard_request(Some(new), old)).await
+    }
+
+    fn convertible(&self, object: &Object) -> Result<(), Status> {
+        let Some(why) = (self.row.strategy.unconvertible)(object) else { return Ok(()) };
+        let (kind, version) = (&self.row.resource.kind, &self.row.version);
+        Err(Status::bad_request(format!("{kind} in version {version:?} cannot be handled as a {kind}: {why}")))
+    }
+
+    fn guard_request<'b>(&'b self, new: Option<&'b mut Object>, old: Option<&'b Object>) -> GuardRequest<'b> {
         let server = &self.call.server;
-        let request = GuardRequest {
+        GuardRequest {
             storage: server.storage(),
             env: server.env(),
             cluster: &server.config().cluster,
             new,
             old,
             dry_run: self.dry_run,
-        };
-        guards(request).await
+        }
     }
 
     pub(crate) fn canonical(&self, mut object: Object) -> Result<Object, Status> {
@@ -515,4 +544,11 @@ impl<'a> Writer<'a> {
 
 fn open(key: Bytes, value: Bytes, revision: Revision) -> Result<Stored, Status> {
     Stored::from_parts(key, value, revision).map_err(stored_status)
+}
+
+fn inherit_labels(object: &mut Object, pointer: Option<&str>) {
+    let Some(labels) = pointer.and_then(|pointer| object.get(pointer)).cloned() else { return };
+    for (key, value) in StringMap::new(Some(&labels)).iter() {
+        object.set_label(key, value);
+    }
 }

@@ -43,11 +43,29 @@ async fn create(world: &World, file: &str) -> BTreeMap<String, Vec<String>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_example_is_created() {
+async fn every_example_is_created_and_the_old_ones_are_told_so() {
+    let mut told = Vec::new();
     for entry in std::fs::read_dir(EXAMPLES).unwrap() {
         let file = entry.unwrap().file_name().into_string().unwrap();
-        create(&world().await, &file).await;
+        let warnings = create(&world().await, &file).await.into_values().flatten();
+        told.extend(
+            warnings.map(|warning| format!("{file}: {}", warning.replace(['"', '\\'], "").replace("299 - ", ""))),
+        );
     }
+    told.sort();
+    assert_eq!(
+        told,
+        [
+            "daemonset.yaml: extensions/v1beta1 DaemonSet is deprecated; use apps/v1 DaemonSet",
+            "deployment-extensions-v1beta1.yaml: extensions/v1beta1 Deployment is deprecated; use apps/v1 Deployment",
+            "init-containers-annotation.yaml: metadata.annotations[pod.alpha.kubernetes.io/init-containers]: deprecated; use the initContainers field instead",
+            "multi-scheduler-annotation.yaml: metadata.annotations[scheduler.alpha.kubernetes.io/name]: deprecated; use the schedulerName field instead",
+            "network-policy.yaml: extensions/v1beta1 NetworkPolicy is deprecated; use networking.k8s.io/v1 NetworkPolicy",
+            "petset.yaml: apps/v1alpha1 PetSet is deprecated; use apps/v1 StatefulSet",
+            "scheduled-job.yaml: batch/v2alpha1 ScheduledJob is deprecated; use batch/v1 CronJob",
+            "service-without-selector.yaml: v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice"
+        ]
+    );
 }
 
 #[tokio::test(start_paused = true)]

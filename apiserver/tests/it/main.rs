@@ -2,6 +2,7 @@
 //! responses can be compared.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 
+mod answers;
 mod bodies;
 mod certificates;
 mod core_rules;

@@ -1,5 +1,7 @@
 //! Services: addresses and ports taken and given back in the service's own transaction.
 
+mod claims;
+
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_api::int_or_string::IntOrString;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Projected, projected};
+use super::{Condition, Projected, projected};
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -156,3 +156,33 @@ impl Service {
         self.spec.cluster_ip == "None"
     }
 }
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct ServiceCidr {
+    pub metadata: ObjectMeta,
+    pub spec: ServiceCidrSpec,
+    pub status: ServiceCidrStatus,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct ServiceCidrSpec {
+    pub cidrs: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct ServiceCidrStatus {
+    pub conditions: Vec<Condition>,
+}
+
+/// Its name is the address.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct IpAddress {
+    pub metadata: ObjectMeta,
+}
+
+projected!(ServiceCidr, ClusterResourceScope);
+projected!(IpAddress, ClusterResourceScope);

@@ -29,16 +29,19 @@ fn cells(revision: &Object, now: Timestamp) -> Vec<Value> {
 
 fn validate_create(revision: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    if !At::top(revision, "data").is_set() {
-        errors.required(&At::top(revision, "data"), "data is mandatory");
-    }
     errors.not_negative(&At::top(revision, "revision"));
+    let data = At::top(revision, "data");
+    match data.value() {
+        Some(Value::Object(_)) => {}
+        Some(_) => errors.required(&data, "data must be a valid JSON object"),
+        None => errors.required(&data, "data is mandatory"),
+    }
     errors.into_vec()
 }
 
 fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    errors.immutable(&At::top(new, "data"), &At::top(old, "data"));
     errors.not_negative(&At::top(new, "revision"));
+    errors.immutable(&At::top(new, "data"), &At::top(old, "data"));
     errors.into_vec()
 }

@@ -6,14 +6,14 @@ use quorate_api::object::Object;
 use serde_json::{Value, json};
 
 use super::super::core::pod_spec::{defaults, template, warnings};
-use super::super::defaulting::{default_text, default_value, ensure, set, text as text_of};
+use super::super::defaulting::{default_text, default_value, ensure, text as text_of};
 use super::super::display::{
     AGE, CONTAINERS, IMAGES, NAME, SELECTOR, age, containers_and_images, integer, label_selector, labels, name,
     number_at, text,
 };
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Dependents, Generation, Strategy};
-use super::super::{int_or_percent, replicas, selectors};
+use super::super::{int_or_percent, numerals, replicas, selectors};
 
 const HISTORY_LIMIT: i64 = 10;
 const TYPES: &[&str] = &["RollingUpdate", "OnDelete"];
@@ -21,10 +21,15 @@ const TYPES: &[&str] = &["RollingUpdate", "OnDelete"];
 /// How often the template has changed, for those who still read it.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
-fn set_template_generation(daemon_set: &mut Object, generation: i64) {
-    if let Some(metadata) = ensure(daemon_set.as_map_mut(), "metadata").as_object_mut() {
-        set(ensure(metadata, "annotations"), TEMPLATE_GENERATION, generation.to_string());
-    }
+fn template_generation(set: &Object) -> Result<i64, String> {
+    set.annotation(TEMPLATE_GENERATION).map_or(Ok(0), |text| numerals::integer("ParseInt", text))
+}
+
+/// Whatever the client sent, the count goes on from the stored one.
+fn count_template_change(new: &mut Object, old: &Object) {
+    let is_changed = new.get("/spec/template") != old.get("/spec/template");
+    let generation = template_generation(old).unwrap_or_default().saturating_add(is_changed.into());
+    new.set_annotation(TEMPLATE_GENERATION, &generation.to_string());
 }
 
 pub(crate) static STRATEGY: Strategy = Strategy {
@@ -34,17 +39,19 @@ pub(crate) static STRATEGY: Strategy = Strategy {
             "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0,
         });
         set.as_map_mut().insert("status".to_owned(), status);
-        set_template_generation(set, 1);
+        let generation = template_generation(set).unwrap_or_default().max(1);
+        set.set_annotation(TEMPLATE_GENERATION, &generation.to_string());
     },
-    prepare_update: |new, old| {
-        let before = old.annotation(TEMPLATE_GENERATION).and_then(|text| text.parse::<i64>().ok()).unwrap_or(1);
-        let is_changed = new.get("/spec/template") != old.get("/spec/template");
-        set_template_generation(new, before + i64::from(is_changed));
-    },
+    prepare_update: count_template_change,
+    prepare_status: count_template_change,
+    unconvertible: |set| template_generation(set).err(),
     validate_create,
     validate_update,
-    warnings: |new, old| warnings::workload(new, old, &warnings::spec_template(new), false),
-    validate_status,
+    warnings: |new, old| match old {
+        Some(old) if template_generation(old) == template_generation(new) => Vec::new(),
+        _ => warnings::workload(new, old, &warnings::spec_template(new), false),
+    },
+    validate_status: |new, old| COUNTS.validate(new, old),
     columns: COLUMNS,
     cells,
     generation: Generation::OnSpecChange,
@@ -85,6 +92,10 @@ fn cells(set: &Object, now: Timestamp) -> Vec<Value> {
 }
 
 fn default(set: &mut Object) {
+    // Upstream's conversion always writes the annotation, so the writer becomes its manager.
+    if set.annotation(TEMPLATE_GENERATION).is_none() {
+        set.set_annotation(TEMPLATE_GENERATION, "0");
+    }
     let spec = ensure(set.as_map_mut(), "spec");
     default_value(spec, "revisionHistoryLimit", HISTORY_LIMIT);
     let Some(fields) = spec.as_object_mut() else { return };
@@ -105,10 +116,8 @@ fn validate_create(set: &Object) -> Vec<FieldError> {
     let spec = At::top(set, "spec");
     let (selector, pods) = (spec.field("selector"), spec.field("template"));
     selectors::label_selector(&selector, &mut errors);
-    replicas::template_labels(&spec, &pods, &mut errors);
-    if !selector.is_set() {
-        errors.required(&selector, "");
-    } else if selectors::is_empty_selector(&selector) {
+    replicas::template_labels(&spec, &mut errors);
+    if selector.is_set() && selectors::is_empty_selector(&selector) {
         errors.invalid(&selector, "empty selector is invalid for daemonset");
     }
     template::validate(&pods, &mut errors);
@@ -126,9 +135,9 @@ fn update_strategy(at: &At<'_>, errors: &mut Errors) {
         "RollingUpdate" if !rolling.is_set() => errors.required(&rolling, ""),
         "RollingUpdate" => {
             let (fewer, more) = (rolling.field("maxUnavailable"), rolling.field("maxSurge"));
-            for field in [&fewer, &more] {
-                int_or_percent::not_negative(field, errors);
-                int_or_percent::at_most_all(field, errors);
+            for rule in [int_or_percent::not_negative, int_or_percent::at_most_all] {
+                rule(&fewer, errors);
+                rule(&more, errors);
             }
             match (int_or_percent::magnitude(&fewer) != 0, int_or_percent::magnitude(&more) != 0) {
                 (true, true) => errors.invalid(&more, "may not be set when maxUnavailable is non-zero"),
@@ -136,25 +145,32 @@ fn update_strategy(at: &At<'_>, errors: &mut Errors) {
                 (true, false) | (false, true) => {}
             }
         }
-        _ => errors.push(FieldError::not_supported(at.path(), at.value().cloned().unwrap_or_default(), TYPES)),
+        _ => replicas::unknown_strategy(at, "apps.DaemonSetUpdateStrategy", TYPES, errors),
     }
 }
 
 fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    errors.extend(validate_create(new));
     replicas::fixed_selector(new, old, &mut errors);
+    errors.extend(validate_create(new));
     errors.into_vec()
 }
 
-fn validate_status(new: &Object, _old: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let status = At::top(new, "status");
-    for (_, count) in status.entries().map(|(name, _)| (name, status.field(name))) {
-        errors.not_negative(&count);
-    }
-    errors.into_vec()
-}
+const COUNTS: replicas::Counts = replicas::Counts {
+    not_negative: &[
+        "currentNumberScheduled",
+        "numberMisscheduled",
+        "desiredNumberScheduled",
+        "numberReady",
+        "observedGeneration",
+        "updatedNumberScheduled",
+        "numberAvailable",
+        "numberUnavailable",
+        "collisionCount",
+    ],
+    parts: &[],
+    ready: "numberReady",
+};
 
 #[cfg(test)]
 mod tests {

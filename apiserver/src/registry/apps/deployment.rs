@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::super::core::pod_spec::{defaults, warnings};
 use super::super::defaulting::{default_text, default_value, ensure, text as text_of};
@@ -13,11 +13,13 @@ use super::super::display::{
 use super::super::keep::keep_in_metadata;
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Dependents, Generation, Strategy};
-use super::super::{int_or_percent, replicas};
+use super::super::{int_or_percent, numerals, replicas};
 
 const HISTORY_LIMIT: i64 = 10;
 const PROGRESS_SECONDS: i64 = 600;
 const STEP: &str = "25%";
+/// Where the first versions' `spec.rollbackTo` lives on.
+const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 const TYPES: &[&str] = &["Recreate", "RollingUpdate"];
 
 pub(crate) static STRATEGY: Strategy = Strategy {
@@ -25,7 +27,8 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     validate_create,
     validate_update,
     warnings: |new, old| warnings::workload(new, old, &warnings::spec_template(new), true),
-    validate_status,
+    validate_status: |new, old| COUNTS.validate(new, old),
+    unconvertible: |deployment| rollback_to(deployment)?.err(),
     columns: COLUMNS,
     cells,
     generation: Generation::OnSpecOrAnnotations,
@@ -61,7 +64,18 @@ fn cells(deployment: &Object, now: Timestamp) -> Vec<Value> {
     ]
 }
 
+fn rollback_to(deployment: &Object) -> Option<Result<i64, String>> {
+    let text = deployment.annotation(ROLLBACK_TO).filter(|text| !text.is_empty())?;
+    let revision = numerals::integer("ParseInt", text);
+    Some(revision.map_err(|why| format!("failed to parse annotation[{ROLLBACK_TO}]={text} as int64: {why}")))
+}
+
 fn default(deployment: &mut Object) {
+    match rollback_to(deployment) {
+        Some(Ok(revision)) => deployment.set_annotation(ROLLBACK_TO, &revision.to_string()),
+        Some(Err(_refused_as_unconvertible)) => {}
+        None => drop(deployment.remove_annotation(ROLLBACK_TO)),
+    }
     let spec = ensure(deployment.as_map_mut(), "spec");
     default_value(spec, "replicas", 1);
     default_value(spec, "revisionHistoryLimit", HISTORY_LIMIT);
@@ -88,6 +102,9 @@ fn validate_create(deployment: &Object) -> Vec<FieldError> {
     strategy(&spec.field("strategy"), &mut errors);
     errors.not_negative(&spec.field("minReadySeconds"));
     errors.not_negative(&spec.field("revisionHistoryLimit"));
+    if let Some(Ok(revision)) = rollback_to(deployment) {
+        errors.extend(quorate_api::validate::non_negative(revision, spec.field("rollback").field("version").path()));
+    }
     let deadline = spec.field("progressDeadlineSeconds");
     errors.not_negative(&deadline);
     if deadline.integer().is_some_and(|seconds| seconds <= spec.field("minReadySeconds").number()) {
@@ -104,10 +121,7 @@ fn strategy(at: &At<'_>, errors: &mut Errors) {
         }
         "Recreate" => {}
         "RollingUpdate" => rolling_update(&rolling, errors),
-        _ => {
-            let whole = at.value().cloned().unwrap_or_else(|| json!({}));
-            errors.push(FieldError::not_supported(at.path(), whole, TYPES));
-        }
+        _ => replicas::unknown_strategy(at, "apps.DeploymentStrategy", TYPES, errors),
     }
 }
 
@@ -129,40 +143,25 @@ fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
     errors.into_vec()
 }
 
-fn validate_status(new: &Object, old: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let status = At::top(new, "status");
-    for count in [
+const COUNTS: replicas::Counts = replicas::Counts {
+    not_negative: &[
         "observedGeneration",
         "replicas",
         "updatedReplicas",
         "readyReplicas",
         "availableReplicas",
         "unavailableReplicas",
+        "terminatingReplicas",
         "collisionCount",
-    ] {
-        errors.not_negative(&status.field(count));
-    }
-    let whole = "cannot be greater than status.replicas";
-    for part in ["updatedReplicas", "readyReplicas", "availableReplicas"] {
-        replicas::at_most(&status, part, "replicas", whole, &mut errors);
-    }
-    replicas::at_most(
-        &status,
-        "availableReplicas",
-        "readyReplicas",
-        "cannot be greater than readyReplicas",
-        &mut errors,
-    );
-    let collisions = status.field("collisionCount");
-    if collisions.number() < At::top(old, "status").field("collisionCount").number() {
-        errors.invalid_value(&collisions, collisions.number(), "cannot be decremented");
-    }
-    errors.into_vec()
-}
+    ],
+    parts: &["updatedReplicas", "readyReplicas", "availableReplicas"],
+    ready: "readyReplicas",
+};
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::super::super::testing::{check, check_update, pod_spec, row, status_faults, stored, with};
     use super::*;
 

@@ -11,6 +11,7 @@ use super::super::strategy::{Dependents, Strategy};
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
+    field_labels: Strategy::DEFAULT.field_labels,
     validate_create,
     validate_update,
     dependents: Dependents::DeletedBut(&["extensions/v1beta1", "apps/v1beta1", "apps/v1beta2"]),

@@ -1,5 +1,7 @@
 //! StatefulSet: numbered pods, each with its own name and volumes.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
@@ -8,27 +10,48 @@ use serde_json::{Value, json};
 
 use super::super::core::persistent_volume_claim;
 use super::super::core::pod_spec::{defaults, template, warnings};
-use super::super::defaulting::{default_text, default_value, each, ensure, text as text_of};
+use super::super::defaulting::{self, default_text, default_value, each, ensure, remove, text as text_of, with};
 use super::super::display::{AGE, CONTAINERS, IMAGES, NAME, age, containers_and_images, name, number_at, text};
-use super::super::rules::{At, Errors};
+use super::super::rules::{At, Errors, IMMUTABLE};
 use super::super::strategy::{Column, Dependents, Generation, Strategy};
 use super::super::{int_or_percent, replicas};
 
 const HISTORY_LIMIT: i64 = 10;
-const RETENTIONS: &[&str] = &["Delete", "Retain"];
-/// What may change in the spec once the set exists.
-const FIXED: [&str; 4] = ["selector", "volumeClaimTemplates", "serviceName", "podManagementPolicy"];
+const RETENTIONS: &[&str] = &["Retain", "Delete"];
+const KEEPS_ALL_HISTORY: &str =
+    "spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended";
+const COUNTS: replicas::Counts = replicas::Counts {
+    not_negative: &[
+        "replicas",
+        "readyReplicas",
+        "currentReplicas",
+        "updatedReplicas",
+        "availableReplicas",
+        "observedGeneration",
+        "collisionCount",
+    ],
+    parts: &["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"],
+    ready: "status.readyReplicas",
+};
+
+/// How much of a spec is validated: what was stored under looser rules must not block updates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    All,
+    Mutable,
+    MutableButPodSpec,
+}
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
     prepare_create: |set| {
         set.as_map_mut().insert("status".to_owned(), json!({"replicas": 0, "availableReplicas": 0}));
     },
-    validate_create,
+    validate_create: |set| validate(set, Scope::All).into_vec(),
     validate_update,
     validate_name: names::name_is_dns_label,
-    warnings: |new, old| warnings::workload(new, old, &warnings::spec_template(new), false),
-    validate_status: |new, _| replicas::validate_status(new),
+    warnings: warn,
+    validate_status: |new, old| COUNTS.validate(new, old),
     columns: COLUMNS,
     cells,
     generation: Generation::OnSpecChange,
@@ -50,19 +73,21 @@ fn default(set: &mut Object) {
     default_value(spec, "replicas", 1);
     default_value(spec, "revisionHistoryLimit", HISTORY_LIMIT);
     each(spec, "volumeClaimTemplates", |claim| {
-        default_text(claim, "apiVersion", "v1");
-        default_text(claim, "kind", "PersistentVolumeClaim");
+        defaulting::set(claim, "apiVersion", "v1");
+        defaulting::set(claim, "kind", "PersistentVolumeClaim");
         persistent_volume_claim::default_fields(claim);
     });
     let Some(fields) = spec.as_object_mut() else { return };
     let strategy = ensure(fields, "updateStrategy");
-    default_text(strategy, "type", "RollingUpdate");
-    if text_of(strategy, "type") == "RollingUpdate"
-        && let Some(strategy) = strategy.as_object_mut()
-    {
-        let rolling = ensure(strategy, "rollingUpdate");
-        default_value(rolling, "partition", 0);
-        default_value(rolling, "maxUnavailable", 1);
+    if text_of(strategy, "type").is_empty() {
+        defaulting::set(strategy, "type", "RollingUpdate");
+        default_value(strategy, "rollingUpdate", json!({}));
+    }
+    if text_of(strategy, "type") == "RollingUpdate" {
+        with(strategy, "rollingUpdate", |rolling| {
+            default_value(rolling, "partition", 0);
+            default_value(rolling, "maxUnavailable", 1);
+        });
     }
     let retention = ensure(fields, "persistentVolumeClaimRetentionPolicy");
     default_text(retention, "whenDeleted", "Retain");
@@ -70,7 +95,7 @@ fn default(set: &mut Object) {
     defaults::template(ensure(fields, "template"));
 }
 
-fn validate_create(set: &Object) -> Vec<FieldError> {
+fn validate(set: &Object, scope: Scope) -> Errors {
     let mut errors = Errors::default();
     let spec = At::top(set, "spec");
     let policy = spec.field("podManagementPolicy");
@@ -82,24 +107,73 @@ fn validate_create(set: &Object) -> Vec<FieldError> {
     for field in ["whenDeleted", "whenScaled"] {
         errors.if_set_one_of(&retention.field(field), RETENTIONS);
     }
+    if scope == Scope::All {
+        for claim in spec.field("volumeClaimTemplates").items() {
+            persistent_volume_claim::validate_spec(&claim.field("spec"), &mut errors);
+        }
+    }
     for field in [spec.field("replicas"), spec.field("minReadySeconds"), spec.field("ordinals").field("start")] {
         errors.not_negative(&field);
     }
+    let service = spec.field("serviceName");
+    if scope == Scope::All && !service.is_empty() {
+        errors.invalid_each(&service, names::dns1123_label(service.text()));
+    }
     replicas::selector(&spec, "statefulset", &mut errors);
-    // The pods' spec is judged when a pod is made: until then its mounts of claimed volumes lead nowhere.
     let pods = spec.field("template");
-    replicas::template_labels(&spec, &pods, &mut errors);
-    template::metadata(&pods, &mut errors);
+    if replicas::template_labels(&spec, &mut errors) {
+        if scope != Scope::MutableButPodSpec {
+            template::validate(&At::with_path(Some(&effective_template(&spec)), pods.path().clone()), &mut errors);
+        }
+        template::metadata(&pods, &mut errors);
+    } else {
+        errors.invalid_as(&spec.field("selector"), replicas::SELECTOR_TYPE, "");
+    }
     replicas::always_restarting(&pods.field("spec"), "StatefulSet", &mut errors);
-    errors.into_vec()
+    errors
+}
+
+/// The template as the controller uses it: each claim is a volume, and the host's names are overwritten.
+fn effective_template(spec: &At<'_>) -> Value {
+    let template = spec.field("template");
+    let claims = spec.field("volumeClaimTemplates").items();
+    let claims: BTreeSet<&str> = claims.map(|claim| claim.field("metadata").field("name").text()).collect();
+    let claimed = claims.iter().map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}));
+    let own = template.field("spec").field("volumes").items();
+    let own = own.filter(|volume| !claims.contains(volume.field("name").text()));
+    let volumes: Value = claimed.chain(own.filter_map(|volume| volume.value().cloned())).collect();
+    let mut effective = template.value().cloned().unwrap_or_default();
+    with(&mut effective, "spec", |pod| {
+        remove(pod, "hostname");
+        remove(pod, "subdomain");
+        defaulting::set(pod, "volumes", volumes);
+    });
+    effective
+}
+
+fn warn(new: &Object, old: Option<&Object>) -> Vec<String> {
+    let mut all = warnings::workload(new, old, &warnings::spec_template(new), false);
+    let spec = At::top(new, "spec");
+    for claim in spec.field("volumeClaimTemplates").items() {
+        // Upstream's paths differ between create and update, and neither is the field's.
+        let path = if old.is_some() { claim.field("Spec") } else { claim.clone() };
+        all.extend(persistent_volume_claim::spec_warnings(&claim.field("spec").filed_under(&path)));
+    }
+    if spec.field("revisionHistoryLimit").number() < 0 {
+        all.push(KEEPS_ALL_HISTORY.to_owned());
+    }
+    all
 }
 
 fn update_strategy(at: &At<'_>, errors: &mut Errors) {
     let rolling = at.field("rollingUpdate");
     match at.field("type").text() {
-        "" => errors.required(&at.field("type"), ""),
         "OnDelete" if rolling.is_set() => {
-            errors.invalid(&rolling, "only allowed for updateStrategy 'RollingUpdate'");
+            errors.invalid_as(
+                &rolling,
+                "apps.RollingUpdateStatefulSetStrategy",
+                "only allowed for updateStrategy 'RollingUpdate'",
+            );
         }
         "OnDelete" => {}
         "RollingUpdate" => {
@@ -111,15 +185,23 @@ fn update_strategy(at: &At<'_>, errors: &mut Errors) {
             }
             int_or_percent::at_most_all(&unavailable, errors);
         }
-        _ => errors.invalid(at, "must be 'RollingUpdate' or 'OnDelete'"),
+        _ => errors.invalid_as(at, "apps.StatefulSetUpdateStrategy", "must be 'RollingUpdate' or 'OnDelete'"),
     }
 }
 
 fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    errors.extend(validate_create(new));
-    for field in FIXED {
-        errors.immutable(&At::top(new, "spec").field(field), &At::top(old, "spec").field(field));
+    let mut errors = validate(new, Scope::Mutable);
+    if !errors.is_empty() && !validate(old, Scope::Mutable).is_empty() {
+        errors = validate(new, Scope::MutableButPodSpec);
+    }
+    replicas::fixed_selector(new, old, &mut errors);
+    let both = |field: &str| [new, old].map(|set| At::top(set, "spec").field(field));
+    let [claims, before] = both("volumeClaimTemplates");
+    errors.immutable_as(&claims, &before, "[]core.PersistentVolumeClaim");
+    for [now, before] in ["serviceName", "podManagementPolicy"].map(both) {
+        if now.text() != before.text() {
+            errors.invalid_value(&now, now.text(), IMMUTABLE);
+        }
     }
     errors.into_vec()
 }

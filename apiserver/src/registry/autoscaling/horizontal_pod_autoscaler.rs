@@ -1,33 +1,25 @@
 //! HorizontalPodAutoscaler: keeps a measure near a target by changing how many pods there are.
 
 use jiff::Timestamp;
-use quorate_api::field::FieldError;
 use quorate_api::object::Object;
-use quorate_api::validate as names;
 use serde_json::{Value, json};
 
-use super::super::defaulting::{default_value, ensure};
+use super::super::defaulting::{default_value, ensure, set};
 use super::super::display::{AGE, NAME, NONE, UNKNOWN, age, field, items_at, name, number_at, text, text_at};
 use super::super::int_or_percent;
-use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Conversion, Generation, Strategy};
+use super::rules::{self, SOURCES};
 use super::v1;
 
 const TARGET_UTILIZATION: i64 = 80;
 const SHOWN_METRICS: usize = 2;
-/// The member that holds a metric's target, by the metric's type.
-const SOURCES: [(&str, &str); 5] = [
-    ("Resource", "resource"),
-    ("ContainerResource", "containerResource"),
-    ("Pods", "pods"),
-    ("Object", "object"),
-    ("External", "external"),
-];
+const POLICY_PERIOD_SECONDS: i64 = 15;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
-    validate_create,
-    validate_update: |new, _| validate_create(new),
+    validate_create: |scaler| rules::validate(scaler, None),
+    validate_update: |new, old| rules::validate(new, Some(old)),
+    validate_status: |new, _| rules::validate_status(new),
     columns: COLUMNS,
     cells,
     generation: Generation::OnSpecChange,
@@ -78,18 +70,21 @@ fn targets(scaler: &Object) -> String {
 
 /// `cpu: 40%/80%`, `17/100 (avg)`.
 fn target(metric: &Value, measured: Option<&Value>) -> String {
-    let Some((_, member)) = SOURCES.iter().find(|(kind, _)| *kind == field(metric, "type")) else {
+    let Some(rules::Source { member, .. }) = SOURCES.iter().find(|source| source.kind == field(metric, "type")) else {
         return "<unknown type>".to_owned();
     };
     let spec = metric.get(member).unwrap_or(&Value::Null);
     let wanted = |key: &str| spec.get("target").and_then(|target| target.get(key)).filter(|value| !value.is_null());
     let current = |key: &str| measured?.get(member)?.get("current")?.get(key).filter(|value| !value.is_null());
     let shown = |value: Option<&Value>| int_or_percent::shown(value, UNKNOWN);
+    // Upstream prints a nil pointer where a source is measured in another way than it is targeted.
+    let missing = if measured.is_some_and(|measured| measured.get(member).is_some()) { "<nil>" } else { UNKNOWN };
+    let ratio = |key: &str| format!("{}/{}", int_or_percent::shown(current(key), missing), shown(wanted(key)));
     match *member {
         "resource" | "containerResource" => {
             let resource = field(spec, "name");
             if wanted("averageValue").is_some() {
-                return format!("{resource}: {}/{}", shown(current("averageValue")), shown(wanted("averageValue")));
+                return format!("{resource}: {}", ratio("averageValue"));
             }
             let percent = |value: Option<&Value>, otherwise: &str| {
                 value.and_then(Value::as_i64).map_or_else(|| otherwise.to_owned(), |percent| format!("{percent}%"))
@@ -97,70 +92,31 @@ fn target(metric: &Value, measured: Option<&Value>) -> String {
             let now = percent(current("averageUtilization"), UNKNOWN);
             format!("{resource}: {now}/{}", percent(wanted("averageUtilization"), "<auto>"))
         }
-        "pods" => format!("{}/{}", shown(current("averageValue")), shown(wanted("averageValue"))),
+        "pods" => ratio("averageValue"),
         _ if wanted("averageValue").is_some() => {
             format!("{}/{} (avg)", shown(current("averageValue")), shown(wanted("averageValue")))
         }
-        _ => format!("{}/{}", shown(current("value")), shown(wanted("value"))),
+        _ => ratio("value"),
     }
 }
 
 fn default(scaler: &mut Object) {
+    v1::drop_annotations(scaler);
     let spec = ensure(scaler.as_map_mut(), "spec");
     default_value(spec, "minReplicas", 1);
-    let unset = spec.get("metrics").and_then(Value::as_array).is_none_or(Vec::is_empty);
-    if unset {
-        let metric = json!([{"type": "Resource", "resource": {
-            "name": "cpu", "target": {"type": "Utilization", "averageUtilization": TARGET_UTILIZATION},
-        }}]);
-        super::super::defaulting::set(spec, "metrics", metric);
+    if spec.get("metrics").and_then(Value::as_array).is_none_or(Vec::is_empty) {
+        set(spec, "metrics", vec![v1::cpu_target(&TARGET_UTILIZATION.into())]);
     }
-}
-
-fn validate_create(scaler: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let spec = At::top(scaler, "spec");
-    let (least, most) = (spec.field("minReplicas"), spec.field("maxReplicas"));
-    if least.integer().is_some_and(|pods| pods < 1) {
-        errors.invalid(&least, "must be greater than or equal to 1");
+    let Some(behavior) = spec.get_mut("behavior").and_then(Value::as_object_mut) else { return };
+    let policy = |kind: &str, value: i64| json!({"type": kind, "value": value, "periodSeconds": POLICY_PERIOD_SECONDS});
+    let all = policy("Percent", 100);
+    for (direction, policies) in [("scaleUp", json!([policy("Pods", 4), all])), ("scaleDown", json!([all]))] {
+        let rules = ensure(behavior, direction);
+        default_value(rules, "selectPolicy", "Max");
+        default_value(rules, "policies", policies);
     }
-    if most.number() < 1 {
-        errors.invalid_value(&most, most.number(), "must be greater than 0");
-    }
-    if least.integer().is_some_and(|pods| most.number() < pods) {
-        errors.invalid_value(&most, most.number(), "must be greater than or equal to `minReplicas`");
-    }
-    let reference = spec.field("scaleTargetRef");
-    for part in ["kind", "name"].map(|part| reference.field(part)) {
-        if errors.need(&part) {
-            errors.invalid_each(&part, names::name_is_path_segment(part.text(), false));
-        }
-    }
-    for metric in spec.field("metrics").items() {
-        judge_metric(&metric, &mut errors);
-    }
-    errors.into_vec()
-}
-
-fn judge_metric(metric: &At<'_>, errors: &mut Errors) {
-    let kind = metric.field("type");
-    if kind.is_empty() {
-        return errors.required(&kind, "must specify a metric source type");
-    }
-    let Some((_, member)) = SOURCES.iter().find(|(known, _)| *known == kind.text()) else {
-        return errors.one_of(&kind, &["ContainerResource", "External", "Object", "Pods", "Resource"]);
-    };
-    let source = metric.field(member);
-    if !source.is_set() {
-        let detail = "must populate information for the given metric source";
-        return errors.required(&source, detail);
-    }
-    let target = source.field("target");
-    errors.need_one_of(&target.field("type"), &["AverageValue", "Utilization", "Value"]);
-    let utilization = target.field("averageUtilization");
-    if utilization.integer().is_some_and(|percent| percent < 1) {
-        errors.invalid(&utilization, "must be greater than 0");
-    }
+    // The window for scaling down is a setting of the controller.
+    default_value(ensure(behavior, "scaleUp"), "stabilizationWindowSeconds", 0);
 }
 
 #[cfg(test)]

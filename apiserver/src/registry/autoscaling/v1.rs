@@ -1,83 +1,128 @@
 //! `autoscaling/v1`, which knows one measure: CPU utilisation. Whatever else `v2` says travels in annotations.
 
+mod forms;
+
 use quorate_api::object::Object;
+use quorate_api::{codec, schema};
 use serde_json::{Value, json};
 
-use super::super::defaulting::{ensure, remove};
+use super::super::defaulting::{default_value, each, ensure, remove, set, with};
+use super::super::display::items;
+use super::rules::SOURCES;
+use forms::Form;
 
-const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
-const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
-const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
-const CURRENT_METRICS: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
+const PREFIX: &str = "autoscaling.alpha.kubernetes.io/";
+const TARGET_CPU: &str = "targetCPUUtilizationPercentage";
+const CURRENT_CPU: &str = "currentCPUUtilizationPercentage";
+
+/// A field of `v2` that is an annotation in `v1`.
+struct Carried {
+    annotation: &'static str,
+    part: &'static str,
+    field: &'static str,
+    form: Form,
+}
+
+static CARRIED: [Carried; 4] = [
+    Carried { annotation: "metrics", part: "spec", field: "metrics", form: forms::METRICS },
+    Carried { annotation: "behavior", part: "spec", field: "behavior", form: forms::BEHAVIOR },
+    Carried { annotation: "current-metrics", part: "status", field: "currentMetrics", form: forms::CURRENT_METRICS },
+    Carried { annotation: "conditions", part: "status", field: "conditions", form: forms::CONDITIONS },
+];
+
+impl Carried {
+    /// Upstream ignores an annotation that it cannot decode.
+    fn read(&self, scaler: &Object) -> Option<Value> {
+        let given = serde_json::from_str(scaler.annotation(&format!("{PREFIX}{}", self.annotation))?).ok()?;
+        let mut alone = json!({self.part: {self.field: self.form.read(&given)}});
+        codec::canonicalize(schema::for_version_kind("autoscaling/v2", "HorizontalPodAutoscaler")?, &mut alone).ok()?;
+        remove(alone.get_mut(self.part)?, self.field).filter(|value| *value != json!({}))
+    }
+}
+
+/// They are never stored, through whichever version they come.
+pub(super) fn drop_annotations(scaler: &mut Object) {
+    for name in CARRIED.iter().map(|carried| carried.annotation).chain(["scale-up-tolerance", "scale-down-tolerance"]) {
+        scaler.remove_annotation(&format!("{PREFIX}{name}"));
+    }
+}
+
+pub(super) fn cpu_target(percent: &Value) -> Value {
+    let target = json!({"type": "Utilization", "averageUtilization": percent});
+    json!({"type": "Resource", "resource": {"name": "cpu", "target": target}})
+}
 
 pub(super) fn to_v2(scaler: &mut Object) {
-    let metrics = take_note(scaler, METRICS);
-    let behavior = take_note(scaler, BEHAVIOR);
-    let conditions = take_note(scaler, CONDITIONS);
-    let current = take_note(scaler, CURRENT_METRICS);
+    for carried in &CARRIED {
+        if let Some(value) = carried.read(scaler) {
+            set(ensure(scaler.as_map_mut(), carried.part), carried.field, value);
+        }
+    }
+    drop_annotations(scaler);
     let spec = ensure(scaler.as_map_mut(), "spec");
-    let target = remove(spec, "targetCPUUtilizationPercentage");
-    let mut all = metrics.and_then(|metrics| metrics.as_array().cloned()).unwrap_or_default();
-    if let Some(percent) = target {
-        all.push(json!({"type": "Resource", "resource": {
-            "name": "cpu", "target": {"type": "Utilization", "averageUtilization": percent},
-        }}));
+    each(spec, "metrics", |metric| {
+        for source in &SOURCES {
+            with(metric, source.member, |at| with(at, "target", |target| infer_type(source.kind, target)));
+        }
+    });
+    for rules in spec.get_mut("behavior").and_then(Value::as_object_mut).into_iter().flat_map(|both| both.values_mut())
+    {
+        // In `v1` policies are required, not defaulted.
+        default_value(rules, "policies", json!([]));
     }
-    put(spec, "metrics", (!all.is_empty()).then_some(Value::Array(all)));
-    put(spec, "behavior", behavior);
-    let Some(status) = scaler.as_map_mut().get_mut("status") else { return };
-    let utilization = remove(status, "currentCPUUtilizationPercentage");
-    let mut measured = current.and_then(|current| current.as_array().cloned()).unwrap_or_default();
-    if let Some(percent) = utilization {
-        measured.push(json!({"type": "Resource", "resource": {
-            "name": "cpu", "current": {"averageUtilization": percent},
-        }}));
+    if let Some(percent) = remove(spec, TARGET_CPU) {
+        let all = [items(spec.get("metrics")), &[cpu_target(&percent)]].concat();
+        set(spec, "metrics", all);
     }
-    put(status, "currentMetrics", (!measured.is_empty()).then_some(Value::Array(measured)));
-    put(status, "conditions", conditions);
+    if let Some(status) = scaler.get_mut("/status")
+        && let Some(percent) = remove(status, CURRENT_CPU)
+    {
+        let cpu = json!({"name": "cpu", "current": {"averageUtilization": percent}});
+        default_value(status, "currentMetrics", json!([{"type": "Resource", "resource": cpu}]));
+    }
+}
+
+/// In `v1` the fields that a target has tell its type.
+fn infer_type(source: &str, target: &mut Value) {
+    let is_object_average = source == "Object" && target.get("averageValue").is_some();
+    if is_object_average && target["value"] == "0" {
+        remove(target, "value");
+    }
+    let kind = match (target.get("averageUtilization"), target.get("value")) {
+        (Some(_), _) => "Utilization",
+        (None, Some(_)) if !is_object_average => "Value",
+        (None, _) => "AverageValue",
+    };
+    set(target, "type", kind);
 }
 
 pub(super) fn from_v2(scaler: &mut Object) {
-    let mut notes = Vec::new();
+    drop_annotations(scaler);
     let spec = ensure(scaler.as_map_mut(), "spec");
-    let (cpu, others) = split_cpu(remove(spec, "metrics"), "/resource/target/averageUtilization");
-    put(spec, "targetCPUUtilizationPercentage", cpu);
-    notes.push((METRICS, others));
-    notes.push((BEHAVIOR, remove(spec, "behavior")));
-    if let Some(status) = scaler.as_map_mut().get_mut("status") {
-        let (cpu, others) = split_cpu(remove(status, "currentMetrics"), "/resource/current/averageUtilization");
-        put(status, "currentCPUUtilizationPercentage", cpu);
-        notes.push((CURRENT_METRICS, others));
-        notes.push((CONDITIONS, remove(status, "conditions")));
+    if let Some(metrics) = spec.get_mut("metrics").and_then(Value::as_array_mut)
+        && let Some(percent) = metrics.iter().find_map(|metric| cpu_utilization(metric, "target"))
+    {
+        metrics.retain(|metric| cpu_utilization(metric, "target").is_none());
+        set(spec, TARGET_CPU, percent);
     }
-    for (key, value) in notes {
-        if let Some(value) = value {
-            scaler.set_annotation(key, &value.to_string());
+    if let Some(status) = scaler.get_mut("/status") {
+        let measured = items(status.get("currentMetrics"));
+        if let Some(percent) = measured.iter().rev().find_map(|metric| cpu_utilization(metric, "current")) {
+            set(status, CURRENT_CPU, percent);
+        }
+        default_value(status, "currentReplicas", 0);
+    }
+    for Carried { annotation, part, field, form } in &CARRIED {
+        if let Some(text) = form.write(scaler.remove(&format!("/{part}/{field}")).as_ref()) {
+            scaler.set_annotation(&format!("{PREFIX}{annotation}"), &text);
         }
     }
 }
 
-/// The first CPU utilisation, and the list without it.
-fn split_cpu(metrics: Option<Value>, at: &str) -> (Option<Value>, Option<Value>) {
-    let Some(Value::Array(mut all)) = metrics else { return (None, None) };
-    let is_cpu =
-        |metric: &Value| metric.pointer("/resource/name") == Some(&json!("cpu")) && metric.pointer(at).is_some();
-    let found = all.iter().position(is_cpu).map(|index| all.remove(index));
-    let cpu = found.and_then(|metric| metric.pointer(at).cloned());
-    (cpu, (!all.is_empty()).then_some(Value::Array(all)))
-}
-
-fn put(of: &mut Value, field: &str, value: Option<Value>) {
-    if let (Some(fields), Some(value)) = (of.as_object_mut(), value) {
-        fields.insert(field.to_owned(), value);
-    }
-}
-
-/// An annotation that holds JSON; one that does not is left where it is.
-fn take_note(scaler: &mut Object, key: &str) -> Option<Value> {
-    let value = serde_json::from_str(scaler.annotation(key)?).ok()?;
-    scaler.remove_annotation(key);
-    Some(value)
+/// `side` is `target` or `current`.
+fn cpu_utilization(metric: &Value, side: &str) -> Option<i64> {
+    let resource = &metric["resource"];
+    resource[side]["averageUtilization"].as_i64().filter(|_| metric["type"] == "Resource" && resource["name"] == "cpu")
 }
 
 #[cfg(test)]
@@ -98,10 +143,7 @@ mod tests {
             Some(&json!([{"type": "Resource", "resource": {
                 "name": "cpu", "target": {"type": "Utilization", "averageUtilization": 50}}}]))
         );
-        scaler.set("/spec/behavior", json!({"scaleDown": {}})).unwrap();
         from_v2(&mut scaler);
-        assert_eq!(scaler.annotation(BEHAVIOR), Some("{\"scaleDown\":{}}"));
-        scaler.remove_annotation(BEHAVIOR);
         assert_eq!(scaler.get("/spec"), Some(&v1["spec"]));
         assert_eq!(scaler.get("/status"), Some(&v1["status"]));
     }

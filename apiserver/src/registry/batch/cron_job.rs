@@ -3,32 +3,33 @@
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
-use quorate_api::validate as names;
 use serde_json::Value;
 
-use super::super::core::pod_spec::{defaults, warnings};
-use super::super::defaulting::{default_text, default_value, ensure, with};
+use super::super::defaulting::{default_text, default_value, ensure};
 use super::super::display::{
     AGE, CONTAINERS, IMAGES, NAME, NONE, SELECTOR, UNSET, age, bool_at, boolean, containers_and_images, count_at,
     integer, label_selector, name, or, since, text, text_at,
 };
+use super::super::replicas::SELECTOR_TYPE;
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Dependents, Generation, Strategy};
 use super::{job, schedule};
 
 /// Names of jobs append eleven characters to the schedule's name.
 const MAX_NAME: usize = 52;
+const ZONE_IN_SCHEDULE: &str = "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone instead, see \
+                                https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details";
 const POLICIES: &[&str] = &["Allow", "Forbid", "Replace"];
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
-    validate_create,
-    validate_update: |new, _| validate_create(new),
+    validate_create: |cron| validate(cron, None),
+    validate_update: |new, old| validate(new, Some(old)),
     warnings: |new, old| {
-        let template = At::top(new, "spec").field("jobTemplate").field("spec").field("template");
-        warnings::workload(new, old, &template, true)
+        let mut all = job::spec::warn(new, old, &At::top(new, "spec").field("jobTemplate").field("spec"));
+        all.extend(has_zone_in_schedule(new).then(|| ZONE_IN_SCHEDULE.to_owned()));
+        all
     },
-    validate_name,
     columns: COLUMNS,
     cells,
     generation: Generation::OnSpecChange,
@@ -80,39 +81,45 @@ fn default(cron: &mut Object) {
     default_value(spec, "suspend", false);
     default_value(spec, "successfulJobsHistoryLimit", 3);
     default_value(spec, "failedJobsHistoryLimit", 1);
-    // A job's own defaults come when the job does.
-    with(spec, "jobTemplate", |jobs| with(jobs, "spec", |job| with(job, "template", defaults::template)));
-}
-
-fn validate_name(name: &str, prefix: bool) -> Vec<String> {
-    let mut messages = names::name_is_dns_subdomain(name, prefix);
-    if name.len() > MAX_NAME {
-        messages.push(format!("must be no more than {MAX_NAME} characters"));
+    if let Some(template) = spec.as_object_mut().and_then(|spec| ensure(spec, "jobTemplate").as_object_mut()) {
+        job::spec::default_parts(ensure(template, "spec"));
     }
-    messages
 }
 
-fn validate_create(cron: &Object) -> Vec<FieldError> {
+fn has_zone_in_schedule(cron: &Object) -> bool {
+    text_at(cron, "/spec/schedule").contains("TZ")
+}
+
+fn validate(cron: &Object, old: Option<&Object>) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let spec = At::top(cron, "spec");
-    let when = spec.field("schedule");
-    if errors.need(&when)
-        && let Some(fault) = schedule::fault(when.text())
-    {
-        errors.invalid(&when, fault);
+    let (when, zone) = (spec.field("schedule"), spec.field("timeZone"));
+    if errors.need(&when) {
+        errors.invalid_each(&when, schedule::check(when.text()).err());
     }
-    let zone = spec.field("timeZone");
-    if zone.is_set() && jiff::tz::TimeZone::get(zone.text()).is_err() {
-        errors.invalid(&zone, format!("unknown time zone {}", zone.text()));
+    if has_zone_in_schedule(cron) && !old.is_some_and(has_zone_in_schedule) {
+        errors.invalid(&when, "cannot use TZ or CRON_TZ in schedule, use timeZone field instead");
+    } else if has_zone_in_schedule(cron) && zone.is_set() {
+        errors.invalid(&when, "cannot use both timeZone field and TZ or CRON_TZ in schedule");
     }
-    for field in ["startingDeadlineSeconds", "successfulJobsHistoryLimit", "failedJobsHistoryLimit"] {
-        errors.not_negative(&spec.field(field));
+    errors.not_negative(&spec.field("startingDeadlineSeconds"));
+    if zone.is_set() && old.is_none_or(|old| old.get("/spec/timeZone") != zone.value()) {
+        errors.invalid_each(&zone, schedule::zone_faults(zone.text()));
     }
     errors.need_one_of(&spec.field("concurrencyPolicy"), POLICIES);
     let jobs = spec.field("jobTemplate").field("spec");
-    job::validate_spec(&jobs, &mut errors);
+    job::spec::validate(&jobs, &mut errors);
+    if jobs.field("selector").is_set() {
+        errors.invalid_as(&jobs.field("selector"), SELECTOR_TYPE, "`selector` will be auto-generated");
+    }
     if jobs.field("manualSelector").truth() {
         errors.not_supported(&jobs.field("manualSelector"), &["nil", "false"]);
+    }
+    for field in ["successfulJobsHistoryLimit", "failedJobsHistoryLimit"] {
+        errors.not_negative(&spec.field(field));
+    }
+    if old.is_none() && cron.name().len() > MAX_NAME {
+        errors.invalid(&At::top(cron, "metadata").field("name"), format!("must be no more than {MAX_NAME} characters"));
     }
     errors.into_vec()
 }

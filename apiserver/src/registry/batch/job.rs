@@ -1,24 +1,31 @@
 //! Job: pods that run to an end.
 
+mod indexes;
+mod policies;
+pub(super) mod spec;
+mod status;
+mod update;
+
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
+use quorate_api::validate as names;
 use serde_json::{Map, Value};
 
-use super::super::core::pod_spec::{defaults, template, warnings};
-use super::super::defaulting::{default_value, ensure};
+use super::super::defaulting::{default_entry, default_value, ensure};
 use super::super::display::{
     AGE, CONTAINERS, IMAGES, NAME, SELECTOR, age, containers_and_images, has_true_condition, human_duration,
-    label_selector, name, number_at, text, text_at, time,
+    label_selector, name, number_at, text, time,
 };
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Dependents, Generation, Strategy};
 use super::super::{replicas, selectors};
 
 const BACKOFF_LIMIT: i64 = 6;
-const MODES: &[&str] = &["Indexed", "NonIndexed"];
-const REPLACEMENTS: &[&str] = &["Failed", "TerminatingOrFailed"];
 const CONTROLLER_UID: &str = "batch.kubernetes.io/controller-uid";
+const ORPHANS_PODS: &str = "child pods are preserved by default when jobs are deleted; set \
+                            propagationPolicy=Background to remove them or set propagationPolicy=Orphan to suppress \
+                            this warning";
 const CONDITIONS: &str = "/status/conditions";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
@@ -26,7 +33,10 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     prepare_create,
     validate_create,
     validate_update,
-    warnings: |new, old| warnings::workload(new, old, &warnings::spec_template(new), true),
+    validate_status: status::validate,
+    warnings: |new, old| spec::warn(new, old, &At::top(new, "spec")),
+    orphaning_warning: Some(ORPHANS_PODS),
+    labels_from: Some("/spec/template/metadata/labels"),
     columns: COLUMNS,
     cells,
     field_labels: |job| vec![("status.successful", number_at(job, "/status/succeeded").to_string())],
@@ -68,6 +78,7 @@ fn status(job: &Object) -> &'static str {
         () if job.is_deleting() => "Terminating",
         () if has("Suspended") => "Suspended",
         () if has("FailureTarget") => "FailureTarget",
+        () if has("SuccessCriteriaMet") => "SuccessCriteriaMet",
         () => "Running",
     }
 }
@@ -98,7 +109,7 @@ fn default(job: &mut Object) {
     }
 }
 
-pub(super) fn default_spec(spec: &mut Value) {
+fn default_spec(spec: &mut Value) {
     let unset = |spec: &Value, field: &str| spec.get(field).is_none_or(Value::is_null);
     if unset(spec, "completions") && unset(spec, "parallelism") {
         default_value(spec, "completions", 1);
@@ -111,31 +122,24 @@ pub(super) fn default_spec(spec: &mut Value) {
     default_value(spec, "manualSelector", false);
     let replacement = if unset(spec, "podFailurePolicy") { "TerminatingOrFailed" } else { "Failed" };
     default_value(spec, "podReplacementPolicy", replacement);
-    if let Some(fields) = spec.as_object_mut() {
-        defaults::template(ensure(fields, "template"));
-    }
+    spec::default_parts(spec);
 }
 
 /// Unless the user takes care of it, pods are found by the job's own identity.
 fn prepare_create(job: &mut Object) {
     let manual = job.get("/spec/manualSelector").and_then(Value::as_bool).unwrap_or_default();
     let Some(uid) = job.uid().map(str::to_owned).filter(|_| !manual) else { return };
-    let job_name = job.name().to_owned();
+    let generated = generated_labels(job);
     let Some(spec) = ensure(job.as_map_mut(), "spec").as_object_mut() else { return };
     let labels = ["template", "metadata", "labels"].iter().fold(Some(&mut *spec), descend);
     if let Some(labels) = labels {
-        for (key, value) in [
-            ("batch.kubernetes.io/job-name", &job_name),
-            ("job-name", &job_name),
-            (CONTROLLER_UID, &uid),
-            ("controller-uid", &uid),
-        ] {
-            labels.insert(key.to_owned(), Value::from(value.as_str()));
+        for (key, value) in generated {
+            default_entry(labels, key, value);
         }
     }
     let selected = ["selector", "matchLabels"].iter().fold(Some(spec), descend);
     if let Some(selected) = selected {
-        selected.insert(CONTROLLER_UID.to_owned(), Value::from(uid));
+        default_entry(selected, CONTROLLER_UID, uid);
     }
 }
 
@@ -143,64 +147,62 @@ fn descend<'a>(at: Option<&'a mut Map<String, Value>>, field: &&str) -> Option<&
     at.and_then(|fields| ensure(fields, field).as_object_mut())
 }
 
+fn generated_labels(job: &Object) -> [(&'static str, String); 4] {
+    let (uid, job_name) = (job.uid().unwrap_or_default(), job.name());
+    [("controller-uid", uid), ("job-name", job_name), (CONTROLLER_UID, uid), ("batch.kubernetes.io/job-name", job_name)]
+        .map(|(key, value)| (key, value.to_owned()))
+}
+
 fn validate_create(job: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let spec = At::top(job, "spec");
-    validate_spec(&spec, &mut errors);
-    let selector = spec.field("selector");
-    if selector.is_set() {
-        selectors::label_selector(&selector, &mut errors);
-        replicas::template_labels(&spec, &spec.field("template"), &mut errors);
-    } else {
-        errors.required(&selector, "");
+    if !spec.field("manualSelector").truth() {
+        generated_selector(job, &spec, &mut errors);
     }
+    spec_and_selector(&spec, &mut errors);
+    hostnames(job, &mut errors);
     errors.into_vec()
-}
-
-pub(super) fn validate_spec(spec: &At<'_>, errors: &mut Errors) {
-    for field in [
-        "parallelism",
-        "completions",
-        "activeDeadlineSeconds",
-        "backoffLimit",
-        "ttlSecondsAfterFinished",
-        "backoffLimitPerIndex",
-        "maxFailedIndexes",
-    ] {
-        errors.not_negative(&spec.field(field));
-    }
-    let mode = spec.field("completionMode");
-    errors.if_set_one_of(&mode, MODES);
-    if mode.text() == "Indexed" && !spec.field("completions").is_set() {
-        errors.required(&spec.field("completions"), "when completion mode is Indexed");
-    }
-    errors.if_set_one_of(&spec.field("podReplacementPolicy"), REPLACEMENTS);
-    let pods = spec.field("template");
-    template::validate(&pods, errors);
-    let policy = pods.field("spec").field("restartPolicy");
-    match policy.text() {
-        "OnFailure" | "Never" => {}
-        "" | "Always" => errors.required(&policy, "valid values: \"OnFailure\", \"Never\""),
-        _ => errors.not_supported(&policy, &["OnFailure", "Never"]),
-    }
 }
 
 fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    errors.extend(validate_create(new));
-    let (spec, before) = (At::top(new, "spec"), At::top(old, "spec"));
-    let suspended = before.field("suspend").truth() && text_at(old, "/status/startTime").is_empty();
-    let mut fixed = vec!["selector", "completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy"];
-    if !suspended {
-        fixed.push("template");
-    }
-    if spec.field("completionMode").text() != "Indexed" {
-        fixed.push("completions");
-    }
-    for field in fixed {
-        errors.immutable(&spec.field(field), &before.field(field));
-    }
+    spec_and_selector(&At::top(new, "spec"), &mut errors);
+    update::validate(new, old, &mut errors);
+    hostnames(new, &mut errors);
     errors.into_vec()
+}
+
+/// What the client sent must not contradict what was generated.
+fn generated_selector(job: &Object, spec: &At<'_>, errors: &mut Errors) {
+    let (selector, labels) = (spec.field("selector"), spec.field("template").field("metadata").field("labels"));
+    let generated = generated_labels(job);
+    for (key, value) in generated.iter().filter(|(key, value)| labels.key(key).text() != value) {
+        errors.invalid(&labels.filed_under(&labels.key(key)), format!("must be '{value}'"));
+    }
+    let generated: Value = generated.into_iter().collect();
+    if selector.value().is_some_and(|selector| !selectors::matches(selector, Some(&generated))) {
+        errors.invalid_as(&selector, replicas::SELECTOR_TYPE, "`selector` not auto-generated");
+    }
+}
+
+fn spec_and_selector(spec: &At<'_>, errors: &mut Errors) {
+    spec::validate(spec, errors);
+    let selector = spec.field("selector");
+    if !selector.is_set() {
+        errors.required(&selector, "");
+    }
+    selectors::label_selector(&selector, errors);
+    replicas::template_labels(spec, errors);
+}
+
+/// The pods of an indexed job have the job's name and their index as hostname.
+fn hostnames(job: &Object, errors: &mut Errors) {
+    let completions = number_at(job, "/spec/completions");
+    let longest = format!("{}-{}", job.name(), completions - 1);
+    if spec::is_indexed(&At::top(job, "spec")) && completions > 0 && !names::dns1123_label(&longest).is_empty() {
+        let detail = format!("will not able to create pod with invalid DNS label: {longest}");
+        errors.invalid_value(&At::top(job, "metadata").field("name"), job.name(), detail);
+    }
 }
 
 #[cfg(test)]

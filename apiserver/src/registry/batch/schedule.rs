@@ -1,71 +1,97 @@
-//! The five fields of a schedule.
+//! The five fields of a schedule, and time zones.
 
-/// Why a schedule cannot be followed; `None` if it can.
-pub(super) fn fault(schedule: &str) -> Option<String> {
-    let schedule = match schedule.strip_prefix("TZ=").or_else(|| schedule.strip_prefix("CRON_TZ=")) {
-        Some(zoned) => zoned.split_once(' ').map_or("", |(_, rest)| rest.trim()),
-        None => schedule,
-    };
-    if let Some(name) = schedule.strip_prefix('@') {
-        return named_fault(name, schedule);
+use jiff::tz::TimeZone;
+
+use super::super::numerals;
+
+/// The error says why the schedule cannot be followed.
+pub(super) fn check(schedule: &str) -> Result<(), String> {
+    let schedule = without_zone(schedule)?;
+    if let Some(span) = schedule.strip_prefix("@every ") {
+        return numerals::duration(span).map_err(|why| format!("failed to parse duration {schedule}: {why}"));
     }
     let fields: Vec<&str> = schedule.split_whitespace().collect();
-    if fields.len() != 5 {
-        return Some(format!("expected exactly 5 fields, found {}: [{}]", fields.len(), fields.join(" ")));
+    match schedule.strip_prefix('@') {
+        Some("yearly" | "annually" | "monthly" | "weekly" | "daily" | "midnight" | "hourly") => Ok(()),
+        Some(_) => Err(format!("unrecognized descriptor: {schedule}")),
+        None if fields.len() != RANGES.len() => {
+            Err(format!("expected exactly 5 fields, found {}: [{}]", fields.len(), fields.join(" ")))
+        }
+        None => fields.iter().zip(RANGES).try_for_each(|(field, range)| {
+            field.split(',').filter(|term| !term.is_empty()).try_for_each(|term| check_term(term, range))
+        }),
     }
-    fields.iter().zip(RANGES).find_map(|(field, range)| field_fault(field, range))
+}
+
+fn without_zone(schedule: &str) -> Result<&str, String> {
+    // Upstream reports the panic of its parser.
+    const ONLY_A_ZONE: &str = "invalid schedule format: runtime error: slice bounds out of range [:-1]";
+    let Some(zoned) = schedule.strip_prefix("TZ=").or_else(|| schedule.strip_prefix("CRON_TZ=")) else {
+        return Ok(schedule);
+    };
+    let (zone, rest) = zoned.split_once(' ').ok_or(ONLY_A_ZONE)?;
+    unknown_zone(zone).map_or(Ok(rest.trim()), |why| Err(format!("provided bad location {zone}: {why}")))
+}
+
+/// What is wrong with `spec.timeZone`.
+pub(super) fn zone_faults(zone: &str) -> Vec<String> {
+    let implicit = match zone.to_ascii_lowercase().as_str() {
+        "" => Some("timeZone must be nil or non-empty string"),
+        "local" => Some("timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones"),
+        _ => None,
+    };
+    implicit.map(str::to_owned).into_iter().chain(unknown_zone(zone)).collect()
+}
+
+fn unknown_zone(zone: &str) -> Option<String> {
+    // The lookup ignores case, and controllers written in Go do not.
+    let is_known =
+        matches!(zone, "" | "Local") || TimeZone::get(zone).is_ok_and(|found| found.iana_name() == Some(zone));
+    (!is_known).then(|| format!("unknown time zone {zone}"))
 }
 
 /// First, last, and the names that stand for numbers from the first on.
-type FieldRange = (u32, u32, &'static [&'static str]);
+type FieldRange = (i64, i64, &'static [&'static str]);
 
 const MONTHS: &[&str] = &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
 const DAYS: &[&str] = &["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 const RANGES: [FieldRange; 5] = [(0, 59, &[]), (0, 23, &[]), (1, 31, &[]), (1, 12, MONTHS), (0, 6, DAYS)];
 
-fn named_fault(name: &str, schedule: &str) -> Option<String> {
-    let known = ["yearly", "annually", "monthly", "weekly", "daily", "midnight", "hourly"];
-    let every = name.strip_prefix("every ").is_some_and(|span| !span.is_empty());
-    (!known.contains(&name) && !every).then(|| format!("unrecognized descriptor: {schedule}"))
+/// `*`, `N` or `N-M`, each with an optional `/STEP`.
+fn check_term(term: &str, (first, last, names): FieldRange) -> Result<(), String> {
+    let value = |text: &str| {
+        let named = names.iter().zip(first..).find(|(name, _)| text.eq_ignore_ascii_case(name));
+        named.map_or_else(|| number(text), |(_, value)| Ok(value))
+    };
+    let (span, step) = term.split_once('/').map_or((term, None), |(span, step)| (span, Some(step)));
+    let (low, high) = match span.split_once('-').map_or((span, None), |(low, high)| (low, Some(high))) {
+        ("*" | "?", _) => (first, last),
+        (low, Some(high)) if high.contains('-') => return value(low).and(Err(format!("too many hyphens: {term}"))),
+        (low, None) if step.is_some() => (value(low)?, last),
+        (low, high) => (value(low)?, value(high.unwrap_or(low))?),
+    };
+    if step.is_some_and(|step| step.contains('/')) {
+        return Err(format!("too many slashes: {term}"));
+    }
+    match step.map(number).transpose()? {
+        _ if low < first => Err(format!("beginning of range ({low}) below minimum ({first}): {term}")),
+        _ if high > last => Err(format!("end of range ({high}) above maximum ({last}): {term}")),
+        _ if low > high => Err(format!("beginning of range ({low}) beyond end of range ({high}): {term}")),
+        Some(0) => Err(format!("step of range should be a positive number: {term}")),
+        _ => Ok(()),
+    }
 }
 
-fn field_fault(field: &str, (first, last, names): FieldRange) -> Option<String> {
-    field.split(',').find_map(|part| {
-        let (span, step) = part.split_once('/').map_or((part, None), |(span, step)| (span, Some(step)));
-        if let Some(step) = step {
-            match step.parse::<u32>() {
-                Ok(0) => return Some(format!("step of range should be a positive number: {part}")),
-                Ok(_) => {}
-                Err(_) => {
-                    return Some(format!(
-                        "failed to parse int from {step}: strconv.Atoi: parsing \"{step}\": invalid syntax"
-                    ));
-                }
-            }
-        }
-        if matches!(span, "*" | "?") {
-            return None;
-        }
-        let (low, high) = span.split_once('-').unwrap_or((span, span));
-        let value = |text: &str| {
-            let named = names.iter().position(|name| text.eq_ignore_ascii_case(name));
-            named.and_then(|index| u32::try_from(index).ok()).map(|index| index + first).or_else(|| text.parse().ok())
-        };
-        let Some((low, high)) = value(low).zip(value(high)) else {
-            return Some(format!("failed to parse int from {span}: strconv.Atoi: parsing \"{span}\": invalid syntax"));
-        };
-        match () {
-            () if low < first => Some(format!("beginning of range ({low}) below minimum ({first}): {part}")),
-            () if high > last => Some(format!("end of range ({high}) above maximum ({last}): {part}")),
-            () if low > high => Some(format!("beginning of range ({low}) beyond end of range ({high}): {part}")),
-            () => None,
-        }
-    })
+fn number(text: &str) -> Result<i64, String> {
+    let number = numerals::integer("Atoi", text).map_err(|why| format!("failed to parse int from {text}: {why}"))?;
+    if number < 0 { Err(format!("negative number ({number}) not allowed: {text}")) } else { Ok(number) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::fault;
+    fn fault(schedule: &str) -> Option<String> {
+        super::check(schedule).err()
+    }
 
     #[test]
     fn schedules_are_judged_field_by_field() {

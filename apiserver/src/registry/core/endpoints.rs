@@ -13,12 +13,16 @@ use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Strategy};
 
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
+const ADDRESS_LISTS: [&str; 2] = ["addresses", "notReadyAddresses"];
 const DEPRECATED: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
     validate_create,
-    validate_update: |new, _| validate_create(new),
+    validate_update: |new, old| {
+        if new.get("/subsets") == old.get("/subsets") { Vec::new() } else { validate_create(new) }
+    },
+    warnings: |new, _| warnings(new),
     deprecated: Some(DEPRECATED),
     columns: COLUMNS,
     cells,
@@ -64,7 +68,7 @@ fn default(endpoints: &mut Object) {
 fn validate_create(endpoints: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
     for subset in At::top(endpoints, "subsets").items() {
-        let lists = ["addresses", "notReadyAddresses"].map(|list| subset.field(list));
+        let lists = ADDRESS_LISTS.map(|list| subset.field(list));
         if lists.iter().all(At::is_empty) {
             errors.required(&subset, "must specify `addresses` or `notReadyAddresses`");
         }
@@ -106,6 +110,15 @@ fn endpoint_port(port: &At<'_>, needs_name: bool, errors: &mut Errors) {
     if protocol.is_set() {
         errors.invalid_each(&protocol, names::qualified_name(protocol.text()));
     }
+}
+
+fn warnings(endpoints: &Object) -> Vec<String> {
+    if endpoints.label("endpoints.kubernetes.io/managed-by") == Some("endpoint-controller") {
+        return Vec::new();
+    }
+    let lists = At::top(endpoints, "subsets").items().flat_map(|subset| ADDRESS_LISTS.map(|list| subset.field(list)));
+    let ips = lists.flat_map(|list| list.items()).map(|address| address.field("ip"));
+    ips.filter_map(|ip| formats::ip_warning(ip.path(), ip.text())).collect()
 }
 
 #[cfg(test)]

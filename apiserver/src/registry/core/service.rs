@@ -1,22 +1,27 @@
 //! Service: a stable address for a set of pods.
 //!
-//! Defaulting and rules are here and below; addresses and node ports come from `service_allocation`, inside the write's
-//! own transaction, so rules must not ask for what is only allocated there.
+//! A write goes: defaults → `families` → `allocation` → `update` → `rules` → the claims of `allocation`, in the
+//! write's own transaction. So rules and admission see the addresses and ports that the service will have.
 
+pub(crate) mod allocation;
+mod families;
 mod row;
 mod rules;
 #[cfg(test)]
 mod tests;
 mod update;
+mod warnings;
+
+use std::collections::BTreeSet;
 
 use quorate_api::object::Object;
 use quorate_api::validate as names;
 use serde_json::{Value, json};
 
 use super::super::defaulting::{default_text, default_value, each, ensure, remove, set, text};
-use super::super::display::text_at;
+use super::super::display::{items, text_at};
+use super::super::load_balancer;
 use super::super::strategy::Strategy;
-use super::service_allocation;
 
 pub(crate) use row::ingress as ingress_addresses;
 
@@ -26,11 +31,12 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     default,
     prepare_create,
     prepare_update: update::prepare,
-    validate_create: rules::validate,
+    validate_create: |service| rules::validate(service, None),
     validate_update: update::validate,
     validate_name: names::name_is_dns_label,
-    warnings: |new, _| rules::warnings(new),
-    validate_status: |new, _| rules::validate_status(new),
+    warnings: |new, _| warnings::of(new),
+    status_warnings: load_balancer::warnings,
+    validate_status: rules::validate_status,
     columns: row::COLUMNS,
     cells: row::cells,
     field_labels: |service| {
@@ -39,7 +45,8 @@ pub(crate) static STRATEGY: Strategy = Strategy {
             ("spec.type", text_at(service, "/spec/type").to_owned()),
         ]
     },
-    guards: Some(service_allocation::guard),
+    allocate: Some(|request| Box::pin(allocation::choose(request))),
+    guards: Some(|request| Box::pin(allocation::claim(request))),
     return_deleted_object: true,
     allow_create_on_update: true,
     ..Strategy::DEFAULT
@@ -85,66 +92,54 @@ fn port(port: &mut Value) {
 
 fn prepare_create(service: &mut Object) {
     service.as_map_mut().insert("status".to_owned(), json!({"loadBalancer": {}}));
-    let spec = ensure(service.as_map_mut(), "spec");
-    let one = text(spec, "clusterIP").to_owned();
-    if !one.is_empty() {
-        default_value(spec, "clusterIPs", json!([one]));
-    }
-    families(spec);
+    drop_internal_policy(ensure(service.as_map_mut(), "spec"));
 }
 
-/// One family is served; what asks for more than it must have gets one. [`rules`] refuse what asks for another.
-fn families(spec: &mut Value) {
-    if text(spec, "type") == "ExternalName" {
-        return;
+/// Upstream validates the policy of an ExternalName service, and never shows it.
+fn drop_internal_policy(spec: &mut Value) {
+    if !needs_cluster_ip(spec) && rules::TRAFFIC_POLICIES.contains(&text(spec, "internalTrafficPolicy")) {
+        remove(spec, "internalTrafficPolicy");
     }
-    // Where the user's own endpoints are nobody knows, so both families are offered for them.
-    let anywhere = text(spec, "clusterIP") == "None" && !has_selector(spec);
-    default_value(spec, "ipFamilyPolicy", if anywhere { "RequireDualStack" } else { "SingleStack" });
-    let ips = spec.get("clusterIPs").and_then(Value::as_array).cloned().unwrap_or_default();
-    let first_is_v6 = ips.first().and_then(Value::as_str).is_some_and(super::super::formats::is_ipv6);
-    let unset = spec.get("ipFamilies").and_then(Value::as_array).is_none_or(Vec::is_empty);
-    if unset {
-        set(spec, "ipFamilies", json!([if first_is_v6 { "IPv6" } else { "IPv4" }]));
-    }
-    let other = match spec.get("ipFamilies").and_then(Value::as_array).map(Vec::as_slice) {
-        Some([Value::String(family)]) if family == "IPv4" => "IPv6",
-        Some([Value::String(family)]) if family == "IPv6" => "IPv4",
-        _ => return,
-    };
-    if anywhere
-        && text(spec, "ipFamilyPolicy") != "SingleStack"
-        && let Some(families) = spec.get_mut("ipFamilies").and_then(Value::as_array_mut)
-    {
-        families.push(other.into());
-    }
-}
-
-fn has_selector(spec: &Value) -> bool {
-    spec.get("selector").and_then(Value::as_object).is_some_and(|selector| !selector.is_empty())
 }
 
 // What a service's type and fields make of it.
 
-pub(super) fn is_headless(spec: &Value) -> bool {
+fn is_headless(spec: &Value) -> bool {
     spec.get("clusterIPs").and_then(Value::as_array).is_some_and(|ips| ips.len() == 1 && ips[0] == "None")
 }
 
-pub(super) fn needs_cluster_ip(spec: &Value) -> bool {
-    matches!(text(spec, "type"), "ClusterIP" | "NodePort" | "LoadBalancer")
+fn needs_cluster_ip(spec: &Value) -> bool {
+    text(spec, "type") != "ExternalName"
 }
 
-pub(super) fn needs_node_ports(spec: &Value) -> bool {
+/// Whether or not new ones are allocated for it.
+fn may_have_node_ports(spec: &Value) -> bool {
+    matches!(text(spec, "type"), "NodePort" | "LoadBalancer")
+}
+
+fn node_ports(spec: &Value) -> BTreeSet<i64> {
+    items(spec.get("ports")).iter().map(|port| number(port, "nodePort")).filter(|port| *port != 0).collect()
+}
+
+fn number(of: &Value, name: &str) -> i64 {
+    of.get(name).and_then(Value::as_i64).unwrap_or_default()
+}
+
+fn spec_of(service: &Object) -> &Value {
+    service.get("/spec").unwrap_or(&Value::Null)
+}
+
+fn needs_node_ports(spec: &Value) -> bool {
     let allocates = spec.get("allocateLoadBalancerNodePorts").and_then(Value::as_bool).unwrap_or(true);
     text(spec, "type") == "NodePort" || (text(spec, "type") == "LoadBalancer" && allocates)
 }
 
-pub(super) fn needs_health_check_port(spec: &Value) -> bool {
+fn needs_health_check_port(spec: &Value) -> bool {
     text(spec, "type") == "LoadBalancer" && text(spec, "externalTrafficPolicy") == "Local"
 }
 
 /// By a port on every node, by a load balancer, or by addresses from outside.
-pub(super) fn externally_accessible(spec: &Value) -> bool {
+fn externally_accessible(spec: &Value) -> bool {
     let has_ips = spec.get("externalIPs").and_then(Value::as_array).is_some_and(|ips| !ips.is_empty());
     matches!(text(spec, "type"), "NodePort" | "LoadBalancer") || (text(spec, "type") == "ClusterIP" && has_ips)
 }

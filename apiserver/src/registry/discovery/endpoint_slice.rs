@@ -8,33 +8,34 @@ use quorate_api::object::Object;
 use quorate_api::validate as names;
 use serde_json::Value;
 
-use super::super::defaulting::{default_text, default_value};
-use super::super::display::{AGE, NAME, UNSET, age, field, first_few, items, items_at, name, text, text_at};
+use super::super::defaulting::{default_value, remove};
+use super::super::display::{AGE, NAME, UNSET, age, field, first_few, items, items_at, name, or, text, text_at};
+use super::super::formats;
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Generation, Strategy};
-use super::super::{formats, selectors};
 
 const TYPES: &[&str] = &["FQDN", "IPv4", "IPv6"];
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
+/// Nobody reads the warnings that these get.
+const CONTROLLERS: [&str; 2] = ["endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"];
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
 const MAX_PORTS: usize = 20_000;
-const MAX_TOPOLOGY: usize = 16;
 const MAX_HINTS: usize = 8;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
-    validate_create,
-    validate_update: |new, old| {
-        let mut errors = Errors::default();
-        errors.extend(validate_create(new));
-        errors.immutable(&At::top(new, "addressType"), &At::top(old, "addressType"));
-        errors.into_vec()
+    prepare_create: drop_topology,
+    prepare_update: |new, old| {
+        if new.get("/endpoints") != old.get("/endpoints") {
+            // Upstream counts the change before it drops what may be all of it.
+            new.set_generation(old.generation() + 1);
+            drop_topology(new);
+        }
     },
-    warnings: |new, old| {
-        let named = old.is_none() && text_at(new, "/addressType") == "FQDN";
-        named.then(|| "spec.addressType: FQDN endpoints are deprecated".to_owned()).into_iter().collect()
-    },
+    validate_create: |slice| validate(slice, None),
+    validate_update: |new, old| validate(new, Some(old)),
+    warnings,
     columns: COLUMNS,
     cells,
     generation: Generation::OnSpecOrLabels,
@@ -59,7 +60,7 @@ fn cells(slice: &Object, now: Timestamp) -> Vec<Value> {
     vec![
         name(slice),
         Value::from(text_at(slice, "/addressType")),
-        Value::from(first_few(&ports, UNSET)),
+        Value::from(or(&first_few(&ports, UNSET), UNSET)),
         Value::from(first_few(&addresses, UNSET)),
         age(slice, now),
     ]
@@ -77,21 +78,40 @@ fn default(slice: &mut Object) {
     let ports = slice.as_map_mut().get_mut("ports").and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
         default_value(port, "name", "");
-        default_text(port, "protocol", "TCP");
+        default_value(port, "protocol", "TCP");
     }
 }
 
-fn validate_create(slice: &Object) -> Vec<FieldError> {
+/// `v1` shows this field and does not take it.
+fn drop_topology(slice: &mut Object) {
+    for endpoint in slice.get_mut("/endpoints").and_then(Value::as_array_mut).into_iter().flatten() {
+        remove(endpoint, "deprecatedTopology");
+    }
+}
+
+fn warnings(slice: &Object, old: Option<&Object>) -> Vec<String> {
+    let mut all = Vec::new();
+    if old.is_none() && text_at(slice, "/addressType") == "FQDN" {
+        all.push("spec.addressType: FQDN endpoints are deprecated".to_owned());
+    }
+    if !CONTROLLERS.contains(&slice.label("endpointslice.kubernetes.io/managed-by").unwrap_or_default()) {
+        let addresses = At::top(slice, "endpoints").items().flat_map(|endpoint| endpoint.field("addresses").items());
+        all.extend(addresses.filter_map(|address| formats::ip_warning(address.path(), address.text())));
+    }
+    all
+}
+
+/// That the address type is immutable is a declared rule.
+fn validate(slice: &Object, old: Option<&Object>) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    let kind = At::top(slice, "addressType");
+    let (kind, endpoints) = (At::top(slice, "addressType"), At::top(slice, "endpoints"));
     errors.need_one_of(&kind, TYPES);
-    let endpoints = At::top(slice, "endpoints");
+    ports(&At::top(slice, "ports"), &mut errors);
     if endpoints.len() > MAX_ENDPOINTS {
         errors.too_many(&endpoints, MAX_ENDPOINTS);
-    } else {
+    } else if old.is_none_or(|old| old.get("/endpoints") != endpoints.value()) {
         endpoints.items().for_each(|endpoint| judge_endpoint(&endpoint, kind.text(), &mut errors));
     }
-    ports(&At::top(slice, "ports"), &mut errors);
     errors.into_vec()
 }
 
@@ -103,53 +123,48 @@ fn judge_endpoint(endpoint: &At<'_>, kind: &str, errors: &mut Errors) {
         errors.too_many(&addresses, MAX_ADDRESSES);
     }
     for address in addresses.items() {
-        let text = address.text();
-        let mut messages = match kind {
-            "IPv4" => formats::ipv4(text),
-            "IPv6" => formats::ipv6(text),
-            "FQDN" => formats::full_domain_name(text),
-            _ => Vec::new(),
-        };
-        if matches!(kind, "IPv4" | "IPv6") {
-            messages.extend(formats::routable_ip(text));
+        match kind {
+            "IPv4" | "IPv6" => ip(&address, &addresses, kind, errors),
+            "FQDN" => formats::full_domain_name(&address, errors),
+            _ => {}
         }
-        errors.invalid_each(&address, messages);
-    }
-    let topology = endpoint.field("deprecatedTopology");
-    if topology.len() > MAX_TOPOLOGY {
-        errors.too_many(&topology, MAX_TOPOLOGY);
-    }
-    selectors::labels(&topology, errors);
-    if topology.key("topology.kubernetes.io/zone").is_set() {
-        errors.invalid_value(
-            &topology.key("topology.kubernetes.io/zone").filed_under(&topology),
-            "topology.kubernetes.io/zone",
-            "Use the zone field instead",
-        );
     }
     let (hostname, node) = (endpoint.field("hostname"), endpoint.field("nodeName"));
+    if node.is_set() {
+        errors.invalid_each(&node, names::dns1123_subdomain(node.text()));
+    }
     if hostname.is_set() {
         errors.invalid_each(&hostname, names::dns1123_label(hostname.text()));
     }
-    if node.is_set() {
-        errors.invalid_each(&node, names::name_is_dns_subdomain(node.text(), false));
+    let zones = endpoint.field("hints").field("forZones");
+    hints(&zones, names::label_value, errors);
+    if zones.len() <= MAX_HINTS {
+        hints(&endpoint.field("hints").field("forNodes"), names::dns1123_subdomain, errors);
     }
-    hints(&endpoint.field("hints").field("forZones"), errors);
-    hints(&endpoint.field("hints").field("forNodes"), errors);
 }
 
-fn hints(all: &At<'_>, errors: &mut Errors) {
+fn ip(address: &At<'_>, list: &At<'_>, family: &str, errors: &mut Errors) {
+    let (text, wants_v6) = (address.text(), family == "IPv6");
+    let malformed = if wants_v6 { formats::canonical_ip(text) } else { formats::ip(text) };
+    if !malformed.is_empty() {
+        return errors.invalid_each(address, malformed);
+    }
+    if formats::is_ipv6(text) != wants_v6 {
+        errors.invalid(&address.filed_under(list), format!("must be an {family} address"));
+    }
+    errors.invalid_each(address, formats::routable_ip(text));
+}
+
+fn hints(all: &At<'_>, name_rule: fn(&str) -> Vec<String>, errors: &mut Errors) {
     if all.len() > MAX_HINTS {
         return errors.too_many(all, MAX_HINTS);
     }
     let mut taken = BTreeSet::new();
-    for hint in all.items() {
-        let target = hint.field("name");
-        if taken.insert(target.text()) {
-            errors.invalid_each(&target, names::label_value(target.text()));
-        } else {
+    for target in all.items().map(|hint| hint.field("name")) {
+        if !taken.insert(target.text()) {
             errors.duplicate(&target);
         }
+        errors.invalid_each(&target, name_rule(target.text()));
     }
 }
 
@@ -166,7 +181,7 @@ fn ports(all: &At<'_>, errors: &mut Errors) {
         if !taken.insert(port_name.text()) {
             errors.duplicate_value(&port_name, port_name.text());
         }
-        errors.need_one_of(&port.field("protocol"), PROTOCOLS);
+        errors.one_of(&port.field("protocol"), PROTOCOLS);
         if protocol.is_set() {
             errors.invalid_each(&protocol, names::qualified_name(protocol.text()));
         }
@@ -177,7 +192,7 @@ fn ports(all: &At<'_>, errors: &mut Errors) {
 mod tests {
     use serde_json::json;
 
-    use super::super::super::testing::{check, check_update, row, stored, with};
+    use super::super::super::testing::{check, row, stored, with};
     use super::*;
 
     fn slice() -> Value {
@@ -216,17 +231,12 @@ mod tests {
                     json!([{"addresses": []}, {"addresses": ["fd00::1"], "hostname": "A"}]),
                     &[
                         "endpoints[0].addresses: Required value: must contain at least 1 address",
-                        "endpoints[1].addresses[0]: Invalid value: \"fd00::1\": must be a valid IPv4 address",
+                        "endpoints[1].addresses: Invalid value: \"fd00::1\": must be an IPv4 address",
                         "endpoints[1].hostname: Invalid value: \"A\": a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?')",
                     ],
                 ),
                 ("/ports", json!([{"port": 1}, {"port": 2}]), &["ports[1].name: Duplicate value: \"\""]),
             ],
-        );
-        check_update(
-            &STRATEGY,
-            &slice(),
-            &[("/addressType", json!("FQDN"), &["addressType: Invalid value: \"FQDN\": field is immutable"])],
         );
     }
 }

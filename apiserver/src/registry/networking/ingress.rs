@@ -1,4 +1,4 @@
-//! Ingress and IngressClass: how traffic comes in from outside, by host and path.
+//! Ingress: how traffic comes in from outside, by host and path.
 
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use super::super::core::service::ingress_addresses;
 use super::super::display::{AGE, NAME, NONE, age, field, items_at, name, or, text, text_at};
-use super::super::formats;
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Generation, Strategy};
+use super::super::{load_balancer, references};
 
 const PATH_TYPES: &[&str] = &["Exact", "ImplementationSpecific", "Prefix"];
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
@@ -18,13 +18,15 @@ const SHOWN_HOSTS: usize = 3;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     validate_create,
-    validate_update: |new, _| validate(new),
-    warnings: |ingress, _| match ingress.annotation(CLASS_ANNOTATION) {
-        Some(_) => {
+    validate_update: |new, old| validate(new, Some(old)).into_vec(),
+    validate_status: |new, old| load_balancer::validate(new, old, |_, _| {}),
+    warnings: |ingress, old| match (old, ingress.annotation(CLASS_ANNOTATION), ingress.get("/spec/ingressClassName")) {
+        (None, Some(_), None) => {
             vec![format!("annotation \"{CLASS_ANNOTATION}\" is deprecated, please use 'spec.ingressClassName' instead")]
         }
-        None => Vec::new(),
+        _ => Vec::new(),
     },
+    status_warnings: load_balancer::warnings,
     columns: COLUMNS,
     cells,
     generation: Generation::OnSpecChange,
@@ -54,80 +56,104 @@ fn cells(ingress: &Object, now: Timestamp) -> Vec<Value> {
 }
 
 fn hosts(rules: &[Value]) -> String {
-    let named: Vec<&str> = rules.iter().map(|rule| field(rule, "host")).filter(|host| !host.is_empty()).collect();
-    let shown = named.iter().take(SHOWN_HOSTS).copied().collect::<Vec<_>>().join(",");
-    match named.len() {
-        0 => "*".to_owned(),
-        count if count > SHOWN_HOSTS => format!("{shown} + {} more...", rules.len() - SHOWN_HOSTS),
-        _ => shown,
+    let mut rest = rules.iter();
+    let named = rest.by_ref().map(|rule| field(rule, "host")).filter(|host| !host.is_empty());
+    let shown = named.take(SHOWN_HOSTS).collect::<Vec<_>>().join(",");
+    match rest.next() {
+        Some(_) => format!("{shown} + {} more...", rules.len() - SHOWN_HOSTS),
+        None => or(&shown, "*").to_owned(),
     }
 }
 
 fn validate_create(ingress: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let note = At::top(ingress, "metadata").field("annotations").key(CLASS_ANNOTATION);
-    if note.is_set() && At::top(ingress, "spec").field("ingressClassName").is_set() {
-        errors.invalid(&note, "can not be set when the class field is also set");
+    let mut errors = validate(ingress, None);
+    let class = At::top(ingress, "spec").field("ingressClassName");
+    if let Some(noted) = ingress.annotation(CLASS_ANNOTATION).filter(|noted| class.is_set() && class.text() != *noted) {
+        let at = class.filed_at_top("annotations").field(CLASS_ANNOTATION);
+        errors.invalid_value(&at, noted, "must match `ingressClassName` when both are specified");
     }
-    errors.extend(validate(ingress));
     errors.into_vec()
 }
 
-fn validate(ingress: &Object) -> Vec<FieldError> {
+/// Bad secret names, and bad rules for wildcard hosts, are tolerated where the stored object has some.
+fn validate(ingress: &Object, old: Option<&Object>) -> Errors {
     let mut errors = Errors::default();
-    let spec = At::top(ingress, "spec");
-    let backend = spec.field("defaultBackend");
-    if spec.field("rules").is_empty() && !backend.is_set() {
-        let detail = "either `defaultBackend` or `rules` must be specified";
-        errors.invalid_value(&spec, spec.field("rules").value().cloned().unwrap_or_default(), detail);
+    let (spec, before) = (At::top(ingress, "spec"), old.map_or_else(At::nowhere, |old| At::top(old, "spec")));
+    let default = spec.field("defaultBackend");
+    if default.is_set() {
+        backend(&default, &mut errors);
+    } else if spec.field("rules").is_empty() {
+        errors.invalid(&spec.field("rules").filed_under(&spec), "either `defaultBackend` or `rules` must be specified");
     }
-    if backend.is_set() {
-        judge_backend(&backend, &mut errors);
-    }
+    let is_wildcard = |rule: &At<'_>| rule.field("host").text().contains('*');
+    let mut tolerated = Errors::default();
+    before.field("rules").items().filter(is_wildcard).for_each(|rule| http(&rule.field("http"), &mut tolerated));
     for rule in spec.field("rules").items() {
-        judge_rule(&rule, &mut errors);
+        if !rule.field("host").is_empty() {
+            load_balancer::not_an_ip(&rule.field("host"), &mut errors);
+            host(&rule.field("host"), &mut errors);
+        }
+        if tolerated.is_empty() || !is_wildcard(&rule) {
+            http(&rule.field("http"), &mut errors);
+        }
+    }
+    let strict_secrets = before.field("tls").items().all(|tls| name_faults(&tls.field("secretName")).is_empty());
+    for tls in spec.field("tls").items() {
+        tls.field("hosts").items().for_each(|one| host(&one, &mut errors));
+        if strict_secrets {
+            errors.invalid_each(&tls.field("secretName"), name_faults(&tls.field("secretName")));
+        }
     }
     let class = spec.field("ingressClassName");
-    if class.is_set() {
-        errors.invalid_each(&class, names::name_is_dns_subdomain(class.text(), false));
-    }
-    errors.into_vec()
+    errors.invalid_each(&class, name_faults(&class));
+    errors
 }
 
-fn judge_rule(rule: &At<'_>, errors: &mut Errors) {
-    let host = rule.field("host");
-    if !host.is_empty() {
-        if formats::ip(host.text()).is_empty() {
-            errors.invalid(&host, "must be a DNS name, not an IP address");
-        }
-        let judge =
-            if host.text().contains('*') { names::wildcard_dns1123_subdomain } else { names::dns1123_subdomain };
-        errors.invalid_each(&host, judge(host.text()));
+fn name_faults(optional: &At<'_>) -> Vec<String> {
+    if optional.is_set() { names::dns1123_subdomain(optional.text()) } else { Vec::new() }
+}
+
+fn host(at: &At<'_>, errors: &mut Errors) {
+    let rule = if at.text().contains('*') { names::wildcard_dns1123_subdomain } else { names::dns1123_subdomain };
+    errors.invalid_each(at, rule(at.text()));
+}
+
+fn http(at: &At<'_>, errors: &mut Errors) {
+    if at.is_set() {
+        errors.need(&at.field("paths"));
     }
-    let http = rule.field("http");
-    if http.is_set() {
-        errors.need(&http.field("paths"));
-    }
-    for path in http.field("paths").items() {
-        let (kind, own) = (path.field("pathType"), path.field("path"));
+    for route in at.field("paths").items() {
+        let (kind, path) = (route.field("pathType"), route.field("path"));
         if !kind.is_set() {
             errors.required(&kind, "pathType must be specified");
-        } else {
-            errors.one_of(&kind, PATH_TYPES);
+            continue;
         }
-        if matches!(kind.text(), "Exact" | "Prefix") && !own.text().starts_with('/') {
-            errors.invalid_value(&own, own.text(), "must be an absolute path");
-        }
-        judge_backend(&path.field("backend"), errors);
+        errors.one_of(&kind, PATH_TYPES);
+        errors.invalid_each(&path, path_faults(kind.text(), path.text()));
+        backend(&route.field("backend"), errors);
     }
 }
 
-fn judge_backend(backend: &At<'_>, errors: &mut Errors) {
-    let (service, resource) = (backend.field("service"), backend.field("resource"));
+fn path_faults(kind: &str, path: &str) -> Vec<String> {
+    let relative = (!path.starts_with('/')).then(|| "must be an absolute path".to_owned()).into_iter();
+    let inner = ["//", "/./", "/../", "%2f", "%2F"].into_iter().filter(|part| path.contains(part));
+    let last = ["/..", "/."].into_iter().filter(|part| path.ends_with(part));
+    match kind {
+        "Exact" | "Prefix" => relative
+            .chain(inner.map(|part| format!("must not contain '{part}'")))
+            .chain(last.map(|part| format!("cannot end with '{part}'")))
+            .collect(),
+        "ImplementationSpecific" if !path.is_empty() => relative.collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn backend(at: &At<'_>, errors: &mut Errors) {
+    let (service, resource) = (at.field("service"), at.field("resource"));
     match (service.is_set(), resource.is_set()) {
-        (true, true) => errors.invalid_value(backend, "", "cannot set both resource and service backends"),
-        (false, false) => errors.required(backend, "either `service` or `resource` must be specified"),
-        (false, true) => {}
+        (true, true) => errors.invalid_value(at, "", "cannot set both resource and service backends"),
+        (false, false) => errors.invalid_value(at, "", "resource or service backend is required"),
+        (false, true) => references::typed(&resource, ["apiGroup", "kind"], errors),
         (true, false) => {
             let own = service.field("name");
             if errors.need(&own) {
@@ -135,43 +161,13 @@ fn judge_backend(backend: &At<'_>, errors: &mut Errors) {
             }
             let (number, named) = (service.field("port").field("number"), service.field("port").field("name"));
             match (number.is_empty(), named.is_empty()) {
-                (true, true) => errors.required(&service.field("port"), "port name or number is required"),
-                (false, false) => errors.invalid(&service.field("port"), "cannot set both port name & port number"),
+                (true, true) => errors.required(at, "port name or number is required"),
+                (false, false) => errors.invalid_value(at, "", "cannot set both port name & port number"),
                 (true, false) => errors.invalid_each(&named, names::port_name(named.text())),
                 (false, true) => errors.invalid_each(&number, names::port_number(number.number())),
             }
         }
     }
-}
-
-pub(crate) static CLASS: Strategy = Strategy {
-    validate_create: |class| {
-        let mut errors = Errors::default();
-        let controller = At::top(class, "spec").field("controller");
-        errors.need(&controller);
-        errors.into_vec()
-    },
-    validate_update: |new, old| {
-        let mut errors = Errors::default();
-        errors.immutable(&At::top(new, "spec").field("controller"), &At::top(old, "spec").field("controller"));
-        errors.into_vec()
-    },
-    columns: &[NAME, text("Controller", "Who serves it."), text("Parameters", "How it serves."), AGE],
-    cells: |class, now| {
-        let controller = Value::from(text_at(class, "/spec/controller"));
-        vec![name(class), controller, Value::from(parameters(class)), age(class, now)]
-    },
-    generation: Generation::OnSpecChange,
-    ..Strategy::DEFAULT
-};
-
-fn parameters(class: &Object) -> String {
-    let part = |field: &str| text_at(class, &format!("/spec/parameters/{field}"));
-    if part("kind").is_empty() {
-        return NONE.to_owned();
-    }
-    let group = if part("apiGroup").is_empty() { String::new() } else { format!(".{}", part("apiGroup")) };
-    format!("{}{group}/{}", part("kind"), part("name"))
 }
 
 #[cfg(test)]
@@ -219,15 +215,13 @@ mod tests {
                     &at("backend"),
                     json!({}),
                     &[
-                        "spec.rules[0].http.paths[0].backend: Required value: either `service` or `resource` must be specified",
+                        "spec.rules[0].http.paths[0].backend: Invalid value: \"\": resource or service backend is required",
                     ],
                 ),
                 (
                     &at("backend/service/port"),
                     json!({}),
-                    &[
-                        "spec.rules[0].http.paths[0].backend.service.port: Required value: port name or number is required",
-                    ],
+                    &["spec.rules[0].http.paths[0].backend: Required value: port name or number is required"],
                 ),
             ],
         );

@@ -3,22 +3,33 @@
 use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
-use serde_json::Value;
+use quorate_api::validate as names;
+use serde_json::{Value, json};
 
 use super::super::display::{AGE, NAME, age, integer, name, number_at, text};
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Generation, Strategy};
-use super::super::{int_or_percent, selectors};
+use super::super::{conditions, int_or_percent, selectors};
 
 const EVICTION_POLICIES: &[&str] = &["AlwaysAllow", "IfHealthyBudget"];
+/// The key by which upstream tells an empty selector of `v1beta1`, which matches nothing, from one of `v1`.
+const EMPTY_SELECTOR_MARK: &str = "pdb.kubernetes.io/deprecated-v1beta1-empty-selector-match";
 const NOT_SET: &str = "N/A";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    prepare_create: drop_stray_mark,
+    prepare_update: |new, old| {
+        if new.get("/spec/selector") != old.get("/spec/selector") {
+            drop_stray_mark(new);
+        }
+    },
+    validate_name: names::name_is_path_segment,
     validate_create,
     validate_update: |new, _| validate_create(new),
     validate_status: |new, _| {
         let mut errors = Errors::default();
         let status = At::top(new, "status");
+        conditions::validate(&status.field("conditions"), &mut errors);
         for count in ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"] {
             errors.not_negative(&status.field(count));
         }
@@ -54,7 +65,11 @@ fn validate_create(budget: &Object) -> Vec<FieldError> {
     let spec = At::top(budget, "spec");
     let bounds = ["minAvailable", "maxUnavailable"].map(|field| spec.field(field));
     if bounds.iter().all(At::is_set) {
-        errors.invalid(&spec, "minAvailable and maxUnavailable cannot be both set");
+        errors.invalid_as(
+            &spec,
+            "policy.PodDisruptionBudgetSpec",
+            "minAvailable and maxUnavailable cannot be both set",
+        );
     }
     for bound in &bounds {
         int_or_percent::not_negative(bound, &mut errors);
@@ -65,10 +80,18 @@ fn validate_create(budget: &Object) -> Vec<FieldError> {
     errors.into_vec()
 }
 
+/// The mark means something only as the whole selector.
+fn drop_stray_mark(budget: &mut Object) {
+    let Some(selector) = budget.get_mut("/spec/selector") else { return };
+    if *selector != json!({"matchExpressions": [{"key": EMPTY_SELECTOR_MARK, "operator": "Exists"}]})
+        && let Some(expressions) = selector.get_mut("matchExpressions").and_then(Value::as_array_mut)
+    {
+        expressions.retain(|expression| expression["key"] != EMPTY_SELECTOR_MARK);
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::super::super::testing::{check, row, stored, with};
     use super::*;
 

@@ -7,52 +7,66 @@ use quorate_api::object::Object;
 use quorate_api::validate as names;
 use serde_json::{Value, json};
 
-use super::super::super::formats;
 use super::super::super::rules::{At, Errors};
 use super::super::super::selectors;
+use super::super::super::{formats, load_balancer};
 use super::super::pod_spec::port_number_or_name;
-use super::{externally_accessible, is_headless, needs_health_check_port};
+use super::{externally_accessible, is_headless, needs_health_check_port, spec_of};
 
 const TYPES: &[&str] = &["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];
 const AFFINITIES: &[&str] = &["ClientIP", "None"];
 const PROTOCOLS: &[&str] = &["SCTP", "TCP", "UDP"];
-const TRAFFIC_POLICIES: &[&str] = &["Cluster", "Local"];
-const DISTRIBUTIONS: &[&str] = &["PreferClose", "PreferSameNode", "PreferSameZone"];
-const FAMILIES: &[&str] = &["IPv4", "IPv6"];
-/// The one family that cluster addresses have.
-const CLUSTER_FAMILY: &str = "IPv4";
-const FAMILY_POLICIES: &[&str] = &["PreferDualStack", "RequireDualStack", "SingleStack"];
+pub(super) const TRAFFIC_POLICIES: &[&str] = &["Cluster", "Local"];
+const DISTRIBUTIONS: &[&str] = &["PreferClose", "PreferSameZone", "PreferSameNode"];
 const IP_MODES: &[&str] = &["Proxy", "VIP"];
 const MAX_AFFINITY_SECONDS: i64 = 86_400;
-const MAX_CLUSTER_IPS: usize = 2;
+pub(super) const TOPOLOGY_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
+pub(super) const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
-const WHEN_CLIENT_IP: &str = "when session affinity type is ClientIP";
 
-pub(super) fn validate(service: &Object) -> Vec<FieldError> {
+/// Cluster IPs and their families are validated before they are allocated, in `families`.
+pub(super) fn validate(service: &Object, old: Option<&Object>) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let spec = At::top(service, "spec");
-    let empty = json!({});
-    let value = spec.value().unwrap_or(&empty);
+    let value = spec_of(service);
+    let [hints, mode] =
+        [TOPOLOGY_HINTS, TOPOLOGY_MODE].map(|key| At::top(service, "metadata").field("annotations").key(key));
+    if hints.is_set() && mode.is_set() && hints.text() != mode.text() {
+        errors.invalid(&mode, format!("must match annotations[{TOPOLOGY_HINTS}] when both are specified"));
+    }
     let headless = is_headless(value);
     let kind = spec.field("type").text();
     if spec.field("ports").is_empty() && !headless && kind != "ExternalName" {
         errors.required(&spec.field("ports"), "");
     }
     by_type(&spec, kind, headless, &mut errors);
-    ports(&spec, kind, &mut errors);
+    let (ports, mut names) = (spec.field("ports"), BTreeSet::new());
+    for port in ports.items() {
+        one_port(&port, ports.len() > 1, &mut names, &mut errors);
+    }
     selectors::labels(&spec.field("selector"), &mut errors);
     session_affinity(&spec, &mut errors);
-    cluster_ips(&spec, kind, headless, &mut errors);
+    let stored_ips = stored(old, "externalIPs");
     for ip in spec.field("externalIPs").items() {
         let messages = formats::ip(ip.text());
-        let messages = if messages.is_empty() { formats::routable_ip(ip.text()) } else { messages };
+        let messages = if messages.is_empty() || stored_ips.contains(ip.text()) {
+            formats::routable_ip(ip.text())
+        } else {
+            messages
+        };
         errors.invalid_each(&ip, messages);
     }
     errors.need_one_of(&spec.field("type"), TYPES);
-    load_balancer(service, &spec, kind, &mut errors);
+    port_numbers(&spec, kind, &mut errors);
+    balancer_fields(service, old, &mut errors);
     traffic(&spec, value, &mut errors);
     errors.into_vec()
+}
+
+/// What a list has already passes however it is spelled.
+fn stored<'a>(old: Option<&'a Object>, list: &str) -> BTreeSet<&'a str> {
+    old.into_iter().flat_map(|old| At::top(old, "spec").field(list).items()).map(|item| item.text().trim()).collect()
 }
 
 fn by_type(spec: &At<'_>, kind: &str, headless: bool, errors: &mut Errors) {
@@ -64,7 +78,7 @@ fn by_type(spec: &At<'_>, kind: &str, headless: bool, errors: &mut Errors) {
         return;
     }
     for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"].map(|field| spec.field(field)) {
-        if !field.is_empty() {
+        if field.is_set() {
             errors.forbidden(&field, "may not be set for ExternalName services");
         }
     }
@@ -80,12 +94,8 @@ fn by_type(spec: &At<'_>, kind: &str, headless: bool, errors: &mut Errors) {
     }
 }
 
-fn ports(spec: &At<'_>, kind: &str, errors: &mut Errors) {
+fn port_numbers(spec: &At<'_>, kind: &str, errors: &mut Errors) {
     let all = spec.field("ports");
-    let mut taken = BTreeSet::new();
-    for port in all.items() {
-        one_port(&port, all.len() > 1, &mut taken, errors);
-    }
     if kind == "ClusterIP" {
         for port in all.items().map(|port| port.field("nodePort")).filter(|port| !port.is_empty()) {
             errors.forbidden(&port, "may not be used when `type` is 'ClusterIP'");
@@ -101,8 +111,8 @@ fn ports(spec: &At<'_>, kind: &str, errors: &mut Errors) {
     for port in all.items() {
         let (own, protocol) = (port.field("port").number(), port.field("protocol").text());
         if !own_ports.insert((protocol, own)) {
-            let shown = json!({"Name": "", "Protocol": protocol, "AppProtocol": null, "Port": own, "TargetPort": 0, "NodePort": 0});
-            errors.duplicate_value(&port, shown);
+            let key = json!({"protocol": protocol, "port": own, "targetPort": 0});
+            errors.duplicate_as(&At::with_path(Some(&key), port.path().clone()), "core.ServicePort");
         }
     }
 }
@@ -129,148 +139,45 @@ fn one_port<'a>(port: &At<'a>, needs_name: bool, taken: &mut BTreeSet<&'a str>, 
 }
 
 fn session_affinity(spec: &At<'_>, errors: &mut Errors) {
-    let (affinity, config) = (spec.field("sessionAffinity"), spec.field("sessionAffinityConfig"));
-    errors.need_one_of(&affinity, AFFINITIES);
-    match affinity.text() {
-        "ClientIP" => {
-            let client = config.field("clientIP");
-            let timeout = client.field("timeoutSeconds");
-            if let Some(missing) = [&config, &client, &timeout].into_iter().find(|at| !at.is_set()) {
-                errors.required(missing, WHEN_CLIENT_IP);
-            } else if !(1..=MAX_AFFINITY_SECONDS).contains(&timeout.number()) {
-                let detail = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
-                errors.invalid(&timeout, detail);
-            }
-        }
-        "None" if config.is_set() => errors.forbidden(&config, "must not be set when session affinity is None"),
-        _ => {}
+    let affinity = spec.field("sessionAffinity");
+    errors.one_of(&affinity, AFFINITIES);
+    let timeout = spec.field("sessionAffinityConfig").field("clientIP").field("timeoutSeconds");
+    if affinity.text() == "ClientIP" && !(1..=MAX_AFFINITY_SECONDS).contains(&timeout.number()) {
+        errors.invalid(&timeout, format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}"));
     }
 }
 
-fn cluster_ips(spec: &At<'_>, kind: &str, headless: bool, errors: &mut Errors) {
-    if kind == "ExternalName" {
-        return;
-    }
-    let (one, all) = (spec.field("clusterIP"), spec.field("clusterIPs"));
-    let first = all.index(0);
-    if !one.is_empty() {
-        if all.is_empty() {
-            errors.required(&all, "");
-        } else if first.text() != one.text() {
-            errors.invalid(&all, "first value must match `clusterIP`");
-        }
-    } else if !all.is_empty() {
-        errors.invalid(&all, "must be empty when `clusterIP` is not specified");
-    }
-    families(spec, errors);
-    let before = errors.len();
-    for (index, ip) in all.items().enumerate() {
-        if index == 0 && ip.text() == "None" {
-            if all.len() > 1 {
-                errors.invalid(&all, "'None' must be the first and only value");
-            }
-            continue;
-        }
-        errors.invalid_each(&ip, formats::ip(ip.text()));
-    }
-    if all.len() > MAX_CLUSTER_IPS {
-        errors.invalid(&all, "may only hold up to 2 values");
-    }
-    if errors.len() > before {
-        return;
-    }
-    if all.len() > 1 && !formats::is_dual_stack(all.items().map(|ip| ip.text())) {
-        errors.invalid(&all, "may specify no more than one IP for each IP family");
-    }
-    if !headless {
-        for (index, (ip, family)) in all.items().zip(spec.field("ipFamilies").items()).enumerate() {
-            let actual = if formats::is_ipv6(ip.text()) { "IPv6" } else { "IPv4" };
-            if FAMILIES.contains(&family.text()) && family.text() != actual {
-                let detail = format!("expected an {} value as indicated by `ipFamilies[{index}]`", family.text());
-                errors.invalid(&ip, detail);
-            }
-        }
-    }
-    if errors.len() == before {
-        stacks(spec, headless, errors);
-    }
-}
-
-/// What the cluster cannot give: it has IPv4 only. A headless service without selector gets no address of the
-/// cluster's, so it may say what it likes.
-fn stacks(spec: &At<'_>, headless: bool, errors: &mut Errors) {
-    let (policy, all, families) = (spec.field("ipFamilyPolicy"), spec.field("clusterIPs"), spec.field("ipFamilies"));
-    let before = errors.len();
-    if policy.text() == "SingleStack" {
-        for (list, what) in [(&all, "cluster IPs"), (&families, "IP families")] {
-            if list.len() == 2 {
-                let detail =
-                    format!("must be 'RequireDualStack' or 'PreferDualStack' when multiple {what} are specified");
-                errors.invalid(&policy, detail);
-            }
-        }
-    }
-    for (index, ip) in all.items().enumerate().skip(families.len()) {
-        if formats::is_ipv6(ip.text()) {
-            let whole = all.value().cloned().unwrap_or_default();
-            errors.invalid_value(&all.index(index), whole, "IPv6 is not configured on this cluster");
-        }
-    }
-    if errors.len() > before || (headless && spec.field("selector").is_empty()) {
-        return;
-    }
-    if policy.text() == "RequireDualStack" {
-        errors.invalid(&policy, "this cluster is not configured for dual-stack services");
-    }
-    for family in families.items().filter(|family| family.text() != CLUSTER_FAMILY) {
-        errors.invalid(&family, "not configured on this cluster");
-    }
-}
-
-fn families(spec: &At<'_>, errors: &mut Errors) {
-    let mut taken = BTreeSet::new();
-    for family in spec.field("ipFamilies").items() {
-        errors.one_of(&family, FAMILIES);
-        if !taken.insert(family.text()) {
-            errors.duplicate(&family);
-        }
-    }
-    errors.if_set_one_of(&spec.field("ipFamilyPolicy"), FAMILY_POLICIES);
-}
-
-fn load_balancer(service: &Object, spec: &At<'_>, kind: &str, errors: &mut Errors) {
-    let balanced = kind == "LoadBalancer";
+fn balancer_fields(service: &Object, old: Option<&Object>, errors: &mut Errors) {
+    let spec = At::top(service, "spec");
     let ranges = spec.field("loadBalancerSourceRanges").filed_under(&spec.field("LoadBalancerSourceRanges"));
     let note = At::top(service, "metadata").field("annotations").key(SOURCE_RANGES);
-    if !ranges.is_empty() {
-        if !balanced {
-            errors.forbidden(&ranges, ONLY_LOAD_BALANCER);
-        }
-        for range in ranges.items() {
-            for message in formats::cidr(range.text().trim()) {
-                errors.invalid_value(&range, range.text().trim(), message);
-            }
-        }
-    } else if note.is_set() {
-        if !balanced {
-            errors.forbidden(&note, ONLY_LOAD_BALANCER);
-        }
-        for range in note.text().split(',').map(str::trim).filter(|range| !range.is_empty()) {
-            for message in formats::cidr(range) {
-                errors.invalid_value(&note, range, message);
-            }
-        }
+    let range_errors =
+        |at: &At<'_>, text: &str| names::invalid_each(at.path(), text.trim(), formats::cidr(text.trim()));
+    only_for_balancers(&spec, if ranges.is_empty() { &note } else { &ranges }, errors);
+    let stored_ranges = stored(old, "loadBalancerSourceRanges");
+    for range in ranges.items().filter(|range| !stored_ranges.contains(range.text().trim())) {
+        errors.extend(range_errors(&range, range.text()));
     }
-    for field in ["allocateLoadBalancerNodePorts", "loadBalancerClass"].map(|field| spec.field(field)) {
-        if field.is_set() && !balanced {
-            errors.forbidden(&field, ONLY_LOAD_BALANCER);
-        }
+    let is_new = old.is_none_or(|old| old.annotation(SOURCE_RANGES) != Some(note.text()));
+    if ranges.is_empty() && is_new && !note.text().trim().is_empty() {
+        errors.extend(note.text().split(',').flat_map(|range| range_errors(&note, range)));
     }
-    if balanced && !spec.field("allocateLoadBalancerNodePorts").is_set() {
-        errors.required(&spec.field("allocateLoadBalancerNodePorts").filed_at_top("allocateLoadBalancerNodePorts"), "");
+    only_for_balancers(&spec, &spec.field("allocateLoadBalancerNodePorts"), errors);
+    load_balancer_class(&spec, errors);
+}
+
+/// Answers whether the field is set where it may be.
+fn only_for_balancers(spec: &At<'_>, field: &At<'_>, errors: &mut Errors) -> bool {
+    let balanced = spec.field("type").text() == "LoadBalancer";
+    if field.is_set() && !balanced {
+        errors.forbidden(field, ONLY_LOAD_BALANCER);
     }
+    field.is_set() && balanced
+}
+
+pub(super) fn load_balancer_class(spec: &At<'_>, errors: &mut Errors) {
     let class = spec.field("loadBalancerClass");
-    if balanced && class.is_set() {
+    if only_for_balancers(spec, &class, errors) {
         errors.invalid_each(&class, names::qualified_name(class.text()));
     }
 }
@@ -300,48 +207,18 @@ fn traffic(spec: &At<'_>, value: &Value, errors: &mut Errors) {
     errors.if_set_one_of(&spec.field("trafficDistribution"), DISTRIBUTIONS);
 }
 
-pub(super) fn validate_status(service: &Object) -> Vec<FieldError> {
-    let mut errors = Errors::default();
-    let balanced = At::top(service, "spec").field("type").text() == "LoadBalancer";
-    let ingress = At::top(service, "status").field("loadBalancer").field("ingress");
-    if !balanced && !ingress.is_empty() {
-        errors.forbidden(&ingress, "may only be used when `spec.type` is 'LoadBalancer'");
-        return errors.into_vec();
+pub(super) fn validate_status(new: &Object, old: &Object) -> Vec<FieldError> {
+    let points = load_balancer::ingress_points(new);
+    if spec_of(new)["type"] != "LoadBalancer" && !points.is_empty() {
+        return vec![FieldError::forbidden(points.path(), "may only be used when `spec.type` is 'LoadBalancer'")];
     }
-    for entry in ingress.items() {
-        let (ip, mode, host) = (entry.field("ip"), entry.field("ipMode"), entry.field("hostname"));
-        if !ip.is_empty() {
-            errors.invalid_each(&ip, formats::ip(ip.text()));
-        }
-        match (mode.is_set(), ip.is_empty()) {
+    load_balancer::validate(new, old, |point, errors| {
+        let mode = point.field("ipMode");
+        match (mode.is_set(), point.field("ip").is_empty()) {
             (false, false) => errors.required(&mode, "must be specified when `ip` is set"),
             (true, true) => errors.forbidden(&mode, "may not be specified when `ip` is not set"),
             (true, false) => errors.one_of(&mode, IP_MODES),
             (false, true) => {}
         }
-        if !host.is_empty() {
-            errors.invalid_each(&host, names::dns1123_subdomain(host.text()));
-            if formats::ip(host.text()).is_empty() {
-                errors.invalid(&host, "must be a DNS name, not an IP address");
-            }
-        }
-    }
-    errors.into_vec()
-}
-
-pub(super) fn warnings(service: &Object) -> Vec<String> {
-    let spec = At::top(service, "spec");
-    let mut warnings = Vec::new();
-    if spec.value().is_some_and(is_headless) {
-        if !spec.field("externalIPs").is_empty() {
-            warnings.push("spec.externalIPs is ignored when spec.clusterIP is \"None\"".to_owned());
-        }
-        if spec.field("sessionAffinity").text() == "ClientIP" {
-            warnings.push("spec.SessionAffinity is ignored for headless services".to_owned());
-        }
-    }
-    if spec.field("type").text() != "ExternalName" && !spec.field("externalName").is_empty() {
-        warnings.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".to_owned());
-    }
-    warnings
+    })
 }

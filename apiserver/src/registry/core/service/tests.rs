@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
-use super::super::super::testing::{check, check_update, faults, row, status_faults, stored, update_faults, with};
-use super::STRATEGY;
+use super::super::super::testing::{check, check_update, row, status_faults, stored, update_faults, with};
+use super::{STRATEGY, families};
 use quorate_api::object::Object;
 
 fn service() -> Value {
@@ -25,8 +25,6 @@ fn the_shortest_service_is_filled_in() {
                 "ports": [{"port": 80, "protocol": "TCP", "targetPort": 9376}],
                 "sessionAffinity": "None",
                 "internalTrafficPolicy": "Cluster",
-                "ipFamilies": ["IPv4"],
-                "ipFamilyPolicy": "SingleStack",
             },
             "status": {"loadBalancer": {}},
         })
@@ -40,8 +38,6 @@ fn types_bring_their_own_defaults() {
     assert_eq!(balanced["spec"]["externalTrafficPolicy"], "Cluster");
     let sticky = stored(&STRATEGY, with(&service(), "/spec/sessionAffinity", json!("ClientIP")));
     assert_eq!(sticky["spec"]["sessionAffinityConfig"], json!({"clientIP": {"timeoutSeconds": 10_800}}));
-    let headless = stored(&STRATEGY, with(&service(), "/spec/clusterIP", json!("None")));
-    assert_eq!(headless["spec"]["clusterIPs"], json!(["None"]));
     let elsewhere = json!({"type": "ExternalName", "externalName": "example.com"});
     assert_eq!(
         stored(&STRATEGY, with(&service(), "/spec", elsewhere))["spec"],
@@ -62,7 +58,7 @@ fn services_are_judged() {
                 &[
                     "spec.ports[0].name: Required value",
                     "spec.ports[1].targetPort: Invalid value: \"Web Port\": must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)",
-                    "spec.ports[1]: Duplicate value: {\"AppProtocol\":null,\"Name\":\"\",\"NodePort\":0,\"Port\":80,\"Protocol\":\"TCP\",\"TargetPort\":0}",
+                    "spec.ports[1]: Duplicate value: {\"Name\":\"\",\"Protocol\":\"TCP\",\"AppProtocol\":null,\"Port\":80,\"TargetPort\":0,\"NodePort\":0}",
                 ],
             ),
             (
@@ -82,13 +78,6 @@ fn services_are_judged() {
                     "spec.type: Unsupported value: \"Magic\": supported values: \"ClusterIP\", \"ExternalName\", \"LoadBalancer\", \"NodePort\"",
                 ],
             ),
-            (
-                "/spec/clusterIP",
-                json!("here"),
-                &[
-                    "spec.clusterIPs[0]: Invalid value: \"here\": must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
-                ],
-            ),
         ],
     );
 }
@@ -100,13 +89,8 @@ fn addresses_and_types_are_judged() {
         &service(),
         &[
             (
-                "/spec/clusterIPs",
-                json!(["10.96.0.9"]),
-                &["spec.clusterIPs: Invalid value: [\"10.96.0.9\"]: must be empty when `clusterIP` is not specified"],
-            ),
-            (
                 "/spec",
-                json!({"type": "ExternalName", "clusterIP": "10.96.0.9"}),
+                json!({"type": "ExternalName", "clusterIPs": ["10.96.0.9"]}),
                 &[
                     "spec.clusterIPs: Forbidden: may not be set for ExternalName services",
                     "spec.externalName: Required value",
@@ -133,7 +117,7 @@ fn addresses_and_types_are_judged() {
             ),
         ],
     );
-    let headless = json!({"type": "NodePort", "clusterIP": "None", "ports": [{"port": 1}]});
+    let headless = json!({"type": "NodePort", "clusterIPs": ["None"], "ports": [{"port": 1}]});
     check(
         &STRATEGY,
         &service(),
@@ -157,6 +141,7 @@ fn allocated() -> Value {
 fn updated(new: Value) -> Value {
     let (mut new, old) = (Object::from_value(new).unwrap(), Object::from_value(allocated()).unwrap());
     (STRATEGY.default)(&mut new);
+    families::settle(new.get_mut("/spec").unwrap(), old.get("/spec"), &["IPv4"]).unwrap();
     (STRATEGY.prepare_update)(&mut new, &old);
     new.into_value()["spec"].clone()
 }
@@ -190,37 +175,27 @@ fn a_name_may_begin_with_a_number() {
 }
 
 #[test]
-fn one_family_is_served() {
-    let two = json!({"ipFamilies": ["IPv4", "IPv6"]});
-    let with_spec = |change: &Value| {
-        let mut value = service();
-        for (key, field) in change.as_object().unwrap() {
-            value["spec"][key] = field.clone();
-        }
-        value
-    };
-    assert_eq!(
-        faults(&STRATEGY, with_spec(&two)),
-        ["spec.ipFamilyPolicy: Invalid value: \"SingleStack\": must be 'RequireDualStack' or 'PreferDualStack' when \
-          multiple IP families are specified"]
-    );
-    assert_eq!(
-        faults(&STRATEGY, with_spec(&json!({"ipFamilyPolicy": "RequireDualStack"}))),
-        [
-            "spec.ipFamilyPolicy: Invalid value: \"RequireDualStack\": this cluster is not configured for dual-stack services"
-        ]
-    );
-    assert_eq!(
-        faults(&STRATEGY, with_spec(&json!({"ipFamilyPolicy": "PreferDualStack", "ipFamilies": ["IPv4", "IPv6"]}))),
-        ["spec.ipFamilies[1]: Invalid value: \"IPv6\": not configured on this cluster"]
-    );
-    let preferred = stored(&STRATEGY, with_spec(&json!({"ipFamilyPolicy": "PreferDualStack"})));
-    assert_eq!(preferred["spec"]["ipFamilies"], json!(["IPv4"]));
-    let own = stored(&STRATEGY, with_spec(&json!({"clusterIP": "None", "selector": null})));
-    assert_eq!(
-        (&own["spec"]["ipFamilyPolicy"], &own["spec"]["ipFamilies"]),
-        (&json!("RequireDualStack"), &json!(["IPv4", "IPv6"]))
-    );
+fn families_follow_the_policy_and_the_cluster() {
+    let (single, dual) = (&["IPv4"][..], &["IPv4", "IPv6"][..]);
+    for (mut spec, served, policy, expected) in [
+        (json!({}), dual, "SingleStack", single),
+        (json!({"clusterIP": "fd00::1"}), dual, "SingleStack", &["IPv6"]),
+        (json!({"ipFamilyPolicy": "PreferDualStack"}), single, "PreferDualStack", single),
+        (
+            json!({"ipFamilyPolicy": "PreferDualStack", "ipFamilies": ["IPv6"]}),
+            dual,
+            "PreferDualStack",
+            &["IPv6", "IPv4"],
+        ),
+        (json!({"clusterIP": "None"}), single, "RequireDualStack", dual),
+    ] {
+        families::settle(&mut spec, None, served).unwrap();
+        assert_eq!(json!([spec["ipFamilyPolicy"], spec["ipFamilies"]]), json!([policy, expected]));
+    }
+    let old = json!({"clusterIP": "10.96.0.9", "clusterIPs": ["10.96.0.9"], "ipFamilies": single, "ipFamilyPolicy": "PreferDualStack"});
+    let mut untouched = old.clone();
+    families::settle(&mut untouched, Some(&old), dual).unwrap();
+    assert_eq!(untouched, old, "a cluster's new family is not forced on its services");
 }
 
 #[test]

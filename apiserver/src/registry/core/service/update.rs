@@ -10,60 +10,43 @@ use quorate_api::object::Object;
 use serde_json::{Value, json};
 
 use super::super::super::defaulting::{ensure, remove, set, text};
+use super::super::super::display::items;
 use super::super::super::rules::{At, Errors};
 use super::{
-    externally_accessible, families, is_headless, needs_cluster_ip, needs_health_check_port, needs_node_ports, rules,
+    drop_internal_policy, externally_accessible, is_headless, may_have_node_ports, needs_cluster_ip,
+    needs_health_check_port, needs_node_ports, node_ports, number, rules, spec_of,
 };
 
 const ONCE: &str = "may not change once set";
 
 pub(super) fn prepare(new: &mut Object, old: &Object) {
-    let old = old.as_map().get("spec").cloned().unwrap_or_else(|| json!({}));
     let spec = ensure(new.as_map_mut(), "spec");
-    keep_allocated(spec, &old);
-    let (one, before) = (text(spec, "clusterIP").to_owned(), text(&old, "clusterIP").to_owned());
-    if one != before && spec.get("clusterIPs") == old.get("clusterIPs") {
-        match one.as_str() {
-            "" => drop(remove(spec, "clusterIPs")),
-            ip => set(spec, "clusterIPs", json!([ip])),
-        }
-    } else if !one.is_empty() && spec.get("clusterIPs").is_none_or(Value::is_null) {
-        set(spec, "clusterIPs", json!([one]));
-    }
-    drop_unneeded(spec, &old);
-    if text(spec, "type") != "ExternalName" {
-        for field in ["ipFamilies", "ipFamilyPolicy"] {
-            if let Some(value) = old.get(field).filter(|_| spec.get(field).is_none_or(Value::is_null)) {
-                set(spec, field, value.clone());
-            }
-        }
-    }
-    if text(spec, "ipFamilyPolicy") == "SingleStack" {
-        // To ask for one is to let go of the second, unless other ones are named.
-        for field in ["clusterIPs", "ipFamilies"] {
-            if spec.get(field) == old.get(field)
-                && let Some(all) = spec.get_mut(field).and_then(Value::as_array_mut)
-            {
-                all.truncate(1);
-            }
-        }
-    }
-    families(spec);
+    drop_unneeded(spec, spec_of(old));
+    drop_internal_policy(spec);
     if text(spec, "type") != "LoadBalancer" {
         // Nodes would go on taking what is sent to the address that it had.
         set(ensure(new.as_map_mut(), "status"), "loadBalancer", json!({}));
     }
 }
 
-fn keep_allocated(spec: &mut Value, old: &Value) {
+pub(super) fn keep_allocated(spec: &mut Value, old: &Value) {
     if needs_cluster_ip(old) && needs_cluster_ip(spec) {
-        if text(spec, "clusterIP").is_empty() && !text(old, "clusterIP").is_empty() {
-            set(spec, "clusterIP", text(old, "clusterIP").to_owned());
+        for field in ["clusterIP", "clusterIPs"] {
+            if let Some(allocated) =
+                old.get(field).filter(|_| text(spec, field).is_empty() && items(spec.get(field)).is_empty())
+            {
+                set(spec, field, allocated.clone());
+            }
         }
-        let unset = spec.get("clusterIPs").and_then(Value::as_array).is_none_or(Vec::is_empty);
-        if unset && text(spec, "clusterIP") == text(old, "clusterIP") && old.get("clusterIPs").is_some() {
-            set(spec, "clusterIPs", old["clusterIPs"].clone());
-        }
+    }
+    // A client that knows only `clusterIP` leaves the list as it was, or out.
+    let (one, all, before) =
+        (text(spec, "clusterIP").to_owned(), items(spec.get("clusterIPs")), items(old.get("clusterIPs")));
+    let is_changed = one != text(old, "clusterIP");
+    if is_changed && all == before {
+        set(spec, "clusterIPs", if one.is_empty() { json!([]) } else { json!([one]) });
+    } else if !is_changed && all.is_empty() && !before.is_empty() {
+        set(spec, "clusterIPs", before);
     }
     if needs_node_ports(old) && needs_node_ports(spec) {
         keep_node_ports(spec, old);
@@ -74,28 +57,11 @@ fn keep_allocated(spec: &mut Value, old: &Value) {
     }
 }
 
-fn number(of: &Value, name: &str) -> i64 {
-    of.get(name).and_then(Value::as_i64).unwrap_or_default()
-}
-
-fn ports(spec: &Value) -> impl Iterator<Item = &Value> {
-    spec.get("ports").and_then(Value::as_array).into_iter().flatten()
-}
-
-fn node_ports(spec: &Value) -> BTreeSet<i64> {
-    ports(spec).map(|port| number(port, "nodePort")).filter(|port| *port != 0).collect()
-}
-
-/// Whether or not new ones are allocated for it.
-fn may_have_node_ports(spec: &Value) -> bool {
-    matches!(text(spec, "type"), "NodePort" | "LoadBalancer")
-}
-
 /// A port of the same name keeps its node port, unless another port of the new object has taken that.
 fn keep_node_ports(spec: &mut Value, old: &Value) {
     let taken: BTreeSet<i64> = node_ports(old).intersection(&node_ports(spec)).copied().collect();
     let by_name: BTreeMap<String, i64> =
-        ports(old).map(|port| (text(port, "name").to_owned(), number(port, "nodePort"))).collect();
+        items(old.get("ports")).iter().map(|port| (text(port, "name").to_owned(), number(port, "nodePort"))).collect();
     for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
         if number(port, "nodePort") != 0 {
             continue;
@@ -112,9 +78,11 @@ type Need = fn(&Value) -> bool;
 fn drop_unneeded(spec: &mut Value, old: &Value) {
     let unchanged = |spec: &Value, field: &str| spec.get(field) == old.get(field);
     if needs_cluster_ip(old) && !needs_cluster_ip(spec) {
-        for field in ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
-            if unchanged(spec, field) {
-                remove(spec, field);
+        for fields in [&["clusterIP", "clusterIPs"][..], &["ipFamilies"], &["ipFamilyPolicy"]] {
+            if fields.iter().all(|field| unchanged(spec, field)) {
+                for field in fields {
+                    remove(spec, field);
+                }
             }
         }
     }
@@ -142,63 +110,37 @@ fn drop_unneeded(spec: &mut Value, old: &Value) {
 pub(super) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let (spec, before) = (At::top(new, "spec"), At::top(old, "spec"));
-    if let (Some(value), Some(old_value)) = (spec.value(), before.value()) {
-        let external = [value, old_value].iter().any(|spec| text(spec, "type") == "ExternalName");
-        let headless = (is_headless(value), is_headless(old_value));
-        if !external && headless != (true, true) {
-            addresses(&spec, &before, &mut errors);
-        }
-        if !external && headless == (false, false) {
-            address_families(&spec, &before, &mut errors);
-        }
-        if needs_health_check_port(value)
-            && needs_health_check_port(old_value)
-            && number(value, "healthCheckNodePort") != number(old_value, "healthCheckNodePort")
-        {
-            errors.forbidden(&spec.field("healthCheckNodePort"), "field is immutable");
-        }
+    let both = |holds: Need| holds(spec_of(new)) && holds(spec_of(old));
+    let is_changed = |field: &str| spec.field(field).value() != before.field(field).value();
+    if both(needs_cluster_ip) && !both(is_headless) {
+        addresses(&spec, &before, &mut errors);
     }
-    let balanced = |spec: &At<'_>| spec.field("type").text() == "LoadBalancer";
-    let (class, old_class) = (spec.field("loadBalancerClass"), before.field("loadBalancerClass"));
-    if balanced(&spec) && balanced(&before) && class.value() != old_class.value() {
-        errors.invalid(&class, ONCE);
+    if both(|spec| needs_cluster_ip(spec) && !is_headless(spec)) {
+        address_families(&spec, &before, &mut errors);
     }
-    errors.extend(rules::validate(new));
+    if both(|spec| text(spec, "type") == "LoadBalancer") && is_changed("loadBalancerClass") {
+        errors.invalid(&spec.field("loadBalancerClass"), ONCE);
+    }
+    rules::load_balancer_class(&spec, &mut errors);
+    if both(needs_health_check_port) && is_changed("healthCheckNodePort") {
+        errors.forbidden(&spec.field("healthCheckNodePort"), "field is immutable");
+    }
+    errors.extend(rules::validate(new, Some(old)));
     errors.into_vec()
 }
 
-/// The first address stays; a second may come or go.
+/// The first address stays; whether a second may come or go, `families` has decided.
 fn addresses(spec: &At<'_>, before: &At<'_>, errors: &mut Errors) {
-    let (new, old) = (spec.field("clusterIPs"), before.field("clusterIPs"));
-    let whole = new.value().cloned().unwrap_or_default();
-    let policy = spec.field("ipFamilyPolicy");
-    if new.len() == old.len() {
-        for (index, _) in old.items().enumerate().filter(|(index, ip)| ip.text() != new.index(*index).text()) {
-            errors.invalid_value(&new.index(index), whole.clone(), ONCE);
-        }
-        return;
-    }
-    if old.len() > new.len() && new.is_empty() {
-        errors.invalid_value(&new.index(0), whole.clone(), "primary clusterIP can not be unset");
-    }
-    if !old.is_empty() && !new.is_empty() && new.index(0).text() != old.index(0).text() {
-        errors.invalid_value(&new.index(0), whole, ONCE);
-    }
-    if old.len() > new.len() && new.len() == 1 && policy.text() != "SingleStack" {
-        errors.invalid(&policy, "must be set to 'SingleStack' when releasing the secondary clusterIP");
+    let all = spec.field("clusterIPs");
+    for (ip, _) in all.items().zip(before.field("clusterIPs").items()).filter(|(new, old)| new.text() != old.text()) {
+        errors.invalid(&all.filed_under(&ip), ONCE);
     }
 }
 
 fn address_families(spec: &At<'_>, before: &At<'_>, errors: &mut Errors) {
     let (new, old) = (spec.field("ipFamilies"), before.field("ipFamilies"));
-    let first = new.index(0);
-    let whole = new.value().cloned().unwrap_or_default();
-    let changed = old.items().zip(new.items()).any(|(old, new)| old.text() != new.text());
-    if changed {
-        errors.invalid_value(&first, whole, ONCE);
-    }
-    let policy = spec.field("ipFamilyPolicy");
-    if old.len() > new.len() && new.len() == 1 && policy.text() != "SingleStack" {
-        errors.invalid(&policy, "must be set to 'SingleStack' when releasing the secondary ipFamily");
+    if old.items().zip(new.items()).any(|(old, new)| old.text() != new.text()) {
+        let shown = spec.field(if new.len() == old.len() { "ipFamilies" } else { "clusterIPs" });
+        errors.invalid(&shown.filed_under(&new.index(0)), ONCE);
     }
 }

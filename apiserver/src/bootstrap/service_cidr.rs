@@ -1,0 +1,65 @@
+//! The default ServiceCIDR and the IPAddress objects, which the leader puts back when they are deleted.
+
+use std::time::Duration;
+
+use quorate_api::status::Status;
+use quorate_api::time::Time;
+use serde_json::json;
+
+use super::DEFAULT_SERVICE_CIDR;
+use super::client::{Client, Place};
+use crate::fence::Fence;
+use crate::registry::core::service::allocation::ip_address;
+use crate::registry::display::items;
+use crate::server::Server;
+
+const PERIOD: Duration = Duration::from_secs(10);
+/// IPAddress objects are looked after once in so many periods, since that reads the keys of all of them.
+const REPAIR_PERIODS: u32 = 6;
+
+/// Runs until it is dropped.
+pub(super) async fn keep(server: &Server, client: &Client, fence: &Fence) {
+    loop {
+        if let Err(status) = ip_address::repair(server.storage(), server.env(), fence).await {
+            tracing::warn!(%status, "the IPAddress objects were not checked");
+        }
+        for _ in 0..REPAIR_PERIODS {
+            server.env().clock.sleep(PERIOD).await;
+            if let Err(status) = ensure(server, client).await {
+                tracing::debug!(%status, "the default ServiceCIDR was not checked");
+            }
+        }
+    }
+}
+
+/// Creates it, gives it a second family if the settings have got one, and marks it ready unless somebody said otherwise.
+pub(super) async fn ensure(server: &Server, client: &Client) -> Result<(), Status> {
+    let cidrs: Vec<String> = server.config().cluster.service_cidrs().iter().map(ToString::to_string).collect();
+    let wanted = json!({
+        "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
+        "metadata": {"name": DEFAULT_SERVICE_CIDR}, "spec": {"cidrs": cidrs},
+    });
+    let place = Place::of(&wanted)?;
+    match client.get(&place).await? {
+        None => client.create(&place, &wanted).await?,
+        Some(mut single) if cidrs.len() > 1 && single["spec"]["cidrs"] == json!([cidrs[0]]) => {
+            single["spec"] = wanted["spec"].clone();
+            client.update(&place, &single).await?;
+        }
+        Some(_) => {}
+    }
+    let Some(mut stored) = client.get(&place).await? else { return Ok(()) };
+    let mut conditions = items(stored["status"].get("conditions")).to_vec();
+    let is_decided =
+        conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] != "Unknown");
+    if is_decided || stored["spec"] != wanted["spec"] || stored["metadata"]["deletionTimestamp"].is_string() {
+        return Ok(());
+    }
+    conditions.retain(|condition| condition["type"] != "Ready");
+    conditions.push(json!({
+        "type": "Ready", "status": "True", "message": "Kubernetes default Service CIDR is ready",
+        "lastTransitionTime": Time::from_timestamp(server.env().clock.wall()),
+    }));
+    stored["status"] = json!({"conditions": conditions});
+    client.update_status(&place, &stored).await
+}

@@ -1,0 +1,15 @@
+# Dry runs allocate nothing, so seeds do not reach these answers.
+- {name: named address and port, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: a}, spec: {clusterIP: 10.96.0.201, type: NodePort, ports: [{port: 80, nodePort: 30081}]}}}
+- {name: its IPAddress, do: "GET /apis/networking.k8s.io/v1/ipaddresses/10.96.0.201"}
+- {name: the same again, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: a}, spec: {clusterIP: 10.96.0.201, ports: [{port: 80}]}}}
+- {name: address of no range, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: b}, spec: {clusterIP: 10.1.0.1, ports: [{port: 80}]}}}
+- {name: address of the network, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: b}, spec: {clusterIP: 10.96.0.0, ports: [{port: 80}]}}}
+- {name: broadcast address, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: b}, spec: {clusterIP: 10.96.255.255, ports: [{port: 80}]}}}
+- {name: taken port, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: b}, spec: {clusterIP: 10.96.0.202, type: NodePort, ports: [{port: 80, nodePort: 30081}]}}}
+- {name: nothing is left of it, do: "GET /apis/networking.k8s.io/v1/ipaddresses/10.96.0.202"}
+- {name: port out of range before a bad name, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: B}, spec: {type: NodePort, ports: [{port: 80, nodePort: 80}]}}}
+- {name: taken health check port, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: LoadBalancer, externalTrafficPolicy: Local, healthCheckNodePort: 30081, ports: [{port: 80}]}}}
+- {name: let go of both, do: "PATCH /api/v1/~/services/a", type: merge, body: {spec: {type: ExternalName, externalName: a.example}}}
+- {name: take both, do: POST /api/v1/~/services, body: {apiVersion: v1, kind: Service, metadata: {name: b}, spec: {clusterIP: 10.96.0.201, type: NodePort, ports: [{port: 80, nodePort: 30081}]}}}
+- {name: delete, do: "DELETE /api/v1/~/services/b"}
+- {name: the IPAddress is gone, do: "GET /apis/networking.k8s.io/v1/ipaddresses/10.96.0.201"}
