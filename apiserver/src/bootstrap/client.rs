@@ -86,10 +86,6 @@ impl Client {
         self.send(Method::PUT, &place.path(), Some(object)).await.map(drop)
     }
 
-    pub(super) async fn update_status(&self, place: &Place, object: &Value) -> Result<(), Status> {
-        self.send(Method::PUT, &format!("{}/status", place.path()), Some(object)).await.map(drop)
-    }
-
     pub(super) async fn delete(&self, place: &Place) -> Result<(), Status> {
         match self.send(Method::DELETE, &place.path(), None).await {
             Err(status) if !status.is(Reason::NotFound) => Err(status),

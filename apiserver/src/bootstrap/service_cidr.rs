@@ -13,6 +13,7 @@ use crate::registry::core::service::allocation::ip_address;
 use crate::registry::display::items;
 use crate::server::Server;
 
+const MANAGER: &str = "kubernetes-service-cidr-controller";
 const PERIOD: Duration = Duration::from_secs(10);
 /// IPAddress objects are looked after once in so many periods, since that reads the keys of all of them.
 const REPAIR_PERIODS: u32 = 6;
@@ -48,18 +49,20 @@ pub(super) async fn ensure(server: &Server, client: &Client) -> Result<(), Statu
         }
         Some(_) => {}
     }
-    let Some(mut stored) = client.get(&place).await? else { return Ok(()) };
-    let mut conditions = items(stored["status"].get("conditions")).to_vec();
+    let Some(stored) = client.get(&place).await? else { return Ok(()) };
+    let conditions = items(stored["status"].get("conditions"));
     let is_decided =
         conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] != "Unknown");
     if is_decided || stored["spec"] != wanted["spec"] || stored["metadata"]["deletionTimestamp"].is_string() {
         return Ok(());
     }
-    conditions.retain(|condition| condition["type"] != "Ready");
-    conditions.push(json!({
+    let ready = json!({
         "type": "Ready", "status": "True", "message": "Kubernetes default Service CIDR is ready",
         "lastTransitionTime": Time::from_timestamp(server.env().clock.wall()),
-    }));
-    stored["status"] = json!({"conditions": conditions});
-    client.update_status(&place, &stored).await
+    });
+    let status = json!({
+        "apiVersion": wanted["apiVersion"], "kind": wanted["kind"], "metadata": wanted["metadata"],
+        "status": {"conditions": [ready]},
+    });
+    client.as_manager(MANAGER).apply_status(&place, &status).await
 }
