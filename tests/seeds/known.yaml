@@ -29,3 +29,8 @@
   why: The field has no effect after creation. kube-apiserver checks it again by the kind's rule for names, for some kinds only.
   where:
     - {case: '^scripts/metadata: .* malformed prefix', at: '^cause$', theirs: 'RFC 1123'}
+
+- what: The empty object in a bookmark lacks some zeros, such as `spec.replicas`.
+  why: They come from kube-apiserver's conversion of its internal types. Only the metadata of a bookmark mean anything.
+  where:
+    - {case: '^scripts/reads: bookmark of', at: '^/body/object/spec/replicas$'}

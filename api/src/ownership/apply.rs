@@ -115,10 +115,14 @@ impl Attempt<'_> {
             api_version: version.to_owned(),
             time: last.as_ref().and_then(|last| last.time),
         };
+        // Most applies name all that they named before, and pruning is most of an apply's work.
+        let named_more =
+            |last: &Owned| last.api_version != version || !last.fields.difference(&owned.fields).is_empty();
+        let last = last.filter(|last| !last.fields.is_empty() && named_more(last));
         managed.insert(manager.clone(), owned);
         let Value::Object(config) = self.config else { return Ok(Applied { object: None, managed }) };
         let merged = merge_maps(self.live, config, self.shape);
-        let new = match last.filter(|last| !last.fields.is_empty()) {
+        let new = match last {
             Some(last) => self.prune(merged, &managed, &last),
             None => merged,
         };

@@ -4,7 +4,7 @@ use quorate_api::codec::{cbor, protobuf, yaml};
 use quorate_api::name::Gvk;
 use quorate_api::schema::{self, Type};
 use quorate_api::status::Status;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{Chunk, Place, Presenter, parsed};
 use crate::negotiate::{Encoding, Form, JSON};
@@ -69,6 +69,11 @@ impl Presenter {
     pub(crate) fn envelope(&self, metadata: &Value, item_bytes: usize) -> Result<Envelope, Status> {
         let (api_version, kind) = self.list_type();
         match self.output.encoding {
+            // Upstream makes this one list without an empty slice.
+            Encoding::Json | Encoding::Yaml if item_bytes == 0 && matches!(self.output.form, Form::Partial(_)) => {
+                let list = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "items": null});
+                Ok(Envelope { head: self.output.encoding.encode(&list)?, tail: Vec::new() })
+            }
             Encoding::Json => Ok(Envelope { head: self.json_head(metadata), tail: table::TAIL.to_vec() }),
             Encoding::Yaml => self.yaml_envelope(metadata, item_bytes == 0),
             Encoding::Protobuf => {

@@ -311,7 +311,8 @@ async fn perform(world: &World, change: &Change) {
 async fn follow(world: &World, selector: &str, state: &mut BTreeMap<String, Value>, events: &mut Events) {
     loop {
         let event = events.next().await.unwrap();
-        let object = event["object"].clone();
+        let mut object = event["object"].clone();
+        object.as_object_mut().unwrap().retain(|key, _| key != "apiVersion" && key != "kind");
         let name = object["metadata"]["name"].as_str().unwrap().to_owned();
         if name == "end" {
             break;

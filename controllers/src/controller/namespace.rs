@@ -62,7 +62,8 @@ pub struct Observed {
 #[serde(default)]
 struct Listed {
     metadata: ListMetadata,
-    items: Vec<ListedItem>,
+    /// `null` where there are none.
+    items: Option<Vec<ListedItem>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -198,11 +199,11 @@ impl NamespaceController {
             Err(error) => return Err(PassError(format!("{}: {error}", resource.plural))),
         };
         let mut finalizers = BTreeMap::new();
-        for finalizer in listed.items.iter().flat_map(|item| &item.metadata.finalizers) {
+        for finalizer in listed.items.iter().flatten().flat_map(|item| &item.metadata.finalizers) {
             *finalizers.entry(finalizer.clone()).or_default() += 1;
         }
         let estimate = estimate(&listed);
-        let remaining = listed.items.len() + listed.metadata.remaining_item_count;
+        let remaining = listed.items.as_ref().map_or(0, Vec::len) + listed.metadata.remaining_item_count;
         Ok(Content { resource, remaining, finalizers, estimate })
     }
 }
@@ -214,7 +215,7 @@ fn estimate(listed: &Listed) -> u64 {
         let marked = item.metadata.deletion_timestamp.is_some();
         if marked { held.max(item.metadata.deletion_grace_period_seconds) } else { 0 }
     };
-    listed.items.iter().map(each).min().unwrap_or(0)
+    listed.items.iter().flatten().map(each).min().unwrap_or(0)
 }
 
 /// Nothing if the namespace is empty, and known to be.
