@@ -4,7 +4,7 @@ CARGO ?= cargo
 # Programs are started from here: `cargo run` selects one package, and would build the dependencies again.
 BUILT = $(or $(CARGO_TARGET_DIR),target)/release
 
-.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers peer-servers peer-clients diff-api bench bench-api bench-store deny clean
+.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers peer-servers peer-clients diff-api bench bench-api bench-store fuzz deny clean
 
 help: ## What can be made
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -26,6 +26,7 @@ root:
 
 format: setup ## Whether the code is formatted
 	$(CARGO) fmt --all --check
+	$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
 
 lint: format ## Clippy, over everything
 	$(CARGO) clippy --release --workspace --all-targets --quiet -- -D warnings
@@ -61,9 +62,9 @@ test-peers: peer-servers peer-clients ## Upstream's own programs against and bes
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
 	$(CARGO) test --release --workspace --test api_clients -- --peers
 
-peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, and etcd beside it
+peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, etcd beside it; encodings, discovery and OpenAPI
 	tests/peers/build
-	$(CARGO) test --release --workspace --test peers
+	$(CARGO) test --release --workspace --test peers --test wire
 
 diff-api: build ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
@@ -76,6 +77,9 @@ bench-api: root build ## The API server beside kube-apiserver and etcd, as docs/
 
 bench-store: root build ## `quorate store` beside etcd, as docs/benchmarks-store.md has it (needs Go; compiles etcd once)
 	bench/store docs/benchmarks-store.md
+
+fuzz: setup ## Every fuzz target, or TARGETS="A B", for SECONDS_EACH=N (compiles cargo-fuzz once)
+	fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
 
 deny: ## Bans, licences and sources of the dependencies (compiles cargo-deny once)
 	@command -v cargo-deny >/dev/null || $(CARGO) install --locked cargo-deny

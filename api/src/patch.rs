@@ -12,6 +12,21 @@ mod tests;
 use serde_json::Value;
 use thiserror::Error;
 
+/// What one patch may shift or walk again, counted as JSON. Ten thousand small steps that each go over a whole large
+/// value would take minutes.
+pub const MAX_REVISITED_BYTES: usize = 16 << 20;
+
+/// Counts towards [`MAX_REVISITED_BYTES`].
+#[derive(Default)]
+struct Effort(usize);
+
+impl Effort {
+    fn spend(&mut self, bytes: usize) -> Result<(), PatchError> {
+        self.0 += bytes;
+        if self.0 > MAX_REVISITED_BYTES { Err(PatchError::TooCostly) } else { Ok(()) }
+    }
+}
+
 /// Why a patch was not applied.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PatchError {
@@ -27,6 +42,9 @@ pub enum PatchError {
     /// More operations than allowed (413).
     #[error("The allowed maximum operations in a JSON patch is {max}, got {found}")]
     TooManyOperations { max: usize, found: usize },
+    /// Beyond [`MAX_REVISITED_BYTES`] (413).
+    #[error("the patch changes the same large values too often; send it in parts")]
+    TooCostly,
     /// The copies of a patch would grow the object too far (422).
     #[error("Unable to complete the copy, the accumulated size increase of copy is {found}, exceeding the limit {max}")]
     CopiesTooLarge { max: usize, found: usize },
@@ -43,7 +61,7 @@ impl PatchError {
     pub fn code(&self) -> u16 {
         match self {
             Self::Malformed(_) | Self::Invalid(_) => 400,
-            Self::TooManyOperations { .. } => 413,
+            Self::TooManyOperations { .. } | Self::TooCostly => 413,
             Self::DoesNotApply(_) | Self::TestFailed { .. } | Self::CopiesTooLarge { .. } => 422,
             Self::Unmergeable(_) => 500,
         }

@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value};
 
-use super::PatchError;
-use crate::codec::MAX_DEPTH;
+use super::{Effort, PatchError};
+use crate::codec::{Extent, MAX_DEPTH};
 
 /// Operations in one patch.
 pub const MAX_OPERATIONS: usize = 10_000;
@@ -22,8 +22,9 @@ pub fn apply(current: &Value, patch: &Value) -> Result<Value, PatchError> {
     }
     let operations = operations.iter().map(Operation::read).collect::<Result<Vec<_>, _>>()?;
     let mut document = current.clone();
-    let mut copied = 0;
+    let (mut copied, mut effort) = (0, Effort::default());
     for operation in operations {
+        effort.spend(operation.cost(&document))?;
         operation.run(&mut document, &mut copied)?;
     }
     Ok(document)
@@ -81,6 +82,18 @@ impl<'a> Operation<'a> {
             "copy" => Self::Copy { from: Pointer::read(text(fields, "from")?)?, path },
             other => return Err(PatchError::DoesNotApply(format!("Unexpected kind: {other}"))),
         })
+    }
+
+    /// What it goes over beside its own value.
+    fn cost(&self, document: &Value) -> usize {
+        match self {
+            Self::Replace { .. } | Self::Test { .. } => 0,
+            Self::Add { path, .. } | Self::Remove { path } | Self::Copy { path, .. } => path.shifted(document),
+            Self::Move { from, path } => {
+                let moved = from.find(document).map_or(0, |value| Extent::of(value).bytes);
+                moved + from.shifted(document) + path.shifted(document)
+            }
+        }
     }
 
     fn run(self, document: &mut Value, copied: &mut usize) -> Result<(), PatchError> {
@@ -171,10 +184,19 @@ impl<'a> Pointer<'a> {
 
     /// Keeps documents shallow enough for every recursive walk: copies into itself would double the depth each time.
     fn check_depth(&self, value: &Value) -> Result<(), PatchError> {
-        if self.tokens.len() + depth(value) > MAX_DEPTH {
+        if self.tokens.len() + Extent::of(value).depth > MAX_DEPTH {
             return Err(PatchError::DoesNotApply("exceeded max depth".into()));
         }
         Ok(())
+    }
+
+    /// The cost of making or closing a gap here.
+    fn shifted(&self, document: &Value) -> usize {
+        /// Moving so many elements in memory takes about as long as merging one byte.
+        const ELEMENTS_PER_BYTE: usize = 16;
+        let parent = self.tokens.split_last().filter(|(last, _)| *last != "-");
+        let elements = parent.and_then(|(_, parents)| Self::find_at(parents, document)?.as_array());
+        elements.map_or(0, |elements| elements.len() / ELEMENTS_PER_BYTE)
     }
 
     fn missing(&self, operation: &str) -> PatchError {
@@ -274,12 +296,4 @@ fn index(token: &str, length: usize) -> Option<usize> {
     let number: isize = token.parse().ok()?;
     let at = if number < 0 { length.checked_add_signed(number)? } else { number.unsigned_abs() };
     (at < length).then_some(at)
-}
-
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(elements) => 1 + elements.iter().map(depth).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
 }

@@ -9,9 +9,11 @@ mod order;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value};
 
-use super::{PatchError, go_text};
+use super::{Effort, PatchError, go_text};
 use crate::schema::{Field, FieldType, Shape, Type};
 
 const PATCH: &str = "$patch";
@@ -26,7 +28,7 @@ pub fn apply(current: &Value, patch: &Value, schema: &'static Type) -> Result<Va
         return Err(PatchError::Malformed("a strategic merge patch must be an object".into()));
     };
     let mut merged = current.clone();
-    merge_object(&mut merged, patch, Of::Message(schema))?;
+    merge_object(&mut merged, patch, Of::Message(schema), &mut Effort::default())?;
     Ok(Value::Object(merged))
 }
 
@@ -48,7 +50,12 @@ enum Directive {
     Delete,
 }
 
-fn merge_object(current: &mut Map<String, Value>, patch: &Map<String, Value>, of: Of) -> Result<(), PatchError> {
+fn merge_object(
+    current: &mut Map<String, Value>,
+    patch: &Map<String, Value>,
+    of: Of,
+    effort: &mut Effort,
+) -> Result<(), PatchError> {
     match directive(patch)? {
         Directive::Merge => {}
         Directive::Delete => {
@@ -69,10 +76,10 @@ fn merge_object(current: &mut Map<String, Value>, patch: &Map<String, Value>, of
         } else if let Some(field) = directed_field(name, ELEMENT_ORDER, "setElementOrder")? {
             // Beside a list of the same patch, the list's own merge orders it.
             if !patch.contains_key(field) {
-                merge_field(current, field, &Value::Array(Vec::new()), patch, of)?;
+                merge_field(current, field, &Value::Array(Vec::new()), patch, of, effort)?;
             }
         } else if name != RETAIN_KEYS {
-            merge_field(current, name, change, patch, of)?;
+            merge_field(current, name, change, patch, of, effort)?;
         }
     }
     for (field, scalars) in deletions {
@@ -93,6 +100,7 @@ fn merge_field(
     change: &Value,
     patch: &Map<String, Value>,
     of: Of,
+    effort: &mut Effort,
 ) -> Result<(), PatchError> {
     let field = of.field(name);
     let is_new = match (current.get(name), change) {
@@ -116,7 +124,7 @@ fn merge_field(
                 _ => Map::new(),
             };
             let mut merged = before;
-            merge_object(&mut merged, change, of.value(name))?;
+            merge_object(&mut merged, change, of.value(name), effort)?;
             current.insert(name.to_owned(), Value::Object(merged));
         }
         Value::Array(change) => {
@@ -124,7 +132,7 @@ fn merge_field(
             let merges = field.is_some_and(|field| field.shape == Shape::List && field.patch.merge);
             if let Some(field) = field.filter(|_| merges) {
                 if let Some(Value::Array(before)) = current.get_mut(name) {
-                    *before = list::merge(std::mem::take(before), change, order, field)?;
+                    *before = list::merge(std::mem::take(before), change, order, field, effort)?;
                 } else if patch.contains_key(name) {
                     list::check_order(change, order, field)?;
                     current.insert(name.to_owned(), Value::Array(change.iter().filter_map(taken).collect()));
@@ -132,7 +140,7 @@ fn merge_field(
             } else if patch.contains_key(name) {
                 current.insert(name.to_owned(), Value::Array(change.clone()));
             } else if let (Some(field), Some(Value::Array(before))) = (field, current.get_mut(name)) {
-                *before = list::merge(std::mem::take(before), &[], order, field)?;
+                *before = list::merge(std::mem::take(before), &[], order, field, effort)?;
             }
         }
         Value::Bool(_) | Value::Number(_) | Value::String(_) => {
@@ -175,7 +183,8 @@ fn retain_keys(current: &mut Map<String, Value>, patch: &Map<String, Value>) -> 
     let Some(keys) = patch.get(RETAIN_KEYS) else { return Ok(()) };
     let malformed = || PatchError::Invalid("invalid patch format of retainKeys".into());
     let keys = keys.as_array().ok_or_else(malformed)?;
-    let named = |name: &str| keys.iter().any(|key| key.as_str() == Some(name));
+    let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
+    let named = |name: &str| keys.contains(name);
     let foreign = |(name, value): (&String, &Value)| !name.starts_with('$') && !value.is_null() && !named(name);
     if patch.iter().any(foreign) {
         return Err(malformed());

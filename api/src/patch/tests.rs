@@ -1,2 +1,3 @@
+mod effort;
 mod json_patch;
 mod merge;

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 
 mod answers;
+mod arbitrary;
 mod bodies;
 mod certificates;
 mod core_rules;

@@ -6,7 +6,8 @@ use serde_json::{Map, Value};
 
 use super::order::{self, Identity};
 use super::{Directive, Of, PATCH, directive, merge_object};
-use crate::patch::{PatchError, go_text};
+use crate::codec::Extent;
+use crate::patch::{Effort, PatchError, go_text};
 use crate::schema::{Field, FieldType};
 
 /// The list with the patch's elements merged in and both put in order.
@@ -15,6 +16,7 @@ pub(super) fn merge(
     patch: &[Value],
     order: Option<&Value>,
     field: &'static Field,
+    effort: &mut Effort,
 ) -> Result<Vec<Value>, PatchError> {
     let identity = identity(field)?;
     check_types(&current, patch)?;
@@ -26,7 +28,7 @@ pub(super) fn merge(
     let before: Vec<Value> = names.map(|name| name.cloned().unwrap_or_default()).collect();
     let merged = match identity {
         Identity::Itself => merge_scalars(current, patch),
-        Identity::Key(key) => match merge_objects(current, patch, key, field)? {
+        Identity::Key(key) => match merge_objects(current, patch, key, field, effort)? {
             Merged::Elements(elements) => elements,
             // The patch's list stands as it is, in its own order.
             Merged::Whole(elements) => return Ok(elements),
@@ -120,6 +122,7 @@ fn merge_objects(
     patch: &[Value],
     key: &'static str,
     field: &'static Field,
+    effort: &mut Effort,
 ) -> Result<Merged, PatchError> {
     let of = Of::element(field);
     let mut changes = Vec::with_capacity(patch.len());
@@ -149,8 +152,10 @@ fn merge_objects(
     for change in changes {
         let name = value_of(change, key)?;
         let found = places.get(name).and_then(|place| current.get_mut(*place));
+        // A patch may name the same element any number of times.
+        effort.spend(found.as_deref().map_or(0, |element| Extent::of(element).bytes))?;
         if let Some(Value::Object(element)) = found {
-            merge_object(element, change, of)?;
+            merge_object(element, change, of, effort)?;
         } else {
             // A list that is given whole keeps elements of equal keys.
             if !whole {
