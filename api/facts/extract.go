@@ -351,6 +351,9 @@ func emitField(p, at *pkg, f *ast.File, fd *ast.Field, out *[]string, typeFlags 
 	if st, _ := marker(doc, "structType"); st == "atomic" {
 		list = "a"
 	}
+	if kind, _ := marker(doc, "(?:map|struct)Type"); kind == "granular" {
+		list = "g"
+	}
 	patch := tag.Get("patchStrategy")
 	if k := tag.Get("patchMergeKey"); k != "" {
 		patch += ":" + k

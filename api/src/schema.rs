@@ -104,6 +104,8 @@ pub enum ListKind {
     Unset,
     /// As a whole.
     Atomic,
+    /// Field by field, even if its type is atomic elsewhere.
+    Granular,
     Set,
     /// A list whose elements are told apart by these fields.
     Map(&'static [&'static str]),

@@ -40,8 +40,8 @@ pub(crate) fn handle(call: &Call) -> Result<Response<Body>, Status> {
         _ => None,
     };
     let document = document.ok_or_else(Status::unknown_resource)?;
-    // Upstream serves these two without its router.
-    if !matches!(segments.as_slice(), ["apis"] | ["apis", _]) {
+    // Upstream serves these two without its router, but for the group of the aggregator itself.
+    if !matches!(segments.as_slice(), ["apis"] | ["apis", _]) || segments.last() == Some(&"apiregistration.k8s.io") {
         negotiate::check_route(&call.parts.headers, false)?;
     }
     respond::object(StatusCode::OK, Encoding::accepted(accept).ok_or_else(negotiate::not_acceptable)?, &document)

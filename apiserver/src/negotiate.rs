@@ -73,6 +73,11 @@ impl Encoding {
         Self::accepted_as(accept, [""; 3])
     }
 
+    /// That of [`Output::negotiate`].
+    pub(crate) fn of_any_form(accept: Option<&HeaderValue>) -> Option<Self> {
+        alternatives(accept).iter().find_map(Output::of).map(|output| output.encoding)
+    }
+
     /// The best one in which the answer is wanted as this group, version and kind.
     pub(crate) fn accepted_as(accept: Option<&HeaderValue>, target: [&str; 3]) -> Option<Self> {
         alternatives(accept).iter().filter(|wanted| wanted.target() == target).find_map(Self::of)
@@ -177,6 +182,14 @@ pub(crate) fn check_route(headers: &HeaderMap, may_stream: bool) -> Result<(), S
     let message =
         format!("406: Not Acceptable\n\nAvailable representations: {}", produced().collect::<Vec<_>>().join(", "));
     Err(Status::failure(Reason::NotAcceptable, message).with_details(Details::default()))
+}
+
+/// 415 in the words of upstream's router.
+pub(crate) fn check_patch_type(media_type: &str) -> Result<(), Status> {
+    if PATCH_TYPES.contains(&media_type) {
+        return Ok(());
+    }
+    Err(Status::failure(Reason::UnsupportedMediaType, "415: Unsupported Media Type").with_details(Details::default()))
 }
 
 /// 406 if the metadata of one object are wanted of a list, or the other way round.

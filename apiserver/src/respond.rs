@@ -67,7 +67,10 @@ pub fn status(status: &Status) -> Response<Body> {
 /// must not be hidden behind another.
 pub(crate) fn negotiate_status(response: &mut Response<Body>, accept: Option<&HeaderValue>) {
     let Some(status) = response.extensions_mut().remove::<Status>() else { return };
-    let Some(encoding) = Encoding::accepted(accept).filter(|encoding| *encoding != Encoding::Json) else { return };
+    // A success stands in the place of an object, in whatever form that was wanted.
+    let encoding =
+        if response.status().is_success() { Encoding::of_any_form(accept) } else { Encoding::accepted(accept) };
+    let Some(encoding) = encoding.filter(|encoding| *encoding != Encoding::Json) else { return };
     match serde_json::to_value(status).map_err(Status::internal).and_then(|status| encoding.encode(&status)) {
         Ok(body) => {
             *response.body_mut() = Body::full(body);

@@ -59,10 +59,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if at_a_name == (verb == Verb::Create) && matches!(verb, Verb::Create | Verb::Update | Verb::Patch) {
         return Err(not_allowed());
     }
-    if matches!(verb, Verb::Get | Verb::List) {
-        negotiate::check_number(&call.parts.headers, &row.resource, verb == Verb::List)?;
-    }
-    match verb {
+    let response = match verb {
         Verb::Get | Verb::List if row.is("", "componentstatuses") => crate::components::handle(call, &row).await,
         Verb::Get => get::handle(call, &row).await,
         Verb::List => list::handle(call, &row).await,
@@ -76,7 +73,12 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         Verb::Patch => patch::handle(call, &row).await,
         Verb::Delete => delete::handle(call, &row).await,
         Verb::DeleteCollection => delete_collection::handle(call, &row).await,
+    }?;
+    // Afterwards, as upstream: what is not there is 404 in any form.
+    if matches!(verb, Verb::Get | Verb::List) {
+        negotiate::check_number(&call.parts.headers, &row.resource, verb == Verb::List)?;
     }
+    Ok(response)
 }
 
 /// A cluster-scoped resource has no namespace in its path; a namespaced one needs it for everything but list and

@@ -47,6 +47,9 @@ impl Shape {
                 FieldType::Message(of) => Self::Leaf(Leaf::Struct(of.get())),
                 _ => Self::of_element(field),
             },
+            schema::Shape::One if field.list == ListKind::Granular => {
+                field.message().map_or_else(|| Self::of_element(field), Self::Message)
+            }
             schema::Shape::One => Self::of_element(field),
             schema::Shape::Map if field.list == ListKind::Atomic => Self::Leaf(Leaf::Many(field)),
             schema::Shape::Map => Self::Map(field),
@@ -116,7 +119,7 @@ fn is_associative(field: &Field) -> bool {
     match field.list {
         ListKind::Set | ListKind::Map(_) => true,
         ListKind::Atomic => false,
-        ListKind::Unset => field.patch.merge,
+        ListKind::Unset | ListKind::Granular => field.patch.merge,
     }
 }
 

@@ -163,6 +163,7 @@ fn list_kind(text: &'static str) -> ListKind {
     match text {
         "" => ListKind::Unset,
         "s" => ListKind::Set,
+        "g" => ListKind::Granular,
         "a" => ListKind::Atomic,
         keys => {
             let keys: Vec<&'static str> = keys.trim_start_matches("m:").split(',').collect();

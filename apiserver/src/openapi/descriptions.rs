@@ -102,7 +102,7 @@ static TYPES: LazyLock<BTreeMap<String, Register>> = LazyLock::new(|| {
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroupList,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIVersions,
-        k8s_openapi::apimachinery::pkg::runtime::RawExtension,
+        k8s_openapi::apimachinery::pkg::apis::meta::v1::WatchEvent<()>,
         k8s_openapi::apimachinery::pkg::version::Info,
         k8s_openapi::api::certificates::v1::ClusterTrustBundle,
         k8s_openapi::api::certificates::v1::PodCertificateRequest,

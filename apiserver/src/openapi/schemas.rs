@@ -15,7 +15,7 @@ const KINDS: &str = "x-kubernetes-group-version-kind";
 
 /// What the routes refer to, and what that refers to.
 pub(super) fn of(dialect: Dialect, routes: &[Route], rows: &[&Row]) -> Map<String, Value> {
-    let mut schemas = Schemas { dialect, made: Map::new() };
+    let mut schemas = Schemas { dialect, rows, made: Map::new() };
     for name in routes.iter().flat_map(|route| route.body.iter().chain(&route.answer)) {
         match schema::named(name) {
             Some(of) => schemas.message(of),
@@ -50,12 +50,13 @@ pub(super) fn kind_mark(kind: &Gvk) -> Value {
     json!({"group": kind.group, "version": kind.version, "kind": kind.kind})
 }
 
-struct Schemas {
+struct Schemas<'a> {
+    rows: &'a [&'a Row],
     dialect: Dialect,
     made: Map<String, Value>,
 }
 
-impl Schemas {
+impl Schemas<'_> {
     /// Returns a reference to it.
     fn define(&mut self, name: &str, schema: Value) -> Value {
         self.made.insert(name.to_owned(), schema);
@@ -78,7 +79,14 @@ impl Schemas {
             schema["properties"]["kind"] = json!({"type": "string"});
         }
         if of.has_type_meta || of.short_name() == "WatchEvent" {
-            schema[KINDS] = kinds(of).iter().map(kind_mark).collect();
+            let mut kinds = kinds(of);
+            // Of the kinds that every version has, a document of v3 names its own and the core group's.
+            if self.dialect == Dialect::V3 && of.name.starts_with(META) {
+                kinds.retain(|kind| {
+                    kind.group.is_empty() || self.rows.iter().any(|row| row.api_version == kind.api_version())
+                });
+            }
+            schema[KINDS] = kinds.iter().map(kind_mark).collect();
         }
         if of.atomic {
             schema["x-kubernetes-map-type"] = "atomic".into();
@@ -174,10 +182,12 @@ fn default(field: &Field) -> Option<Value> {
 }
 
 fn mark_merging(field: &Field, property: &mut Value) {
-    let word = if field.shape == Shape::List { "x-kubernetes-list-type" } else { "x-kubernetes-map-type" };
+    let is_list = field.shape == Shape::List || (field.shape, field.of) == (Shape::One, FieldType::Bytes);
+    let word = if is_list { "x-kubernetes-list-type" } else { "x-kubernetes-map-type" };
     match field.list {
         ListKind::Unset => {}
         ListKind::Atomic => property[word] = "atomic".into(),
+        ListKind::Granular => property[word] = "granular".into(),
         ListKind::Set => property[word] = "set".into(),
         ListKind::Map(keys) => (property[word], property["x-kubernetes-list-map-keys"]) = ("map".into(), json!(keys)),
     }

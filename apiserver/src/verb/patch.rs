@@ -21,7 +21,7 @@ use super::write::{Create, Part, Writer};
 use crate::body::Body;
 use crate::call::Call;
 use crate::decode;
-use crate::negotiate::{JSON_PATCH, PATCH_TYPES, STRATEGIC_PATCH};
+use crate::negotiate::{self, JSON_PATCH, PATCH_TYPES, STRATEGIC_PATCH};
 use crate::present::{to_served, to_stored};
 use crate::registry::Row;
 
@@ -104,6 +104,7 @@ impl Patch {
         validation: FieldValidation,
     ) -> Result<Self, Status> {
         let media = patch_media(call);
+        negotiate::check_patch_type(&media)?;
         let mut accepted = PATCH_TYPES.to_vec();
         accepted.retain(|name| schema.is_some() || *name != STRATEGIC_PATCH);
         if !accepted.contains(&media.as_str()) {

@@ -9,6 +9,7 @@ mod certificates;
 mod core_rules;
 mod delete;
 mod early;
+mod encodings;
 mod examples;
 mod fairness;
 mod fence;

@@ -10,6 +10,14 @@ use crate::encodings::seen;
 use crate::pair::{CBOR, JSON, PROTOBUF, Pair, Side, YAML, each, header, none};
 
 const AGGREGATED: &str = ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+/// Upstream still stores these in a beta version and we in v1, which is what `storageVersionHash` tells.
+const STORED_AS_BETA: [&str; 5] = [
+    "clustertrustbundles",
+    "customresourcedefinitions",
+    "devicetaintrules",
+    "podcertificaterequests",
+    "storageversionmigrations",
+];
 
 /// `api/v1`, `apis/apps`, `version` and so on.
 fn sections(side: &Side) -> Result<Vec<String>> {
@@ -31,7 +39,13 @@ pub(crate) fn discovery(pair: &Pair) -> Result<()> {
         for accept in [JSON, YAML, PROTOBUF, CBOR, "text/html"].map(|media_type| format!("{media_type}{form}")) {
             found.extend(pair.compare(&format!("/{path} as {accept}"), |side| {
                 let answer = side.get(&format!("/{path}"), &accept)?;
-                Ok(json!([seen(&answer), header(&answer, "etag"), header(&answer, "cache-control")]))
+                let mut body = seen(&answer);
+                each(&mut body, &|resource| {
+                    if STORED_AS_BETA.iter().any(|name| resource["name"] == *name) {
+                        resource["storageVersionHash"] = resource["storageVersionHash"].is_string().into();
+                    }
+                });
+                Ok(json!([body, header(&answer, "etag"), header(&answer, "cache-control")]))
             })?);
         }
     }

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use quorate_api::codec::{FieldValidation, canonicalize, cbor, json, protobuf, yaml};
+use quorate_api::name::Gvk;
 use quorate_api::schema;
 use quorate_tests::tools;
 use serde_json::Value;
@@ -42,12 +43,13 @@ fn check(path: &Path) -> Result<Vec<String>> {
     let read = |extension| std::fs::read(path.with_extension(extension));
     let (json_bytes, yaml_bytes, pb_bytes) = (read("json")?, read("yaml")?, read("pb")?);
     let object: Value = serde_json::from_slice(&json_bytes)?;
-    let (gvk, mut from_pb) = protobuf::decode(&pb_bytes, None)?;
-    // A watch event names its kind in the envelope alone.
+    let (mut gvk, mut from_pb) = protobuf::decode(&pb_bytes, Some(&Gvk::new("", "v1", "WatchEvent")))?;
+    let (of, strict) = (schema::for_gvk(&gvk).context("no schema")?, FieldValidation::Strict);
+    // A watch event alone does not name its kind.
     if object["kind"].is_null() {
         (from_pb["apiVersion"], from_pb["kind"]) = (Value::Null, Value::Null);
+        gvk = Gvk::new("", "", "");
     }
-    let (of, strict) = (schema::for_gvk(&gvk).context("no schema")?, FieldValidation::Strict);
     let mut found = Vec::new();
     for (form, mut value) in [
         ("JSON", json::decode(&json_bytes, Some(of), strict)?.value),

@@ -227,3 +227,11 @@ fn managers_of_other_versions_are_judged_in_theirs_and_end_with_them() {
     let shape = story.kind;
     assert!(super::Versions::shape(&shape, "autoscaling/v2").is_none());
 }
+
+#[test]
+fn a_granular_field_of_an_atomic_type_is_shared() {
+    let mut story = Story::of("PersistentVolume", &["v1"]);
+    story.apply("user", json!({"spec": {"claimRef": {"name": "a"}}})).unwrap();
+    story.apply("binder", json!({"spec": {"claimRef": {"uid": "1"}}})).unwrap();
+    assert_eq!(story.content(), json!({"spec": {"claimRef": {"name": "a", "uid": "1"}}}));
+}
