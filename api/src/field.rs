@@ -1,10 +1,15 @@
 //! Where in an object something is wrong, and what: [`FieldPath`] and [`FieldError`].
 
+mod bounded;
 mod error;
 
+pub use bounded::{BoundedErrors, MAX_ERROR_BYTES};
 pub use error::{FieldError, FieldErrorKind, aggregate};
 
 use std::fmt;
+
+/// A longer key is cut, for it is copied into the path of everything below it.
+const MAX_KEY_BYTES: usize = 4096;
 
 /// A path to a field as messages show it: `spec.containers[0].env[name]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -30,7 +35,7 @@ impl FieldPath {
     }
 
     pub fn key(&self, key: &str) -> Self {
-        Self([&self.0, "[", key, "]"].concat())
+        Self([&self.0, "[", &key[..key.floor_char_boundary(MAX_KEY_BYTES)], "]"].concat())
     }
 
     pub fn as_str(&self) -> &str {

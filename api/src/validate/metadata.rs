@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::names::{NameCheck, label_key, label_value, name_is_dns_label, name_is_path_segment};
 use super::options::field_manager;
 use super::{immutable, invalid_each, non_negative};
-use crate::field::{FieldError, FieldPath};
+use crate::field::{BoundedErrors, FieldError, FieldPath};
 use crate::name::Gvk;
 use crate::object::{Object, OwnerReference, StringMap};
 use crate::quote::quote;
@@ -99,16 +99,16 @@ fn time(time: Option<crate::time::Time>) -> Value {
 }
 
 pub fn labels(labels: StringMap<'_>, path: &FieldPath) -> Vec<FieldError> {
-    let mut errors = Vec::new();
+    let mut errors = BoundedErrors::default();
     for (key, value) in labels.iter() {
         errors.extend(invalid_each(path, key, label_key(key)));
         errors.extend(invalid_each(path, value, label_value(value)));
     }
-    errors
+    errors.into_vec()
 }
 
 pub fn annotations(annotations: StringMap<'_>, path: &FieldPath) -> Vec<FieldError> {
-    let mut errors = Vec::new();
+    let mut errors = BoundedErrors::default();
     let mut size = 0;
     for (key, value) in annotations.iter() {
         size += key.len() + value.len();
@@ -116,13 +116,13 @@ pub fn annotations(annotations: StringMap<'_>, path: &FieldPath) -> Vec<FieldErr
         errors.extend(invalid_each(path, key, label_key(&key.to_lowercase())));
     }
     if size > ANNOTATIONS_MAX_BYTES {
-        errors.push(FieldError::too_long(path, ANNOTATIONS_MAX_BYTES));
+        errors.push_with(|| FieldError::too_long(path, ANNOTATIONS_MAX_BYTES));
     }
-    errors
+    errors.into_vec()
 }
 
 pub fn owner_references(owners: &[OwnerReference], path: &FieldPath) -> Vec<FieldError> {
-    let mut errors = Vec::new();
+    let mut errors = BoundedErrors::default();
     let mut controller: Option<String> = None;
     for (index, owner) in owners.iter().enumerate() {
         errors.extend(owner_reference(owner, &path.index(index)));
@@ -131,15 +131,17 @@ pub fn owner_references(owners: &[OwnerReference], path: &FieldPath) -> Vec<Fiel
         }
         let name = format!("{}/{}", owner.kind, owner.name);
         if let Some(first) = &controller {
-            let message = format!(
-                "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {name}"
-            );
-            errors.push(FieldError::invalid(path, Value::Null, message).showing(in_field_order(owners)));
+            let message = || {
+                format!(
+                    "Only one reference can have Controller set to true. Found \"true\" in references for {first} and {name}"
+                )
+            };
+            errors.push_with(|| FieldError::invalid(path, Value::Null, message()).showing(in_field_order(owners)));
         } else {
             controller = Some(name);
         }
     }
-    errors
+    errors.into_vec()
 }
 
 fn owner_reference(owner: &OwnerReference, path: &FieldPath) -> Vec<FieldError> {
@@ -166,7 +168,7 @@ fn owner_reference(owner: &OwnerReference, path: &FieldPath) -> Vec<FieldError> 
 }
 
 pub fn finalizers(finalizers: &[&str], path: &FieldPath) -> Vec<FieldError> {
-    let mut errors: Vec<FieldError> = finalizers.iter().flat_map(|name| finalizer_name(name, path)).collect();
+    let mut errors = BoundedErrors::of(finalizers.iter().flat_map(|name| finalizer_name(name, path)));
     if finalizers.contains(&FINALIZER_ORPHAN) && finalizers.contains(&FINALIZER_FOREGROUND) {
         let message = format!("finalizer {FINALIZER_ORPHAN} and {FINALIZER_FOREGROUND} cannot be both set");
         errors.push(FieldError::invalid(path, finalizers, message));
@@ -201,7 +203,7 @@ pub fn unqualified_finalizers(object: &Object) -> Vec<FieldError> {
         (!name.contains('/') && !STANDARD.contains(&name))
             .then(|| FieldError::invalid(&path.index(index), name, message))
     };
-    object.finalizers().into_iter().enumerate().filter_map(unqualified).collect()
+    BoundedErrors::of(object.finalizers().into_iter().enumerate().filter_map(unqualified))
 }
 
 fn no_new_finalizers(new: &Object, old: &Object, path: &FieldPath) -> Option<FieldError> {
@@ -220,12 +222,8 @@ fn no_new_finalizers(new: &Object, old: &Object, path: &FieldPath) -> Option<Fie
 
 pub fn managed_fields(object: &Object, path: &FieldPath) -> Vec<FieldError> {
     let entries = object.metadata().and_then(|metadata| metadata.get("managedFields")).and_then(Value::as_array);
-    entries
-        .into_iter()
-        .flatten()
-        .enumerate()
-        .flat_map(|(index, entry)| managed_entry(entry, &path.index(index)))
-        .collect()
+    let entries = entries.into_iter().flatten().enumerate();
+    BoundedErrors::of(entries.flat_map(|(index, entry)| managed_entry(entry, &path.index(index))))
 }
 
 fn managed_entry(entry: &Value, path: &FieldPath) -> Vec<FieldError> {

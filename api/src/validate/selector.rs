@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::invalid_each;
 use super::metadata::labels;
 use super::names::{label_key, label_value};
-use crate::field::{FieldError, FieldPath};
+use crate::field::{BoundedErrors, FieldError, FieldPath};
 use crate::object::StringMap;
 
 /// Everything wrong with a selector; an absent one passes.
@@ -13,9 +13,9 @@ pub fn label_selector(selector: Option<&Value>, path: &FieldPath) -> Vec<FieldEr
     let Some(selector) = selector.filter(|value| !value.is_null()) else { return Vec::new() };
     let mut errors = labels(StringMap::new(selector.get("matchLabels")), &path.child("matchLabels"));
     let expressions = selector.get("matchExpressions").and_then(Value::as_array).into_iter().flatten();
-    for (index, expression) in expressions.enumerate() {
-        errors.extend(requirement(expression, &path.child("matchExpressions").index(index)));
-    }
+    let at = path.child("matchExpressions");
+    errors
+        .extend(BoundedErrors::of(expressions.enumerate().flat_map(|(index, one)| requirement(one, &at.index(index)))));
     errors
 }
 
@@ -40,9 +40,9 @@ fn requirement(expression: &Value, path: &FieldPath) -> Vec<FieldError> {
         other => errors.push(FieldError::invalid(&path.child("operator"), other, "not a valid selector operator")),
     }
     errors.extend(invalid_each(&path.child("key"), text("key"), label_key(text("key"))));
-    for (index, value) in values.iter().enumerate() {
+    errors.extend(BoundedErrors::of(values.iter().enumerate().flat_map(|(index, value)| {
         let value = value.as_str().unwrap_or_default();
-        errors.extend(invalid_each(&values_at.index(index), value, label_value(value)));
-    }
+        invalid_each(&values_at.index(index), value, label_value(value))
+    })));
     errors
 }

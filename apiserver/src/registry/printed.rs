@@ -56,11 +56,13 @@ fn same_fields(of: &Type, one: &Value, other: &Value) -> bool {
 
 impl Errors {
     pub(crate) fn invalid_as(&mut self, at: &At<'_>, of: &str, detail: impl AsRef<str>) {
-        self.push(FieldError::invalid(at.path(), Value::Null, detail.as_ref()).showing(printed(of, at.value())));
+        self.push_with(|| {
+            FieldError::invalid(at.path(), Value::Null, detail.as_ref()).showing(printed(of, at.value()))
+        });
     }
 
     pub(crate) fn duplicate_as(&mut self, at: &At<'_>, of: &str) {
-        self.push(FieldError::duplicate(at.path(), Value::Null).showing(printed(of, at.value())));
+        self.push_with(|| FieldError::duplicate(at.path(), Value::Null).showing(printed(of, at.value())));
     }
 
     pub(crate) fn immutable_as(&mut self, new: &At<'_>, old: &At<'_>, of: &str) {

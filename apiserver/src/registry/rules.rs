@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_api::field::{FieldError, FieldPath};
+use quorate_api::field::{BoundedErrors, FieldError, FieldPath};
 use quorate_api::object::Object;
 use serde_json::Value;
 
@@ -140,24 +140,29 @@ impl<'a> At<'a> {
 /// What is wrong with a document, in the order the rules found it.
 #[derive(Debug, Default)]
 pub(crate) struct Errors {
-    found: Vec<FieldError>,
+    found: BoundedErrors,
 }
 
 impl Errors {
     pub(crate) fn into_vec(self) -> Vec<FieldError> {
-        self.found
+        self.found.into_vec()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.found.is_empty()
+        self.found.as_slice().is_empty()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.found.len()
+        self.found.as_slice().len()
     }
 
     pub(crate) fn push(&mut self, error: FieldError) {
-        self.found.push(error);
+        self.push_with(|| error);
+    }
+
+    /// For an error that may show much: it is not made once there are too many.
+    pub(crate) fn push_with(&mut self, make: impl FnOnce() -> FieldError) {
+        self.found.push_with(make);
     }
 
     pub(crate) fn extend(&mut self, errors: impl IntoIterator<Item = FieldError>) {
@@ -169,7 +174,7 @@ impl Errors {
     }
 
     pub(crate) fn invalid(&mut self, at: &At<'_>, detail: impl AsRef<str>) {
-        self.invalid_value(at, at.shown(), detail);
+        self.push_with(|| FieldError::invalid(&at.path, at.shown(), detail.as_ref()));
     }
 
     pub(crate) fn invalid_value(&mut self, at: &At<'_>, value: impl Into<Value>, detail: impl AsRef<str>) {
@@ -203,11 +208,16 @@ impl Errors {
 
     /// A name that should have been among `known`.
     pub(crate) fn unknown_name(&mut self, at: &At<'_>, name: &str, detail: &str, known: &BTreeSet<&str>) {
-        let mut error = FieldError::not_found(&at.path, name);
-        let list: Vec<&str> = known.iter().copied().collect();
-        error.detail =
-            if list.is_empty() { format!("{detail} which is empty") } else { format!("{detail}: {}", list.join(", ")) };
-        self.push(error);
+        self.push_with(|| {
+            let mut error = FieldError::not_found(&at.path, name);
+            let list: Vec<&str> = known.iter().copied().collect();
+            error.detail = if list.is_empty() {
+                format!("{detail} which is empty")
+            } else {
+                format!("{detail}: {}", list.join(", "))
+            };
+            error
+        });
     }
 
     pub(crate) fn not_found(&mut self, at: &At<'_>) {
@@ -215,7 +225,7 @@ impl Errors {
     }
 
     pub(crate) fn not_supported(&mut self, at: &At<'_>, supported: &[&str]) {
-        self.push(FieldError::not_supported(&at.path, at.shown_text(), supported));
+        self.push_with(|| FieldError::not_supported(&at.path, at.shown_text(), supported));
     }
 
     pub(crate) fn too_long(&mut self, at: &At<'_>, max: usize) {
@@ -271,7 +281,7 @@ impl Errors {
     pub(crate) fn of(object: &Object, rule: impl FnOnce(&Object, &mut Self)) -> Vec<FieldError> {
         let mut errors = Self::default();
         rule(object, &mut errors);
-        errors.found
+        errors.found.into_vec()
     }
 
     pub(crate) fn not_negative(&mut self, at: &At<'_>) {

@@ -98,3 +98,14 @@ fn every_object_has_a_cell_for_each_column() {
         }
     }
 }
+
+/// Each second controller shows all references: 400 MB here, and 100 GB for the largest body.
+#[tokio::test(start_paused = true)]
+async fn a_refusal_does_not_grow_with_the_square_of_its_object() {
+    let owner =
+        |uid: u32| json!({"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": uid.to_string(), "controller": true});
+    let object = json!({"metadata": {"name": "a", "ownerReferences": (0..2_000).map(owner).collect::<Value>()}});
+    let answer = World::new().await.post(crate::world::CONFIG_MAPS, &object).await.expect(422);
+    assert!(answer.body.len() < 8 << 20, "{} bytes", answer.body.len());
+    assert!(answer.message().ends_with("too many errors to list them all]"));
+}

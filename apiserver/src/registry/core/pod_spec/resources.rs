@@ -179,7 +179,9 @@ pub(super) fn claim_names(claims: &At<'_>, known: &BTreeSet<&str>, errors: &mut 
             errors.invalid_each(&request, names::dns1123_label(request.text()));
         }
         let whole_taken = taken.contains(name);
-        let part_taken = request.is_empty() && taken.iter().any(|other| other.starts_with(&format!("{name}/")));
+        let parts = format!("{name}/");
+        let part_taken =
+            request.is_empty() && taken.range(parts.clone()..).next().is_some_and(|other| other.starts_with(&parts));
         if whole_taken || part_taken {
             errors.duplicate_value(&claim, name);
         } else if !taken.insert(key.clone()) {
