@@ -41,7 +41,8 @@
 //!
 //! Bounds: [`MAX_TRANSACTION_BYTES`], [`MAX_TRANSACTION_PARTS`], [`MAX_PAGE_BYTES`]; entries in flight and their bytes in `propose`,
 //! waiting reads in `read_index` and `pool`, the ring and the queues in `watch`, remembered requests in `apply::dedup`, links for
-//! comparisons in `chain`; what a backup holds at once in `backup::save`, `segment` and `upkeep::checkpoints`.
+//! comparisons in `chain`; interrupted checkpoints in `peer::checkpoint`;
+//! what a backup holds at once in `backup::save`, `segment` and `upkeep::checkpoints`.
 
 mod admission;
 mod apply;

@@ -115,7 +115,7 @@ impl Metrics {
                     &[TO],
                 )),
                 send_failures: made.counters("etcd_network_peer_sent_failures_total", "Messages not answered.", TO),
-                sent_bytes: made.counters("etcd_network_peer_sent_bytes_total", "Log sent to a member.", TO),
+                sent_bytes: made.counters("etcd_network_peer_sent_bytes_total", "Log and checkpoints sent.", TO),
                 received_bytes: made.counters("etcd_network_peer_received_bytes_total", "Log had from a leader.", FROM),
                 checkpoints: made.counters("etcd_network_snapshot_receive_success", "Checkpoints installed.", FROM),
             },

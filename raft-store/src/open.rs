@@ -197,6 +197,7 @@ impl Opening {
             place: self.disks.place(),
             admission: admission.clone(),
             peers: metrics.peers.clone(),
+            env: self.env.clone(),
         };
         let raft = self.start_raft(connector, log.clone(), machine.clone()).await?;
         machine.started();

@@ -17,6 +17,7 @@ use crate::error::OpenError;
 use crate::log;
 use crate::machine::load_applied;
 use crate::peer::checkpoint::Place;
+use crate::peer::checkpoint::arrival::Arrivals;
 use crate::peer::link::{Failure, Link, Purpose};
 use crate::peer::proto;
 use crate::raft::{LogId, SnapshotMeta};
@@ -83,7 +84,7 @@ impl Rebuilding {
             return Err(there("it is further behind than this member's log"));
         }
         let pieces = pieces.map(|piece| piece.map_err(|failure| tonic::Status::unavailable(failure.to_string())));
-        let received = self.place.receive(&first, pieces.boxed()).await;
+        let received = Arrivals::default().receive(&self.place, &first, pieces.boxed()).await;
         let received = received.map_err(|status| there(status.message()))?;
         self.install(received, meta.last_log_id).await.map_err(Untaken::Here)
     }

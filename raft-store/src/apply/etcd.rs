@@ -138,7 +138,7 @@ impl<'a, 'b> Execution<'a, 'b> {
         }
     }
 
-    pub(crate) fn head(&self) -> Revision {
+    fn head(&self) -> Revision {
         self.numbers.head()
     }
 

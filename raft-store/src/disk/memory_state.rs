@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -52,6 +53,11 @@ impl SimulatedDisk {
         self.log.set_slow(most, random);
     }
 
+    /// How many checkpoints were made for other members.
+    pub fn checkpoints_made(&self) -> u64 {
+        self.state.checkpoints.load(Ordering::Relaxed)
+    }
+
     /// Refuse writes of the log for want of space, or stop refusing.
     pub fn set_full(&self, full: bool) {
         self.log.set_full(full);
@@ -70,6 +76,7 @@ pub(crate) struct MemoryState {
     flushed: Mutex<Families>,
     /// The checkpoint that this is, if it is one.
     files: Option<Files>,
+    checkpoints: AtomicU64,
 }
 
 impl MemoryState {
@@ -184,6 +191,7 @@ impl StateDisk for MemoryState {
     }
 
     fn checkpoint(&self) -> Result<Checkpoint, DiskError> {
+        self.checkpoints.fetch_add(1, Ordering::Relaxed);
         Ok(Checkpoint::Memory(Arc::new(Mutex::new(files_of(&self.live.read())))))
     }
 

@@ -44,14 +44,26 @@ impl Etcd {
         let Some(token) = token.and_then(|token| token.to_str().ok()).filter(|token| !token.is_empty()) else {
             return Ok(self.1.as_deref().unwrap_or_default().to_owned());
         };
+        if let Some(user) = self.user_of(token).await? {
+            return Ok(user);
+        }
+        // It may come from a member that is ahead of this one.
+        self.catch_up().await?;
+        Ok(self.user_of(token).await?.ok_or(status::INVALID_AUTH_TOKEN)?)
+    }
+
+    /// Whose a token is, if it is good by what this member has applied.
+    async fn user_of(&self, token: &str) -> Result<Option<String>, Status> {
         let secret = self.read_state(|view| Ok(Ok(access::state(view)?.secret))).await?;
-        let bearer = self.0.tokens.read(&secret, token).ok_or(status::INVALID_AUTH_TOKEN)?;
+        let Some(bearer) = self.0.tokens.read(&secret, token) else { return Ok(None) };
         let name = bearer.user.clone();
         let user = self.read_state(move |view| Ok(Ok(access::user(view, &name)?))).await?;
-        match user {
-            Some(user) if user.since == bearer.since => Ok(bearer.user),
-            Some(_) | None => Err(status::INVALID_AUTH_TOKEN.into()),
-        }
+        Ok(user.is_some_and(|user| user.since == bearer.since).then_some(bearer.user))
+    }
+
+    /// Reads of users and roles are linearizable, as in etcd.
+    async fn catch_up(&self) -> Result<(), Status> {
+        self.store().confirm(Consistency::Linearizable).await.map(drop).map_err(status::of_read)
     }
 
     async fn read_state<T: Send + 'static>(
@@ -119,7 +131,7 @@ impl Etcd {
     }
 
     async fn token_for(&self, name: String, given: String) -> Result<String, Status> {
-        self.store().confirm(Consistency::Linearizable).await.map_err(status::of_read)?;
+        self.catch_up().await?;
         let asked = name.clone();
         let (state, user) =
             self.read_state(move |view| Ok(Ok((access::state(view)?, access::user(view, &asked)?)))).await?;
@@ -141,6 +153,7 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
+        self.catch_up().await?;
         self.anybody(request.metadata()).await?;
         let state = self.read_state(|view| Ok(Ok(access::state(view)?))).await?;
         let header = self.header(self.head());
@@ -197,6 +210,7 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthUserGetRequest>,
     ) -> Result<Response<pb::AuthUserGetResponse>, Status> {
+        self.catch_up().await?;
         let name = request.get_ref().name.clone();
         let asker = self.asker(request.metadata()).await?;
         let user = self.read_state(move |view| {
@@ -216,6 +230,7 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
+        self.catch_up().await?;
         self.admin(request.metadata()).await?;
         let users = self.read_state(|view| Ok(Ok(access::users(view)?))).await?;
         let users = users.into_iter().map(|(name, _)| name).collect();
@@ -277,6 +292,7 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthRoleGetRequest>,
     ) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
+        self.catch_up().await?;
         let name = request.get_ref().role.clone();
         let asker = self.asker(request.metadata()).await?;
         let role = self.read_state(move |view| {
@@ -296,6 +312,7 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
+        self.catch_up().await?;
         self.admin(request.metadata()).await?;
         let roles = self.read_state(|view| Ok(Ok(access::roles(view)?))).await?;
         let roles = roles.into_iter().map(|(name, _)| name).collect();

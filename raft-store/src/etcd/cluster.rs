@@ -1,5 +1,6 @@
 //! Who the members are, and their changes.
 
+use tonic::codegen::http::uri::Authority;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
@@ -56,7 +57,7 @@ impl Etcd {
         let address = url.strip_prefix(self.peer_scheme()).and_then(|rest| rest.strip_prefix("://"));
         let is_address = |address: &&str| {
             let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-            port.is_some_and(|port| port.parse::<u16>().is_ok()) && !address.contains('/')
+            port.is_some_and(|port| port.parse::<u16>().is_ok()) && address.parse::<Authority>().is_ok()
         };
         address.filter(is_address).map(str::to_owned).ok_or_else(|| status::MEMBER_BAD_URLS.into())
     }

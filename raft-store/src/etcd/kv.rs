@@ -81,13 +81,14 @@ impl Etcd {
             let mut overlay = Overlay::new(view);
             let mut execution = Execution::new(&scalars, &mut overlay);
             match execution.txn(&request, &rights) {
-                Ok(response) => Ok(Ok((signed(execution.head().0), response))),
+                Ok(response) => Ok(Ok((Revision(scalars.revision), response))),
                 Err(Failure::Refused(refusal)) => Ok(Err(refusal)),
                 Err(Failure::Disk(error)) => Err(error.into()),
             }
         });
-        let (revision, response) = read.await.map_err(status::of_read)?.map_err(status::of_refusal)?;
-        Ok(self.headed(revision, response))
+        let (seen, response) = read.await.map_err(status::of_read)?.map_err(status::of_refusal)?;
+        self.store().settled(seen).await.map_err(status::of_read)?;
+        Ok(self.headed(signed(seen.0).max(1), response))
     }
 
     /// Once this member's disk has no more of the history that has been let go.

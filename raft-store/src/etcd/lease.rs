@@ -18,6 +18,7 @@ use super::proto::quorate::etcd::v1::reply::Reply;
 use super::{Etcd, records, status};
 use crate::disk::View;
 use crate::model::Consistency;
+use crate::peer::proto::LeaseResponse;
 
 /// A shorter time is raised to this, and to what leaves room for an election.
 const MIN_TTL_SECONDS: i64 = 2;
@@ -58,15 +59,21 @@ impl Etcd {
         i64::try_from(drawn).unwrap_or(i64::MAX).max(1)
     }
 
+    /// A member that knows that it is cut off says so at once, so that the client tries another.
+    async fn ask_leader(&self, id: i64, renew: bool) -> Result<LeaseResponse, Status> {
+        self.store().expect_quorum().map_err(|_who_is_missed| status::NO_LEADER)?;
+        Ok(self.store().0.lessor.ask(id, renew).await.ok_or(status::NO_LEADER)?)
+    }
+
     async fn keep_alive(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
-        let answer = self.store().0.lessor.ask(id, true).await.ok_or(status::NO_LEADER)?;
+        let answer = self.ask_leader(id, true).await?;
         let ttl = if answer.found { answer.granted_seconds } else { 0 };
         Ok(LeaseKeepAliveResponse { header: self.header(self.head()), id, ttl })
     }
 
     async fn time_to_live(&self, request: LeaseTimeToLiveRequest) -> Result<LeaseTimeToLiveResponse, Status> {
         let LeaseTimeToLiveRequest { id, keys } = request;
-        let answer = self.store().0.lessor.ask(id, false).await.ok_or(status::NO_LEADER)?;
+        let answer = self.ask_leader(id, false).await?;
         let mut response = LeaseTimeToLiveResponse {
             header: self.header(self.head()),
             id,

@@ -29,6 +29,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const REVOKE_AT_ONCE: usize = 500;
 /// A renewal that is not confirmed by then has failed.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(5);
+/// Between two tries to reach a leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// See the module.
 pub(crate) struct Lessor {
@@ -80,8 +82,28 @@ impl Lessor {
         Arc::new(Self { leader, read_indexer, machine, reader, clock, times: Mutex::default() })
     }
 
-    /// Renew a lease, or look at it, wherever the leader is. `None` if none could be asked.
+    /// Renew a lease, or look at it, wherever the leader is; an election is waited for. `None` if no leader answered in time.
     pub(crate) async fn ask(&self, id: i64, renew: bool) -> Option<LeaseResponse> {
+        let asking = async {
+            loop {
+                let mut changes = self.leader.subscribe();
+                let before = changes.borrow_and_update().leader;
+                let answer = tokio::select! {
+                    biased;
+                    answer = self.ask_once(id, renew) => answer,
+                    // The next leader counts already: the lease would run out while a silent one is waited for.
+                    _changed = changes.wait_for(|now| now.leader != before) => None,
+                };
+                match answer {
+                    Some(answer) => return answer,
+                    None => self.clock.sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        self.clock.timeout(CONFIRM_LIMIT, asking).await.ok()
+    }
+
+    async fn ask_once(&self, id: i64, renew: bool) -> Option<LeaseResponse> {
         if self.leader.is_self() {
             return Some(self.answer(id, renew).await).filter(|answer| answer.leader);
         }

@@ -75,9 +75,12 @@ pub(crate) fn collect(
     Ok(RangeResponse { header, kvs, more, count: signed(count) })
 }
 
-/// The revision was judged before, so what is left is the disk.
+/// The revision was judged before, so what is left is the disk. One that fails to read is not damaged: damage fences a member.
 fn disk_error(error: ReadError) -> DiskError {
-    DiskError::Corrupt(format!("a range that was checked: {error}"))
+    match error {
+        ReadError::Disk(detail) => DiskError::Io(detail),
+        error => DiskError::Corrupt(format!("a range that was checked: {error}")),
+    }
 }
 
 fn is_filtered(request: &RangeRequest) -> bool {
@@ -110,4 +113,31 @@ fn sort(request: &RangeRequest, kvs: &mut [KeyValue]) {
         };
         if descends { order.reverse() } else { order }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::disk::{Cursor, Family};
+
+    struct Failing(DiskError);
+
+    impl View for Failing {
+        fn get(&self, _family: Family, _key: &[u8]) -> Result<Option<Bytes>, DiskError> {
+            Err(self.0.clone())
+        }
+
+        fn cursor<'a>(&'a self, _family: Family, _from: &[u8], _to: &[u8]) -> Result<Box<dyn Cursor + 'a>, DiskError> {
+            Err(self.0.clone())
+        }
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_opened_is_no_damage() {
+        let error = DiskError::Io("Too many open files".to_owned());
+        let request = RangeRequest { key: "a".into(), range_end: "z".into(), ..RangeRequest::default() };
+        assert_eq!(collect(&Failing(error.clone()), &Scalars::default(), &request, 1), Err(error));
+    }
 }

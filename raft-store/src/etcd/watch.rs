@@ -77,6 +77,8 @@ impl Stream {
         let mut asks = true;
         // How far all watches have been served, while the client is being told.
         let mut telling = None;
+        // Requests must not put it off: an API server asks for progress ten times a second.
+        let mut look_at = clock.now() + LOOK_FOR_LEADER;
         loop {
             let request = tokio::select! {
                 request = requests.next(), if asks => request,
@@ -85,7 +87,8 @@ impl Stream {
                     telling = None;
                     continue;
                 }
-                () = clock.sleep(LOOK_FOR_LEADER), if requires_leader => {
+                () = clock.sleep_until(look_at), if requires_leader => {
+                    look_at = clock.now() + LOOK_FOR_LEADER;
                     if self.etcd.store().expect_quorum().is_err() {
                         self.end(status::NO_LEADER.into()).await;
                         return;

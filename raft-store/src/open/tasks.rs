@@ -14,6 +14,7 @@ use crate::etcd::lessor;
 use crate::fatal;
 use crate::form::{Formed, Forming};
 use crate::log::LogStore;
+use crate::peer::checkpoint::arrival::Arrivals;
 use crate::peer::link::Purpose;
 use crate::peer::server::{self, Listening};
 use crate::peer::service::PeerService;
@@ -29,10 +30,13 @@ use crate::upkeep::scrub::Scrub;
 impl Parts {
     /// What must run before the group can form.
     pub(super) fn start(&self, listening: Option<Listening>, disks: &Disks) {
+        let arrivals = Arrivals::default();
+        self.scope.spawn_until_cancelled("arrivals", arrivals.clone().expire(disks.place(), self.clock.clone()));
         let service = Arc::new(PeerService {
             raft: self.raft.clone(),
             machine: self.machine.clone(),
             place: disks.place(),
+            arrivals,
             proposer: self.proposer.clone(),
             read_indexer: self.read_indexer.clone(),
             changer: self.changer.clone(),

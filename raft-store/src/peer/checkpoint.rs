@@ -3,15 +3,16 @@
 //! It travels as the files that it is, or, where one of the two seals what it stores, as records: sealed files are of no
 //! use to others, and what is not sealed must not get to the disk of a member that seals.
 
+pub(crate) mod arrival;
+pub(crate) mod transfer;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use tonic::Status;
 
 use super::proto;
-use super::service::{damaged, stopped};
 use crate::disk::checkpoint::{put_record, records};
 use crate::disk::walk::Walk;
 use crate::disk::{Batch, Checkpoint, DiskError, Family, StateDisk};
@@ -37,7 +38,7 @@ impl Place {
         done.unwrap_or_else(|_closed| Err(DiskError::Io("the store is closing".to_owned())))
     }
 
-    /// The checkpoint as a stream. A read error ends it without the end mark, and the other side drops what it has.
+    /// The checkpoint as a stream, without the pieces that `first` says are skipped. A read error ends it without the end mark.
     pub(crate) async fn send(
         &self,
         mut first: proto::CheckpointPiece,
@@ -52,7 +53,13 @@ impl Place {
         } else {
             Source::Files { names: checkpoint.files()?.into_iter(), open: None, checkpoint }
         };
-        let sending = Sending { place: self.clone(), source: Some(source), sent: Sums::default() };
+        let mut sending = Sending { place: self.clone(), source: Some(source), sent: Sums::default() };
+        // They are read all the same: the sums at the end cover the whole.
+        for _ in 0..first.skipped {
+            if sending.next().await?.is_none() {
+                break;
+            }
+        }
         let rest = futures::stream::unfold(sending, |mut sending| async move {
             match sending.next().await {
                 Ok(piece) => Some((piece?, sending)),
@@ -64,50 +71,6 @@ impl Place {
         });
         Ok(futures::stream::iter([first]).chain(rest).boxed())
     }
-
-    /// Receive what follows the first piece beside the state. It is returned only if all has arrived as it was sent, and
-    /// can be read.
-    pub(crate) async fn receive(
-        &self,
-        first: &proto::CheckpointPiece,
-        mut pieces: BoxStream<'static, Result<proto::CheckpointPiece, Status>>,
-    ) -> Result<Checkpoint, Status> {
-        let as_records = first.records;
-        let begin = move |disk: &dyn StateDisk| {
-            let checkpoint = disk.receive()?;
-            let state = if as_records { Some(disk.open_received(&checkpoint)?) } else { None };
-            Ok((checkpoint, state))
-        };
-        let (checkpoint, state) = self.run(begin).await.map_err(refuse)?;
-        let mut sums = Sums::default();
-        while let Some(piece) = pieces.next().await {
-            let piece = piece?;
-            if crc32c::crc32c(&piece.content) != piece.crc32c {
-                return Err(damaged(format!("a piece of {} fails its checksum", piece.file)));
-            }
-            let into = checkpoint.clone();
-            if piece.end {
-                // Members of an earlier version do not say what it must have come to.
-                if !piece.files.is_empty() && piece.files != sums.0 {
-                    return Err(damaged("a checkpoint has not arrived as it was sent"));
-                }
-                self.run(move |disk| finish(disk, &into, state, &piece.files)).await.map_err(refuse)?;
-                return Ok(checkpoint);
-            }
-            sums.add(&piece.file, &piece.content);
-            let state = state.clone();
-            let write = move |_: &dyn StateDisk| match state {
-                Some(state) => write_records(&*state, &piece),
-                None => into.append(&piece.file, &piece.content),
-            };
-            self.run(write).await.map_err(refuse)?;
-        }
-        Err(Status::data_loss("the checkpoint ended early"))
-    }
-}
-
-fn refuse(error: DiskError) -> Status {
-    if matches!(error, DiskError::Corrupt(_)) { damaged(error) } else { stopped(error) }
 }
 
 /// What has gone by of each file or family.
@@ -247,6 +210,10 @@ fn compare_files(checkpoint: &Checkpoint, sent: &[proto::CheckpointFile]) -> Res
 
 #[cfg(test)]
 mod tests {
+    use quorate_env::Clock;
+    use tonic::Status;
+
+    use super::arrival::{Arrivals, KEPT_FOR};
     use super::*;
     use crate::disk::memory_state::MemoryState;
 
@@ -254,7 +221,7 @@ mod tests {
         Place { disk: Arc::new(MemoryState::default()), pool: Pool::inline() }
     }
 
-    async fn sent(as_records: bool) -> Vec<proto::CheckpointPiece> {
+    async fn sent(as_records: bool, skipped: u64) -> Vec<proto::CheckpointPiece> {
         let place = place();
         let mut batch = Batch::default();
         for number in 0..3u8 {
@@ -262,13 +229,18 @@ mod tests {
         }
         place.disk.write(&batch).unwrap();
         let checkpoint = place.disk.checkpoint().unwrap();
-        place.send(proto::CheckpointPiece::default(), checkpoint, as_records).await.unwrap().collect().await
+        let first = proto::CheckpointPiece { transfer: 7, skipped, ..proto::CheckpointPiece::default() };
+        place.send(first, checkpoint, as_records).await.unwrap().collect().await
     }
 
     async fn received(pieces: &[proto::CheckpointPiece]) -> Result<(), Status> {
+        received_by(&Arrivals::default(), pieces).await
+    }
+
+    async fn received_by(arrivals: &Arrivals, pieces: &[proto::CheckpointPiece]) -> Result<(), Status> {
         let place = place();
         let rest = futures::stream::iter(pieces[1..].to_vec()).map(Ok).boxed();
-        let checkpoint = place.receive(&pieces[0], rest).await?;
+        let checkpoint = arrivals.receive(&place, &pieces[0], rest).await?;
         place.disk.install(&checkpoint).unwrap();
         let mut found = 0;
         place.disk.view(&mut |view| found = view.get(Family::Current, &[2]).unwrap().unwrap().len());
@@ -279,7 +251,7 @@ mod tests {
     #[tokio::test]
     async fn a_checkpoint_arrives_whole_or_not_at_all() {
         for as_records in [false, true] {
-            let sound = sent(as_records).await;
+            let sound = sent(as_records, 0).await;
             assert!(sound.iter().filter(|piece| piece.file == "cur").count() > 1, "in pieces");
             received(&sound).await.unwrap();
             for at in 1..sound.len() {
@@ -299,5 +271,38 @@ mod tests {
                 assert!(received(&flipped).await.is_err(), "a flipped bit in piece {at}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_is_resumed_at_any_piece_that_leaves_no_gap() {
+        for as_records in [false, true] {
+            let whole = sent(as_records, 0).await;
+            for cut in 1..whole.len() - 2 {
+                let arrived = cut as u64;
+                for skipped in arrived - 1..=arrived + 1 {
+                    let arrivals = Arrivals::default();
+                    received_by(&arrivals, &whole[..=cut]).await.unwrap_err();
+                    assert_eq!((arrivals.pieces(7), arrivals.pieces(8)), (arrived, 0));
+                    let resumed = received_by(&arrivals, &sent(as_records, skipped).await).await;
+                    assert_eq!(
+                        (resumed.is_ok(), arrivals.pieces(7)),
+                        (skipped <= arrived, 0),
+                        "{skipped} of {arrived}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_nobody_resumes_is_removed() {
+        let (arrivals, clock) = (Arrivals::default(), Clock::real());
+        received_by(&arrivals, &sent(false, 0).await[..2]).await.unwrap_err();
+        for (time, left) in [(KEPT_FOR / 2, 1), (KEPT_FOR * 2, 0)] {
+            clock.timeout(time, arrivals.clone().expire(place(), clock.clone())).await.unwrap_err();
+            assert_eq!(arrivals.pieces(7), left);
+        }
+        let refused = received_by(&arrivals, &sent(false, 1).await).await.unwrap_err();
+        assert_eq!(refused.message(), "the transfer of this checkpoint was abandoned");
     }
 }

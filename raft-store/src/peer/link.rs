@@ -22,8 +22,10 @@ use super::simulated::{SimulatedNetwork, Trip};
 use super::tls::{self, PeerTls};
 use crate::config::Network;
 
-/// Messages between members are at most so large: a replication batch and one transaction above its bound.
+/// Requests between members are at most so large: a replication batch and one transaction above its bound.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 32 << 20;
+/// What a forwarded transaction answers, such as all values that it deleted, is bounded as etcd bounds its answers.
+pub(crate) const MAX_ANSWER_BYTES: usize = (2 << 30) - 1;
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A peer that answers no ping for so long is dropped and dialled again.
 const PING_EVERY: Duration = Duration::from_millis(500);
@@ -44,6 +46,8 @@ pub(crate) enum Failure {
     Timeout(Duration),
     #[error("{0}")]
     Broken(String),
+    #[error("the member is of a version that does not know this call")]
+    UnknownCall,
 }
 
 impl Failure {
@@ -62,6 +66,7 @@ impl From<tonic::Status> for Failure {
         }
         match status.code() {
             tonic::Code::Unavailable => Self::Unreachable(status.message().to_owned()),
+            tonic::Code::Unimplemented => Self::UnknownCall,
             _ => Self::Broken(status.to_string()),
         }
     }
@@ -140,7 +145,7 @@ impl Links {
             Network::Grpc => match self.channel(address) {
                 Ok(channel) => Way::Grpc(
                     PeerClient::new(channel)
-                        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+                        .max_decoding_message_size(MAX_ANSWER_BYTES)
                         .max_encoding_message_size(MAX_MESSAGE_BYTES),
                 ),
                 Err(error) => Way::Unusable(error.to_string()),
@@ -333,6 +338,14 @@ impl Link {
             }
             Way::Unusable(error) => Err(Failure::Unreachable(error.clone())),
         }
+    }
+
+    pub(crate) async fn arrived(
+        &mut self,
+        request: proto::ArrivedRequest,
+        limit: Duration,
+    ) -> Result<proto::ArrivedResponse, Failure> {
+        call!(self, limit, arrived, request)
     }
 
     pub(crate) async fn fetch_checkpoint(

@@ -16,8 +16,10 @@ use openraft::raft::{
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use prometheus::IntCounter;
 use prost::Message;
+use quorate_env::Env;
 
 use super::checkpoint::Place;
+use super::checkpoint::transfer::Transfer;
 use super::convert::{self, Malformed};
 use super::link::{Failure, Link, Purpose};
 use super::proto;
@@ -28,8 +30,6 @@ use crate::metrics::Peers;
 use crate::raft::{Peer, Snapshot, TypeConfig, Vote};
 use crate::routes::Routes;
 
-/// A whole checkpoint must have arrived by then.
-const CHECKPOINT_LIMIT: Duration = Duration::from_mins(10);
 /// After a peer was unreachable the next try comes after this.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
 
@@ -43,6 +43,7 @@ pub(crate) struct Connector {
     pub(crate) place: Place,
     pub(crate) admission: Arc<Admission>,
     pub(crate) peers: Peers,
+    pub(crate) env: Env,
 }
 
 impl Connector {
@@ -56,6 +57,7 @@ impl Connector {
             place: self.place.clone(),
             admission: self.admission.clone(),
             sent_bytes: self.peers.sent_to(target),
+            env: self.env.clone(),
         }
     }
 }
@@ -87,6 +89,7 @@ pub(crate) struct Connection {
     place: Place,
     admission: Arc<Admission>,
     sent_bytes: IntCounter,
+    env: Env,
 }
 
 impl Connection {
@@ -107,7 +110,7 @@ impl Connection {
             unreachable @ (Failure::Unreachable(_) | Failure::NotConnected(_) | Failure::Untrusted(_)) => {
                 RPCError::Unreachable(Unreachable::new(&unreachable))
             }
-            broken @ Failure::Broken(_) => RPCError::Network(NetworkError::new(&broken)),
+            broken @ (Failure::Broken(_) | Failure::UnknownCall) => RPCError::Network(NetworkError::new(&broken)),
         }
     }
 }
@@ -202,11 +205,19 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             meta: envelope::seal(&bincode::serde::Compat(&snapshot.meta)),
             cluster_tag: self.stamp().cluster,
             receiver: self.target,
+            transfer: self.env.random.u64(),
             ..proto::CheckpointPiece::default()
         };
-        let log = self.link(Purpose::Log).map_err(|failure| self.error(failure, RPCTypes::InstallSnapshot))?;
+        let transfer = Transfer {
+            first,
+            checkpoint: snapshot.snapshot,
+            place: self.place.clone(),
+            routes: self.routes.clone(),
+            sent_bytes: self.sent_bytes.clone(),
+            clock: self.env.clock.clone(),
+        };
         let answer = tokio::select! {
-            answer = send_checkpoint(log, first, snapshot.snapshot, self.place.clone()) => answer,
+            answer = transfer.run() => answer,
             closed = cancel => return Err(StreamingError::Closed(closed)),
         };
         let answer = answer.map_err(|failure| self.error(failure, RPCTypes::InstallSnapshot))?;
@@ -256,25 +267,4 @@ impl Connection {
         });
         answers.boxed()
     }
-}
-
-/// Boxed, because the trait's future must name no stream type.
-fn send_checkpoint(
-    mut link: Link,
-    first: proto::CheckpointPiece,
-    checkpoint: Checkpoint,
-    place: Place,
-) -> BoxFuture<'static, Result<proto::InstallResponse, Failure>> {
-    Box::pin(async move {
-        let mut as_records = false;
-        loop {
-            let pieces = place.send(first.clone(), checkpoint.clone(), as_records).await;
-            let pieces = pieces.map_err(|error| Failure::Broken(error.to_string()))?;
-            let answer = link.install_checkpoint(pieces, CHECKPOINT_LIMIT).await?;
-            if !answer.wants_records || as_records {
-                return Ok(answer);
-            }
-            as_records = true;
-        }
-    })
 }

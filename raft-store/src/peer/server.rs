@@ -11,7 +11,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::link::MAX_MESSAGE_BYTES;
+use super::link::{MAX_ANSWER_BYTES, MAX_MESSAGE_BYTES};
 use super::proto;
 use super::proto::peer_server::{Peer, PeerServer};
 use super::service::PeerService;
@@ -48,7 +48,7 @@ pub(crate) async fn serve(
 ) {
     let service = PeerServer::new(Grpc(service))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        .max_encoding_message_size(MAX_ANSWER_BYTES);
     let server = Server::builder().add_service(service);
     let incoming = select_all(listening.listeners.into_iter().map(incoming));
     let served = match listening.tls {
@@ -118,6 +118,13 @@ impl Peer for Grpc {
         request: Request<Streaming<proto::CheckpointPiece>>,
     ) -> Result<Response<proto::InstallResponse>, Status> {
         self.0.install_checkpoint(request.into_inner().boxed()).await.map(Response::new)
+    }
+
+    async fn arrived(
+        &self,
+        request: Request<proto::ArrivedRequest>,
+    ) -> Result<Response<proto::ArrivedResponse>, Status> {
+        self.0.arrived(request.into_inner()).await.map(Response::new)
     }
 
     async fn fetch_checkpoint(

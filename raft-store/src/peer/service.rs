@@ -11,8 +11,9 @@ use prost::Message;
 use tonic::Status;
 
 use super::checkpoint::Place;
+use super::checkpoint::arrival::Arrivals;
 use super::convert::{self, Malformed};
-use super::link::MAX_MESSAGE_BYTES;
+use super::link::MAX_ANSWER_BYTES;
 use super::proto;
 use crate::admission::{Admission, Refusal, Stamp};
 use crate::apply::Reply;
@@ -40,6 +41,7 @@ pub(crate) struct PeerService {
     pub(crate) raft: Raft,
     pub(crate) machine: StateMachine,
     pub(crate) place: Place,
+    pub(crate) arrivals: Arrivals,
     pub(crate) proposer: Proposer,
     pub(crate) read_indexer: ReadIndexer,
     pub(crate) changer: Changer,
@@ -159,18 +161,28 @@ impl PeerService {
         let vote: Vote = convert::read_vote(first.vote)?;
         let bincode::serde::Compat(meta): bincode::serde::Compat<SnapshotMeta> =
             envelope::open(&first.meta).map_err(damaged)?;
-        // Told before it is sent: it would be sent again and again.
-        if self.proposer.is_disk_full() {
-            return Err(stopped("no space left on the device"));
-        }
+        self.expect_room()?;
         if self.place.disk.is_sealed() && !first.records {
             return Ok(proto::InstallResponse { vote: None, wants_records: true });
         }
-        let received = self.place.receive(&first, pieces).await?;
+        let received = self.arrivals.receive(&self.place, &first, pieces).await?;
         let snapshot = Snapshot { meta, snapshot: received };
         let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         self.peers.installed_from(vote.leader_id.node_id);
         Ok(proto::InstallResponse { vote: Some(convert::vote(&answer.vote)), wants_records: false })
+    }
+
+    /// Told before a checkpoint is sent: it would be sent again and again.
+    fn expect_room(&self) -> Result<(), Status> {
+        if self.proposer.is_disk_full() { Err(stopped("no space left on the device")) } else { Ok(()) }
+    }
+
+    /// How much of an interrupted checkpoint is here.
+    #[expect(clippy::unused_async, reason = "as all calls of a member are")]
+    pub(crate) async fn arrived(&self, request: proto::ArrivedRequest) -> Result<proto::ArrivedResponse, Status> {
+        self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
+        self.expect_room()?;
+        Ok(proto::ArrivedResponse { pieces: self.arrivals.pieces(request.transfer) })
     }
 
     /// Give this member's state to one that has none.
@@ -223,7 +235,7 @@ impl PeerService {
             Err(Refused::Unfit) => (0, refuse(proto::Refusal::Unfit)),
         };
         let response = proto::CommitResponse { index, result: Some(result) };
-        if response.encoded_len() > MAX_MESSAGE_BYTES {
+        if response.encoded_len() > MAX_ANSWER_BYTES {
             return Ok(proto::CommitResponse { index, result: Some(refuse(proto::Refusal::Untold)) });
         }
         Ok(response)

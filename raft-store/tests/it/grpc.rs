@@ -58,7 +58,7 @@ async fn a_group_over_mutual_tls_survives_its_leader_and_sends_checkpoints() {
     drop(survivor);
     back.halt().await;
 
-    // A checkpoint that is cut off anywhere on its way is begun anew, and nothing of a half is kept.
+    // A checkpoint whose receiver dies anywhere on its way is begun anew, and nothing of a half is kept.
     let survivor = stores.values().next().unwrap().clone();
     outgrow_log(&stores, known).await;
     let mut installed = 0;

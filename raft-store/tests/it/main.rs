@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 
 mod backup;
+mod catching_up;
 mod damage;
 mod etcd;
 mod flips;

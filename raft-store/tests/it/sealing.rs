@@ -18,7 +18,7 @@ const KEYS: [&str; 3] = [
 /// No compression makes anything else of it.
 pub(crate) const MARK: &str = "q7Zk-3xPv9";
 
-fn sealing(keys: &[usize], prefixes: &[&str]) -> Sealing {
+pub(crate) fn sealing(keys: &[usize], prefixes: &[&str]) -> Sealing {
     let keys = keys.iter().map(|number| SealKey::parse(KEYS[*number]).unwrap()).collect();
     Sealing::with_keys(keys, prefixes.iter().map(|prefix| prefix.as_bytes().to_vec()).collect())
 }

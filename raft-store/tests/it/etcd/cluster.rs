@@ -44,6 +44,7 @@ async fn a_learner_is_added_started_promoted_and_removed() {
     for (request, code, text) in [
         (add("b:2380", false), invalid, bad_urls),
         (add("http://b", false), invalid, bad_urls),
+        (add("http://a b:2380", false), invalid, bad_urls),
         (MemberAddRequest::default(), invalid, bad_urls),
         (
             MemberAddRequest { peer_ur_ls: vec!["http://c:1".to_owned(), "c:1".to_owned()], is_learner: false },
