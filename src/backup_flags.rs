@@ -90,6 +90,9 @@ pub(crate) struct Save {
     pub password: Option<String>,
 }
 
+/// Clients read revisions as signed numbers of 64 bits; this leaves room for thousands of restores.
+const MAX_BUMP_REVISION: u64 = 1_000_000_000_000_000;
+
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
     #[arg(value_name = "FILE")]
@@ -107,7 +110,8 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "NAME=URL", value_delimiter = ',')]
     pub initial_cluster: Vec<String>,
     /// How far all revisions move on, so that none comes again that a client has seen.
-    #[arg(long, value_name = "COUNT", default_value_t = BUMP_REVISION)]
+    #[arg(long, value_name = "COUNT", default_value_t = BUMP_REVISION,
+        value_parser = clap::value_parser!(u64).range(..=MAX_BUMP_REVISION))]
     pub bump_revision: u64,
     /// Taken for etcd's sake: what was before the snapshot is not in it, so that it always counts as compacted.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true",
@@ -209,5 +213,11 @@ mod tests {
         for refused in [&["--to-revision", "7"][..], &["--to-time", time], &["--archive", "a", "--to-time", "noon"]] {
             restore(refused).unwrap_err();
         }
+    }
+
+    #[test]
+    fn revisions_are_not_bumped_out_of_their_range() {
+        let bumped = |by: u64| restore(&["--bump-revision", &by.to_string()]).map(|flags| flags.bump_revision).ok();
+        assert_eq!([0, MAX_BUMP_REVISION, u64::MAX].map(bumped), [Some(0), Some(MAX_BUMP_REVISION), None]);
     }
 }

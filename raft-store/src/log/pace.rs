@@ -89,4 +89,12 @@ mod tests {
         pace.begin(start);
         assert!(pace.is_stalled(start + 1100 * MS));
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_disk_does_not_pass_for_a_quick_one_after_a_restart() {
+        let (start, mut pace) = (quorate_env::Clock::real().now(), Pace::default());
+        pace.begin(start);
+        pace.end(start + 400 * MS);
+        assert_eq!(pace.usual(), 400 * MS);
+    }
 }

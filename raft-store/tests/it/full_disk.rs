@@ -8,8 +8,11 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use quorate_lab::small_disk::{SmallDisk, is_done_elsewhere};
-use quorate_raft_store::{CommitError, Compare, Config, Consistency, Range, ReadError, Store, Timers, Transaction};
+use quorate_raft_store::{
+    CommitError, Compare, Config, Consistency, Range, ReadError, Sealing, Store, Timers, Transaction,
+};
 
+use crate::sealing::sealing;
 use crate::support::{PATIENCE, create, delete, eventually, logged, open, put, then};
 
 /// A quarter is the reserve, which must be more than RocksDB wants before it goes on.
@@ -186,14 +189,23 @@ async fn deletes_go_on_while_another_program_takes_every_byte() {
 /// As ConfigMaps of the greatest size do: the disk is small, and each value is a good part of it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_has_filled_the_disk_can_empty_it_again() {
+    fill_and_empty("full_disk::whoever_has_filled_the_disk_can_empty_it_again", Sealing::default()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sealed_store_gives_its_room_back_too() {
+    fill_and_empty("full_disk::a_sealed_store_gives_its_room_back_too", sealing(&[0], &[""])).await;
+}
+
+async fn fill_and_empty(test: &str, sealing: Sealing) {
     const SMALL_DISK_MB: u32 = 150;
     logged();
-    if is_done_elsewhere("full_disk::whoever_has_filled_the_disk_can_empty_it_again").unwrap() {
+    if is_done_elsewhere(test).unwrap() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(directory.path(), SMALL_DISK_MB).unwrap();
-    let store = open(Config::single("a", directory.path().join("store"))).await;
+    let store = open(Config { sealing, ..Config::single("a", directory.path().join("store")) }).await;
     let value = "v".repeat(900 << 10);
     let mut count = 0;
     let refused = loop {
