@@ -21,7 +21,6 @@ apiVersion: batch/v1
 kind: Job
 metadata: {name: job}
 spec:
-  activeDeadlineSeconds: 2
   template:
     spec: {terminationGracePeriodSeconds: 1, restartPolicy: Never, containers: [{name: web, image: nginx}]}
 ---

@@ -15,13 +15,14 @@ pub(super) fn namespaces() -> Vec<Value> {
 }
 
 /// In namespaces that exist by then.
-pub(super) fn all(settings: &Settings, pki: Option<&Pki>) -> Vec<Value> {
+pub(super) fn all(settings: &Settings, pki: Option<&Pki>, now: jiff::Timestamp) -> Vec<Value> {
     let mut all = priority_classes();
     all.push(kubernetes_service(settings));
     all.push(dns_service(settings));
     if let Some(pki) = pki {
         all.push(extension_authentication(pki));
         all.push(cluster_info(settings, pki));
+        all.push(legacy_token_tracking(now));
     }
     all
 }
@@ -90,6 +91,16 @@ fn extension_authentication(pki: &Pki) -> Value {
             "requestheader-uid-headers": r#"["X-Remote-Uid"]"#,
             "requestheader-username-headers": r#"["X-Remote-User"]"#,
         },
+    })
+}
+
+/// The day since which no token of a Secret has been used unnoticed; kube-controller-manager's cleaner of such tokens fails
+/// without it. None is accepted here, so there is no use to note.
+fn legacy_token_tracking(now: jiff::Timestamp) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": {"name": "kube-apiserver-legacy-service-account-token-tracking", "namespace": "kube-system"},
+        "data": {"since": now.strftime("%Y-%m-%d").to_string()},
     })
 }
 

@@ -98,7 +98,13 @@ const LOCAL: &[LocalRow] = &[
         name: "system::leader-locking-kube-controller-manager",
         rules: LEADER_LOCKING,
         binding: "system::leader-locking-kube-controller-manager",
-        subjects: || vec![user("system:kube-controller-manager"), account("kube-controller-manager")],
+        subjects: || {
+            vec![
+                user("system:kube-controller-manager"),
+                account("kube-controller-manager"),
+                account("leader-election-controller"),
+            ]
+        },
     },
     LocalRow {
         namespace: SYSTEM,
