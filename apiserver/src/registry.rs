@@ -32,7 +32,6 @@ mod storage_migration;
 mod conditions;
 pub(crate) mod declared;
 pub(crate) mod defaulting;
-mod difference;
 pub(crate) mod display;
 mod formats;
 pub(crate) mod gated;

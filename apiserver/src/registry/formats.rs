@@ -135,13 +135,6 @@ pub(crate) fn is_dual_stack<'a>(addresses: impl IntoIterator<Item = &'a str>) ->
     !v4.is_empty() && !v6.is_empty()
 }
 
-/// A resolver's search domain: as a subdomain, but each part may have underscores, also as its first character.
-pub(crate) fn dns_subdomain_with_underscore(text: &str) -> Messages {
-    let parts: Vec<String> =
-        text.split('.').map(|part| part.strip_prefix('_').unwrap_or(part).replace('_', "-")).collect();
-    names::dns1123_subdomain(&parts.join("."))
-}
-
 /// A domain of at least two labels; a dot at its end is fine (upstream's `IsFullyQualifiedDomainName`).
 pub(crate) fn full_domain_name(at: &At<'_>, errors: &mut Errors) {
     if !errors.need(at) {
@@ -187,11 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn search_domains_may_name_services_and_ranges_are_whole() {
-        for good in ["_sip._tcp.example.com", "a_b.c", "example.com"] {
-            assert_eq!(dns_subdomain_with_underscore(good), Messages::new(), "{good}");
-        }
-        assert!(!dns_subdomain_with_underscore("a_.c").is_empty());
+    fn ranges_are_whole() {
         assert_eq!(cidr("10.0.0.0/8"), Messages::new());
         assert_eq!(cidr("10.0.0.1/8"), ["must not have bits set beyond the prefix length"]);
         assert_eq!(cidr("10.0.0.1"), [BAD_CIDR]);

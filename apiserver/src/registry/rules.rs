@@ -200,12 +200,6 @@ impl Errors {
         self.push(FieldError::duplicate(&at.path, value.into()));
     }
 
-    pub(crate) fn duplicate_because(&mut self, at: &At<'_>, detail: &str) {
-        let mut error = FieldError::duplicate(&at.path, at.shown());
-        detail.clone_into(&mut error.detail);
-        self.push(error);
-    }
-
     /// A name that should have been among `known`.
     pub(crate) fn unknown_name(&mut self, at: &At<'_>, name: &str, detail: &str, known: &BTreeSet<&str>) {
         self.push_with(|| {

@@ -1,6 +1,7 @@
 //! PATCH by server-side apply: a configuration laid over the newest state.
 
 use http::header::CONTENT_TYPE;
+use quorate_api::codec::DecodeError;
 use quorate_api::codec::{self, Decoded, FieldValidation, MAX_FINDING_BYTES};
 use quorate_api::name::Gvk;
 use quorate_api::object::Object;
