@@ -66,6 +66,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Row, question: Question) -> Re
     let mut review = decode::object(call, &body, &row.gvk(), options.field_validation)?;
     place(&mut review, &call.info.namespace)?;
     note_managers(call, row, &mut review)?;
+    let review = Writer::of_path(call, row, true).canonical(review)?;
     let server = &call.server;
     let reviewer =
         Reviewer { authenticator: server.authenticator(), authorizer: server.authorizer(), env: server.env() };

@@ -34,3 +34,26 @@
   why: They come from kube-apiserver's conversion of its internal types. Only the metadata of a bookmark mean anything.
   where:
     - {case: '^scripts/reads: bookmark of', at: '^/body/object/spec/replicas$'}
+
+- what: CEL expressions are not compiled, so a faulty one is accepted.
+  why: Nothing evaluates them yet, in admission policies, webhooks, device selectors or CustomResourceDefinitions.
+  where:
+    - {case: '^(admissionregistration|apiextensions|resource)/', at: '^cause', theirs: 'compilation failed|must evaluate to'}
+
+- what: A CustomResourceDefinition is validated and stored, but never established, and it is deleted like any other object. Its defaults are not checked against its schema.
+  why: Custom resources are not served yet, and its status must not say that they are.
+  where:
+    - {case: '^apiextensions/', at: '/status/(acceptedNames|conditions)|/managedFields/kube-apiserver,|/cells/7$|^/revisionMoved$'}
+    - {case: '^apiextensions/', at: '^cause', theirs: '^spec\.(scope|names\.kind): .*immutable|^\S+\.caBundle: |^\S+\.default(\.\w+)?: (Invalid|Required value <)'}
+    - {case: '^apiextensions/.*: update with the seed', theirs: '^409 '}
+    - {case: '^apiextensions/\S+ \S+: (delete|watch all of it|.* after the deletion)'}
+
+- what: Every StorageClass that is annotated as the default is shown as `(default)`.
+  why: A row is made from its object alone. kube-apiserver marks only the newest such class, and only in lists.
+  where:
+    - {case: '^storage/storageclasses', at: '/cells/0$', except: ' \(default\)'}
+
+- what: A field of a disabled feature does not raise the generation of a ResourceSlice.
+  why: It is dropped, so nothing changes. For this kind kube-apiserver compares the specs before it drops the field.
+  where:
+    - {case: '^resource/resourceslices .*(partitionTypeAttribute|skipNodeOperations|nodeAllocatableResources|compatibilityGroups|\.(bools|ints|strings|versions) )', at: '^/body/metadata/generation$'}

@@ -33,6 +33,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         }
         errors.into_vec()
     },
+    subresources_have_tables: false,
     columns: &[NAME, text("Service", "Who serves it."), text("Available", "Whether it can be used."), AGE],
     cells,
     allow_unconditional_update: false,

@@ -29,6 +29,8 @@ enum Check {
     Unmodified,
     MaxItems(usize),
 
+    /// As `Has`, on a create only: the strategy refuses any change.
+    CreatedWith(Fields),
     Minimum(i64),
     MaxBytes(usize),
     OneOf(&'static [&'static str]),
@@ -130,6 +132,7 @@ fn content(check: Check, new: &At<'_>, old: Option<&At<'_>>, errors: &mut Errors
             }
         }
         Check::Each(inner) => new.items().for_each(|item| fields(inner, &item, None, errors)),
+        Check::CreatedWith(inner) if old.is_none() => fields(inner, new, None, errors),
         Check::Has(inner) => fields(inner, new, old, errors),
         _ => {}
     }

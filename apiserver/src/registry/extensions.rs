@@ -39,6 +39,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         let known: BTreeSet<String> = old.into_iter().flat_map(schema::warnings).collect();
         schema::warnings(new).into_iter().filter(|warning| !known.contains(warning)).collect()
     },
+    subresources_have_tables: false,
     columns: &[
         NAME,
         text("Scope", "Whether its objects are in namespaces."),

@@ -9,7 +9,7 @@ use super::display::{NAME, field, items_at, name, text, text_at};
 use super::keep::keep_metadata;
 use super::naming::in_one;
 use super::rules::{At, Errors, IMMUTABLE};
-use super::strategy::Strategy;
+use super::strategy::{Column, Strategy};
 
 const SUCCEEDED: &str = "Succeeded";
 const FAILED: &str = "Failed";
@@ -43,7 +43,11 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     },
     prepare_status: keep_metadata,
     validate_status,
-    columns: &[NAME, text("Resource", "Whose objects are stored anew."), text("Status", "How far it has come.")],
+    columns: &[
+        Column { format: "", ..NAME },
+        text("Resource", "Whose objects are stored anew."),
+        text("Status", "How far it has come."),
+    ],
     cells: |migration, _now| {
         let resource = field(migration.get("/spec/resource").unwrap_or(&Value::Null), "resource");
         let group = text_at(migration, "/spec/resource/group");

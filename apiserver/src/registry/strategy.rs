@@ -93,6 +93,8 @@ pub struct Strategy {
     /// Normalises an update of `/status`; the generic part has already kept old spec and metadata.
     pub prepare_status: fn(new: &mut Object, old: &Object),
     pub validate_status: fn(new: &Object, old: &Object) -> Vec<FieldError>,
+    /// Whether the object can be had as a Table through `/status` and its other subresources, too.
+    pub subresources_have_tables: bool,
     /// All columns, `Name` and `Age` included.
     pub columns: &'static [Column],
     pub cells: fn(&Object, now: Timestamp) -> Vec<Value>,
@@ -162,6 +164,7 @@ impl Strategy {
         deprecated: None,
         prepare_status: |_, _| {},
         validate_status: |_, _| Vec::new(),
+        subresources_have_tables: true,
         columns: DEFAULT_COLUMNS,
         cells: default_cells,
         row_condition: |_| None,

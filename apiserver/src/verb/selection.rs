@@ -136,13 +136,16 @@ fn own_labels(row: &Row) -> Vec<&'static str> {
     labels.into_iter().map(|(label, _)| label).collect()
 }
 
-/// Upstream words it in three ways: for jobs, for other kinds with labels of their own and for those without.
+/// Upstream words it in four ways: for jobs, for slices, for other kinds with labels of their own and for those without.
 fn unsupported(row: &Row, field: &str) -> String {
     if own_labels(row).is_empty() {
         return format!("{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"");
     }
     if row.is("batch", "jobs") {
         return format!("field label {field:?} not supported for Job");
+    }
+    if row.is("resource.k8s.io", "resourceslices") {
+        return format!("field label not supported for {}, Kind=ResourceSlice: {field}", row.api_version);
     }
     format!("field label not supported: {field}")
 }

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use quorate_api::codec::{FieldValidation, yaml};
+use quorate_api::name::Gvk;
 use quorate_api::patch::merge;
+use quorate_api::resource::table;
 use serde_json::{Value, json};
 
 use crate::world::{Answer, World};
@@ -12,8 +14,18 @@ use crate::world::{Answer, World};
 const FILES: &str = "core/configmaps core/limitranges core/namespaces core/nodes core/persistentvolumeclaims \
     core/persistentvolumes core/pods core/podtemplates core/replicationcontrollers core/resourcequotas core/secrets \
     core/serviceaccounts events/events";
-const CLUSTER_SCOPED: &[&str] =
-    &["Namespace", "Node", "PersistentVolume", "PriorityClass", "RuntimeClass", "StorageClass"];
+const OTHER_GROUPS: &[&str] = &[
+    "admissionregistration",
+    "apiextensions",
+    "apiregistration",
+    "certificates",
+    "node",
+    "rbac",
+    "resource",
+    "scheduling",
+    "storage",
+    "storagemigration",
+];
 
 /// Each answer's code; and each cause, warning and default the first time that it is met.
 #[derive(Default)]
@@ -55,7 +67,7 @@ impl Transcript {
                 }
             }
             _ if stored == sent || stored.is_null() || pointer.starts_with("/spec/podCIDR") => {}
-            _ if pointer.ends_with("Time") => self.note(format!("{pointer} is set")),
+            _ if pointer.ends_with("Time") || pointer.ends_with("/timeAdded") => self.note(format!("{pointer} is set")),
             _ => self.note(format!("{pointer} = {stored}")),
         }
     }
@@ -70,8 +82,9 @@ impl Transcript {
 fn collection(object: &Value) -> String {
     let [version, kind] = ["apiVersion", "kind"].map(|field| object[field].as_str().unwrap());
     let root = if version == "v1" { "api" } else { "apis" };
-    let within = if CLUSTER_SCOPED.contains(&kind) { "" } else { "namespaces/seeds/" };
-    format!("/{root}/{version}/{within}{}s", kind.replace("Class", "Classe").to_lowercase())
+    let resource = table().by_kind(&Gvk::from_type_fields(version, kind).unwrap()).unwrap();
+    let within = if resource.namespaced() { "namespaces/seeds/" } else { "" };
+    format!("/{root}/{version}/{within}{}", resource.plural)
 }
 
 fn take(object: &mut Value, key: &str) -> Value {
@@ -119,12 +132,25 @@ async fn replay(world: &World, mut seed: Value, transcript: &mut Transcript) {
 
 #[tokio::test]
 async fn probes_are_answered_as_by_kube_apiserver() {
+    insta::assert_snapshot!("probes", answers(FILES.split(' ').map(str::to_owned).collect()).await);
+}
+
+#[tokio::test]
+async fn probes_of_other_groups_are_answered_as_by_kube_apiserver() {
+    let files = table().rows().iter().filter(|row| !row.legacy).filter_map(|row| {
+        let group = row.group.split('.').next()?;
+        OTHER_GROUPS.contains(&group).then(|| format!("{group}/{}", row.plural))
+    });
+    insta::assert_snapshot!("other_groups", answers(files.collect()).await);
+}
+
+async fn answers(files: Vec<String>) -> String {
     let world = World::new().await;
     world.post("/api/v1/namespaces", &json!({"metadata": {"name": "seeds"}})).await.expect(201);
     let account = json!({"metadata": {"name": "default"}, "automountServiceAccountToken": false});
     world.post("/api/v1/namespaces/seeds/serviceaccounts", &account).await.expect(201);
     let mut lines = Vec::new();
-    for file in FILES.split(' ') {
+    for file in files {
         let text =
             std::fs::read_to_string(format!("{}/../tests/seeds/{file}.yaml", env!("CARGO_MANIFEST_DIR"))).unwrap();
         let mut transcript = Transcript::default();
@@ -135,7 +161,7 @@ async fn probes_are_answered_as_by_kube_apiserver() {
         lines.push(format!("== {file}"));
         lines.extend(transcript.lines);
     }
-    insta::assert_snapshot!("probes", lines.join("\n"));
+    lines.join("\n")
 }
 
 #[tokio::test]

@@ -7,6 +7,9 @@ spec:
   names: {plural: things, kind: Thing}
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
 probes:
+# Selectable fields are in no seed: kube-apiserver panics on them beside some mutations of the schema.
+- spec: {versions: [{name: v1, served: true, storage: true, selectableFields: [{jsonPath: .a}],
+    schema: {openAPIV3Schema: {type: object, properties: {a: {type: string}}}}}]}
 - spec: {group: a.k8s.io, names: {listKind: Thing}, preserveUnknownFields: true, conversion: {strategy: Webhook}}
 - spec: {versions: [{name: v2}, {name: v2, deprecationWarning: old, additionalPrinterColumns: [{format: a}]}]}
 - spec: {versions: [{name: v1, served: true, storage: true, subresources: {scale: {specReplicasPath: .a, labelSelectorPath: b}},
@@ -61,7 +64,6 @@ spec:
       status: {}
       scale: {specReplicasPath: .spec.size, statusReplicasPath: .status.size, labelSelectorPath: .status.selector}
     additionalPrinterColumns: [{name: Size, type: integer, format: int32, description: d, priority: 1, jsonPath: .size}]
-    selectableFields: [{jsonPath: .size}]
     schema: {openAPIV3Schema: {type: object, properties: {size: {type: integer, minimum: 1}}}}
   - {name: v1beta1, served: true, storage: false, deprecated: true, deprecationWarning: Use v1.,
      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}

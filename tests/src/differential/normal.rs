@@ -69,9 +69,14 @@ pub(super) fn comparable(answer: &str) -> Result<Value> {
 fn clean(value: &mut Value) {
     match value {
         Value::Object(map) => {
+            let is_review = map.contains_key("incomplete");
             for (key, member) in map.iter_mut() {
                 match (key.as_str(), &mut *member) {
                     ("cells", Value::Array(cells)) => cells.iter_mut().for_each(clean_cell),
+                    // kube-apiserver lists a user's rules in the order of a Go map.
+                    ("resourceRules" | "nonResourceRules", Value::Array(rules)) if is_review => {
+                        rules.sort_by_key(Value::to_string)
+                    }
                     ("managedFields", Value::Array(entries)) => *member = by_manager(std::mem::take(entries)),
                     _ => clean(member),
                 }

@@ -10,7 +10,7 @@ use super::x509::{self, KeyType, Request};
 use super::{signer_name, user_annotations};
 use crate::registry::conditions;
 use crate::registry::defaulting::{default_value, ensure};
-use crate::registry::display::{NAME, field, items_at, labels, name, number_at, text, text_at, time, wide};
+use crate::registry::display::{NAME, field, items_at, labels, name, number_at, text, text_at, time};
 use crate::registry::keep::keep_metadata;
 use crate::registry::naming::subdomain;
 use crate::registry::rules::{At, Errors};
@@ -44,7 +44,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         text("NodeName", "The pod's node."),
         text("SignerName", "Who shall sign."),
         text("State", "Pending, Issued, Denied or Failed."),
-        wide(text("UnverifiedUserAnnotations", "What the pod's author tells the signer.")),
+        text("UnverifiedUserAnnotations", "What the pod's author tells the signer."),
     ],
     cells: |request, _| {
         let spec = At::top(request, "spec");
@@ -56,6 +56,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         cells.push(labels(request.get("/spec/unverifiedUserAnnotations")).into());
         cells
     },
+    unselectable: &["metadata.namespace"],
     field_labels: |request| {
         vec![
             ("spec.signerName", text_at(request, "/spec/signerName").to_owned()),

@@ -50,8 +50,10 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     prepare_status,
     validate_status,
     validate_name: names::name_is_path_segment,
+    subresources_have_tables: false,
     columns: COLUMNS,
     cells,
+    unselectable: &["metadata.namespace"],
     field_labels: |request| vec![("spec.signerName", text_at(request, "/spec/signerName").to_owned())],
     ..Strategy::DEFAULT
 };

@@ -22,6 +22,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     validate_name: |_, _| Vec::new(),
     columns: &[NAME, text("SignerName", "The signer whose roots these are.")],
     cells: |bundle, _| vec![name(bundle), Value::from(or(text_at(bundle, "/spec/signerName"), NONE))],
+    unselectable: &["metadata.namespace"],
     field_labels: |bundle| vec![("spec.signerName", text_at(bundle, "/spec/signerName").to_owned())],
     allow_unconditional_update: false,
     ..Strategy::DEFAULT

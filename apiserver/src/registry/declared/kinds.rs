@@ -1,7 +1,8 @@
 //! The declared rules of each kind, in its stored version. Fields that are dropped by `gated` have none here.
 
 use super::Check::{
-    self, Each, Has, Immutable, Is, Keyed, Keys, MaxBytes, MaxItems, Minimum, OneOf, Required, Set, Unmodified, Values,
+    self, CreatedWith, Each, Has, Immutable, Is, Keyed, Keys, MaxBytes, MaxItems, Minimum, OneOf, Required, Set,
+    Unmodified, Values,
 };
 use super::Fields;
 use super::formats::{
@@ -60,7 +61,7 @@ const PARAMETERS: Fields = &[("kind", &[Required]), ("name", &[Required])];
 const PEERS: &[Check] = &[Each(&[("ipBlock", &[Has(&[("cidr", &[Required])])])])];
 const NETWORK_POLICY: Fields = &[("ingress", &[Each(&[("from", PEERS)])]), ("egress", &[Each(&[("to", PEERS)])])];
 const ROLE: Fields = &[("rules", &[Each(&[("verbs", &[Required])])])];
-const ROLE_BINDING: Fields = &[("subjects", &[Each(NAMED)]), ("roleRef", &[Has(NAMED)])];
+const ROLE_BINDING: Fields = &[("subjects", &[Each(NAMED)]), ("roleRef", &[CreatedWith(NAMED)])];
 const STORAGE_CLASS: Fields = &[
     ("provisioner", &[Required, Immutable]),
     ("parameters", &[Immutable]),

@@ -41,22 +41,16 @@ fn valid_values(values: &At<'_>, default: &At<'_>, total: &At<'_>, errors: &mut 
         errors.invalid(option, format!("option is larger than capacity value: {}", total.text()));
     }
     if !options.is_empty() {
-        repeated(values, amount).for_each(|option| errors.duplicate_value(&option, decimal(&option)));
+        repeated(values, units).for_each(|option| errors.duplicate_value(&option, units(&option).to_string()));
     }
     if !options.iter().any(|option| amount(option) == amount(default)) {
         errors.invalid(&default.filed_under(values), "default value is not valid according to the requestPolicy");
     }
 }
 
-/// Without a suffix, and with as many places as the suffix stood for.
-fn decimal(at: &At<'_>) -> String {
-    let places = match at.text().chars().last() {
-        Some('m') => 3,
-        Some('u') => 6,
-        Some('n') => 9,
-        _ => return amount(at).value().to_string(),
-    };
-    format!("{:.places$}", amount(at).as_f64())
+/// Fractions are rounded up.
+fn units(at: &At<'_>) -> i64 {
+    amount(at).value()
 }
 
 fn valid_range(range: &At<'_>, default: &At<'_>, total: &At<'_>, errors: &mut Errors) {
@@ -75,9 +69,7 @@ fn valid_range(range: &At<'_>, default: &At<'_>, total: &At<'_>, errors: &mut Er
             errors.invalid(at, format!("{why}: {}", bound.text()));
         }
     }
-    let all = [default, &min, &max, &step];
-    let fractional = all.iter().any(|at| is_fractional(&amount(at)));
-    if (fractional && !all_fit(&all, beyond_millis, errors)) || !step.is_set() {
+    if !step.is_set() {
         return;
     }
     if amount(&step) <= Quantity::zero() {
@@ -87,34 +79,19 @@ fn valid_range(range: &At<'_>, default: &At<'_>, total: &At<'_>, errors: &mut Er
     if second > amount(total) {
         errors.invalid(&step, format!("one step {second} is larger than capacity value: {}", total.text()));
     }
-    if !fractional && !all_fit(&all, beyond_integers, errors) {
+    let before = errors.len();
+    for at in [default, &min, &max, &step] {
+        errors.invalid_each(at, beyond_integers(&amount(at)).map(str::to_owned));
+    }
+    if errors.len() > before {
         return;
     }
-    let units = |at: &At<'_>| i128::from(if fractional { amount(at).milli_value() } else { amount(at).value() });
     for end in [default, &max] {
-        if end.is_set() && (units(end) - units(&min)).checked_rem(units(&step)) != Some(0) {
+        if end.is_set() && units(end).saturating_sub(units(&min)).checked_rem(units(&step)) != Some(0) {
             let detail = format!("value is not a multiple of a given step ({}) from ({})", step.text(), min.text());
             errors.invalid(&end.filed_under(&step), detail);
         }
     }
-}
-
-fn all_fit(all: &[&At<'_>], objection: fn(&Quantity) -> Option<&'static str>, errors: &mut Errors) -> bool {
-    let before = errors.len();
-    for at in all {
-        errors.invalid_each(at, objection(&amount(at)).map(str::to_owned));
-    }
-    errors.len() == before
-}
-
-fn is_fractional(amount: &Quantity) -> bool {
-    let whole = amount.value();
-    whole.saturating_abs() < i64::MAX && *amount != Quantity::new(whole, amount.format())
-}
-
-fn beyond_millis(amount: &Quantity) -> Option<&'static str> {
-    let fits = *amount == Quantity::from_milli(amount.milli_value(), amount.format());
-    (!fits).then_some("value cannot be represented as a milli value")
 }
 
 fn beyond_integers(amount: &Quantity) -> Option<&'static str> {

@@ -35,6 +35,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     },
     prepare_status: claim_status::prepare,
     validate_status: claim_status::validate,
+    subresources_have_tables: false,
     columns: &[NAME, text("State", "Whether it is allocated and reserved."), AGE],
     cells: |claim, now| vec![name(claim), Value::from(state(claim)), age(claim, now)],
     return_deleted_object: true,

@@ -15,8 +15,10 @@ const MAX_DRIVER_DATA: usize = 10 * 1024;
 pub(crate) static STRATEGY: Strategy = Strategy {
     validate_create: validate,
     validate_update: |new, _| validate(new),
-    // The rule for the name is declared; a prefix is judged only by the name made of it.
-    validate_name: |_, _| Vec::new(),
+    // The rule for the name is declared.
+    validate_name: |name, prefix| {
+        if prefix { quorate_api::validate::name_is_path_segment(name, true) } else { Vec::new() }
+    },
     columns: NAME_AND_AGE,
     cells: name_and_age,
     generation: Generation::OnSpecChange,

@@ -52,6 +52,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         let cell = |pointer| Value::from(text_at(slice, pointer));
         vec![name(slice), cell("/spec/nodeName"), cell("/spec/driver"), cell("/spec/pool/name"), age(slice, now)]
     },
+    unselectable: &["metadata.namespace"],
     field_labels: |slice| {
         vec![
             ("spec.nodeName", text_at(slice, "/spec/nodeName").to_owned()),

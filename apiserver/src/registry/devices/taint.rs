@@ -32,6 +32,7 @@ pub(crate) static RULE: Strategy = Strategy {
         }
         errors.into_vec()
     },
+    subresources_have_tables: false,
     columns: &[
         NAME,
         text("Key", "The taint's key."),
@@ -52,7 +53,6 @@ pub(crate) static RULE: Strategy = Strategy {
     },
     generation: Generation::OnSpecChange,
     allow_unconditional_update: false,
-    return_deleted_object: true,
     ..Strategy::DEFAULT
 };
 

@@ -10,16 +10,17 @@ use serde_json::{Value, json};
 
 use super::super::core::pod_spec::volume_sources::csi_driver_name;
 use super::super::core::pod_spec::warnings::old_label;
-use super::super::defaulting::{default_value, ensure, remove};
+use super::super::defaulting::{default_value, ensure, remove, set};
 use super::super::display::{
-    AGE, NAME, NONE, UNSET, age, bool_at, boolean, count_at, field, integer, items_at, name, or, text, text_at,
+    AGE, CREATED_AT_COLUMNS, NAME, NONE, UNSET, age, bool_at, boolean, count_at, created_at_cells, field, integer,
+    items_at, name, or, text,
 };
 use super::super::keep::keep_metadata;
 use super::super::lists::{marked, name_of};
 use super::super::naming::subdomain;
 use super::super::rules::{At, Errors, NEGATIVE};
 use super::super::selectors::{label_name, label_selector};
-use super::super::strategy::{Column, Generation, Strategy};
+use super::super::strategy::{Generation, Strategy};
 
 const FS_GROUP_POLICIES: &[&str] = &["File", "None", "ReadWriteOnceWithFSType"];
 const LIFECYCLES: &[&str] = &["Persistent", "Ephemeral"];
@@ -41,7 +42,9 @@ pub(crate) static DRIVER: Strategy = Strategy {
         default_value(spec, "seLinuxMount", false);
         default_value(spec, "preventPodSchedulingIfMissing", false);
         default_value(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
-        default_value(spec, "volumeLifecycleModes", json!(["Persistent"]));
+        if spec["volumeLifecycleModes"][0].is_null() {
+            set(spec, "volumeLifecycleModes", json!(["Persistent"]));
+        }
     },
     validate_create: validate_driver,
     validate_update: |new, old| {
@@ -207,13 +210,7 @@ pub(crate) static CAPACITY: Strategy = Strategy {
         errors.into_vec()
     },
     warnings: |capacity, _| topology_warnings(&At::top(capacity, "nodeTopology")),
-    columns: CAPACITY_COLUMNS,
-    cells: |capacity, _| {
-        let size = or(text_at(capacity, "/capacity"), UNSET);
-        vec![name(capacity), Value::from(text_at(capacity, "/storageClassName")), Value::from(size)]
-    },
+    columns: CREATED_AT_COLUMNS,
+    cells: created_at_cells,
     ..Strategy::DEFAULT
 };
-
-const CAPACITY_COLUMNS: &[Column] =
-    &[NAME, text("StorageClassName", "The kind of storage."), text("Capacity", "How much of it there is.")];

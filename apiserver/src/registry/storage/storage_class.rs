@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::super::core::pod_spec::warnings::old_label;
 use super::super::defaulting::default_entry;
-use super::super::display::{AGE, NAME, age, bool_at, boolean, or, text, text_at};
+use super::super::display::{AGE, NAME, age, bool_at, or, text, text_at};
 use super::super::lists::{map_bytes, repeated, texts};
 use super::super::rules::{At, Errors};
 use super::super::selectors::label_name;
@@ -46,7 +46,7 @@ const COLUMNS: &[Column] = &[
     text("Provisioner", "Who makes its volumes."),
     text("ReclaimPolicy", "What becomes of them when their claims go."),
     text("VolumeBindingMode", "When they are made."),
-    boolean("AllowVolumeExpansion", "Whether they can grow."),
+    text("AllowVolumeExpansion", "Whether they can grow."),
     AGE,
 ];
 

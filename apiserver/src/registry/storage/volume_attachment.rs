@@ -12,7 +12,7 @@ use super::super::keep::keep_metadata;
 use super::super::lists::map_bytes;
 use super::super::naming::subdomain;
 use super::super::rules::{At, Errors};
-use super::super::strategy::{Generation, Strategy};
+use super::super::strategy::{Column, Generation, Strategy};
 
 const MAX_METADATA_BYTES: usize = 256 * 1024;
 const MAX_MESSAGE: usize = 1024;
@@ -32,7 +32,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     return_deleted_object: true,
     columns: &[
         NAME,
-        text("Attacher", "The driver that attaches it."),
+        Column { format: "name", ..text("Attacher", "The driver that attaches it.") },
         text("PV", "The volume."),
         text("Node", "The node."),
         boolean("Attached", "Whether it is done."),
