@@ -85,7 +85,8 @@ def streams():
 def models():
     """The models refuse an object that lacks a required field, so everything in the cluster is read into them."""
     kinds = set()
-    for name in filter(re.compile(r".*V\dApi").fullmatch, dir(client)):
+    # That of events.k8s.io requires `eventTime`, which is null in an Event of the core group, on kube-apiserver too.
+    for name in filter(re.compile(r"(?!Events).*V\dApi").fullmatch, dir(client)):
         api = getattr(client, name)()
         api.get_api_resources()
         for method in filter(re.compile(r"list_(?!namespaced_|.*_with)").match, dir(api)):
