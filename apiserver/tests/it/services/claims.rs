@@ -152,7 +152,7 @@ async fn a_second_family_comes_and_goes() {
 #[tokio::test(start_paused = true)]
 async fn the_leader_puts_back_what_is_deleted() {
     let cluster = rooted_in(Settings::default()).await;
-    let (world, clock) = (&cluster.world, &cluster.env.clock);
+    let (world, clock) = (&cluster.world, &cluster.world.server.env().clock);
     let (address, cidr) = (format!("{ADDRESSES}/10.96.0.1"), format!("{CIDRS}/kubernetes"));
     let shown = world.get(&address).await.expect(200).json();
     let stray =
