@@ -182,10 +182,13 @@ fn finish(response: &mut Response<Body>, call: &mut Call) {
     if !is_stream || call.stages.passed(Stage::Authorized).is_none() {
         response.extensions_mut().insert(deadline::ReadWithin(call.server.config().request_timeout));
     }
-    let is_forbidden = response.status() == StatusCode::FORBIDDEN;
+    let is_refusal = matches!(response.status(), StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST);
     let headers = response.headers_mut();
     // Upstream's filters mark their refusals so; its handlers do not.
-    if is_forbidden && call.stages.passed(Stage::Authorized).is_none() {
+    if is_refusal
+        && call.stages.passed(Stage::Authenticated).is_some()
+        && call.stages.passed(Stage::Authorized).is_none()
+    {
         headers.insert(http::header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     }
     if let Some(class) = &call.class {

@@ -193,6 +193,12 @@ fn parsed(json: &[u8]) -> Result<Value, Status> {
 pub(crate) fn to_served(row: &Row, object: &mut Object) {
     if let Some(conversion) = row.conversion {
         (conversion.from_storage)(object);
+        // Versions differ in which zero values they write.
+        if let Some(schema) = quorate_api::schema::for_gvk(&row.gvk())
+            && let Err(error) = object.canonicalize(schema)
+        {
+            tracing::warn!(%error, kind = row.resource.kind, "a converted object has no canonical form");
+        }
     }
     object.set_gvk(&row.gvk());
 }

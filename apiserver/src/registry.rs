@@ -84,8 +84,13 @@ impl Row {
         self.resource.gvk(&self.version)
     }
 
+    /// As a refusal by validation names it: by the group that it is stored in, whose fields the errors name, too.
     pub fn group_kind(&self) -> GroupKind {
-        self.resource.group_kind()
+        if self.resource.legacy {
+            self.resource.group_kind()
+        } else {
+            GroupKind::new(&*self.resource.storage.group, &self.resource.kind)
+        }
     }
 
     pub fn namespaced(&self) -> bool {

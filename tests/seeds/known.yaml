@@ -13,11 +13,20 @@
   where:
     - {at: '^/body/message$', except: ' in scheme "[^"]*"|StorageError: invalid object, Code: 4, .*AdditionalErrorMsg: '}
     - {at: '^/body/message$', theirs: '^requested &user.DefaultInfo|^no kind "ListOptions"'}
+    - {case: '^scripts/patches: remove the kind', at: '^warning$'}
 
 - what: Keys are in alphabetical order, also where a refusal quotes the patched object.
   why: Objects are stored and sent as canonical JSON; kube-apiserver writes fields in the order of its Go types.
   where:
     - {at: '^cause$', except: '^patch: Invalid value: "\{.*\}": '}
+
+- what: An empty list is the same as none. Sending one makes nobody its owner, and `null` may stand for `[]` in an error or an empty Table.
+  why: kube-apiserver tells the two apart only until the object is stored. What is stored and read back is the same.
+  where:
+    - {case: '\[\]', at: '/managedFields(/[^/]*(/fieldsV1/.*)?)?$', ours: '^\(nothing\)$'}
+    - {at: '^cause$', except: 'null|\[\]', case: '\[\]'}
+    - {at: '^cause$', except: '^spec\.(request|stubPKCS10Request): Invalid value: (null|"")'}
+    - {at: '^/body/rows$', theirs: '^null$', ours: '^\[\]$'}
 
 - what: A dry run does not echo a selfLink, nor a resourceVersion that was sent with a create.
   why: It shows what would be stored. kube-apiserver clears or refuses these two only when it writes to etcd.

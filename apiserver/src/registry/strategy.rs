@@ -116,6 +116,9 @@ pub struct Strategy {
     pub holds_deletion: fn(&Object) -> bool,
     /// Marks an object whose deletion has begun, beyond its deletionTimestamp.
     pub mark_deleting: fn(&mut Object),
+    /// Upstream deletes namespaces by code of their own: `orphanDependents: false` means the foreground, and failed
+    /// preconditions are worded as those of an update.
+    pub deletes_as_namespace: bool,
     /// Whether a delete answers the object instead of a `Status`.
     pub return_deleted_object: bool,
     /// Whether a create keeps the status that the caller sent (nodes register with theirs).
@@ -177,6 +180,7 @@ impl Strategy {
         graceful_delete: None,
         holds_deletion: |_| false,
         mark_deleting: |_| {},
+        deletes_as_namespace: false,
         return_deleted_object: false,
         keep_status_on_create: false,
         unconvertible: |_| None,

@@ -161,20 +161,24 @@ impl Writer<'_> {
 
     fn check_preconditions(&self, preconditions: Option<&Preconditions>, old: &Object) -> Result<(), Status> {
         let Some(preconditions) = preconditions else { return Ok(()) };
-        // Upstream names the kind here, where all other conflicts name the resource.
-        let kind = GroupResource::new(&self.row.resource.group, &self.row.resource.kind);
-        let refuse = |why: String| Err(Status::conflict(&kind, self.name, why));
-        let uid = old.uid().unwrap_or_default();
-        if let Some(wanted) = preconditions.uid.as_deref().filter(|wanted| *wanted != uid) {
-            return refuse(format!(
-                "the UID in the precondition ({wanted}) does not match the UID in record ({uid}). The object might have been deleted and then recreated"
-            ));
-        }
-        let version = old.resource_version().unwrap_or_default();
-        if let Some(wanted) = preconditions.resource_version.as_deref().filter(|wanted| *wanted != version) {
-            return refuse(format!(
-                "the ResourceVersion in the precondition ({wanted}) does not match the ResourceVersion in record ({version}). The object might have been modified"
-            ));
+        let checks = [
+            ("UID", &preconditions.uid, old.uid(), "deleted and then recreated"),
+            ("ResourceVersion", &preconditions.resource_version, old.resource_version(), "modified"),
+        ];
+        for (field, wanted, found, fate) in checks {
+            let found = found.unwrap_or_default();
+            let Some(wanted) = wanted.as_deref().filter(|wanted| *wanted != found) else { continue };
+            if self.row.strategy.deletes_as_namespace {
+                let why =
+                    format!("Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
+                return Err(Status::conflict(&self.row.group_resource, self.name, why));
+            }
+            // Upstream names the kind here, where all other conflicts name the resource.
+            let kind = self.row.group_kind();
+            let why = format!(
+                "the {field} in the precondition ({wanted}) does not match the {field} in record ({found}). The object might have been {fate}"
+            );
+            return Err(Status::conflict(&GroupResource::new(kind.group, kind.kind), self.name, why));
         }
         Ok(())
     }
@@ -188,7 +192,11 @@ impl Writer<'_> {
             Grace::Seconds(seconds) => Some(seconds),
         };
         let mut new = old.clone();
-        apply_propagation(&mut new, options.propagation(), strategy.dependents, &self.row.api_version);
+        let policy = match options.orphan_dependents {
+            Some(false) if strategy.deletes_as_namespace => Some(PropagationPolicy::Foreground),
+            _ => options.propagation(),
+        };
+        apply_propagation(&mut new, policy, strategy.dependents, &self.row.api_version);
         let held = !new.finalizers().is_empty() || (strategy.holds_deletion)(&new);
         match grace {
             Some(seconds) if seconds > 0 || held => mark_graceful(&mut new, old, now, seconds),

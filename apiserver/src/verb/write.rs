@@ -142,7 +142,7 @@ impl<'a> Writer<'a> {
             namespaces.guard(self.namespace, &self.row.group_resource, called).await?;
         }
         let unallocated = self.row.strategy.allocate.map(|_| object.clone());
-        let mut object = self.admitted_create(object).await?;
+        let mut object = self.admitted_create(object, generated).await?;
         if names_revision && !self.dry_run {
             return Err(super::apply::failed("resourceVersion should not be set on objects to be created".to_owned()));
         }
@@ -163,7 +163,7 @@ impl<'a> Writer<'a> {
                 Step::Raced(Race::Namespace) => namespaces.forget(self.namespace).await?,
                 Step::Raced(Race::Guard) => {
                     if let Some(sent) = &unallocated {
-                        object = Box::pin(self.admitted_create(sent.clone())).await?;
+                        object = Box::pin(self.admitted_create(sent.clone(), generated)).await?;
                     }
                 }
             }
@@ -185,14 +185,21 @@ impl<'a> Writer<'a> {
         status
     }
 
-    async fn admitted_create(&self, mut object: Object) -> Result<Object, Status> {
+    async fn admitted_create(&self, mut object: Object, generated: bool) -> Result<Object, Status> {
         let strategy = self.row.strategy;
         let labels_from = strategy.labels_from.filter(|_| object.labels().is_empty());
         self.convertible(&object)?;
-        (strategy.default)(&mut object);
+        let name = object.name().to_owned();
+        if generated {
+            // Defaults, which the client comes to own, follow only from what it has sent.
+            object.set_name("");
+            (strategy.default)(&mut object);
+            object.set_name(&name);
+        } else {
+            (strategy.default)(&mut object);
+        }
         (strategy.default_times)(&mut object, Time::from_timestamp(self.call.now()));
         let mut object = self.with_managers(object, None)?;
-        let name = object.name().to_owned();
         let request = self.admission(Operation::Create, &name, None);
         self.call.server.admission().mutate(&request, &mut object).await?;
         gated::drop_fields(&self.row.resource.storage, &mut object, None);

@@ -14,7 +14,10 @@ use super::case::{Case, Effect, Script};
 const MASKS: [(&str, &str); 8] = [
     ("[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}", "<uid>"),
     (r#""(resourceVersion|continue|serverAddress|expirationTimestamp)":"[^"\\]+""#, r#""$1":"<$1>""#),
-    (r#"(ResourceVersion in [a-z ]+(?:: |\()|esourceVersion\\+":\\+"|ResourceVersion: )[0-9]+"#, "$1<revision>"),
+    (
+        r#"(ResourceVersion in [a-z ]+(?:: |\()|esourceVersion\\+":\\+"|ResourceVersion: |resourceVersion: \\")[0-9]+"#,
+        "$1<revision>",
+    ),
     ("(generated-(?:a+)?|kube-api-access-)[b-z2-9]{5}", "$1<random>"),
     (r"eyJ[-\w]+\.eyJ[-\w]+\.[-\w]+", "<token>"),
     (r"127\.0\.0\.1:[0-9]{5}", "<address>"),

@@ -31,6 +31,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         namespace.set_deletion_grace_period_seconds(None);
         set(ensure(namespace.as_map_mut(), "status"), "phase", "Terminating");
     },
+    deletes_as_namespace: true,
     columns: COLUMNS,
     cells,
     unselectable: &["metadata.namespace"],

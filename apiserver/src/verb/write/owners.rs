@@ -203,6 +203,9 @@ impl<'a> Served<'a> {
             return Some(self.row);
         }
         let other = self.registry.by_kind(api_version, &self.row.resource.kind)?;
-        (other.home == self.row.home).then_some(other)
+        // Upstream converts managers within a group only, so the two groups of events drop each other's.
+        let converts =
+            other.resource.group == self.row.resource.group || other.resource.legacy || self.row.resource.legacy;
+        (converts && other.home == self.row.home).then_some(other)
     }
 }

@@ -33,7 +33,7 @@ pub(super) fn reviews() -> Vec<Case> {
     let short = of("authentication", "TokenRequest", json!({"expirationSeconds": 5}));
     let plain = of("authentication", "TokenRequest", json!({}));
     vec![
-        Case::post("may I", ACCESS, &review),
+        Case::post("may I", ACCESS, &review).by_tester(),
         Case::post("may another", ACCESS, &review).header("impersonate-user", "alice"),
         Case::post("a review of nothing", ACCESS, &empty),
         Case::post("whose token is that", TOKENS, &token),
