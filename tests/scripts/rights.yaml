@@ -14,6 +14,7 @@
    body: {metadata: {name: c}, spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu}}]}}}}
 - {name: local APIService, do: GET /apis/apiregistration.k8s.io/v1/apiservices/v2.autoscaling}
 - {name: APIService of the core group, do: GET /apis/apiregistration.k8s.io/v1/apiservices/v1.}
+- {name: delete a system priority class, do: "DELETE /apis/scheduling.k8s.io/v1/priorityclasses/system-node-critical?dryRun=All"}
 
 - {name: approve, do: PATCH /apis/certificates.k8s.io/v1/certificatesigningrequests/r/approval, type: merge,
    headers: &ann {impersonate-user: ann}, body: {status: {conditions: [{type: Approved, status: "True"}]}}}

@@ -25,7 +25,7 @@
   where:
     - {case: '\[\]', at: '/managedFields(/[^/]*(/fieldsV1/.*)?)?$', ours: '^\(nothing\)$'}
     - {at: '^cause$', except: 'null|\[\]', case: '\[\]'}
-    - {at: '^cause$', except: '^spec\.(request|stubPKCS10Request): Invalid value: (null|"")'}
+    - {at: '^cause$', except: '^spec\.(request|stubPKCS10Request): Invalid value: (null|"")|"StubPKCS10Request":(null|"")'}
     - {at: '^/body/rows$', theirs: '^null$', ours: '^\[\]$'}
 
 - what: A dry run does not echo a selfLink, nor a resourceVersion that was sent with a create.
@@ -54,8 +54,9 @@
   where:
     - {case: '^apiextensions/', at: '/status/(acceptedNames|conditions)|/managedFields/kube-apiserver,|/cells/7$|^/revisionMoved$'}
     - {case: '^apiextensions/', at: '^cause', theirs: '^spec\.(scope|names\.kind): .*immutable|^\S+\.caBundle: |^\S+\.default(\.\w+)?: (Invalid|Required value <)'}
+    - {case: '^apiextensions/', at: '/managedFields/', theirs: 'f:acceptedNames'}
     - {case: '^apiextensions/.*: update with the seed', theirs: '^409 '}
-    - {case: '^apiextensions/\S+ \S+: (delete|watch all of it|.* after the deletion)'}
+    - {case: '^apiextensions/\S+ \S+: (delete|remove the finalizers|watch all of it|.* after the deletion)'}
 
 - what: Every StorageClass that is annotated as the default is shown as `(default)`.
   why: A row is made from its object alone. kube-apiserver marks only the newest such class, and only in lists.
