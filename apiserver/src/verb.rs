@@ -38,7 +38,8 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         let is_group_served = registry.rows().iter().any(|row| row.resource.group == call.info.group);
         return if is_group_served { Err(Status::unknown_resource()) } else { Ok(respond::unknown_path()) };
     };
-    if let Some(warning) = row.deprecation() {
+    let is_route = call.info.subresource.is_empty() || row.subresource(&call.info.subresource).is_some();
+    if let Some(warning) = row.deprecation().filter(|_| is_route) {
         call.warnings.add(warning);
     }
     check_scope(call, &row)?;

@@ -44,6 +44,21 @@
   where:
     - {case: '^scripts/reads: bookmark of', at: '^/body/object/spec/replicas$'}
 
+- what: A write that changes nothing in a scale, or in a new Job without labels, makes no new revision.
+  why: By the first, kube-apiserver lists the manager of the replicas twice and later forgets one entry. By the second, it stores the labels that it defaulted on each read until then.
+  where:
+    - {case: '^batch/jobs minimal: (status: update nothing|watch all of it)', at: '^(/revisionMoved|events)$'}
+
+- what: An indexed Job with a success policy and without completions is refused as invalid.
+  why: kube-apiserver fails on it and closes the connection.
+  where:
+    - {case: '^batch/jobs ', theirs: '^0 no answer', ours: 'spec.completions: Required value'}
+
+- what: The metadata of a DaemonSet in a Table has the annotation of its template's generation, as the object does.
+  why: kube-apiserver takes that metadata from its internal type, where the annotation is a field.
+  where:
+    - {case: '^apps/daemonsets ', at: '/metadata/annotations$', theirs: '^\(nothing\)$', ours: '^\{"deprecated.daemonset.template.generation":"\d+"\}$'}
+
 - what: CEL expressions are not compiled, so a faulty one is accepted.
   why: Nothing evaluates them yet, in admission policies, webhooks, device selectors or CustomResourceDefinitions.
   where:

@@ -57,6 +57,9 @@ pub(crate) fn validate(new: &Object, old: Option<&Object>, errors: &mut Vec<Fiel
     let subjects: BTreeSet<_> = found.iter().map(|error| (&error.path, subject(error))).collect();
     errors.retain(|error| !subjects.contains(&(&error.path, subject(error))));
     errors.extend(found);
+    // Rules overlap, and a cause is listed once.
+    let mut seen = BTreeSet::new();
+    errors.retain(|error| seen.insert(error.to_string()));
 }
 
 /// What an error is about. A value can be invalid for several independent reasons.

@@ -125,6 +125,8 @@ pub struct Strategy {
     pub keep_status_on_create: bool,
     /// Why upstream cannot convert the object to its internal version, in which some annotations are fields.
     pub unconvertible: fn(&Object) -> Option<String>,
+    /// Whether a generated name is more than its `generateName`.
+    pub random_suffix: bool,
     /// A pointer to the labels that a new object without any gets, once it is prepared.
     pub labels_from: Option<&'static str>,
     /// In place of `warnings`, for an update of `/status`.
@@ -184,6 +186,7 @@ impl Strategy {
         return_deleted_object: false,
         keep_status_on_create: false,
         unconvertible: |_| None,
+        random_suffix: true,
         labels_from: None,
         status_warnings: |_| Vec::new(),
         orphaning_warning: None,

@@ -26,11 +26,10 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let id = Id::parse(&call.info.name, &row.resource.singular)?;
-    let object = object(call, row, &id.name).await?;
     let (endpoint, transport) = match call.info.resource.as_str() {
-        "pods" => (pod(&object, &id)?, Transport::Plain),
-        "services" => (service(call, &object, &id).await?, Transport::Plain),
-        _ => node(&object, &id)?,
+        "pods" => (pod(&object(call, row, &id.name).await?, &id)?, Transport::Plain),
+        "services" => (service(call, row, &id).await?, Transport::Plain),
+        _ => node(&object(call, row, &id.name).await?, &id)?,
     };
     if let Some(root) = redirect(call)? {
         return Ok(root);
@@ -131,8 +130,11 @@ fn node(node: &Object, id: &Id) -> Result<(Endpoint, Transport), Status> {
 }
 
 /// One of the service's ready endpoints, by chance.
-async fn service(call: &Call, service: &Object, id: &Id) -> Result<Endpoint, Status> {
-    let port = port_name(service, id)?;
+async fn service(call: &Call, services: &Row, id: &Id) -> Result<Endpoint, Status> {
+    let port = match id.port.parse() {
+        Ok(number) => port_name(&object(call, services, &id.name).await?, number)?,
+        Err(_a_name) => id.port.clone(),
+    };
     let registry = call.server.registry();
     let row = registry.row("discovery.k8s.io/v1", "endpointslices").ok_or_else(Status::unknown_resource)?;
     let (slices, _revision) = call.server.storage().all(&row.home, &call.info.namespace).await?;
@@ -171,19 +173,12 @@ struct Ready {
 }
 
 /// Endpoints name a service's ports, whatever their numbers there.
-fn port_name(service: &Object, id: &Id) -> Result<String, Status> {
-    let none = Vec::new();
-    let ports = service.get("/spec/ports").and_then(Value::as_array).unwrap_or(&none);
-    let name = |port: &Value| port.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let number = |port: &Value| port.get("port").and_then(Value::as_u64).unwrap_or_default().to_string();
-    let found = match (ports.as_slice(), id.port.as_str()) {
-        ([only], "") => Some(only),
-        (all, "") => all.iter().find(|port| name(port).is_empty()),
-        (all, wanted) => all.iter().find(|port| name(port) == wanted || number(port) == wanted),
-    };
-    found.map(name).ok_or_else(|| {
-        Status::service_unavailable(format!("no service port {:?} found for service {:?}", id.port, id.name))
-    })
+fn port_name(service: &Object, number: i64) -> Result<String, Status> {
+    let mut ports = service.get("/spec/ports").and_then(Value::as_array).into_iter().flatten();
+    let found = ports.find(|port| port["port"] == number).ok_or_else(|| {
+        Status::service_unavailable(format!("no service port {number} found for service {:?}", service.name()))
+    })?;
+    Ok(found["name"].as_str().unwrap_or_default().to_owned())
 }
 
 fn collect(slice: &Object, port: &str, ready: &mut Vec<Ready>) {

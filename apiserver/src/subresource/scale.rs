@@ -188,7 +188,7 @@ struct Shown {
 }
 
 const COLUMNS: &[Column] = &[
-    NAME,
+    Column { format: "", ..NAME },
     integer("Desired", "How many replicas are wanted."),
     integer("Available", "How many replicas there are."),
     AGE,

@@ -93,7 +93,7 @@ fn patched(call: &Call, row: &Row, patch: &Patch, old: &Object) -> Result<Object
     }
     check_path(call, row, &mut object)?;
     to_stored(row, &mut object);
-    Ok(object)
+    (row.strategy.unconvertible)(&object).map_or(Ok(object), |why| Err(patch.change.unfit(&current, &why)))
 }
 
 impl Patch {

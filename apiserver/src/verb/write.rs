@@ -158,7 +158,7 @@ impl<'a> Writer<'a> {
                 }
                 Step::Raced(Race::Object) => {
                     names += 1;
-                    metadata::generate_name(&mut object, random);
+                    metadata::generate_name(&mut object, self.row, random);
                 }
                 Step::Raced(Race::Namespace) => namespaces.forget(self.namespace).await?,
                 Step::Raced(Race::Guard) => {

@@ -250,7 +250,7 @@ mod tests {
                     "/spec/updateStrategy",
                     json!({"type": "Never"}),
                     &[
-                        "spec.updateStrategy: Unsupported value: {\"type\":\"Never\"}: supported values: \"RollingUpdate\", \"OnDelete\"",
+                        "spec.updateStrategy: Unsupported value: {\"Type\":\"Never\",\"RollingUpdate\":null}: supported values: \"RollingUpdate\", \"OnDelete\"",
                     ],
                 ),
             ],

@@ -199,7 +199,14 @@ mod tests {
             &STRATEGY,
             &deployment(),
             &[
-                ("/spec/selector", json!(null), &["spec.selector: Required value"]),
+                (
+                    "/spec/selector",
+                    json!(null),
+                    &[
+                        "spec.selector: Required value",
+                        "spec.template.metadata.labels: Invalid value: {\"app\":\"web\"}: `selector` does not match template `labels`",
+                    ],
+                ),
                 (
                     "/spec/selector",
                     json!({}),
@@ -223,7 +230,7 @@ mod tests {
                     "/spec/strategy",
                     json!({"type": "Slow"}),
                     &[
-                        "spec.strategy: Unsupported value: {\"type\":\"Slow\"}: supported values: \"Recreate\", \"RollingUpdate\"",
+                        "spec.strategy: Unsupported value: {\"Type\":\"Slow\",\"RollingUpdate\":null}: supported values: \"Recreate\", \"RollingUpdate\"",
                     ],
                 ),
                 (

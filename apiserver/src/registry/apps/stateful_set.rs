@@ -122,10 +122,11 @@ fn validate(set: &Object, scope: Scope) -> Errors {
     replicas::selector(&spec, "statefulset", &mut errors);
     let pods = spec.field("template");
     if replicas::template_labels(&spec, &mut errors) {
-        if scope != Scope::MutableButPodSpec {
+        if scope == Scope::MutableButPodSpec {
+            template::metadata(&pods, &mut errors);
+        } else {
             template::validate(&At::with_path(Some(&effective_template(&spec)), pods.path().clone()), &mut errors);
         }
-        template::metadata(&pods, &mut errors);
     } else {
         errors.invalid_as(&spec.field("selector"), replicas::SELECTOR_TYPE, "");
     }
@@ -197,13 +198,25 @@ fn validate_update(new: &Object, old: &Object) -> Vec<FieldError> {
     replicas::fixed_selector(new, old, &mut errors);
     let both = |field: &str| [new, old].map(|set| At::top(set, "spec").field(field));
     let [claims, before] = both("volumeClaimTemplates");
-    errors.immutable_as(&claims, &before, "[]core.PersistentVolumeClaim");
+    let [now, before] = [&claims, &before].map(untyped);
+    if now != before {
+        errors.invalid_as(&At::with_path(Some(&now), claims.path().clone()), "[]core.PersistentVolumeClaim", IMMUTABLE);
+    }
     for [now, before] in ["serviceName", "podManagementPolicy"].map(both) {
         if now.text() != before.text() {
             errors.invalid_value(&now, now.text(), IMMUTABLE);
         }
     }
     errors.into_vec()
+}
+
+fn untyped(claims: &At<'_>) -> Value {
+    let mut claims = claims.value().cloned().unwrap_or_default();
+    for claim in claims.as_array_mut().into_iter().flatten() {
+        remove(claim, "apiVersion");
+        remove(claim, "kind");
+    }
+    claims
 }
 
 #[cfg(test)]

@@ -113,11 +113,9 @@ fn metric(metric: &At<'_>, strict_versions: bool, errors: &mut Errors) {
         subject(source, &at, strict_versions, errors);
         target(source, &at.field("target"), errors);
     }
-    match SOURCES.iter().find(|source| source.kind == kind.text()).map(|source| metric.field(source.member)) {
-        Some(named) if named.is_set() => {}
-        Some(named) => errors.required(&named, "must populate information for the given metric source"),
-        // Upstream reports this twice.
-        None => errors.not_supported(&kind, TYPES),
+    let named = SOURCES.iter().find(|source| source.kind == kind.text()).map(|source| metric.field(source.member));
+    if let Some(missing) = named.filter(|named| !named.is_set()) {
+        errors.required(&missing, "must populate information for the given metric source");
     }
     for surplus in present.iter().filter(|source| present.len() > 1 && source.kind != kind.text()) {
         errors.forbidden(&metric.field(surplus.member), "must populate the given metric source only");

@@ -261,7 +261,10 @@ mod tests {
                 (
                     "/spec",
                     with(&job(), "/spec/manualSelector", json!(true))["spec"].clone(),
-                    &["spec.selector: Required value"],
+                    &[
+                        "spec.selector: Required value",
+                        "spec.template.metadata.labels: Invalid value: null: `selector` does not match template `labels`",
+                    ],
                 ),
             ],
         );

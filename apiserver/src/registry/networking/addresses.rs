@@ -82,9 +82,11 @@ fn validate_address(address: &Object) -> Vec<FieldError> {
 
 pub(crate) static IP_ADDRESS: Strategy = Strategy {
     validate_name: |name, _prefix| formats::canonical_ip(name),
+    random_suffix: false,
     validate_create: validate_address,
     validate_update: |new, _| validate_address(new),
-    columns: &[NAME, text("ParentRef", "Whose address it is."), AGE],
+    columns: &[NAME, text("ParentRef", "Whose address it is.")],
+    // Upstream sends a cell more than it has columns.
     cells: |address, now| vec![name(address), Value::from(parent(address)), age(address, now)],
     ..Strategy::DEFAULT
 };

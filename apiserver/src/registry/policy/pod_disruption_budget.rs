@@ -117,7 +117,7 @@ mod tests {
                     "/spec",
                     json!({"minAvailable": 1, "maxUnavailable": "150%"}),
                     &[
-                        "spec: Invalid value: {\"maxUnavailable\":\"150%\",\"minAvailable\":1}: minAvailable and maxUnavailable cannot be both set",
+                        "spec: Invalid value: {\"MinAvailable\":1,\"Selector\":null,\"MaxUnavailable\":\"150%\",\"UnhealthyPodEvictionPolicy\":null}: minAvailable and maxUnavailable cannot be both set",
                         "spec.maxUnavailable: Invalid value: \"150%\": must not be greater than 100%",
                     ],
                 ),

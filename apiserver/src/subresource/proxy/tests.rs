@@ -55,10 +55,9 @@ fn pods_and_nodes_have_ports_of_their_own() {
 fn services_lead_to_ready_endpoints() {
     let ports = json!([{"name": "web", "port": 80}, {"name": "admin", "port": 81}]);
     let service = object(json!({"metadata": {"name": "s"}, "spec": {"ports": ports}}));
-    assert_eq!(port_name(&service, &id("s:81").unwrap()), Ok("admin".into()));
-    assert_eq!(port_name(&service, &id("s:web").unwrap()), Ok("web".into()));
-    let refused = port_name(&service, &id("s:82").unwrap()).unwrap_err();
-    assert_eq!(refused.message, "no service port \"82\" found for service \"s\"");
+    assert_eq!(port_name(&service, 81), Ok("admin".into()));
+    let refused = port_name(&service, 82).unwrap_err();
+    assert_eq!(refused.message, "no service port 82 found for service \"s\"");
     let of = |namespace: &str| json!({"kind": "Pod", "namespace": namespace, "name": "p"});
     let slice = object(json!({
         "metadata": {"namespace": "d"},

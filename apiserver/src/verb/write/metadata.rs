@@ -39,7 +39,7 @@ pub(super) fn begin_create(
     object.metadata_mut().remove("selfLink");
     let generated = object.name().is_empty() && object.generate_name().is_some();
     if generated {
-        generate_name(object, random);
+        generate_name(object, row, random);
     }
     Ok(generated)
 }
@@ -56,10 +56,11 @@ pub(crate) fn place(object: &mut Object, namespace: &str, row: &Row) -> Result<(
     }
 }
 
-pub(super) fn generate_name(object: &mut Object, random: &Random) {
+pub(super) fn generate_name(object: &mut Object, row: &Row, random: &Random) {
     let prefix = object.generate_name().unwrap_or_default();
     let end = (0..=prefix.len().min(GENERATED_PREFIX_BYTES)).rev().find(|at| prefix.is_char_boundary(*at)).unwrap_or(0);
-    let name = format!("{}{}", &prefix[..end], random.suffix(GENERATED_SUFFIX));
+    let name =
+        format!("{}{}", &prefix[..end], random.suffix(if row.strategy.random_suffix { GENERATED_SUFFIX } else { 0 }));
     object.set_name(&name);
 }
 

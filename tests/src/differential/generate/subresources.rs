@@ -62,11 +62,13 @@ fn updates(target: &Target, subresource: &Subresource) -> Vec<Case> {
         "finalizers": ["example.com/subresource"], "ownerReferences": [owner],
     }});
     let configuration = body(target, subresource).unwrap_or_else(|| target.with(&metadata));
+    let unchanged = Case::edit("update nothing", from, &path, &json!({}));
     let bad_label = json!([{"op": "add", "path": "/metadata/labels", "value": {"not valid": ""}}]);
     vec![
         Case::get("get in protobuf", &path).accept(PROTOBUF),
         Case::get("get as a table", &path).accept(TABLE),
-        Case::edit("update nothing", from, &path, &json!({})),
+        // kube-apiserver damages the managers by this write to a scale, which would show in every later answer.
+        if path.ends_with("/scale") { unchanged.dry() } else { unchanged },
         Case::edit("update metadata", from, &path, &metadata).dry(),
         Case::edit("update from an old revision", from, &path, &json!({"metadata": {"resourceVersion": "1"}})).dry(),
         Case::edit("update without a revision", from, &path, &json!({"metadata": {"resourceVersion": null}})).dry(),
