@@ -201,3 +201,15 @@ async fn who_names_parameters_must_be_allowed_to_read_them() {
     ann(&world, Method::POST, POLICIES, &policy).await.expect(201);
     ann(&world, Method::POST, BINDINGS, &binding).await.expect(201);
 }
+
+#[tokio::test(start_paused = true)]
+async fn nobody_deletes_a_system_priority_class() {
+    const CLASSES: &str = "/apis/scheduling.k8s.io/v1/priorityclasses";
+    let world = World::new().await;
+    world
+        .post(CLASSES, &json!({"metadata": {"name": "system-node-critical"}, "value": 2_000_001_000}))
+        .await
+        .expect(201);
+    let refused = world.delete(&format!("{CLASSES}/system-node-critical"), &json!({})).await;
+    assert_eq!(why(refused, 403), "this is a system priority class and cannot be deleted");
+}
