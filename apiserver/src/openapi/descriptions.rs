@@ -102,7 +102,7 @@ static TYPES: LazyLock<BTreeMap<String, Register>> = LazyLock::new(|| {
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroupList,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIVersions,
-        k8s_openapi::apimachinery::pkg::apis::meta::v1::WatchEvent<()>,
+        k8s_openapi::apimachinery::pkg::runtime::RawExtension,
         k8s_openapi::apimachinery::pkg::version::Info,
         k8s_openapi::api::certificates::v1::ClusterTrustBundle,
         k8s_openapi::api::certificates::v1::PodCertificateRequest,
@@ -141,6 +141,9 @@ impl<'a> Descriptions<'a> {
             for (field, property) in schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten() {
                 describe(property, &source["properties"][field]["description"]);
             }
+        } else if name.ends_with(".WatchEvent") {
+            schema["description"] = "One change that a watch tells.".into();
+            schema["properties"]["object"]["description"] = "The object's last state; of an ERROR, a Status.".into();
         } else if let Some(row) = self.rows.iter().find(|row| name.strip_suffix("List") == Some(&row.message)) {
             schema["description"] = format!("A list of {}.", row.resource.plural).into();
             for (field, text) in LIST_FIELDS {
