@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::defaulting::{default_number, default_value, ensure, with};
 use super::display::{AGE, NAME, NONE, age, field, items_at, name, number_at, or, text, text_at};
-use super::int_or_percent::shown;
+use super::keep::keep_metadata;
 use super::rules::{At, Errors};
 use super::strategy::{Generation, Strategy};
 use crate::fairness::defaults;
@@ -26,6 +26,7 @@ pub(crate) static FLOW_SCHEMA: Strategy = Strategy {
     default: |schema| default_number(ensure(schema.as_map_mut(), "spec"), "matchingPrecedence", PRECEDENCE),
     validate_create: schema::validate,
     validate_update: |new, _| schema::validate(new),
+    prepare_status: keep_metadata,
     validate_status,
     columns: &[
         NAME,
@@ -74,6 +75,7 @@ pub(crate) static PRIORITY_LEVEL: Strategy = Strategy {
     default: default_level,
     validate_create: level::validate,
     validate_update: |new, _| level::validate(new),
+    prepare_status: keep_metadata,
     validate_status,
     columns: &[
         NAME,
@@ -109,7 +111,8 @@ fn default_level(level: &mut Object) {
 }
 
 fn level_cells(level: &Object, now: Timestamp) -> Vec<Value> {
-    let limited = |pointer: &str| Value::from(shown(level.get(&format!("/spec/limited/{pointer}")), NONE));
+    let limited =
+        |pointer: &str| level.get(&format!("/spec/limited/{pointer}")).cloned().unwrap_or_else(|| NONE.into());
     vec![
         name(level),
         Value::from(text_at(level, "/spec/type")),

@@ -44,7 +44,11 @@ pub(super) fn validate(level: &Object) -> Vec<FieldError> {
         let except = if level.name() == EXEMPT { " except the 'spec.exempt' field" } else { "" };
         let differs = kind.value() != fixed.get("type") || limited.value() != fixed.get("limited");
         if differs || (level.name() != EXEMPT && exempt.is_set()) {
-            errors.invalid(&spec, format!("spec of '{}'{except} must equal the fixed value", level.name()));
+            errors.invalid_as(
+                &spec,
+                "flowcontrol.PriorityLevelConfigurationSpec",
+                format!("spec of '{}'{except} must equal the fixed value", level.name()),
+            );
         }
     }
     errors.extend(declared.into_vec());

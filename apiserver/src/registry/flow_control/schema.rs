@@ -35,7 +35,11 @@ pub(super) fn validate(schema: &Object) -> Vec<FieldError> {
         rule(&item, &mut errors);
     }
     if super::fixed_spec(schema, defaults::schemas()).is_some_and(|fixed| spec.value() != Some(fixed)) {
-        errors.invalid(&spec, format!("spec of '{}' must equal the fixed value", schema.name()));
+        errors.invalid_as(
+            &spec,
+            "flowcontrol.FlowSchemaSpec",
+            format!("spec of '{}' must equal the fixed value", schema.name()),
+        );
     }
     errors.into_vec()
 }
