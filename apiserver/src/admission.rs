@@ -167,3 +167,12 @@ async fn default_class(storage: &Storage, home: &Home, marks: &[&str]) -> Result
     }
     Ok(defaults.into_iter().min().map(|(_, name)| name))
 }
+
+/// Why upstream's plugins, which are clients of the API, cannot even ask for an object of this name.
+fn unaddressable(name: &str) -> Option<String> {
+    if name.is_empty() {
+        return Some("resource name may not be empty".to_owned());
+    }
+    let faults = quorate_api::validate::name_is_path_segment(name, false).join(" ");
+    (!faults.is_empty()).then(|| format!("invalid resource name {}: [{faults}]", quorate_api::quote::quote(name)))
+}

@@ -60,6 +60,6 @@ fn check_namespace(call: &Call, body: &Object) -> Result<(), Status> {
 }
 
 /// How upstream answers an error that it has not classified, even one that is the client's.
-fn without_reason(message: impl Into<String>) -> Status {
+pub(crate) fn without_reason(message: impl Into<String>) -> Status {
     Status::failure(Reason::Unknown, message).with_code(500)
 }

@@ -38,7 +38,10 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         let is_group_served = registry.rows().iter().any(|row| row.resource.group == call.info.group);
         return if is_group_served { Err(Status::unknown_resource()) } else { Ok(respond::unknown_path()) };
     };
-    let is_route = call.info.subresource.is_empty() || row.subresource(&call.info.subresource).is_some();
+    let is_route = match call.info.subresource.as_str() {
+        "" => call.info.action.verb().is_some_and(|verb| row.allows(verb)),
+        name => row.subresource(name).is_some(),
+    };
     if let Some(warning) = row.deprecation().filter(|_| is_route) {
         call.warnings.add(warning);
     }
@@ -53,6 +56,10 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     }
     if !call.info.subresource.is_empty() {
         return subresource::dispatch(call, &row).await;
+    }
+    // What can only be created has no route with a name.
+    if !call.info.name.is_empty() && !row.allows(Verb::Get) {
+        return Err(Status::unknown_resource());
     }
     let verb = call.info.action.verb().filter(|verb| row.allows(*verb)).ok_or_else(not_allowed)?;
     // A collection is not replaced or changed as a whole, and nothing is created at a name.

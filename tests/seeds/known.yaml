@@ -28,6 +28,11 @@
     - {at: '^cause$', except: '^spec\.(request|stubPKCS10Request): Invalid value: (null|"")|"StubPKCS10Request":(null|"")'}
     - {at: '^/body/rows$', theirs: '^null$', ours: '^\[\]$'}
 
+- what: A Node that is created without `podCIDR` has one at once.
+  why: Ranges are given out in the transaction that creates the Node, so that no two nodes share one. Upstream's controller manager adds it a moment later.
+  where:
+    - {case: '^core/nodes ', at: '^/body/spec/podCIDRs?$', theirs: '^\(nothing\)$'}
+
 - what: A dry run does not echo a selfLink, nor a resourceVersion that was sent with a create.
   why: It shows what would be stored. kube-apiserver clears or refuses these two only when it writes to etcd.
   where:

@@ -15,6 +15,9 @@ const MAX_MERGED: usize = 1024;
 
 async fn class_of(request: &AdmissionRequest<'_>, pod: &Object, storage: &Storage) -> Result<Option<Object>, Status> {
     let Some(name) = pod.get("/spec/runtimeClassName").and_then(Value::as_str) else { return Ok(None) };
+    if let Some(why) = super::unaddressable(name) {
+        return Err(crate::subresource::without_reason(why));
+    }
     let class = super::find(storage, &Home::new("node.k8s.io", "runtimeclasses"), name).await?;
     class
         .map(Some)

@@ -102,11 +102,8 @@ pub(super) async fn account(
             env.clock.sleep(env.random.jitter(DEFAULT_WAIT, 1.0)).await;
         }
     }
-    let why = format!(
-        "error looking up service account {}/{name}: serviceaccount {} not found",
-        request.namespace,
-        quote(name)
-    );
+    let why = super::unaddressable(name).unwrap_or_else(|| format!("serviceaccount {} not found", quote(name)));
+    let why = format!("error looking up service account {}/{name}: {why}", request.namespace);
     Err(super::forbidden(request, Some(pod), &why))
 }
 

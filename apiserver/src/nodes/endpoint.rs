@@ -31,7 +31,7 @@ impl Endpoint {
             own.find_map(|address| text(address, "address").parse::<IpAddr>().ok())
         };
         let ip = KINDS.into_iter().find_map(of_kind);
-        let ip = ip.ok_or_else(|| NodeError::NoAddress { node: node.name().to_owned(), known: list(addresses) })?;
+        let ip = ip.ok_or_else(|| NodeError::NoAddress { known: list(addresses) })?;
         let port = node.get("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
         let port = port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0);
         let address = SocketAddr::new(ip, port.unwrap_or(DEFAULT_PORT));
@@ -117,6 +117,6 @@ mod tests {
     fn a_node_without_an_address() {
         let addresses = json!([{"type": "Hostname", "address": "n1"}]);
         let refused = of(json!({"addresses": addresses})).unwrap_err();
-        assert_eq!(refused, "no preferred addresses found for node \"n1\"; known addresses: [Hostname=n1]");
+        assert_eq!(refused, "no preferred addresses found; known addresses: [Hostname=n1]");
     }
 }

@@ -13,8 +13,8 @@ const RETRY_AFTER_SECONDS: u32 = 1;
 pub(crate) enum NodeError {
     #[error("this server has no certificate to show to nodes")]
     NoCertificate,
-    #[error("no preferred addresses found for node {node:?}; known addresses: [{known}]")]
-    NoAddress { node: String, known: String },
+    #[error("no preferred addresses found; known addresses: [{known}]")]
+    NoAddress { known: String },
     #[error("too many streams to nodes, please try again later")]
     Busy,
     #[error("error dialing backend: dial tcp {address}: {source}")]
@@ -34,7 +34,8 @@ impl From<NodeError> for Status {
             NodeError::NoCertificate => Self::service_unavailable(error.to_string()),
             NodeError::Busy => Self::too_many_requests(error.to_string(), RETRY_AFTER_SECONDS),
             NodeError::Late { .. } => Self::timeout(&error.to_string(), 0),
-            NodeError::NoAddress { .. } | NodeError::Dial { .. } | NodeError::Broken { .. } => Self::internal(error),
+            NodeError::NoAddress { .. } => crate::subresource::without_reason(error.to_string()),
+            NodeError::Dial { .. } | NodeError::Broken { .. } => Self::internal(error),
             NodeError::Refused { code, text } => refused(*code, text),
         }
     }

@@ -119,6 +119,15 @@ fn strip(value: &mut Value, place: &str) {
             for name in step.split('|') {
                 match rest {
                     None => drop(fields.remove(name)),
+                    // Upstream leaves no empty lifecycle behind.
+                    Some("stopSignal")
+                        if fields
+                            .get(name)
+                            .and_then(Value::as_object)
+                            .is_some_and(|own| own.keys().eq(["stopSignal"])) =>
+                    {
+                        drop(fields.remove(name))
+                    }
                     Some(rest) => {
                         if let Some(field) = fields.get_mut(name) {
                             strip(field, rest);

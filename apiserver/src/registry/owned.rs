@@ -18,14 +18,6 @@ static SPEC_AND_OWNERS: Fields =
 static SPEC_AND_CONDITIONS: Fields = LazyLock::new(|| FieldSet::of_fields(["spec", "status.conditions"]));
 static SPEC_AND_CERTIFICATE: Fields = LazyLock::new(|| FieldSet::of_fields(["spec", "status.certificate"]));
 
-const EPHEMERAL_CONTAINERS: &[&[&str]] = &[&["spec", "ephemeralContainers"]];
-const RESIZE: &[&[&str]] = &[
-    &["spec", "containers", "*", "resources"],
-    &["spec", "containers", "*", "resizePolicy"],
-    &["spec", "initContainers", "*", "resources"],
-    &["spec", "initContainers", "*", "resizePolicy"],
-];
-
 /// The younger kinds, whose status has nothing of metadata.
 const STATUS_WITHOUT_METADATA: [(&str, &str); 17] = [
     ("admissionregistration.k8s.io", "validatingadmissionpolicies"),
@@ -55,8 +47,7 @@ pub(crate) fn door(row: &Row, subresource: &str) -> Filter<'static> {
         ("certificates.k8s.io", "certificatesigningrequests", "status") => Filter::AllBut(&SPEC_AND_CONDITIONS),
         ("certificates.k8s.io", "certificatesigningrequests", "approval") => Filter::AllBut(&SPEC_AND_CERTIFICATE),
         ("", "namespaces", "finalize") => Filter::AllBut(&STATUS),
-        ("", "pods", "ephemeralcontainers") => Filter::Only(EPHEMERAL_CONTAINERS),
-        ("", "pods", "resize") => Filter::Only(RESIZE),
+
         ("", "pods", "status") => Filter::AllBut(&SPEC_AND_OWNERS),
         ("apps", "deployments", "status") => Filter::AllBut(&SPEC_AND_LABELS),
         (_, _, "status") if STATUS_WITHOUT_METADATA.contains(&(group, plural)) => Filter::AllBut(&SPEC_AND_METADATA),

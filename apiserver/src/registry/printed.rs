@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 use quorate_api::field::FieldError;
 use quorate_api::quantity::Quantity;
-use quorate_api::schema::{self, FieldType, Shape, Type};
+use quorate_api::schema::{self, Field, FieldType, Shape, Type};
 use serde_json::Value;
 
 use super::rules::{At, Errors, IMMUTABLE};
@@ -39,19 +39,28 @@ pub(crate) fn same(of: &str, one: &Value, other: &Value) -> bool {
 }
 
 fn same_fields(of: &Type, one: &Value, other: &Value) -> bool {
-    of.fields.iter().all(|field| {
-        let same = |one: &Value, other: &Value| {
-            one == other || match field.message() {
+    of.fields.iter().all(|field| same_field(field, &one[field.name], &other[field.name]))
+}
+
+pub(crate) fn same_field(field: &Field, one: &Value, other: &Value) -> bool {
+    let same = |one: &Value, other: &Value| {
+        one == other
+            || match field.message() {
                 Some(of) => one.is_object() && other.is_object() && same_fields(of, one, other),
-                None => matches!((field.of, Quantity::from_value(one), Quantity::from_value(other)), (FieldType::Quantity, Ok(a), Ok(b)) if a == b && one.is_null() == other.is_null()),
+                None => {
+                    matches!((field.of, Quantity::from_value(one), Quantity::from_value(other)), (FieldType::Quantity, Ok(a), Ok(b)) if a == b && one.is_null() == other.is_null())
+                }
             }
-        };
-        match (&one[field.name], &other[field.name]) {
-            (Value::Array(one), Value::Array(other)) => one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same(one, other)),
-            (Value::Object(one), Value::Object(other)) if matches!(field.shape, Shape::Map) => one.keys().eq(other.keys()) && one.values().zip(other.values()).all(|(one, other)| same(one, other)),
-            (one, other) => same(one, other),
+    };
+    match (one, other) {
+        (Value::Array(one), Value::Array(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| same(one, other))
         }
-    })
+        (Value::Object(one), Value::Object(other)) if matches!(field.shape, Shape::Map) => {
+            one.keys().eq(other.keys()) && one.values().zip(other.values()).all(|(one, other)| same(one, other))
+        }
+        (one, other) => same(one, other),
+    }
 }
 
 impl Errors {

@@ -19,7 +19,7 @@ use crate::registry::Row;
 use crate::registry::guard::Guards;
 use crate::storage::{Home, Stored, stored_status};
 use crate::verb::delete::Deletion;
-use crate::verb::options::{DeleteOptions, WriteOptions};
+use crate::verb::options::{DeleteOptions, UNSAFE, WriteOptions};
 use crate::verb::write::{Step, Writer};
 use crate::{decode, respond};
 
@@ -30,7 +30,6 @@ const BUDGET_PAGE: usize = 500;
 /// A budget whose evictions nobody has confirmed for so many pods allows no more.
 const MAX_DISRUPTED_PODS: usize = 2_000;
 const BUSY_RETRY_SECONDS: u32 = 10;
-const UNSAFE_DELETE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 const BUDGETS: &str = "poddisruptionbudgets";
 const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 /// Today's version, and what old clients send.
@@ -45,13 +44,14 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     if eviction.name() != call.info.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
-    if eviction.get("/deleteOptions").is_some_and(|options| options[UNSAFE_DELETE] == true) {
+    if eviction.get("/deleteOptions").is_some_and(|options| options[UNSAFE] == true) {
         let why = "can not be set for pod eviction, try after removing the option";
-        let error = FieldError::invalid(&FieldPath::new("deleteOptions").child(UNSAFE_DELETE), true, why);
+        let error = FieldError::invalid(&FieldPath::new("deleteOptions").child(UNSAFE), true, why);
         return Err(Status::invalid(&GroupKind::new("policy", "Eviction"), eviction.name(), &[error]));
     }
     let options = eviction.get_as("/deleteOptions").map_err(|error| Status::bad_request(error.to_string()))?;
     let options: DeleteOptions = options.unwrap_or_default();
+    options.check()?;
     let dry_run = options.is_dry_run() || create.dry_run;
     let writer = Writer::of_path(call, row, dry_run);
     for _attempt in 0..EVICTION_ATTEMPTS {

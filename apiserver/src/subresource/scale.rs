@@ -98,7 +98,9 @@ fn updated(call: &Call, row: &Row, old: &Object, scale: &Object) -> Result<Objec
     let before = managed.to_scale().write();
     let manager = call.manager();
     let write = write_to_scale(call, &manager);
-    let change = |managed: &dyn Fn() -> Managed| ownership::update(&live, &new, managed, &write, &OneVersion);
+    let change = |managed: &dyn Fn() -> Managed| {
+        ownership::update(&live, &new, managed, &write, &OneVersion(SCALE_VERSION, "Scale"))
+    };
     let after = owners::after(&Given::Nothing, before.as_ref(), false, change);
     let mut new = scaled(old, scale)?;
     let after = Managed::read(after.as_ref()).unwrap_or_default();
@@ -112,7 +114,7 @@ fn applied(call: &Call, row: &Row, old: &Object, wanted: &Configuration) -> Resu
     let live = fields(scale_of(old)?);
     let write = write_to_scale(call, call.query.get("fieldManager"));
     let before = managed.to_scale().write();
-    let applied = wanted.merge(live.clone(), before.as_ref(), &write, &OneVersion)?;
+    let applied = wanted.merge(live.clone(), before.as_ref(), &write, &OneVersion(SCALE_VERSION, "Scale"))?;
     let scale = wanted.typed(applied.object.unwrap_or(live))?;
     wanted.tell_repeated(call)?;
     let mut scale = Object::from_value(scale).map_err(|error| Status::bad_request(error.to_string()))?;
@@ -147,13 +149,13 @@ fn fields(value: Value) -> Map<String, Value> {
     }
 }
 
-/// Scales have one version.
+/// The only `apiVersion` of a kind, and the kind.
 #[derive(Debug)]
-struct OneVersion;
+pub(super) struct OneVersion(pub(super) &'static str, pub(super) &'static str);
 
 impl Versions for OneVersion {
     fn shape(&self, api_version: &str) -> Option<Shape> {
-        (api_version == SCALE_VERSION).then(|| Shape::of_kind(SCALE_VERSION, "Scale"))
+        (api_version == self.0).then(|| Shape::of_kind(self.0, self.1))
     }
 
     fn convert(&self, _: &Map<String, Value>, _: &str, _: &str) -> Option<Map<String, Value>> {

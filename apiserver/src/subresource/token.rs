@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::{GroupKind, GroupResource, Gvk};
 use quorate_api::object::Object;
+use quorate_api::ownership::{self, Filter, Managed, Shape, Write};
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
@@ -15,6 +16,7 @@ use quorate_raft_store::Consistency;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::scale::OneVersion;
 use crate::admission::{AdmissionRequest, Operation, TOKEN_SECONDS};
 use crate::authenticate::jwt::{self, Audiences, Bound, Claims, ISSUER, Reference};
 use crate::body::Body;
@@ -22,12 +24,14 @@ use crate::call::Call;
 use crate::negotiate::Output;
 use crate::pki::TokenKey;
 use crate::registry::Row;
+use crate::registry::defaulting::{default_value, ensure};
 use crate::registry::rules::{At, Errors};
 use crate::storage::{Home, Storage, stored_status};
 use crate::verb::options::WriteOptions;
 use crate::{decode, respond};
 
 const KIND: &str = "TokenRequest";
+const VERSION: &str = "authentication.k8s.io/v1";
 const GROUP: &str = "authentication.k8s.io";
 const WEBHOOKS_OFF: &str = " (feature gate APIServerWebhookAuthenticationToken is disabled)";
 const ATTESTED_GROUPS: &str = "admissionReviewAPIGroups";
@@ -61,8 +65,25 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let pki =
         call.server.pki().ok_or_else(|| Status::service_unavailable("this server has no key to sign tokens with"))?;
     let issuer = Issuer { key: pki.tokens(), storage: call.server.storage(), env: call.server.env() };
+    let request = with_manager(call, request)?;
     let answer = issuer.create(&call.info.namespace, &call.info.name, request).await?;
     respond::object(StatusCode::CREATED, output.encoding, &answer.into_value())
+}
+
+/// The defaulted request with its sender as manager, as any object that is created.
+fn with_manager(call: &Call, mut request: Object) -> Result<Object, Status> {
+    default_value(ensure(request.as_map_mut(), "spec"), "expirationSeconds", DEFAULT_SECONDS);
+    if let Some(schema) = quorate_api::schema::for_version_kind(VERSION, KIND) {
+        request.canonicalize(schema).map_err(|error| Status::bad_request(error.to_string()))?;
+    }
+    let (manager, time) = (call.manager(), Time::from_timestamp(call.now()));
+    let write = Write { manager: &manager, api_version: VERSION, subresource: "token", time, door: Filter::All };
+    let nothing = ownership::nothing(Shape::of_kind(VERSION, KIND));
+    let managed = ownership::update(&nothing, request.as_map(), Managed::default, &write, &OneVersion(VERSION, KIND));
+    if let Some(managers) = managed.and_then(|managed| managed.write()) {
+        request.metadata_mut().insert("managedFields".to_owned(), managers);
+    }
+    Ok(request)
 }
 
 /// What is needed to issue a token.

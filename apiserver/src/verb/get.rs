@@ -33,7 +33,11 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
 
 /// How this request wants its objects.
 pub(crate) fn presenter(call: &Call, row: &Arc<Row>) -> Result<Presenter, Status> {
-    let has_table = call.info.subresource.is_empty() || row.strategy.subresources_have_tables;
+    let has_table = match call.info.subresource.as_str() {
+        "" => true,
+        "ephemeralcontainers" | "resize" => false,
+        _ => row.strategy.subresources_have_tables,
+    };
     let output = Output::negotiate(&call.parts.headers, has_table)?;
     Ok(Presenter {
         row: Arc::clone(row),

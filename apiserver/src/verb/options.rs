@@ -43,7 +43,7 @@ fn refuse(errors: Vec<FieldError>, kind: &'static str) -> Result<(), Status> {
     if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&GroupKind::new("meta.k8s.io", kind), "", &errors)) }
 }
 
-const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
+pub(crate) const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
 /// What a delete may ask for, from its body or its query.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -94,7 +94,7 @@ impl DeleteOptions {
         Ok(())
     }
 
-    fn check(&self) -> Result<(), Status> {
+    pub(crate) fn check(&self) -> Result<(), Status> {
         let propagation = self.propagation_policy.as_deref();
         let dry_runs = self.dry_run.as_deref().unwrap_or_default();
         let mut errors = validate::delete_options(self.orphan_dependents, propagation, dry_runs);

@@ -1,6 +1,7 @@
 apiVersion: v1
 kind: Node
 metadata: {name: minimal}
+spec: {podCIDR: 192.168.7.0/24}
 probes:
 - metadata: {annotations: {scheduler.alpha.kubernetes.io/taints: '[{"key":"a"}]'}}
 - metadata: {annotations: {scheduler.alpha.kubernetes.io/preferAvoidPods: '{"preferAvoidPods":[{},{"podSignature":{"podController":{"controller":false}}}]}'}}

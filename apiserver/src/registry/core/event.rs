@@ -23,9 +23,8 @@ const RENAMED: [(&str, &str); 7] = [
     ("lastTimestamp", "deprecatedLastTimestamp"),
     ("count", "deprecatedCount"),
 ];
-/// What the newer API fixes once an event is there, with the type or zero value that messages show. Upstream reports
-/// `reason` twice.
-const FIXED: [(&str, &str); 14] = [
+/// What the newer API fixes once an event is there, with the type or zero value that messages show.
+const FIXED: [(&str, &str); 13] = [
     ("involvedObject", "core.ObjectReference"),
     ("reason", TEXT),
     ("message", TEXT),
@@ -33,7 +32,6 @@ const FIXED: [(&str, &str); 14] = [
     ("firstTimestamp", "null"),
     ("lastTimestamp", "null"),
     ("count", "0"),
-    ("reason", TEXT),
     ("type", TEXT),
     ("eventTime", "null"),
     ("action", TEXT),

@@ -19,6 +19,12 @@ const NOT_FOR_PODS: &str = "may not be specified when `type` is 'Pod'";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
+    // The one kind that upstream names by a UUID where no name is given.
+    prepare_create: |range| {
+        if let Some(uid) = range.uid().filter(|_| range.name().is_empty()).map(str::to_owned) {
+            range.set_name(&uid);
+        }
+    },
     validate_create: |new| Errors::of(new, validate),
     validate_update: |new, old| Errors::of(new, |new, errors| errors.ratcheted(new, old, validate)),
     columns: display::CREATED_AT_COLUMNS,

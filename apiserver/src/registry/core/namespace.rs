@@ -46,7 +46,11 @@ fn cells(namespace: &Object, now: Timestamp) -> Vec<Value> {
 }
 
 fn default(namespace: &mut Object) {
-    label_with_name(namespace);
+    // Upstream generates a name after defaulting, so its label is nobody's.
+    let generated = namespace.generate_name().is_some_and(|prefix| namespace.name().starts_with(prefix));
+    if !generated || namespace.resource_version().is_some() {
+        label_with_name(namespace);
+    }
     default_text(ensure(namespace.as_map_mut(), "status"), "phase", "Active");
 }
 
@@ -74,6 +78,7 @@ fn prepare_create(namespace: &mut Object) {
 
 /// Finalizers change through `/finalize` only.
 fn prepare_update(new: &mut Object, old: &Object) {
+    label_with_name(new);
     keep(new, old, "spec");
     keep(new, old, "status");
 }

@@ -26,6 +26,9 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     default,
     validate_create: rules::create,
     validate_update: |new, old| [rules::create(new), rules::update(new, old)].concat(),
+    // Again, for an `allocatable` that was sent empty.
+    prepare_create: default,
+    prepare_status: |new, _| default(new),
     validate_status: rules::update,
     keep_status_on_create: true,
     columns: COLUMNS,

@@ -2,6 +2,7 @@
 
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
+use quorate_api::validate::{name_is_dns_subdomain, name_is_path_segment};
 use serde_json::Value;
 
 use super::super::defaulting::{default_value, ensure, with};
@@ -17,6 +18,9 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     default,
     validate_create: |new| Errors::of(new, validate),
     validate_update,
+    validate_name: |name, prefix| {
+        if prefix { name_is_path_segment(name, true) } else { name_is_dns_subdomain(name, false) }
+    },
     // On an update upstream warns of the template that is being replaced.
     warnings: |new, old| warnings::workload(new, old, &warnings::spec_template(old.unwrap_or(new)), true),
     dependents: Dependents::DeletedBut(&["v1"]),

@@ -37,13 +37,14 @@ pub(super) async fn handle(call: &mut Call, row: &Arc<Row>, kind: Kind) -> Resul
     let pod = target::pod(call, row).await?;
     let query = call.parts.uri.query().unwrap_or_default();
     let streams = Streams::read(query);
-    let query = translated(query, kind, streams)?;
+
     let container = match kind {
         Kind::Exec | Kind::Attach => Some(container::choose(&pod, call.query.get("container"))?),
         Kind::PortForward => None,
     };
     let no_host = || Status::bad_request(format!("pod {} does not have a host assigned", pod.name()));
     let node = target::node_of(&pod).ok_or_else(no_host)?;
+    let query = translated(query, kind, streams)?;
     let endpoint = target::endpoint(call, node).await?;
     let (joint, headers) = speech::agree(&call.parts.headers, kind)?;
     let client = call.parts.extensions.remove::<OnUpgrade>();

@@ -13,7 +13,9 @@ use quorate_api::time::Time;
 use quorate_env::Random;
 
 use crate::registry::Row;
+use crate::registry::display::text_at;
 use crate::registry::keep::keep;
+use crate::registry::printed::same_field;
 use crate::registry::strategy::{Generation, Strategy};
 use crate::verb::apply::failed;
 
@@ -171,7 +173,14 @@ pub(super) fn bump_generation(new: &mut Object, old: &Object, rule: Generation) 
 /// Whether anything but metadata and status differs.
 fn content_changed(new: &Object, old: &Object) -> bool {
     let counts = |(field, _): &(&String, &serde_json::Value)| !matches!(field.as_str(), "metadata" | "status");
-    !new.as_map().iter().filter(counts).eq(old.as_map().iter().filter(counts))
+    let schema = quorate_api::schema::for_version_kind(text_at(old, "/apiVersion"), text_at(old, "/kind"));
+    let (new, old) = (new.as_map(), old.as_map());
+    new.iter().filter(counts).count() != old.iter().filter(counts).count()
+        || new.iter().filter(counts).any(|(name, value)| {
+            let field = schema.and_then(|schema| schema.field(name));
+            old.get(name)
+                .is_none_or(|before| before != value && field.is_none_or(|field| !same_field(field, before, value)))
+        })
 }
 
 /// Whether nothing keeps a deleted object alive any more.

@@ -141,9 +141,9 @@ fn root_is_not_recycled(spec: &At<'_>, errors: &mut Errors) {
 
 pub(super) fn update(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    // Upstream lists each fault of the spec twice among the causes.
+
     errors.ratcheted(new, old, create);
-    errors.ratcheted(new, old, whole_spec);
+
     let (spec, before) = (At::top(new, "spec"), At::top(old, "spec"));
     let [mut source, old_source] = [&spec, &before].map(|spec| {
         let sources = spec.entries().filter(|(field, _)| persistent::is_source(field));

@@ -8,7 +8,7 @@ use super::super::super::printed::{difference, same};
 use super::super::super::rules::{At, Errors};
 use super::super::pod_spec::profiles::APP_ARMOR_PREFIX;
 use super::super::pod_spec::template::MIRROR;
-use super::super::pod_spec::{affinity, image_whitespace, only_added_tolerations, only_removed_gates};
+use super::super::pod_spec::{affinity, only_added_tolerations, only_removed_gates};
 
 const MAX_DEADLINE: i64 = i32::MAX as i64;
 const UPDATABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,\
@@ -58,10 +58,6 @@ fn spec(new: &At<'_>, old: &At<'_>, errors: &mut Errors) {
     for list in ["containers", "initContainers"] {
         if new.field(list).len() != old.field(list).len() {
             return errors.forbidden(&new.field(list), "pod updates may not add or remove containers");
-        }
-        for container in new.field(list).items() {
-            errors.need(&container.field("image"));
-            image_whitespace(&container, errors);
         }
     }
     if !deadline(&new.field("activeDeadlineSeconds"), &old.field("activeDeadlineSeconds"), errors) {

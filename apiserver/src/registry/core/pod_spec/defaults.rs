@@ -98,10 +98,7 @@ fn container(container: &mut Value) {
     for name in PROBES {
         with(container, name, probe);
     }
-    // The feature gate of `stopSignal` is off, and upstream leaves no empty lifecycle behind.
-    if container["lifecycle"].as_object().is_some_and(|fields| fields.keys().eq(["stopSignal"])) {
-        remove(container, "lifecycle");
-    }
+
     with(container, "lifecycle", |lifecycle| {
         for hook in ["postStart", "preStop"] {
             with(lifecycle, hook, http_get);
