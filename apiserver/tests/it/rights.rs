@@ -76,6 +76,7 @@ async fn approving_signing_and_attesting_need_the_signer() {
 /// A request for a pod on `n1` that mounts a certificate of the signer.
 async fn pod_request(world: &World, key: &KeyPair) -> Value {
     world.namespace("n").await;
+    world.default_account("n").await;
     let source = json!({"podCertificate": {"signerName": SIGNER, "keyType": "ECDSAP256", "credentialBundlePath": "a"}});
     let pod = json!({"metadata": {"name": "p"}, "spec": {
         "nodeName": "n1", "containers": [{"name": "c", "image": "i"}],
