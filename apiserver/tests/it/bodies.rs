@@ -17,8 +17,8 @@ async fn protobuf_goes_in_and_out() {
     let headers =
         [("content-type", protobuf_type()), ("accept", "application/vnd.kubernetes.protobuf,application/json")];
     let created = world.call(Method::POST, CONFIG_MAPS, &headers, body).await.expect(201);
-    assert_eq!(created.headers["content-type"], "application/json");
-    assert_eq!(created.field("/data/k"), "v");
+    assert_eq!(created.headers["content-type"], protobuf_type());
+    assert_eq!(protobuf::decode(&created.body, None).unwrap().1["data"]["k"], "v");
     let only =
         world.call(Method::GET, &format!("{CONFIG_MAPS}/c"), &[("accept", protobuf_type())], "").await.expect(200);
     assert_eq!(only.headers["content-type"], protobuf_type());
@@ -81,6 +81,8 @@ async fn a_watch_speaks_protobuf_to_those_who_want_nothing_else() {
     assert_eq!(object["metadata"]["resourceVersion"], made);
     let (kind, object) = frame(&mut stream);
     assert_eq!((kind.as_str(), &object["metadata"]["resourceVersion"]), ("BOOKMARK", &json!(made)));
+    assert_eq!(object["metadata"]["annotations"], json!({"k8s.io/initial-events-end": "true"}));
+    assert_eq!(frame(&mut stream).0, "BOOKMARK");
     assert!(stream.is_empty());
 
     let store = world.server.storage().store();
