@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use prometheus::IntCounter;
 use quorate_api::status::Status;
 use quorate_env::{Backoff, Env, Scope};
-use quorate_raft_store::{Change, Consistency, Range, Revision, WatchRange, Watcher};
+use quorate_raft_store::{Change, Scan, WatchRange, Watcher};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::storage::{Storage, Stored};
@@ -114,24 +114,20 @@ impl Follower {
 
 async fn load<V: View>(storage: &Storage, range: &WatchRange, view: &V) -> Result<Watcher, Status> {
     let mut fresh = V::State::default();
-    let mut start = range.start.clone();
-    let mut revision: Option<Revision> = None;
+    let mut scan = Scan { start: range.start.clone(), end: range.end.clone(), revision: None };
     loop {
-        let page = storage
-            .page(Range { start, end: range.end.clone(), revision, ..Range::default() }, Consistency::Local)
-            .await?;
-        for item in &page.items {
-            match Stored::open(item) {
+        let (objects, scanned) = storage.sweep(scan).await?;
+        for object in objects {
+            match object {
                 Ok(stored) => view.put(&mut fresh, &stored),
                 // One object that cannot be read must not take the others' effect away.
                 Err(error) => tracing::error!(%error, "the view goes without it"),
             }
         }
-        revision = Some(page.revision);
-        match page.next_start() {
-            Some(next) => start = next,
+        match scanned.rest {
+            Some(rest) => scan = rest,
             None => {
-                let watcher = storage.watch(range.clone(), page.revision)?;
+                let watcher = storage.watch(range.clone(), scanned.revision)?;
                 *view.state().write() = fresh;
                 return Ok(watcher);
             }

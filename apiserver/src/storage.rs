@@ -6,6 +6,7 @@ pub mod namespaces;
 pub(crate) mod record;
 pub(crate) mod standing;
 pub mod stored;
+mod sweep;
 
 use bytes::Bytes;
 use quorate_api::status::{Cause, Status};

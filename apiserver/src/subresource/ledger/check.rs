@@ -9,17 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api::status::Status;
-use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Revision, Transaction};
+use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Revision, Scan, Transaction};
 
 use super::{Amounts, charge, difference, entry, ledger_key, uncounted};
 use crate::fence::Fence;
 use crate::server::Server;
-use crate::storage::{Home, Storage, Stored, key, read_status, stored_status};
+use crate::storage::{Home, Storage, key, read_status, stored_status};
 
 /// The next look begins so long after the last.
 const PERIOD: Duration = Duration::from_mins(5);
-/// Pods that are counted in one go, a few milliseconds of work.
-const PAGE_PODS: usize = 200;
 
 /// What one node's ledger lacks, or has too much where it is negative; as of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,21 +70,25 @@ async fn look(storage: &Storage) -> Result<Vec<Difference>, Status> {
 
 /// What the pods of each node take.
 async fn taken(storage: &Storage, revision: Revision) -> Result<BTreeMap<String, Amounts>, Status> {
-    let (mut start, end) = Home::new("", "pods").range("");
+    let (start, end) = Home::new("", "pods").range("");
+    let mut scan = Scan { start, end, revision: Some(revision) };
     let mut taken: BTreeMap<String, Amounts> = BTreeMap::new();
     loop {
-        let range = Range { start, end: end.clone(), limit: PAGE_PODS, ..Range::default() };
-        let page = storage.page(range.at(revision), Consistency::Local).await?;
-        for item in &page.items {
-            let pod = Stored::open(item).and_then(|stored| stored.object()).map_err(stored_status)?;
+        let (pods, scanned) = storage.sweep(scan).await?;
+        for pod in pods {
+            let pod = pod.map_err(stored_status)?;
+            if pod.field("spec.nodeName") == Some("") {
+                continue;
+            }
+            let pod = pod.object().map_err(stored_status)?;
             let Some((node, amounts)) = charge(&pod).map_err(|error| uncounted(&pod, &error))? else { continue };
             let sums = taken.entry(node).or_default();
             for (name, amount) in amounts {
                 *sums.entry(name).or_default() += amount;
             }
         }
-        match page.next_start() {
-            Some(next) => start = next,
+        match scanned.rest {
+            Some(rest) => scan = rest,
             None => return Ok(taken),
         }
     }
