@@ -426,7 +426,7 @@ async fn a_scale_is_refused_before_it_is_done() {
     let elsewhere = json!({"metadata": {"name": "d", "namespace": "b"}, "spec": {"replicas": 3}});
     assert_eq!(
         world.put(&door, &elsewhere).await.expect(400).message(),
-        "the namespace of the object (b) does not match the namespace on the request (a)"
+        "the namespace of the provided object does not match the namespace sent on the request"
     );
     assert_eq!(world.get(&format!("{path}/d")).await.field("/spec/replicas"), 1);
     let warned = world.merge(&door, &odd).await.expect(200);

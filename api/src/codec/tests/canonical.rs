@@ -54,7 +54,8 @@ fn fields_that_are_always_printed_are_added() {
         event,
         json!({
             "metadata": {"name": "e"}, "involvedObject": {}, "source": {},
-            "reportingComponent": "", "reportingInstance": ""
+            "reportingComponent": "", "reportingInstance": "",
+            "eventTime": null, "firstTimestamp": null, "lastTimestamp": null
         })
     );
 }

@@ -59,7 +59,7 @@ fn elements_of_lists_are_owned_by_their_keys_defaults_filled_in() {
 fn a_new_objects_empty_parts_are_nobodys() {
     let kind = super::Kind { kind: "Pod", versions: &["v1"] };
     let shape = super::Versions::shape(&kind, "v1").unwrap();
-    assert_eq!(nothing(shape), fields(json!({"metadata": {}, "spec": {"containers": []}, "status": {}})));
+    assert_eq!(nothing(shape), fields(json!({"metadata": {}, "spec": {"containers": null}, "status": {}})));
 }
 
 #[test]

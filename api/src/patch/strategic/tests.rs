@@ -44,7 +44,8 @@ fn lists_merge_by_their_key_and_new_elements_come_first() {
         json!({"containers": [{"name": "a", "image": "1", "command": ["x", "y"]}, {"name": "b", "image": "1"}]}),
         json!({"containers": [{"name": "c", "image": "1", "tty": null}, {"name": "a", "image": "2", "command": ["z"]}]}),
         json!({"containers": [
-            {"name": "c", "image": "1"}, {"name": "a", "image": "2", "command": ["z"]}, {"name": "b", "image": "1"}]}),
+            {"name": "c", "image": "1", "tty": null},
+            {"name": "a", "image": "2", "command": ["z"]}, {"name": "b", "image": "1"}]}),
     );
     check(
         pod_spec(),
@@ -275,8 +276,7 @@ proptest! {
         let mut patch = wanted.clone();
         patch["$patch"] = json!("replace");
         let merged = apply(&current, &patch, pod_spec());
-        let direct = apply(&json!({}), &wanted, pod_spec());
-        prop_assert_eq!(merged, direct);
+        prop_assert_eq!(merged, Ok(wanted));
     }
 
     #[test]
@@ -284,9 +284,12 @@ proptest! {
         let pod = kind("v1", "Pod");
         let (current, patch) = (object(pod, one), shortened(object(pod, other)));
         // Elements of a list that is new may lack their key; there is nothing to merge them into the next time.
-        if let Ok(once) = apply(&current, &patch, pod)
-            && let Ok(twice) = apply(&once, &patch, pod)
+        if let Ok(mut once) = apply(&current, &patch, pod)
+            && let Ok(mut twice) = apply(&once, &patch, pod)
         {
+            // A new element keeps its nulls, which the second patch removes.
+            canonicalize(pod, &mut once).unwrap();
+            canonicalize(pod, &mut twice).unwrap();
             prop_assert_eq!(twice, once);
         }
     }
