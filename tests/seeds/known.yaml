@@ -20,11 +20,12 @@
   where:
     - {at: '^cause$', except: '^patch: Invalid value: "\{.*\}": '}
 
-- what: An empty list is the same as none. Sending one makes nobody its owner, and `null` may stand for `[]` in an error or an empty Table.
+- what: An empty list or map is the same as none. Sending one makes nobody its owner, and `null` may stand for `[]` in an error or an empty Table.
   why: kube-apiserver tells the two apart only until the object is stored. What is stored and read back is the same.
   where:
     - {case: '\[\]', at: '/managedFields(/[^/]*(/fieldsV1/.*)?)?$', ours: '^\(nothing\)$'}
     - {at: '^cause$', except: 'null|\[\]', case: '\[\]'}
+    - {at: '^cause$', except: 'Invalid value: (null|\{\})', case: 'labels = \{\}'}
     - {at: '^cause$', except: '^spec\.(request|stubPKCS10Request): Invalid value: (null|"")|"StubPKCS10Request":(null|"")'}
     - {at: '^/body/rows$', theirs: '^null$', ours: '^\[\]$'}
 
