@@ -1,5 +1,7 @@
 //! A pod in a table: how many containers are ready, what it is doing, how often it restarted.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use quorate_api::object::Object;
 use serde_json::Value;
@@ -88,12 +90,14 @@ impl<'a> View<'a> {
     /// Goes through the init containers up to the first that is not done. Answers whether there is one.
     fn init_containers(&mut self) -> bool {
         let specs = items_at(self.pod, "/spec/initContainers");
+        let sidecars: BTreeSet<_> =
+            specs.iter().filter(|spec| is_sidecar(spec)).map(|spec| field(spec, "name")).collect();
         for (index, status) in items_at(self.pod, "/status/initContainerStatuses").iter().enumerate() {
             let restarted = last_end(status);
             self.restarts += restart_count(status);
             self.last_restart = self.last_restart.max(restarted);
             let own_name = field(status, "name");
-            let sidecar = specs.iter().any(|spec| field(spec, "name") == own_name && is_sidecar(spec));
+            let sidecar = sidecars.contains(own_name);
             if sidecar {
                 self.sidecar_restarts += restart_count(status);
                 self.last_sidecar_restart = self.last_sidecar_restart.max(restarted);

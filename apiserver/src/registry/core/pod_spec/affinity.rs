@@ -124,6 +124,8 @@ fn pod_term(term: &At<'_>, errors: &mut Errors) {
 
 pub(super) fn topology_spread(constraints: &At<'_>, errors: &mut Errors) {
     let all: Vec<At<'_>> = constraints.items().collect();
+    let pairs = all.iter().map(|one| (one.field("topologyKey").text(), one.field("whenUnsatisfiable").text()));
+    let last: BTreeMap<_, usize> = pairs.zip(0..).collect();
     for (index, constraint) in all.iter().enumerate() {
         let (skew, topology) = (constraint.field("maxSkew"), constraint.field("topologyKey"));
         let action = constraint.field("whenUnsatisfiable");
@@ -134,11 +136,7 @@ pub(super) fn topology_spread(constraints: &At<'_>, errors: &mut Errors) {
             errors.required(&topology, "can not be empty");
         }
         errors.one_of(&action, UNSATISFIABLE);
-        let repeats = |other: &At<'_>| {
-            other.field("topologyKey").text() == topology.text()
-                && other.field("whenUnsatisfiable").text() == action.text()
-        };
-        if all[index + 1..].iter().any(repeats) {
+        if last.get(&(topology.text(), action.text())) != Some(&index) {
             let at = constraint.field("{topologyKey, whenUnsatisfiable}");
             errors.duplicate_value(&at, format!("{{{}, {}}}", topology.text(), action.text()));
         }

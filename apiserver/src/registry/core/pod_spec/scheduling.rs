@@ -55,8 +55,8 @@ pub(crate) fn tolerations(all: &At<'_>, errors: &mut Errors) {
 
 /// Of the old tolerations only the seconds may have changed; new ones may come.
 pub(crate) fn only_added_tolerations(new: &At<'_>, old: &At<'_>, errors: &mut Errors) {
-    let kept: Vec<Value> = new.items().map(without_seconds).collect();
-    if old.items().map(without_seconds).any(|toleration| !kept.contains(&toleration)) {
+    let kept: BTreeSet<String> = new.items().map(without_seconds).map(|toleration| toleration.to_string()).collect();
+    if old.items().map(without_seconds).any(|toleration| !kept.contains(&toleration.to_string())) {
         return errors.forbidden(new, TOLERATION_CHANGED);
     }
     tolerations(new, errors);

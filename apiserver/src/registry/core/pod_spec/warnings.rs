@@ -40,6 +40,14 @@ const OLD_ANNOTATIONS: [(&str, &str); 3] = [
 const IN_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 const USE_SECCOMP_FIELD: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 const NO_POD: &str = "a null labelSelector results in matching no pod";
+/// Ports and files are warned of in pairs, which grow by the square of a body: each is compared with so many before it.
+const MAX_COMPARED: usize = 256;
+/// Far more than the headers of an answer hold.
+const MAX_WARNED_BYTES: usize = 64 << 10;
+
+fn has_room(warnings: &[String]) -> bool {
+    warnings.iter().try_fold(MAX_WARNED_BYTES, |room, warning| room.checked_sub(warning.len())).is_some()
+}
 
 /// Of a pod that is made. Changes of pods are not people's, and there are many of them.
 pub(crate) fn pod(new: &Object, old: Option<&Object>) -> Vec<String> {

@@ -8,7 +8,7 @@ use quorate_api::quote::quote;
 use super::super::super::super::rules::At;
 use super::super::all_containers;
 use super::super::profiles::{APP_ARMOR_PREFIX, SECCOMP_PREFIX, USE_APP_ARMOR_FIELD, app_armor};
-use super::{IN_BYTES, USE_SECCOMP_FIELD, fraction};
+use super::{IN_BYTES, MAX_COMPARED, USE_SECCOMP_FIELD, fraction, has_room};
 
 pub(super) fn warn(notes: &At<'_>, spec: &At<'_>, in_template: bool, warnings: &mut Vec<String>) {
     for container in all_containers(spec) {
@@ -75,7 +75,7 @@ fn ports(spec: &At<'_>, warnings: &mut Vec<String>) {
             ));
         }
         let others = seen.entry((number, protocol)).or_default();
-        for (other, other_ip, other_host) in others.iter() {
+        for (other, other_ip, other_host) in others.iter().take(MAX_COMPARED) {
             let how = if (ip, host) == (*other_ip, *other_host) {
                 "duplicate"
             } else if host == 0 || *other_host == 0 {
@@ -85,6 +85,9 @@ fn ports(spec: &At<'_>, warnings: &mut Vec<String>) {
             } else {
                 continue;
             };
+            if !has_room(warnings) {
+                return;
+            }
             warnings.push(format!("{path}: {how} port definition with {other}"));
         }
         others.push((path.clone(), ip, host));

@@ -114,3 +114,13 @@ fn only_what_changes_is_worth_a_word() {
     let told = |new: &Object, old: Option<&Object>| workload(new, old, &spec_template(new), true).len();
     assert_eq!((told(&old, None), told(&old, Some(&old)), told(&new, Some(&old))), (2, 0, 1));
 }
+
+#[test]
+fn pairs_are_warned_of_within_a_bound() {
+    for spec in [
+        json!({"volumes": [{"name": "v", "configMap": {"name": "c", "items": vec![json!({"path": "p"}); 500]}}]}),
+        json!({"containers": [{"ports": vec![json!({"containerPort": 80}); 500]}]}),
+    ] {
+        assert_eq!(of_pod(&json!({"name": "p"}), &spec).concat().len() >> 10, super::MAX_WARNED_BYTES >> 10);
+    }
+}

@@ -1,9 +1,12 @@
 //! Kinds of volumes that are gone, and files of volumes that are in each other's way.
 
+use std::rc::Rc;
+
 use quorate_api::quote::quote;
 
 use super::super::super::super::rules::At;
 use super::super::super::persistent_volume_claim::spec_warnings;
+use super::{MAX_COMPARED, has_room};
 
 const OLD_KINDS: [(&str, &str); 9] = [
     ("photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
@@ -21,7 +24,7 @@ const OLD_KINDS: [(&str, &str); 9] = [
 #[derive(Clone, PartialEq, Eq)]
 struct File {
     path: String,
-    source: String,
+    source: Rc<str>,
 }
 
 impl File {
@@ -32,7 +35,9 @@ impl File {
 
     /// Whether one is the other, or would be a folder on the other's way.
     fn meets(&self, other: &Self) -> bool {
-        let within = |one: &Self, other: &Self| format!("{}/", one.path).starts_with(&format!("{}/", other.path));
+        let within = |one: &Self, other: &Self| {
+            one.path.strip_prefix(other.path.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
         !other.path.is_empty() && (within(self, other) || within(other, self))
     }
 }
@@ -78,11 +83,12 @@ fn overlaps(volume: &At<'_>, warnings: &mut Vec<String>) {
 }
 
 fn items(source: &At<'_>, from: &str) -> Vec<File> {
-    source.field("items").items().map(|item| file(&item.field("path"), from)).collect()
+    let from = Rc::<str>::from(from);
+    source.field("items").items().map(|item| file(&item.field("path"), Rc::clone(&from))).collect()
 }
 
-fn file(path: &At<'_>, from: &str) -> File {
-    File { path: path.text().trim_end_matches('/').to_owned(), source: from.to_owned() }
+fn file(path: &At<'_>, from: impl Into<Rc<str>>) -> File {
+    File { path: path.text().trim_end_matches('/').to_owned(), source: from.into() }
 }
 
 /// The files of one source of a projected volume; `None` if it is no source at all.
@@ -96,11 +102,11 @@ fn projection(source: &At<'_>) -> Option<Vec<File>> {
         "serviceAccountToken" => vec![file(&at.field("path"), "ServiceAccountToken")],
         "clusterTrustBundle" => {
             let by = if at.field("name").is_set() { "name" } else { "signerName" };
-            vec![file(&at.field("path"), &named("ClusterTrustBundle", by))]
+            vec![file(&at.field("path"), named("ClusterTrustBundle", by))]
         }
         "podCertificate" => {
             [("certificateChainPath", "chain"), ("keyPath", "key"), ("credentialBundlePath", "credential bundle")]
-                .map(|(field, what)| file(&at.field(field), &format!("PodCertificate {what}")))
+                .map(|(field, what)| file(&at.field(field), format!("PodCertificate {what}")))
                 .into_iter()
                 .filter(|file| !file.path.is_empty())
                 .collect()
@@ -113,7 +119,10 @@ fn meet(volume: &str, what: &str, files: Vec<File>, warnings: &mut Vec<String>) 
     let mut before: Vec<File> = Vec::new();
     for file in files {
         if !file.path.is_empty() {
-            for other in before.iter().filter(|other| file.meets(other)) {
+            for other in before.iter().take(MAX_COMPARED).filter(|other| file.meets(other)) {
+                if !has_room(warnings) {
+                    return;
+                }
                 let (file, other) = (file.shown(), other.shown());
                 warnings.push(format!("volume {volume} ({what}): overlapping paths: {file} with {other}"));
             }
