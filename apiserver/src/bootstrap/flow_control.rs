@@ -45,7 +45,6 @@ pub(super) async fn keep(server: &Server, client: &Client) {
     tokio::join!(specs, conditions);
 }
 
-/// Schemas first: levels without them would leave every request to the small share of `catch-all`.
 pub(super) async fn restore(client: &Client) -> Result<(), Status> {
     let client = &client.as_manager(SPEC_MANAGER);
     for (plural, wanted) in [(SCHEMAS, defaults::schemas()), (LEVELS, defaults::levels())] {

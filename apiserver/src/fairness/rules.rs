@@ -132,7 +132,7 @@ pub(super) struct Rules {
 
 impl Rules {
     fn of(known: &Known, seats: u32, families: &Families) -> Self {
-        let levels = with_mandatory(&known.levels, defaults::levels());
+        let levels = with_defaults(&known.levels, defaults::levels());
         let all_shares = levels.values().map(|level| u64::from(level.spec.share().nominal_concurrency_shares)).sum();
         let all_but_one = std::thread::available_parallelism().map_or(1, NonZero::get).max(2) - 1;
         let (mut rules, mut turns) = (Self::default(), BTreeMap::new());
@@ -145,7 +145,7 @@ impl Rules {
             }
         }
         families.show(&rules.limits);
-        for schema in with_mandatory(&known.schemas, defaults::schemas()).into_values() {
+        for schema in with_defaults(&known.schemas, defaults::schemas()).into_values() {
             let Some((name, level)) = levels.get_key_value(&schema.spec.priority_level_configuration.name) else {
                 continue;
             };
@@ -171,10 +171,11 @@ impl Rules {
 
 type ByName<S> = BTreeMap<String, Configured<S>>;
 
-/// The mandatory objects are in force before they are written, and after somebody has deleted them.
-fn with_mandatory<S: Clone + DeserializeOwned>(stored: &ByName<S>, defaults: &[Value]) -> ByName<S> {
+/// The default objects are in force before they are written or read, and until a deleted one is put back: without them
+/// heartbeats would be left to `catch-all`, which rejects.
+fn with_defaults<S: Clone + DeserializeOwned>(stored: &ByName<S>, defaults: &[Value]) -> ByName<S> {
     let mut all = stored.clone();
-    for object in defaults.iter().filter(|object| defaults::is_mandatory(defaults::name(object))) {
+    for object in defaults {
         let parsed = || Configured::deserialize(object).expect("the defaults have the shape of their kinds");
         all.entry(defaults::name(object).to_owned()).or_insert_with(parsed);
     }

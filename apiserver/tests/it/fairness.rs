@@ -140,3 +140,11 @@ async fn defaults_come_back_unless_the_administrator_has_taken_them_over() {
         assert_eq!(world.get(&path).await.field("/spec/matchingPrecedence"), precedence, "{path}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn nodes_have_their_level_before_anything_is_stored() {
+    let world = World::new().await;
+    let _seat = unread(&world, Identity::node("n1")).await;
+    let line = r#"apiserver_flowcontrol_dispatched_requests_total{flow_schema="system-nodes",priority_level="system"}"#;
+    assert_eq!(metric(&world, line).await.as_deref(), Some("1"));
+}
