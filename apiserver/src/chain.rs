@@ -10,6 +10,7 @@ pub(crate) mod observe;
 pub(crate) mod stages;
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -30,6 +31,7 @@ use crate::fence::Fence;
 use crate::identity::Identity;
 use crate::query::Query;
 use crate::route::{Action, PathMethod, RequestInfo};
+use crate::serve::Seen;
 use crate::server::Server;
 use crate::{compress, pretty, respond, verb};
 use observe::Observation;
@@ -112,6 +114,9 @@ async fn authenticated(call: &mut Call, deadline: Duration) -> Result<Response<B
         call.fence.clone_from(&trusted.fence);
     } else {
         let found = call.server.authenticator().authenticate(&call.parts).await?;
+        if let (Some(_), Some(seen)) = (&found, call.parts.extensions.get::<Arc<Seen>>()) {
+            seen.note_credentials();
+        }
         call.identity = found.unwrap_or_else(Identity::anonymous);
     }
     call.stages.pass(Stage::Authenticated);

@@ -50,9 +50,10 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 pub const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// After accept failed (out of file descriptors), wait before trying again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// HTTP/2 windows: large enough that a list is not limited by round trips on a fast network.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// What is taken of a request's body before it is read, as upstream.
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// Room for every stream: else the bodies of queued requests fill it, and those that have seats never get theirs.
+const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * MAX_STREAMS;
 /// What is taken from a response before its client has room for it.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
@@ -71,7 +72,7 @@ impl Server {
             let scope = self.requests().child("connections");
             let most = self.config().max_connections as usize;
             let slots = Arc::new(Semaphore::new(most));
-            // Only the latest connections may be without a request, so that silent ones never fill more than half.
+            // Only the latest connections may be without credentials, so that strangers never fill more than half.
             #[expect(clippy::collection_is_never_read, reason = "a connection notices when its entry is dropped")]
             let mut latest = VecDeque::new();
             loop {
@@ -118,6 +119,19 @@ impl Server {
     }
 }
 
+/// What has come over a connection so far; each of its requests carries it.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    request: AtomicBool,
+    credentials: AtomicBool,
+}
+
+impl Seen {
+    pub(crate) fn note_credentials(&self) {
+        self.credentials.store(true, Ordering::Relaxed);
+    }
+}
+
 struct Connection {
     server: Server,
     acceptor: TlsAcceptor,
@@ -127,21 +141,17 @@ struct Connection {
 impl Connection {
     async fn run(self, stream: TcpStream, displaced: oneshot::Receiver<Infallible>) {
         let clock = &self.server.env().clock;
-        let has_asked = AtomicBool::new(false);
-        let silent = async {
-            tokio::select! {
-                _ = displaced => {}
-                () = clock.sleep(self.server.config().request_timeout) => {}
-            }
-            !has_asked.load(Ordering::Relaxed)
-        };
+        let seen = Arc::new(Seen::default());
+        let silent = clock.sleep(self.server.config().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
+        let unknown = displaced.map(|_dropped| !seen.credentials.load(Ordering::Relaxed));
         tokio::select! {
-            () = overdue::until_due(clock.clone(), self.speak(stream, &has_asked).boxed()) => {}
+            () = overdue::until_due(clock.clone(), self.speak(stream, &seen).boxed()) => {}
             true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
+            true = unknown => tracing::debug!(address = %self.address, "a connection without credentials makes room"),
         }
     }
 
-    async fn speak(&self, stream: TcpStream, has_asked: &AtomicBool) {
+    async fn speak(&self, stream: TcpStream, seen: &Arc<Seen>) {
         if let Err(error) = set_options(&stream) {
             tracing::debug!(address = %self.address, %error, "setting socket options");
         }
@@ -161,7 +171,8 @@ impl Connection {
         let service = service_fn(move |mut request: Request<Incoming>| {
             let server = server.clone();
             request.extensions_mut().insert(peer.clone());
-            has_asked.store(true, Ordering::Relaxed);
+            request.extensions_mut().insert(Arc::clone(seen));
+            seen.request.store(true, Ordering::Relaxed);
             answer(server, request).boxed()
         });
         let builder = builder(&self.server.env().clock);

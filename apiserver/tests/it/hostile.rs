@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use http::Request;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use quorate_apiserver::Config;
-use quorate_apiserver::pki::Pki;
+use quorate_apiserver::pki::{Leaf, Pki};
 use quorate_env::{Env, Scope};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -25,16 +25,20 @@ const SEATED: &str =
 const DEADLINE: Duration = Duration::from_secs(50);
 
 /// An administrator's connection whose streams each take little before they are read.
-async fn http2(pki: &Pki, address: SocketAddr, scope: &Scope) -> SendRequest<Empty<Bytes>> {
-    let stream = TokioIo::new(connect_as(pki, address, Some(&pki.admin().unwrap()), &["h2"]).await);
+async fn http2(pki: &Pki, address: SocketAddr, scope: &Scope) -> SendRequest<Full<Bytes>> {
+    http2_as(pki, address, scope, Some(&pki.admin().unwrap())).await
+}
+
+async fn http2_as(pki: &Pki, address: SocketAddr, scope: &Scope, client: Option<&Leaf>) -> SendRequest<Full<Bytes>> {
+    let stream = TokioIo::new(connect_as(pki, address, client, &["h2"]).await);
     let handshake = Builder::new(TokioExecutor::new()).initial_stream_window_size(1024).handshake(stream).await;
     let (sender, connection) = handshake.unwrap();
     scope.spawn_until_cancelled("connection", async move { connection.await.unwrap_or_default() });
     sender
 }
 
-fn request(query: &str) -> Request<Empty<Bytes>> {
-    Request::get(format!("https://kubernetes{CONFIG_MAPS}?{query}")).body(Empty::new()).unwrap()
+fn request(query: &str) -> Request<Full<Bytes>> {
+    Request::get(format!("https://kubernetes{CONFIG_MAPS}?{query}")).body(Full::default()).unwrap()
 }
 
 #[tokio::test]
@@ -91,6 +95,12 @@ async fn silent_connections_and_idle_watches_keep_nobody_out() {
         for _ in 0..32 {
             silent.push((TcpStream::connect(address).await.unwrap(), connect(&pki, address, None).await));
         }
+        let mut strangers = Vec::new();
+        for _ in 0..16 {
+            let mut sender = http2_as(&pki, address, &scope, None).await;
+            assert_eq!(sender.send_request(request("")).await.unwrap().status(), 403);
+            strangers.push(sender);
+        }
         get(&pki, address, Some(&pki.admin().unwrap()), CONFIG_MAPS).await.0
     };
     assert_eq!(env.clock.timeout(DEADLINE, served).await.unwrap(), 200);
@@ -100,5 +110,31 @@ async fn silent_connections_and_idle_watches_keep_nobody_out() {
         let first = watch.unwrap().into_body().frame().await.unwrap().unwrap().into_data().unwrap();
         assert!(first.starts_with(b"{"), "{first:?}");
     }
+    scope.cancel();
+}
+
+#[tokio::test]
+async fn queued_bodies_leave_room_on_their_connection() {
+    const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let config = Config { request_timeout: 10 * DEADLINE, ..Config::default() };
+    let (pki, address, scope, world) = served_with(&home.path().join("pki"), env.clone(), config).await;
+    world.namespace("a").await;
+    let closed = json!({
+        "metadata": {"annotations": {"apf.kubernetes.io/autoupdate-spec": "false"}},
+        "spec": {"limited": {"nominalConcurrencyShares": 0, "borrowingLimitPercent": 0}},
+    });
+    world.merge(&format!("{FLOW_CONTROL}/prioritylevelconfigurations/workload-low"), &closed).await.expect(200);
+    await_metric(&world, r#"apiserver_flowcontrol_nominal_limit_seats{priority_level="workload-low"}"#, "0").await;
+    let body = Full::<Bytes>::from(json!({"metadata": {"name": "c"}, "data": {"k": "x".repeat(500_000)}}).to_string());
+    let post = || Request::post(format!("https://kubernetes{CONFIG_MAPS}")).header("content-type", "application/json");
+    let low = || post().header("impersonate-user", "system:serviceaccount:a:low").body(body.clone()).unwrap();
+    let mut sender = http2(&pki, address, &scope).await;
+    let queued: Vec<_> = (0..32).map(|_| sender.send_request(low())).collect();
+    let labels = r#"flow_schema="service-accounts",priority_level="workload-low""#;
+    await_metric(&world, &format!("apiserver_flowcontrol_current_inqueue_requests{{{labels}}}"), "32").await;
+    let created = env.clock.timeout(DEADLINE, sender.send_request(post().body(body.clone()).unwrap())).await;
+    assert_eq!(created.unwrap().unwrap().status(), 201);
+    drop(queued);
     scope.cancel();
 }
