@@ -1,5 +1,6 @@
 //! Which objects a list, watch or deletecollection is about.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use bytes::Bytes;
@@ -21,6 +22,10 @@ const FACETS: [Facet; 2] = [
     Facet { name: "spec.nodeName", read: |_key, value| field_of(value, "spec.nodeName") },
 ];
 
+/// Each term passes over an object's labels. Beyond so many they are looked up in a map, or the work would be the product
+/// of two numbers that a client chooses.
+const FEW_TERMS: usize = 16;
+
 /// The selectors of a request and the keys they leave.
 #[derive(Clone, Debug)]
 pub(crate) struct Selection {
@@ -30,6 +35,8 @@ pub(crate) struct Selection {
     /// The keys to look at; a single one where a selector or the path names the object.
     pub(crate) start: Bytes,
     pub(crate) end: Bytes,
+    /// The length of the selectors, which the work on each object grows with.
+    pub(crate) text_bytes: usize,
     prefix_len: usize,
     namespaced: bool,
 }
@@ -64,7 +71,8 @@ impl Selection {
             _ => row.home.range(namespace),
         };
         let prefix_len = row.home.object("", "").len();
-        Ok(Self { labels, fields, shard, start, end, prefix_len, namespaced: row.namespaced() })
+        let text_bytes = ["labelSelector", "fieldSelector"].iter().map(|name| call.query.get(name).len()).sum();
+        Ok(Self { labels, fields, shard, start, end, text_bytes, prefix_len, namespaced: row.namespaced() })
     }
 
     /// Goes on where an earlier page of the same list ended.
@@ -91,14 +99,33 @@ impl Selection {
     }
 
     pub(crate) fn matches(&self, stored: &Version<impl Deref<Target = [u8]>>) -> bool {
-        self.labels.matches(&LabelsOf(stored))
-            && self.fields.matches(|field| self.field(stored, field).unwrap_or_default())
+        self.matches_labels(stored)
+            && self.matches_fields(stored)
             && self.shard.as_ref().is_none_or(|shard| {
                 shard.matches(match shard.key {
                     ShardKey::Uid => stored.uid().unwrap_or_default(),
                     ShardKey::Namespace => self.field(stored, "metadata.namespace").unwrap_or_default().as_bytes(),
                 })
             })
+    }
+
+    fn matches_labels(&self, stored: &Version<impl Deref<Target = [u8]>>) -> bool {
+        if self.labels.requirements().len() <= FEW_TERMS {
+            return self.labels.matches(&LabelsOf(stored));
+        }
+        let labels: BTreeMap<String, String> = stored.labels().map(|(key, value)| (key.into(), value.into())).collect();
+        self.labels.matches(&labels)
+    }
+
+    fn matches_fields(&self, stored: &Version<impl Deref<Target = [u8]>>) -> bool {
+        if self.fields.terms().len() <= FEW_TERMS {
+            return self.fields.matches(|field| self.field(stored, field).unwrap_or_default());
+        }
+        let mut values = BTreeMap::new();
+        for term in self.fields.terms() {
+            values.entry(term.field.as_str()).or_insert_with(|| self.field(stored, &term.field));
+        }
+        self.fields.matches(|field| values.get(field).copied().flatten().unwrap_or_default())
     }
 
     fn field<'a>(&self, stored: &'a Version<impl Deref<Target = [u8]>>, field: &str) -> Option<&'a str> {

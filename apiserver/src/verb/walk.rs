@@ -87,7 +87,8 @@ impl<S: Sink> Visitor for Step<S> {
         }
         self.outcome = Borrowed::from_parts(key, value, modified).map_err(stored_status).and_then(|stored| {
             let is_selected = self.selection.matches(&stored);
-            self.left = self.left.saturating_sub(if is_selected { value.len() } else { value.len() / PASSED_SHARE });
+            let work = if is_selected { value.len() } else { value.len() / PASSED_SHARE };
+            self.left = self.left.saturating_sub(work.max(self.selection.text_bytes));
             if is_selected { self.sink.take(&stored) } else { Ok(()) }
         });
         ControlFlow::Continue(())

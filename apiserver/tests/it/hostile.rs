@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 
 use crate::requests::await_metric;
 use crate::tls::{connect, connect_as, get, served_with};
-use crate::world::CONFIG_MAPS;
+use crate::world::{CONFIG_MAPS, World};
 
 const SEATED: &str =
     r#"apiserver_flowcontrol_current_executing_requests{flow_schema="global-default",priority_level="global-default"}"#;
@@ -137,4 +137,19 @@ async fn queued_bodies_leave_room_on_their_connection() {
     assert_eq!(created.unwrap().unwrap().status(), 201);
     drop(queued);
     scope.cancel();
+}
+
+#[tokio::test(start_paused = true)]
+async fn selectors_of_many_terms_select_what_few_would() {
+    let world = World::new().await;
+    world.namespace("a").await;
+    for name in ["n7", "other"] {
+        world.post(CONFIG_MAPS, &json!({"metadata": {"name": name, "labels": {name: ""}}})).await.expect(201);
+    }
+    for (selector, not) in [("labelSelector", "!"), ("fieldSelector", "metadata.name!%3D")] {
+        let terms: Vec<_> = (0..1000).map(|index| format!("{not}n{index}")).collect();
+        let list = world.get(&format!("{CONFIG_MAPS}?{selector}={}", terms.join(","))).await.expect(200).json();
+        let names: Vec<_> = list["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();
+        assert_eq!(names, ["other"]);
+    }
 }
