@@ -43,6 +43,18 @@ pub(crate) fn names(call: &Call, probe: &str) -> Vec<&'static str> {
     checks(call, probe).into_iter().map(|check| check.name).collect()
 }
 
+/// `/metrics/slis`: each check of each probe as a gauge.
+pub(crate) fn indicators(call: &Call) -> Vec<u8> {
+    const HEAD: &str = "# HELP kubernetes_healthcheck 1 if the check passes.\n# TYPE kubernetes_healthcheck gauge\n";
+    let mut text = HEAD.to_owned();
+    for probe in ["healthz", "livez", "readyz"] {
+        text.extend(checks(call, probe).into_iter().map(|Check { name, failure }| {
+            format!("kubernetes_healthcheck{{name={name:?},type={probe:?}}} {}\n", u8::from(failure.is_none()))
+        }));
+    }
+    text.into_bytes()
+}
+
 fn line(check: &Check) -> String {
     match &check.failure {
         None => format!("[+]{} ok\n", check.name),

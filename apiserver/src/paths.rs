@@ -13,6 +13,8 @@ use crate::call::Call;
 use crate::server::Server;
 use crate::{backup, discovery, health, join, membership, openapi, respond};
 
+const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
 pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
     let path = call.info.path.clone();
     let first = path.trim_start_matches('/').split('/').next().unwrap_or_default();
@@ -25,7 +27,10 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
             Err(crate::verb::not_allowed())
         }
         "version" => Ok(version(call)),
-        "metrics" => metrics(&call.server).await,
+        "metrics" if path == "/metrics/slis" => {
+            Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, health::indicators(call)))
+        }
+        "metrics" if path == "/metrics" => metrics(&call.server).await,
         ".well-known" if path.trim_end_matches('/') == "/.well-known/openid-configuration" => issuer(call),
         "openid" if path.trim_end_matches('/') == "/openid/v1/jwks" => token_keys(call),
         "api" | "apis" => discovery::handle(call),
@@ -131,5 +136,5 @@ fn cached(mut response: Response<Body>) -> Response<Body> {
 
 async fn metrics(server: &Server) -> Result<Response<Body>, Status> {
     let text = server.metrics().text(server).await.map_err(Status::internal)?;
-    Ok(respond::bytes(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text))
+    Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, text))
 }

@@ -18,8 +18,10 @@ pub(crate) mod write;
 use std::sync::Arc;
 
 use http::Response;
+use quorate_api::quote::quote;
 use quorate_api::resource::Verb;
 use quorate_api::status::Status;
+use quorate_api::validate::name_is_path_segment;
 
 use crate::body::Body;
 use crate::call::Call;
@@ -53,6 +55,9 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     // What is behind a stream or a proxy has types of its own.
     if call.info.subresource.is_empty() || !crate::chain::is_long_running(&call.info) {
         negotiate::check_route(&call.parts.headers, matches!(call.info.action.verb(), Some(Verb::List | Verb::Watch)))?;
+    }
+    if is_route {
+        check_name(call)?;
     }
     if !call.info.subresource.is_empty() {
         return subresource::dispatch(call, &row).await;
@@ -109,6 +114,18 @@ fn check_scope(call: &mut Call, row: &Row) -> Result<(), Status> {
         return Err(if call.info.name.is_empty() { not_allowed() } else { Status::unknown_resource() });
     }
     Ok(())
+}
+
+/// A name that no object can have is refused before it is looked up; that of a list or watch is a selector's.
+fn check_name(call: &Call) -> Result<(), Status> {
+    if !matches!(call.info.action.verb(), Some(Verb::Get | Verb::Update | Verb::Patch | Verb::Delete)) {
+        return Ok(());
+    }
+    let faults = name_is_path_segment(&call.info.name, false).join(";");
+    if faults.is_empty() {
+        return Ok(());
+    }
+    Err(Status::bad_request(format!("Name parameter invalid: {}: {faults}", quote(&call.info.name))))
 }
 
 /// 405, in upstream's words.

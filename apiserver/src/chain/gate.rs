@@ -22,7 +22,8 @@ fn is_about_this_member(info: &RequestInfo) -> bool {
     const PROBES: [&str; 4] = ["/healthz", "/livez", "/readyz", "/version"];
     let below = |root: &str| info.path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     !info.is_resource
-        && (PROBES.into_iter().any(below) || matches!(info.path.as_str(), "/metrics" | STATUS_PATH | MEMBERS_PATH))
+        && (PROBES.into_iter().any(below)
+            || matches!(info.path.as_str(), "/metrics" | "/metrics/slis" | STATUS_PATH | MEMBERS_PATH))
 }
 
 /// Refuses a request that this member would answer from a state that may be behind what was acknowledged before it

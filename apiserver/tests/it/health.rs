@@ -22,6 +22,10 @@ async fn probes_tell_what_is_wrong() {
     world.get("/readyz").await.expect(200);
     world.server.begin_drain();
     world.get("/readyz").await.expect(500);
+    let indicators = String::from_utf8(world.get("/metrics/slis").await.expect(200).body.to_vec()).unwrap();
+    let failing: Vec<_> = indicators.lines().skip(2).filter(|line| !line.ends_with(" 1")).collect();
+    assert_eq!(failing, [r#"kubernetes_healthcheck{name="shutdown",type="readyz"} 0"#]);
+    world.get("/metrics/other").await.expect(404);
     world.get("/livez").await.expect(200);
     world.get("/api/v1/namespaces/a").await.expect(200);
 }

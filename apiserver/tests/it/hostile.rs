@@ -153,3 +153,14 @@ async fn selectors_of_many_terms_select_what_few_would() {
         assert_eq!(names, ["other"]);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_name_that_no_object_can_have_is_a_bad_request() {
+    let world = World::new().await;
+    for (name, why) in [("..", r#""..": may not be '..'"#), ("a%25b", r#""a%b": may not contain '%'"#)] {
+        let (path, body) = (format!("{CONFIG_MAPS}/{name}"), json!({}));
+        for answer in [world.get(&path).await, world.merge(&path, &body).await, world.delete(&path, &body).await] {
+            assert_eq!(answer.expect(400).message(), format!("Name parameter invalid: {why}"));
+        }
+    }
+}
