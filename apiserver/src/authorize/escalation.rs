@@ -4,8 +4,16 @@ use super::index::{RoleIndex, RoleRef};
 use super::rule::{Rule, missing, quoted_list};
 use crate::identity::Identity;
 
+/// About 100,000 combinations of verb, group, resource and name. A role of a few kilobytes can name billions.
+const MAX_EXPANDED_BYTES: usize = 12 << 20;
+const TOO_MANY: &str = "the rules name too many permissions to compare with those held: split the role, or have \
+    somebody grant it who may escalate and bind";
+
 /// Whether `identity` holds every one of `wanted` in `namespace` (empty: everywhere); else the refusal's text.
 pub fn confirm(roles: &RoleIndex, identity: &Identity, namespace: &str, wanted: &[&Rule]) -> Result<(), String> {
+    if wanted.iter().map(|rule| rule.expanded_bytes()).fold(0, usize::saturating_add) > MAX_EXPANDED_BYTES {
+        return Err(TOO_MANY.to_owned());
+    }
     let held = roles.rules_for(identity, namespace);
     let missing = missing(&held.rules, wanted);
     if missing.is_empty() {

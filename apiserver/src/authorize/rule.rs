@@ -44,20 +44,26 @@ impl Rule {
     /// This rule as rules of one group, resource, name and verb each (or one URL and verb).
     fn singles(&self) -> Vec<Single<'_>> {
         let mut singles = Vec::new();
-        let any_name = [String::new()];
-        let names = if self.resource_names.is_empty() { &any_name[..] } else { &self.resource_names };
+        let named = self.resource_names.iter().map(|name| Some(name.as_str()).filter(|name| !name.is_empty()));
+        let names: Vec<_> = named.chain(self.resource_names.is_empty().then_some(None)).collect();
         for verb in &self.verbs {
             for group in &self.api_groups {
                 for resource in &self.resources {
-                    for name in names {
-                        let name = if name.is_empty() { None } else { self.resource_names.iter().find(|n| *n == name) };
-                        singles.push(Single::Resource { group, resource, name: name.map(String::as_str), verb });
+                    for &name in &names {
+                        singles.push(Single::Resource { group, resource, name, verb });
                     }
                 }
             }
             singles.extend(self.non_resource_urls.iter().map(|url| Single::Url { url, verb }));
         }
         singles
+    }
+
+    /// At most the bytes of its singles, spelled out: the product of its lists.
+    pub(super) fn expanded_bytes(&self) -> usize {
+        let lists = [&self.verbs, &self.api_groups, &self.resources, &self.resource_names, &self.non_resource_urls];
+        let longest: usize = lists.iter().filter_map(|list| list.iter().map(String::len).max()).sum();
+        lists.iter().fold(size_of::<Single<'_>>() + longest, |bytes, list| bytes.saturating_mul(list.len().max(1)))
     }
 
     fn covers(&self, single: &Single<'_>) -> bool {
@@ -111,14 +117,15 @@ enum Single<'a> {
     Url { url: &'a str, verb: &'a str },
 }
 
+/// A refusal tells of so many singles.
+const MAX_MISSING: usize = 4096;
+
 /// What of `wanted` the `held` rules do not grant, merged by verb and described for people.
 pub fn missing(held: &[&Rule], wanted: &[&Rule]) -> Vec<Rule> {
     let mut resources: BTreeMap<(&str, &str, Option<&str>), Vec<&str>> = BTreeMap::new();
     let mut urls = Vec::new();
-    for single in wanted.iter().flat_map(|rule| rule.singles()) {
-        if held.iter().any(|rule| rule.covers(&single)) {
-            continue;
-        }
+    let singles = wanted.iter().flat_map(|rule| rule.singles());
+    for single in singles.filter(|single| !held.iter().any(|rule| rule.covers(single))).take(MAX_MISSING) {
         match single {
             Single::Resource { group, resource, name, verb } => {
                 let verbs = resources.entry((group, resource, name)).or_default();

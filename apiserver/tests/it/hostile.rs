@@ -5,17 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use http::Request;
+use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use quorate_apiserver::Config;
+use quorate_apiserver::bootstrap::Settings;
 use quorate_apiserver::pki::{Leaf, Pki};
+use quorate_apiserver::{Config, Identity};
 use quorate_env::{Env, Scope};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::identity::rooted_in;
 use crate::requests::await_metric;
 use crate::tls::{connect, connect_as, get, served_with};
 use crate::world::{CONFIG_MAPS, World};
@@ -163,4 +165,26 @@ async fn a_name_that_no_object_can_have_is_a_bad_request() {
             assert_eq!(answer.expect(400).message(), format!("Name parameter invalid: {why}"));
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_small_role_of_too_many_combinations_is_not_spelled_out() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/default";
+    let world = rooted_in(Settings::default()).await.world;
+    let binding = json!({
+        "metadata": {"name": "ann"},
+        "roleRef": {"kind": "ClusterRole", "name": "admin"}, "subjects": [{"kind": "User", "name": "ann"}],
+    });
+    world.post(&format!("{RBAC}/rolebindings"), &binding).await.expect(201);
+    world.server.env().clock.sleep(Duration::from_secs(1)).await;
+    let words: Vec<_> = (0..25).map(|index| format!("w{index}")).collect();
+    let rule = json!({"verbs": words, "apiGroups": words, "resources": words, "resourceNames": words});
+    let role = json!({"metadata": {"name": "r"}, "rules": [rule]});
+    let answer =
+        world.by(Identity::new("ann", &[]).authenticated(), Method::POST, &format!("{RBAC}/roles"), &role).await;
+    assert_eq!(
+        answer.expect(403).message(),
+        "roles.rbac.authorization.k8s.io \"r\" is forbidden: the rules name too many permissions to compare with those \
+         held: split the role, or have somebody grant it who may escalate and bind"
+    );
 }
