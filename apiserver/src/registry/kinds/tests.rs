@@ -36,7 +36,9 @@ fn every_row_has_as_many_cells_as_columns() {
         let strategy = strategy(&resource.group, &resource.plural);
         let bare = Object::from_value(json!({"metadata": {"name": "x"}})).unwrap();
         let cells = (strategy.cells)(&bare, Timestamp::UNIX_EPOCH);
-        assert_eq!(cells.len(), strategy.columns.len(), "{}/{}", resource.group, resource.plural);
+        // Upstream sends the age of an IPAddress, and no column for it.
+        let surplus = usize::from(resource.plural == "ipaddresses");
+        assert_eq!(cells.len(), strategy.columns.len() + surplus, "{}/{}", resource.group, resource.plural);
         let names: BTreeSet<&str> = strategy.columns.iter().map(|column| column.name).collect();
         assert_eq!(names.len(), strategy.columns.len(), "{}/{}", resource.group, resource.plural);
     }
