@@ -19,8 +19,9 @@ fn draws() -> u64 {
     std::env::var("QUORATE_DRAWS").map_or(40, |number| number.parse().unwrap())
 }
 
-/// Upstream answers 500 too, for a patch or configuration that does not fit; this is how our own failures begin.
-const FAILURE: &str = "Internal error occurred";
+/// The reason of panics and of our own failures. A 500 without a reason is how upstream refuses some input: a bad binding,
+/// a resourceVersion that is no number.
+const FAILURE: &str = "InternalError";
 
 /// The first of the differential tester's seeds of this kind, which is valid.
 fn valid(row: &Row) -> Option<Value> {
@@ -67,7 +68,7 @@ async fn try_row(world: &World, row: &Row, failures: &mut Vec<String>) -> bool {
                 (format!("{collection}{below}?dryRun=All"), [("content-type", content_type), ("accept", accept)]);
             let answer = world.call(method.clone(), &path, &headers, body.to_string()).await;
             let text = String::from_utf8_lossy(&answer.body);
-            if answer.code >= 500 && (!content_type.contains("strategic") || text.contains(FAILURE)) {
+            if answer.code > 500 || (answer.code == 500 && text.contains(FAILURE)) {
                 failures.push(format!("{method} {path}, seed {seed}: {text:?}"));
             }
         }
