@@ -144,7 +144,6 @@ async fn queued_bodies_leave_room_on_their_connection() {
 #[tokio::test(start_paused = true)]
 async fn selectors_of_many_terms_select_what_few_would() {
     let world = World::new().await;
-    world.namespace("a").await;
     for name in ["n7", "other"] {
         world.post(CONFIG_MAPS, &json!({"metadata": {"name": name, "labels": {name: ""}}})).await.expect(201);
     }
