@@ -92,6 +92,10 @@ impl Admission {
         service_account::mutate(request, object, &self.storage, &self.env).await?;
         requestor::mutate(request, object)?;
         requestor::date_conditions(request, object, &self.env);
+        // The field is dropped before validation, and a node that sets it is to be refused.
+        if request.is("", "nodes") && object.get("/spec/configSource").is_some() {
+            node_restriction::validate(request, Some(&*object), &self.storage, &self.authorizer).await?;
+        }
         taints::mutate(request, object)?;
         device_taints::mutate(request, object, &self.env)?;
         priority::mutate(request, object, &self.storage, &self.priority_classes).await?;

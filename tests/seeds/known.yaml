@@ -26,8 +26,19 @@
     - {case: '\[\]', at: '/managedFields(/[^/]*(/fieldsV1/.*)?)?$', ours: '^\(nothing\)$'}
     - {at: '^cause$', except: 'null|\[\]', case: '\[\]'}
     - {at: '^cause$', except: 'Invalid value: (null|\{\})', case: 'labels = \{\}'}
+    - {at: '^cause$', except: 'Unsupported value: (null|\{\})', case: 'capacity = \{\}'}
     - {at: '^cause$', except: '^spec\.(request|stubPKCS10Request): Invalid value: (null|"")|"StubPKCS10Request":(null|"")'}
     - {at: '^/body/rows$', theirs: '^null$', ours: '^\[\]$'}
+
+- what: An empty `status.resourceClaimStatuses` does not clear a pod's list.
+  why: Both servers keep the list when a writer leaves it out, and here an empty list is the same as none.
+  where:
+    - {case: '^core/pods .*resourceClaimStatuses = \[\]', at: '^/body/status/resourceClaimStatuses$'}
+
+- what: A ServiceAccount with a nameless entry in `secrets` has its managers recorded.
+  why: kube-apiserver's field manager fails on a list item without its key, and the write goes on without it.
+  where:
+    - {case: '^core/serviceaccounts .* secrets( = \[\{\}\]|\.0\.name )', at: '/managedFields'}
 
 - what: A Node that is created without `podCIDR` has one at once.
   why: Ranges are given out in the transaction that creates the Node, so that no two nodes share one. Upstream's controller manager adds it a moment later.
@@ -50,10 +61,10 @@
   where:
     - {case: '^scripts/reads: bookmark of', at: '^/body/object/spec/replicas$'}
 
-- what: A write that changes nothing in a scale, or in a new Job without labels, makes no new revision.
-  why: By the first, kube-apiserver lists the manager of the replicas twice and later forgets one entry. By the second, it stores the labels that it defaulted on each read until then.
+- what: A write that changes nothing in a scale, or in a new claim or a new Job without labels, makes no new revision.
+  why: By the first, kube-apiserver lists the manager of the replicas twice and later forgets one entry. By the second, it stores the phase or the labels that it defaulted on each read until then.
   where:
-    - {case: '^batch/jobs minimal: (status: update nothing|watch all of it)', at: '^(/revisionMoved|events)$'}
+    - {case: '^(batch/jobs|core/persistentvolumeclaims) minimal: (status: update nothing|watch all of it)', at: '^(/revisionMoved|events)$'}
 
 - what: An indexed Job with a success policy and without completions is refused as invalid.
   why: kube-apiserver fails on it and closes the connection.

@@ -147,7 +147,14 @@ async fn selectors_choose() {
     assert_eq!(refused.message(), format!(r#""spec.color" is not a known field selector: {only}"#));
     let refused = world.get("/api/v1/pods?fieldSelector=spec.color%3Dred").await.expect(400);
     assert_eq!(refused.message(), "field label not supported: spec.color");
-    let none = world.get("/api/v1/namespaces?fieldSelector=metadata.namespace%3Da").await.expect(200);
+    world
+        .post("/apis/rbac.authorization.k8s.io/v1/clusterroles", &json!({"metadata": {"name": "a"}}))
+        .await
+        .expect(201);
+    let none = world
+        .get("/apis/rbac.authorization.k8s.io/v1/clusterroles?fieldSelector=metadata.namespace%3Da")
+        .await
+        .expect(200);
     assert_eq!(names(&none), Vec::<String>::new(), "what has no namespace is in none");
 }
 

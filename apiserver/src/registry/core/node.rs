@@ -183,15 +183,16 @@ mod tests {
                     "/spec/taints",
                     json!([{"key": "a", "effect": "NoSchedule"}, {"key": "a", "effect": "NoSchedule"}, {"key": "b"}]),
                     &[
-                        "metadata.taints[1]: Duplicate value: {\"effect\":\"NoSchedule\",\"key\":\"a\"}: taints must be unique by key and effect pair",
+                        "metadata.taints[1]: Duplicate value: {\"Key\":\"a\",\"Value\":\"\",\"Effect\":\"NoSchedule\",\"TimeAdded\":null}: taints must be unique by key and effect pair",
                         "metadata.taints[2].effect: Required value",
                     ],
                 ),
                 (
-                    "/spec/podCIDRs",
-                    json!(["10.244.1.0/24", "10.244.2.0/24", "x"]),
+                    "/spec",
+                    json!({"podCIDRs": ["10.244.1.0/24", "10.244.2.0/24", "x"]}),
                     &[
                         "spec.podCIDRs[2]: Invalid value: \"x\": must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
+                        "spec.podCIDRs: Internal error: invalid PodCIDRs. failed to check with dual stack with error:invalid CIDR[2]: <nil> (invalid CIDR address: x)",
                         "spec.podCIDRs: Invalid value: [\"10.244.1.0/24\",\"10.244.2.0/24\",\"x\"]: may specify no more than one CIDR for each IP family",
                     ],
                 ),
@@ -208,8 +209,8 @@ mod tests {
             &[
                 ("/spec/unschedulable", json!(true), &[]),
                 (
-                    "/spec/podCIDRs",
-                    json!(["10.244.9.0/24"]),
+                    "/spec/podCIDR",
+                    json!("10.244.9.0/24"),
                     &["spec.podCIDRs: Forbidden: node updates may not change podCIDR except from \"\" to valid"],
                 ),
                 (

@@ -101,10 +101,8 @@ fn label_values_join_the_selectors() {
         with(&labelled, "/spec/topologySpreadConstraints/0/labelSelector", json!({"matchLabels": {"app": "web"}}));
     assert_eq!(
         faults(&STRATEGY, twice),
-        [
-            "spec.topologySpreadConstraints[0].matchLabelKeys[0]: Invalid value: \"app\": exists in both matchLabelKeys and \
-          labelSelector"
-        ]
+        ["spec.topologySpreadConstraints[0][0]: Invalid value: \"app\": exists in both matchLabelKeys and \
+          labelSelector"]
     );
 }
 
@@ -445,7 +443,17 @@ fn little_changes_afterwards() {
     let immutable = "spec: Forbidden: pod updates may not change fields other than `spec.containers[*].image`,\
         `spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing \
         tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)\n";
-    let renamed = format!("{immutable}  spec.hostname: <unset> -> \"h\"");
+    let changes = r#"@@ -64,7 +64,7 @@
+   "SELinuxChangePolicy": null
+  },
+  "ImagePullSecrets": null,
+- "Hostname": "",
++ "Hostname": "h",
+  "Subdomain": "",
+  "Affinity": null,
+  "SchedulerName": "default-scheduler",
+"#;
+    let renamed = format!("{immutable}{changes}");
     let refused_toleration =
         "spec.tolerations: Forbidden: existing toleration can not be modified except its tolerationSeconds";
     check_update(
@@ -479,6 +487,18 @@ fn little_changes_afterwards() {
 }
 
 #[test]
+fn a_pod_stored_under_laxer_rules_stays_writable() {
+    let old = with(
+        &stored(&STRATEGY, pod()),
+        "/metadata/annotations",
+        json!({"seccomp.security.alpha.kubernetes.io/pod": "x"}),
+    );
+    let image = |image: &str| update_faults(&STRATEGY, &old, with(&old, "/spec/containers/0/image", json!(image)));
+    assert_eq!(image("busybox:2"), [""; 0]);
+    assert_eq!(image(""), ["spec.containers[0].image: Required value"]);
+}
+
+#[test]
 fn gated_pods_may_be_narrowed() {
     let gated = with(&pod(), "/spec/schedulingGates", json!([{"name": "example.com/wait"}]));
     let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
@@ -505,7 +525,7 @@ fn gated_pods_may_be_narrowed() {
 fn statuses_are_judged() {
     let mut old = stored(&STRATEGY, with(&pod(), "/spec/restartPolicy", json!("Never")));
     old["status"]["containerStatuses"] = json!([{"name": "c", "state": {"terminated": {"exitCode": 1}}}]);
-    let revived = json!({"phase": "Running", "qosClass": "Guaranteed",
+    let revived = json!({"phase": "Running", "qosClass": "Guaranteed", "podIP": "10.0.0.1",
         "podIPs": [{"ip": "10.0.0.1"}, {"ip": "10.0.0.2"}],
         "containerStatuses": [{"name": "c", "state": {"running": {}}}]});
     assert_eq!(
@@ -513,7 +533,7 @@ fn statuses_are_judged() {
         [
             "status.qosClass: Invalid value: \"Guaranteed\": field is immutable",
             "status.containerStatuses[0].state: Forbidden: may not be transitioned to non-terminated state",
-            "status.podIPs: Invalid value: [{\"ip\":\"10.0.0.1\"},{\"ip\":\"10.0.0.2\"}]: may specify no more than one IP for each IP family",
+            "status.podIPs: Invalid value: [{\"IP\":\"10.0.0.1\"},{\"IP\":\"10.0.0.2\"}]: may specify no more than one IP for each IP family",
         ]
     );
     assert_eq!(status_faults(&STRATEGY, &old, json!({"phase": "Failed"})), [""; 0]);
@@ -568,9 +588,9 @@ fn subresources_change_their_part_only() {
 
     let larger = with(&old, "/spec/containers/0/resources/requests/cpu", json!("2"));
     assert_eq!(texts(validate_resize(&object(&larger), &object(&old))), [""; 0]);
-    let renamed = with(&larger, "/spec/hostname", json!("h"));
+    let with_disk = with(&larger, "/spec/containers/0/resources/requests/ephemeral-storage", json!("1"));
     assert_eq!(
-        texts(validate_resize(&object(&renamed), &object(&old))),
+        texts(validate_resize(&object(&with_disk), &object(&old))),
         ["spec: Forbidden: only cpu and memory resources are mutable"]
     );
 

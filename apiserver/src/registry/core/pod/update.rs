@@ -19,7 +19,7 @@ const UPDATABLE: &str = "pod updates may not change fields other than `spec.cont
 pub(super) fn validate(new: &Object, old: &Object) -> Vec<FieldError> {
     let mut errors = Errors::default();
     errors.ratcheted(new, old, super::whole);
-    annotations(new, old, &mut errors);
+    fixed_annotations(new, old, &mut errors);
     spec(&At::top(new, "spec"), &At::top(old, "spec"), &mut errors);
     errors.into_vec()
 }
