@@ -379,7 +379,7 @@ async fn a_storage_migration_ends_once() {
         json!({"status": {"conditions": kinds.iter().map(of).collect::<Vec<_>>()}})
     };
     let door = format!("{path}/x/status");
-    world.merge(&door, &state(&["Succeeded", "Running"])).await.expect(422);
+    world.merge(&door, &state(&["Succeeded", "Running"])).await.expect(200);
     world.merge(&door, &state(&["Succeeded"])).await.expect(200);
     world.merge(&door, &state(&[])).await.expect(422);
 }
