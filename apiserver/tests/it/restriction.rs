@@ -96,8 +96,8 @@ async fn a_node_reports_and_no_more() {
         refused.message(),
         r#"nodes "n1" is forbidden: node "n1" is not allowed to create pods with a non-nil configSource"#
     );
-    let pod =
-        json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]}});
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n1",
+        "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "gpu"}], "containers": [{"name": "c", "image": "i"}]}});
     let mut stored = world.post(PODS, &pod).await.expect(201).json();
     stored["status"]["resourceClaimStatuses"] = json!([{"name": "gpu", "resourceClaimName": "somebodys"}]);
     let refused = by_node(Method::PUT, format!("{PODS}/p/status"), stored).await.expect(403);
