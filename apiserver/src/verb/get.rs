@@ -35,7 +35,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
 pub(crate) fn presenter(call: &Call, row: &Arc<Row>) -> Result<Presenter, Status> {
     let has_table = match call.info.subresource.as_str() {
         "" => true,
-        "ephemeralcontainers" | "resize" => false,
+        "approval" | "ephemeralcontainers" | "resize" => false,
         _ => row.strategy.subresources_have_tables,
     };
     let output = Output::negotiate(&call.parts.headers, has_table)?;

@@ -50,7 +50,6 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     prepare_status,
     validate_status,
     validate_name: names::name_is_path_segment,
-    subresources_have_tables: false,
     columns: COLUMNS,
     cells,
     unselectable: &["metadata.namespace"],
