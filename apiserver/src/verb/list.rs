@@ -30,9 +30,9 @@ use crate::storage::continuation::Continuation;
 pub(crate) use remainders::Remainders;
 
 /// Stored bytes that make one chunk …
-const STEP_BYTES: usize = 368 << 10;
+const STEP_BYTES: usize = 208 << 10;
 /// … which has room for the object that goes beyond them.
-const CHUNK_BYTES: usize = 384 << 10;
+const CHUNK_BYTES: usize = 224 << 10;
 /// Stored bytes that are counted in one step.
 const COUNTED_BYTES: usize = 8 << 20;
 /// A page of a limited list stops after so many bytes, however many items were asked for.
