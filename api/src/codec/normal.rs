@@ -34,15 +34,24 @@ pub(super) fn scalar(of: FieldType, value: Value) -> Result<Value, Refusal> {
             Err(error) => Err(Refusal::Bad(error.to_string())),
         },
         (FieldType::Time, Value::String(text)) => match Time::parse(text) {
-            Ok(time) => Ok(Value::String(time.to_string())),
+            Ok(time) => Ok(unless_zero(time.to_string())),
             Err(error) => Err(Refusal::Bad(error.to_string())),
         },
         (FieldType::MicroTime, Value::String(text)) => match MicroTime::parse(text) {
-            Ok(time) => Ok(Value::String(time.to_string())),
+            Ok(time) => Ok(unless_zero(time.to_string())),
             Err(error) => Err(Refusal::Bad(error.to_string())),
         },
         (FieldType::Duration, Value::String(_)) => Ok(value),
         _ => Err(Refusal::WrongType(go_kind(&value))),
+    }
+}
+
+/// Go's zero time is an unset one: it prints `null`, and protobuf cannot tell the two apart.
+fn unless_zero(time: String) -> Value {
+    if matches!(time.as_str(), "0001-01-01T00:00:00Z" | "0001-01-01T00:00:00.000000Z") {
+        Value::Null
+    } else {
+        time.into()
     }
 }
 

@@ -62,3 +62,11 @@ fn stray_bytes_are_replaced() {
     let body = b"k8s\0\n\x0f\n\x02v1\x12\tConfigMap\x12\x09\x12\x07\n\x01a\x12\x02\xe2\x82";
     assert_eq!(protobuf::decode(body, None).unwrap().1["data"], json!({"a": "\u{fffd}\u{fffd}"}));
 }
+
+#[test]
+fn the_zero_time_is_no_time() {
+    let lease = json!({"spec": {"renewTime": "0001-01-01T00:00:00.000000Z"}});
+    for again in round_trips(&Gvk::new("coordination.k8s.io", "v1", "Lease"), &lease) {
+        assert_eq!(again.unwrap()["spec"], json!({}));
+    }
+}
