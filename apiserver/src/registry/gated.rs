@@ -126,7 +126,7 @@ fn strip(value: &mut Value, place: &str) {
                             .and_then(Value::as_object)
                             .is_some_and(|own| own.keys().eq(["stopSignal"])) =>
                     {
-                        drop(fields.remove(name))
+                        drop(fields.remove(name));
                     }
                     Some(rest) => {
                         if let Some(field) = fields.get_mut(name) {

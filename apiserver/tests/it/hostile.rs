@@ -103,7 +103,9 @@ async fn silent_connections_and_idle_watches_keep_nobody_out() {
             assert_eq!(sender.send_request(request("")).await.unwrap().status(), 403);
             strangers.push(sender);
         }
-        get(&pki, address, Some(&pki.admin().unwrap()), CONFIG_MAPS).await.0
+        let (code, _) = get(&pki, address, Some(&pki.admin().unwrap()), CONFIG_MAPS).await;
+        drop((silent, strangers));
+        code
     };
     assert_eq!(env.clock.timeout(DEADLINE, served).await.unwrap(), 200);
     await_metric(&world, SEATED, "0").await;

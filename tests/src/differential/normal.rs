@@ -78,7 +78,7 @@ fn clean(value: &mut Value) {
                     ("cells", Value::Array(cells)) => cells.iter_mut().for_each(clean_cell),
                     // kube-apiserver lists a user's rules in the order of a Go map.
                     ("resourceRules" | "nonResourceRules", Value::Array(rules)) if is_review => {
-                        rules.sort_by_key(Value::to_string)
+                        rules.sort_by_key(Value::to_string);
                     }
                     ("managedFields", Value::Array(entries)) => *member = by_manager(std::mem::take(entries)),
                     _ => clean(member),

@@ -97,7 +97,7 @@ fn report(report: &At<'_>, allocated: &BTreeSet<DeviceId>, errors: &mut Errors) 
     for address in bounded(&report.field("networkData").field("ips"), limits::IPS, errors) {
         match sloppy_cidr(address.text()).map(|parsed| parsed.to_string()) {
             None => {
-                errors.invalid(&address, "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)")
+                errors.invalid(&address, "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)");
             }
             Some(text) if text != address.text() => {
                 errors.invalid(&address, format!("must be in canonical form (\"{text}\")"));

@@ -114,7 +114,7 @@ fn trust_bundle<'a>(at: &At<'a>, volume: &At<'a>, taken: &mut BTreeSet<&'a str>,
     let (name, signer) = (at.field("name"), at.field("signerName"));
     match (name.is_set(), signer.is_set()) {
         (true, true) => {
-            errors.invalid_as(at, "core.ClusterTrustBundleProjection", "only one of name and signerName may be used")
+            errors.invalid_as(at, "core.ClusterTrustBundleProjection", "only one of name and signerName may be used");
         }
         (true, false) => {
             if name.is_empty() {
