@@ -22,6 +22,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Where a waiting read gets its index; `None` if no leader confirmed one.
 type Waiting = oneshot::Sender<Option<u64>>;
 
+/// How often a leader says that it confirms no read. openraft waits one heartbeat interval for a heartbeat's answer, so over a
+/// slower link it keeps its followers and serves nothing.
+const UNCONFIRMED_NOTICE: Duration = Duration::from_secs(10);
+
 /// Gives out log indexes such that a state that has applied them shows all writes acknowledged before.
 #[derive(Clone)]
 pub(crate) struct ReadIndexer {
@@ -47,6 +51,7 @@ impl ReadIndexer {
     pub(crate) async fn run(self, leader: LeaderLink, scope: Scope) {
         let Some(mut receiver) = self.receiver.lock().take() else { return };
         let mut batch = Vec::new();
+        let mut quiet_until = leader.clock().now() + UNCONFIRMED_NOTICE;
         while !scope.is_cancelled() {
             let received = tokio::select! {
                 received = receiver.recv_many(&mut batch, WAITING_READS) => received,
@@ -57,6 +62,15 @@ impl ReadIndexer {
             }
             let started = leader.clock().now();
             let index = self.round(&leader).await;
+            if index.is_some() {
+                quiet_until = started + UNCONFIRMED_NOTICE;
+            } else if leader.is_self() && started >= quiet_until {
+                quiet_until = started + UNCONFIRMED_NOTICE;
+                tracing::warn!(
+                    "this member leads, but no quorum answers its heartbeats in time; if the others are up, \
+                     set --heartbeat-interval on all members to twice the round trip between them"
+                );
+            }
             self.metrics.latencies.read_index.observe(started.elapsed().as_secs_f64());
             for waiting in batch.drain(..) {
                 // The reader may have gone.
