@@ -58,6 +58,8 @@ pub struct AdmissionRequest<'a> {
     pub name: &'a str,
     /// The stored object on update and delete.
     pub old: Option<&'a Object>,
+    /// Whether this is one of the deletes of a `deletecollection`.
+    pub of_collection: bool,
     pub dry_run: bool,
     pub warnings: &'a Warnings,
 }

@@ -151,8 +151,9 @@ pub(super) async fn validate(
     storage: &Storage,
     classes: &Standing,
 ) -> Result<(), Status> {
-    // Validation lets only the system's own classes have such a name.
-    if object.is_none() && request.is(GROUP, RESOURCE) && request.name.starts_with("system-") {
+    // Validation lets only the system's own classes have such a name. Upstream protects them from a delete by name only.
+    if object.is_none() && !request.of_collection && request.is(GROUP, RESOURCE) && request.name.starts_with("system-")
+    {
         return Err(super::forbidden(request, None, "this is a system priority class and cannot be deleted"));
     }
     let Some(class) = object.filter(|class| request.is(GROUP, RESOURCE) && is_default(class)) else { return Ok(()) };

@@ -58,6 +58,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         namespace: &call.info.namespace,
         name: &call.info.name,
         old: None,
+        of_collection: false,
         dry_run: options.dry_run,
         warnings: &call.warnings,
     };

@@ -15,7 +15,7 @@ use quorate_api::schema;
 use quorate_api::status::{Reason, Status};
 use quorate_api::time::Time;
 use quorate_api::validate;
-use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
+use quorate_raft_store::{Compare, Consistency, MAX_TRANSACTION_BYTES, Op, Revision, Seconds};
 
 use crate::admission::{AdmissionRequest, Operation};
 use crate::attributes::{Attributes, Decision};
@@ -41,6 +41,8 @@ const GUARD_ATTEMPTS: u32 = 16;
 const UPDATE_ATTEMPTS: u32 = 64;
 /// A client whose generated name was taken comes back after this.
 const GENERATE_RETRY_SECONDS: u32 = 1;
+/// The largest record that keeps its managers; the rest of a transaction is for keys, compares and guards.
+const MAX_MANAGED_RECORD_BYTES: usize = MAX_TRANSACTION_BYTES - (64 << 10);
 /// The level of the schemas that objects are stored under. Since 2 the canonical form has the `null`s that Go writes.
 pub(crate) const SCHEMA_LEVEL: u16 = 2;
 
@@ -471,6 +473,7 @@ impl<'a> Writer<'a> {
             namespace: self.namespace,
             name,
             old,
+            of_collection: self.call.attributes().verb == "deletecollection",
             dry_run: self.dry_run,
             warnings: &self.call.warnings,
         }
@@ -531,7 +534,18 @@ impl<'a> Writer<'a> {
         }
     }
 
+    /// The record to store. As upstream, an object too large for the store loses its managers, but not by an apply.
     pub(crate) fn encode(&self, object: &Object) -> Bytes {
+        let whole = self.record(object);
+        if whole.len() <= MAX_MANAGED_RECORD_BYTES || self.owners == Owners::AsGiven {
+            return whole;
+        }
+        let mut unmanaged = object.clone();
+        unmanaged.metadata_mut().remove(owners::MANAGED_FIELDS);
+        self.record(&unmanaged)
+    }
+
+    fn record(&self, object: &Object) -> Bytes {
         let fields = (self.row.strategy.field_labels)(object);
         Bytes::from(encode(object, &HeaderFields { schema_level: SCHEMA_LEVEL, fields: &fields }))
     }

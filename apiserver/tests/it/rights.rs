@@ -204,7 +204,7 @@ async fn who_names_parameters_must_be_allowed_to_read_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_deletes_a_system_priority_class() {
+async fn a_system_priority_class_is_deleted_only_with_its_collection() {
     const CLASSES: &str = "/apis/scheduling.k8s.io/v1/priorityclasses";
     let world = World::new().await;
     world
@@ -213,4 +213,6 @@ async fn nobody_deletes_a_system_priority_class() {
         .expect(201);
     let refused = world.delete(&format!("{CLASSES}/system-node-critical"), &json!({})).await;
     assert_eq!(why(refused, 403), "this is a system priority class and cannot be deleted");
+    world.delete(CLASSES, &json!({})).await.expect(200);
+    world.get(&format!("{CLASSES}/system-node-critical")).await.expect(404);
 }
