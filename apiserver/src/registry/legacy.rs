@@ -20,6 +20,7 @@ pub(crate) fn conversion(group: &str, version: &str, plural: &str) -> Option<&'s
         | ("apps", "v1beta1", "deployments" | "statefulsets")
         | ("apps", "v1alpha1", "petsets") => Some(&IMPLIED_SELECTOR),
         ("extensions" | "networking.k8s.io", "v1beta1", "ingresses") => Some(&ingress::CONVERSION),
+        ("autoscaling", "v2beta1", "horizontalpodautoscalers") => Some(&super::autoscaling::v2beta1::CONVERSION),
         _ => None,
     }
 }

@@ -109,3 +109,39 @@ async fn a_scheduler_of_an_annotation_is_a_field() {
     let pods = world.get("/api/v1/namespaces/a/pods").await.expect(200);
     assert_eq!(pods.field("/items/0/spec/schedulerName"), "my-scheduler");
 }
+
+#[tokio::test(start_paused = true)]
+async fn metrics_of_v2beta1_are_converted_both_ways() {
+    let world = World::new().await;
+    let [old, new] =
+        ["v2beta1", "v2"].map(|version| format!("/apis/autoscaling/{version}/namespaces/a/horizontalpodautoscalers"));
+    let metrics = json!([
+        {"type": "Resource", "resource": {"name": "cpu", "targetAverageUtilization": 50}},
+        {"type": "External", "external": {"metricName": "queue", "targetValue": "30"}},
+    ]);
+    let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"});
+    let scaler = json!({
+        "apiVersion": "autoscaling/v2beta1", "kind": "HorizontalPodAutoscaler", "metadata": {"name": "h"},
+        "spec": {"scaleTargetRef": target, "maxReplicas": 5, "metrics": metrics},
+    });
+    assert_eq!(world.post(&old, &scaler).await.expect(201).field("/spec/metrics"), metrics);
+    let status = json!({"status": {"currentMetrics": [
+        {"type": "External", "external": {"metric": {"name": "queue"}, "current": {"value": "7"}}},
+    ]}});
+    world.merge(&format!("{new}/h/status"), &status).await.expect(200);
+    let patched = world.merge(&format!("{old}/h"), &json!({"spec": {"maxReplicas": 6}})).await.expect(200);
+    assert_eq!(
+        patched.field("/status/currentMetrics"),
+        json!([{"type": "External", "external": {"metricName": "queue", "currentValue": "7"}}])
+    );
+    assert_eq!(
+        world.get(&format!("{new}/h")).await.field("/spec/metrics"),
+        json!([
+            {"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 50}}},
+            {"type": "External", "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "30"}}},
+        ])
+    );
+    let applied =
+        world.patch(&format!("{old}/h?fieldManager=m&force=true"), "application/apply-patch+yaml", &scaler).await;
+    assert_eq!(applied.expect(200).field("/spec/metrics"), metrics);
+}

@@ -1,6 +1,6 @@
 //! `autoscaling/v1`, which knows one measure: CPU utilisation. Whatever else `v2` says travels in annotations.
 
-mod forms;
+pub(super) mod forms;
 
 use quorate_api::object::Object;
 use quorate_api::{codec, schema};
@@ -60,11 +60,7 @@ pub(super) fn to_v2(scaler: &mut Object) {
     }
     drop_annotations(scaler);
     let spec = ensure(scaler.as_map_mut(), "spec");
-    each(spec, "metrics", |metric| {
-        for source in &SOURCES {
-            with(metric, source.member, |at| with(at, "target", |target| infer_type(source.kind, target)));
-        }
-    });
+    infer_target_types(spec);
     for rules in spec.get_mut("behavior").and_then(Value::as_object_mut).into_iter().flat_map(|both| both.values_mut())
     {
         // In `v1` policies are required, not defaulted.
@@ -80,6 +76,14 @@ pub(super) fn to_v2(scaler: &mut Object) {
         let cpu = json!({"name": "cpu", "current": {"averageUtilization": percent}});
         default_value(status, "currentMetrics", json!([{"type": "Resource", "resource": cpu}]));
     }
+}
+
+pub(super) fn infer_target_types(spec: &mut Value) {
+    each(spec, "metrics", |metric| {
+        for source in &SOURCES {
+            with(metric, source.member, |at| with(at, "target", |target| infer_type(source.kind, target)));
+        }
+    });
 }
 
 /// In `v1` the fields that a target has tell its type.

@@ -4,9 +4,9 @@
 use serde_json::{Map, Value, json};
 
 /// The name in the annotation, the pointer into the `v2` value, and what it holds.
-pub(super) struct Member(&'static str, &'static str, Form);
+pub(crate) struct Member(&'static str, &'static str, Form);
 
-pub(super) enum Form {
+pub(crate) enum Form {
     /// Left out when absent.
     Optional,
     /// `null` when absent.
@@ -41,7 +41,7 @@ const DESCRIBED: Member = Member("target", "/describedObject", REFERENCE);
 
 const TARGET_UTILIZATION: Member = Member("targetAverageUtilization", "/target/averageUtilization", Optional);
 const TARGET_AVERAGE: Member = Member("targetAverageValue", "/target/averageValue", Optional);
-pub(super) const METRICS: Form = List(&Struct(&[
+pub(crate) const METRICS: Form = List(&Struct(&[
     TYPE,
     Member(
         "object",
@@ -71,7 +71,7 @@ pub(super) const METRICS: Form = List(&Struct(&[
 const UTILIZATION: Member = Member("currentAverageUtilization", "/current/averageUtilization", Optional);
 const AVERAGE: Member = Member("currentAverageValue", "/current/averageValue", Amount);
 const VALUE: Member = Member("currentValue", "/current/value", Amount);
-pub(super) const CURRENT_METRICS: Form = List(&Struct(&[
+pub(crate) const CURRENT_METRICS: Form = List(&Struct(&[
     TYPE,
     Member(
         "object",
@@ -93,7 +93,7 @@ pub(super) const CURRENT_METRICS: Form = List(&Struct(&[
     ),
 ]));
 
-pub(super) const CONDITIONS: Form = List(&Struct(&[
+pub(crate) const CONDITIONS: Form = List(&Struct(&[
     TYPE,
     Member("status", "/status", Optional),
     Member("lastTransitionTime", "/lastTransitionTime", NULLABLE),
@@ -113,12 +113,12 @@ const RULES: Form = Nullable(&Struct(&[
     Member("Policies", "/policies", Nullable(&List(&POLICY))),
     Member("Tolerance", "/tolerance", NULLABLE),
 ]));
-pub(super) const BEHAVIOR: Form =
+pub(crate) const BEHAVIOR: Form =
     Struct(&[Member("ScaleUp", "/scaleUp", RULES), Member("ScaleDown", "/scaleDown", RULES)]);
 
 impl Form {
     /// The text for a value of `v2`; `None` if it is left out.
-    pub(super) fn write(&self, value: Option<&Value>) -> Option<String> {
+    pub(crate) fn write(&self, value: Option<&Value>) -> Option<String> {
         match (self, value.filter(|value| !value.is_null())) {
             (Nullable(form), _) => form.write(value).or_else(|| Some("null".to_owned())),
             (Amount, None) => Some("\"0\"".to_owned()),
@@ -141,7 +141,7 @@ impl Form {
 
     /// The value of `v2`. Names match in any case, as in Go. A value of the wrong type passes as it is, for the schema
     /// to refuse.
-    pub(super) fn read(&self, value: &Value) -> Value {
+    pub(crate) fn read(&self, value: &Value) -> Value {
         match (self, value) {
             (Nullable(form), _) => form.read(value),
             (Amount, Value::Null) => json!("0"),
