@@ -124,7 +124,7 @@ fn mount(pod: &mut Object, env: &Env) -> Result<(), Status> {
     if mounted && !known {
         match pod.get_mut("/spec/volumes").and_then(Value::as_array_mut) {
             Some(volumes) => volumes.push(volume(&name)),
-            None => super::put(pod, "/spec/volumes", json!([volume(&name)]))?,
+            None => super::put(pod, "/spec/volumes", vec![volume(&name)])?,
         }
     }
     Ok(())

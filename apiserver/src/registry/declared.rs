@@ -84,6 +84,11 @@ fn subject(error: &FieldError) -> Subject {
 fn fields(all: Fields, new: &At<'_>, old: Option<&At<'_>>, errors: &mut Errors) {
     let old = old.filter(|old| old.is_set());
     for (name, checks) in all {
+        // Only `Required` can fail for a field that neither is nor was there.
+        let is_absent = old.is_none() && new.value().and_then(|value| value.get(*name)).is_none();
+        if is_absent && !checks.iter().any(|check| matches!(check, Check::Required)) {
+            continue;
+        }
         field(checks, &new.field(name), old.map(|old| old.field(name)).as_ref(), errors);
     }
 }

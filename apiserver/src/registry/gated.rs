@@ -72,7 +72,7 @@ pub(crate) fn drop_fields(kind: &Gvk, new: &mut Object, old: Option<&Object>) {
     }
     for (_, _, spec) in POD_SPECS.iter().filter(of_kind) {
         for field in POD_SPEC_FIELDS {
-            drop_field(&format!("{spec}/{field}"), new, old);
+            drop_field(&[*spec, *field].join("/"), new, old);
         }
     }
 }

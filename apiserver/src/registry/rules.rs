@@ -63,15 +63,20 @@ impl<'a> At<'a> {
     }
 
     pub(crate) fn items(&self) -> impl Iterator<Item = At<'a>> + use<'a> {
-        let path = self.path.clone();
+        let path = self.path_for_children();
         let items = self.value.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
         items.iter().enumerate().map(move |(index, value)| At { value: Some(value), path: path.index(index) })
     }
 
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&'a str, At<'a>)> + use<'a> {
-        let path = self.path.clone();
+        let path = self.path_for_children();
         let entries = self.value.and_then(Value::as_object).into_iter().flatten();
         entries.map(move |(key, value)| (key.as_str(), At { value: Some(value), path: path.key(key) }))
+    }
+
+    /// Most lists and maps are absent, and need no copy of their path.
+    fn path_for_children(&self) -> FieldPath {
+        if self.is_set() { self.path.clone() } else { FieldPath::root() }
     }
 
     pub(crate) fn is_set(&self) -> bool {

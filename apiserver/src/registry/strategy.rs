@@ -137,6 +137,8 @@ pub struct Strategy {
     /// loses a race, the write begins again.
     pub allocate: Option<AllocateFn>,
     pub guards: Option<GuardFn>,
+    /// `guards` never changes the object, so a create keeps no copy for its next attempt.
+    pub guards_only_read: bool,
     /// Seconds after which an object of this kind disappears by itself.
     pub ttl_seconds: Option<u32>,
 }
@@ -192,6 +194,7 @@ impl Strategy {
         orphaning_warning: None,
         allocate: None,
         guards: None,
+        guards_only_read: false,
         ttl_seconds: None,
     };
 }

@@ -241,15 +241,11 @@ impl<'a> Writer<'a> {
         } else {
             None
         };
-        let mut allocated = None;
-        let mut guards = Guards::default();
-        if self.row.strategy.guards.is_some() {
-            // A guard may fill in what it allocates: the next attempt begins without it.
-            let mut copy = object.clone();
-            guards = self.guards(Some(&mut copy), None).await?;
-            allocated = Some(copy);
-        }
-        let object = allocated.as_ref().unwrap_or(object);
+        let strategy = self.row.strategy;
+        // A guard may fill in what it allocates: the next attempt begins without it.
+        let mut copy = (strategy.guards.is_some() && !strategy.guards_only_read).then(|| object.clone());
+        let object = copy.as_mut().unwrap_or(object);
+        let guards = self.guards(Some(&mut *object), None).await?;
         let key = self.row.home.object(self.namespace, object.name());
         let value = self.encode(object);
         if self.dry_run {

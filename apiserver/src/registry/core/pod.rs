@@ -45,6 +45,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     field_labels,
     generation: Generation::OnSpecChange,
     guards: Some(crate::subresource::ledger::guards),
+    guards_only_read: true,
     graceful_delete: Some(grace_seconds),
     return_deleted_object: true,
     ..Strategy::DEFAULT
@@ -52,12 +53,10 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 
 fn default(pod: &mut Object) {
     let is_new = pod.resource_version().is_none();
-    let metadata = pod.as_map().get("metadata").cloned();
-    let spec = ensure(pod.as_map_mut(), "spec");
     // The spec of a pod that exists is fixed, so an annotation that comes later says nothing.
-    if is_new {
-        annotations::to_fields(metadata.as_ref(), spec);
-    }
+    let annotated = pod.get("/metadata").filter(|metadata| is_new && metadata.get("annotations").is_some()).cloned();
+    let spec = ensure(pod.as_map_mut(), "spec");
+    annotations::to_fields(annotated.as_ref(), spec);
     defaults::spec(spec);
     defaults::pod_only(spec);
     status::default(pod);

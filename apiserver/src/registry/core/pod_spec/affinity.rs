@@ -15,6 +15,9 @@ const INCLUSION: &[&str] = &["Honor", "Ignore"];
 const NO_SELECTOR: &str = "must not be specified when labelSelector is not set";
 
 pub(super) fn validate(affinity: &At<'_>, errors: &mut Errors) {
+    if !affinity.is_set() {
+        return;
+    }
     node(&affinity.field("nodeAffinity"), errors);
     pod(&affinity.field("podAffinity"), errors);
     pod(&affinity.field("podAntiAffinity"), errors);

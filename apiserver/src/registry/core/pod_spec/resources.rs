@@ -158,8 +158,9 @@ pub(crate) fn is_native(name: &str) -> bool {
 
 /// A resource of somebody else's domain, such as a device.
 pub(crate) fn is_extended(name: &str) -> bool {
-    let quota_name = format!("{QUOTA_PREFIX}{name}");
-    !is_native(name) && !name.starts_with(QUOTA_PREFIX) && names::qualified_name(&quota_name).is_empty()
+    !is_native(name)
+        && !name.starts_with(QUOTA_PREFIX)
+        && names::qualified_name(&format!("{QUOTA_PREFIX}{name}")).is_empty()
 }
 
 pub(crate) fn may_overcommit(name: &str) -> bool {

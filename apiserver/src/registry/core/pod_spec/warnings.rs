@@ -170,6 +170,9 @@ fn null_selector(of: &At<'_>, warnings: &mut Vec<String>) {
 }
 
 fn pod_affinity(affinity: &At<'_>, warnings: &mut Vec<String>) {
+    if !affinity.is_set() {
+        return;
+    }
     for kind in ["podAffinity", "podAntiAffinity"].map(|kind| affinity.field(kind)) {
         for term in kind.field("requiredDuringSchedulingIgnoredDuringExecution").items() {
             null_selector(&term, warnings);

@@ -62,16 +62,13 @@ pub(crate) fn deprecated_source(volume: &At<'_>, except: &[&str]) -> Option<Stri
 
 fn overlaps(volume: &At<'_>, warnings: &mut Vec<String>) {
     let name = quote(volume.field("name").text());
-    let named = |kind: &str, name: &At<'_>| format!("{kind} {}", quote(name.text()));
-    let (map, secret, downward) = (volume.field("configMap"), volume.field("secret"), volume.field("downwardAPI"));
-    let plain = [
-        (&map, named("ConfigMap", &map.field("name"))),
-        (&secret, named("Secret", &secret.field("secretName"))),
-        (&downward, "DownwardAPI".to_owned()),
-    ];
-    for (source, what) in plain {
-        meet(&name, &what, items(source, ""), warnings);
+    for (field, kind, by) in [("configMap", "ConfigMap", "name"), ("secret", "Secret", "secretName")] {
+        let source = volume.field(field);
+        if source.is_set() {
+            meet(&name, &format!("{kind} {}", quote(source.field(by).text())), items(&source, ""), warnings);
+        }
     }
+    meet(&name, "DownwardAPI", items(&volume.field("downwardAPI"), ""), warnings);
     let mut files = Vec::new();
     for source in volume.field("projected").field("sources").items() {
         match projection(&source) {
