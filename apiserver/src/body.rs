@@ -124,6 +124,12 @@ impl BodySender {
     pub async fn closed(&self) {
         self.chunks.closed().await;
     }
+
+    /// The same without a borrow. The body does not end before this future is dropped.
+    pub(crate) fn closed_owned(&self) -> impl Future<Output = ()> + Send + use<> {
+        let chunks = self.chunks.clone();
+        async move { chunks.closed().await }
+    }
 }
 
 impl Body {

@@ -8,10 +8,11 @@
 mod options;
 mod socket;
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use http::Response;
 use quorate_api::status::Status;
 use quorate_env::clock::Instant;
@@ -137,16 +138,22 @@ impl Stream {
         let watcher = server.storage().store().watch_only(range, self.selection.facet(), after);
         let mut watcher = watcher.map_err(|error| watch_status(error, after))?;
         let clock = &server.env().clock;
-        let mut closing = pin!(server.closing().cancelled());
         loop {
             let bookmark_at = self.next_bookmark(clock.now());
-            let mut due = pin!(clock.sleep_until(bookmark_at.unwrap_or(self.deadline)));
+            let (due, gone) = (bookmark_at.unwrap_or(self.deadline), self.sender.closed_owned());
+            // The set polls its member only when that is woken, so an event takes none of these locks, of which all
+            // watches share one.
+            let mut interruption = FuturesUnordered::from_iter([async {
+                tokio::select! {
+                    () = clock.sleep_until(due) => Ok(()),
+                    () = server.closing().cancelled() => Err(Stop::Quiet),
+                    () = gone => Err(Stop::Quiet),
+                }
+            }]);
             loop {
                 tokio::select! {
+                    outcome = interruption.select_next_some() => break outcome?,
                     batch = watcher.next() => self.send_changes(batch.map_err(|end| ended(end, after))?).await?,
-                    () = &mut due => break,
-                    () = &mut closing => return Ok(()),
-                    () = self.sender.closed() => return Ok(()),
                 }
             }
             if bookmark_at.is_none() {
