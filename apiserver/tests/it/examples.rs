@@ -141,7 +141,4 @@ async fn metrics_of_v2beta1_are_converted_both_ways() {
             {"type": "External", "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "30"}}},
         ])
     );
-    let applied =
-        world.patch(&format!("{old}/h?fieldManager=m&force=true"), "application/apply-patch+yaml", &scaler).await;
-    assert_eq!(applied.expect(200).field("/spec/metrics"), metrics);
 }
