@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_env::{Clock, Env, Scope};
-use quorate_raft_store::{Config, Consistency, OpenError, Store};
+use quorate_raft_store::{Config, Consistency, OpenError, ReadError, Store};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{self, Receiver};
@@ -236,7 +236,10 @@ async fn a_directory_of_another_cluster_is_not_listened_to() {
     stores["b"].commit(create("more", "x")).await.unwrap();
     written(&stores, &["ours", "more"]).await;
     assert!(!stray.status().ready);
-    assert!(stray.get("more", Consistency::Local).await.unwrap().0.is_none());
+    // If it was closed before it had heard that its last entry was committed, it answers no read at all.
+    let read = stray.get("more", Consistency::Local).await;
+    assert!(matches!(read, Ok((None, _)) | Err(ReadError::Unavailable(_))), "{read:?}");
+    assert_ne!(stray.status().cluster_id, stores["a"].status().cluster_id);
     stray.close().await;
     close_all(stores).await;
 }
