@@ -28,6 +28,9 @@ pub fn keep_mounts_private() -> Result<()> {
     mount(nothing, "/dev/shm", Some("tmpfs"), MsFlags::empty(), nothing).context("shared memory of this run's own")
 }
 
+/// A member that finds its disk full frees room at once, at times before the disk was seen to be full.
+const FILL_ATTEMPTS: u32 = 8;
+
 #[derive(Debug)]
 pub struct Disk {
     image: PathBuf,
@@ -60,9 +63,16 @@ impl Disk {
         let mut ballast = Ballast { path: self.folder.join(name), bytes: 0 };
         let file = File::create(&ballast.path)?;
         let before = self.free()?;
-        // The file system needs some of it for itself: it refuses the whole, and yet gives all that it can.
-        fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(before)?).ok();
-        let left = self.free()?;
+        let (mut left, mut asked) = (before, 0);
+        for _ in 0..FILL_ATTEMPTS {
+            asked += left;
+            // The file system needs some of it for itself: it refuses the whole, and yet gives all that it can.
+            fallocate(&file, FallocateFlags::empty(), 0, i64::try_from(asked)?).ok();
+            left = self.free()?;
+            if left < FULL_BYTES {
+                break;
+            }
+        }
         ensure!(left < FULL_BYTES, "{} still has {left} bytes of {before}", self.folder.display());
         ballast.bytes = before.saturating_sub(left);
         Ok(ballast)
