@@ -129,8 +129,15 @@ fn decimal(parts: &Parts<'_>, exponent: i64) -> Result<Amount, QuantityError> {
     let surplus = usize::try_from(FINEST_EXPONENT - exponent).unwrap_or(0);
     let (kept, cut) = digits.split_at(digits.len().saturating_sub(surplus));
     let round_up = cut.bytes().any(|digit| digit != b'0');
+    // The normal form may append zeros to a number of the most digits, and must be readable.
+    let kept = kept.trim_start_matches('0');
+    let (kept, zeros) = kept.split_at(kept.len().min(QUANTITY_MAX_DIGITS));
+    if zeros.bytes().any(|digit| digit != b'0' || round_up) {
+        return Err(QuantityError::Numeric);
+    }
     let mantissa = number(kept)? + i128::from(round_up);
-    let exponent = i32::try_from(exponent.max(FINEST_EXPONENT)).map_err(|_too_large| QuantityError::Suffix)?;
+    let exponent = exponent.max(FINEST_EXPONENT) + length(zeros);
+    let exponent = i32::try_from(exponent).map_err(|_too_large| QuantityError::Suffix)?;
     Ok(Amount::new(mantissa, exponent))
 }
 

@@ -224,3 +224,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_normal_form_of_the_longest_number_can_be_read() {
+    let digits = "9".repeat(38);
+    let longest = Quantity::parse(&format!("{digits}e100")).unwrap();
+    assert_eq!(longest.to_string(), format!("{digits}0e99"));
+    assert_eq!(Quantity::parse(&longest.to_string()), Ok(longest));
+    assert_eq!(Quantity::parse(&format!("{digits}1")), Err(QuantityError::Numeric));
+}
