@@ -27,6 +27,7 @@ use crate::authorize::message;
 use crate::backup::SNAPSHOT_PATH;
 use crate::body::{Body, RequestBody, Unread};
 use crate::call::Call;
+use crate::fairness::Starting;
 use crate::fence::Fence;
 use crate::identity::Identity;
 use crate::query::Query;
@@ -75,7 +76,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
         response = pretty::indented(response);
     }
     if is_long {
-        response = compress::compressed(response);
+        response = compress::compressed(response, call.server.encodings());
     }
     let response = observation.end(if is_head { without_body(response) } else { response });
     if !waits_for_us && response.status() != StatusCode::SWITCHING_PROTOCOLS {
@@ -129,7 +130,7 @@ async fn authenticated(call: &mut Call, deadline: Duration) -> Result<Response<B
     seated(call, deadline).await
 }
 
-/// A watch holds its seats until it is set up, any other request until its answer is sent; streams of pods need none.
+/// A watch holds its seats for its initial events, any other request until its answer is sent; streams of pods need none.
 async fn seated(call: &mut Call, deadline: Duration) -> Result<Response<Body>, Status> {
     let is_watch = call.info.action == Action::Resource(Verb::Watch);
     if is_long_running(&call.info) && !is_watch {
@@ -146,7 +147,11 @@ async fn seated(call: &mut Call, deadline: Duration) -> Result<Response<Body>, S
     };
     call.stages.pass(Stage::Seated);
     // On the heap: in one piece with all stages around it, it is too deep a type for the compiler.
-    let response = seat.run(authorized(call).boxed()).await?;
+    let mut response = seat.run(authorized(call).boxed()).await?;
+    if let Some(starting) = response.extensions_mut().remove::<Starting>() {
+        starting.keep(seat);
+        return Ok(response);
+    }
     Ok(if is_watch { response } else { response.map(|body| body.holding(seat)) })
 }
 

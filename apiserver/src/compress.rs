@@ -2,25 +2,24 @@
 //!
 //! Go's clients ask for it unless they are told otherwise. Nobody else pays for it.
 
-mod events;
+mod gzip;
 
-use std::io::Write;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
 
-use bytes::Bytes;
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, VARY};
 use http::{HeaderMap, HeaderValue, Response};
-use http_body::{Body as _, Frame};
+use http_body::Body as _;
 
-use crate::body::{Body, BoxError};
+use crate::body::Body;
+use crate::present::Encodings;
+use gzip::Gzip;
 
 /// Shorter answers are sent as they are, as upstream has it.
 const THRESHOLD_BYTES: u64 = 128 << 10;
-/// Compressed at once; other tasks of the thread have their turn in between.
-const SLICE_BYTES: usize = 64 << 10;
+/// Shorter slices are not worth a compressor …
+const LIST_SLICE_BYTES: u16 = 1 << 10;
+/// … and in a watch neither are those that changes come in.
+const WATCH_SLICE_BYTES: u16 = 32 << 10;
 const GZIP: &str = "gzip";
 
 /// Whether whoever sent these headers reads gzip.
@@ -35,14 +34,13 @@ pub(crate) fn is_worth_it(response: &Response<Body>) -> bool {
     length.is_none_or(|length| length > THRESHOLD_BYTES) && !response.headers().contains_key(CONTENT_ENCODING)
 }
 
-pub(crate) fn compressed(response: Response<Body>) -> Response<Body> {
-    let encoder = Some(GzEncoder::new(Vec::new(), Compression::fast()));
-    marked(response.map(|body| Body::boxed(Compressed { body, waiting: Bytes::new(), encoder })))
+pub(crate) fn compressed(response: Response<Body>, shared: &Arc<Encodings>) -> Response<Body> {
+    marked(response.map(|body| Body::boxed(Gzip::new(body, LIST_SLICE_BYTES, shared))))
 }
 
-/// The same for a stream whose slices must not wait for later ones.
-pub(crate) fn compressed_events(response: Response<Body>) -> Response<Body> {
-    marked(response.map(|body| Body::boxed(events::Events::new(body))))
+/// The same for a watch that begins with a list (upstream's `WatchListCompression`).
+pub(crate) fn compressed_events(response: Response<Body>, shared: &Arc<Encodings>) -> Response<Body> {
+    marked(response.map(|body| Body::boxed(Gzip::new(body, WATCH_SLICE_BYTES, shared))))
 }
 
 fn marked(response: Response<Body>) -> Response<Body> {
@@ -53,49 +51,6 @@ fn marked(response: Response<Body>) -> Response<Body> {
     Response::from_parts(parts, body)
 }
 
-struct Compressed {
-    body: Body,
-    /// What has come and is not compressed yet.
-    waiting: Bytes,
-    /// Until the end.
-    encoder: Option<GzEncoder<Vec<u8>>>,
-}
-
-impl http_body::Body for Compressed {
-    type Data = Bytes;
-    type Error = BoxError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let this = &mut *self;
-        let Some(encoder) = &mut this.encoder else { return Poll::Ready(None) };
-        if this.waiting.is_empty() {
-            match ready!(Pin::new(&mut this.body).poll_frame(context)) {
-                Some(Ok(frame)) => this.waiting = frame.into_data().unwrap_or_default(),
-                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
-                None => {
-                    let rest = this.encoder.take().map(GzEncoder::finish).transpose();
-                    return Poll::Ready(rest.map_err(Into::into).transpose().map(|rest| rest.map(frame_of)));
-                }
-            }
-        }
-        let slice = this.waiting.split_to(this.waiting.len().min(SLICE_BYTES));
-        if let Err(error) = encoder.write_all(&slice) {
-            return Poll::Ready(Some(Err(error.into())));
-        }
-        let out = std::mem::take(encoder.get_mut());
-        if out.is_empty() {
-            // It waits for more; so may others.
-            context.waker().wake_by_ref();
-            return Poll::Pending;
-        }
-        Poll::Ready(Some(Ok(frame_of(out))))
-    }
-}
-
-fn frame_of(data: Vec<u8>) -> Frame<Bytes> {
-    Frame::data(data.into())
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Read;
@@ -104,6 +59,7 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
+    use crate::body::BoxError;
 
     async fn read(response: Response<Body>) -> Result<String, BoxError> {
         let packed = response.into_body().collect().await?.to_bytes();
@@ -133,11 +89,19 @@ mod tests {
 
     #[tokio::test]
     async fn slices_and_streams_come_out_whole() {
+        let shared = Encodings::start(&quorate_env::Scope::root("test"), quorate_env::Env::real().clock);
+        let compressed = |response| compressed(response, &shared);
         let text: String = (0..200_000).map(|number| format!("{number},")).collect::<Vec<_>>().concat();
         let response = compressed(Response::new(Body::full(text.clone())));
         assert_eq!(response.headers()["content-encoding"], "gzip");
         assert_eq!(response.headers()["vary"], "accept-encoding");
         assert_eq!(read(response).await.unwrap(), text);
+        let first_piece = async || {
+            let mut body = compressed(Response::new(Body::full(text.clone()))).into_body();
+            let _header = body.frame().await;
+            body.frame().await.unwrap().unwrap().into_data().unwrap()
+        };
+        assert_eq!(first_piece().await.as_ptr(), first_piece().await.as_ptr(), "made once");
 
         let (sender, body) = Body::channel();
         sender.send_all(["in ".into(), "".into(), "slices".into()]).await.unwrap();

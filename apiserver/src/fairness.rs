@@ -92,7 +92,7 @@ impl Fairness {
             ticket: None,
             likeness,
             expected: self.costs.expected(likeness, announced.unwrap_or(0)),
-            scans: matches!(call.info.action.verb(), Some(Verb::List | Verb::DeleteCollection)),
+            scans: matches!(call.info.action.verb(), Some(Verb::List | Verb::Watch | Verb::DeleteCollection)),
             busy: Duration::ZERO,
             since: self.clock.now(),
             stage: Stage::Queued,
@@ -180,6 +180,16 @@ pub(crate) struct Seat {
     busy: Duration,
     since: Instant,
     stage: Stage,
+}
+
+/// Keeps the seats of a watch until its last clone is gone: one is in the response's extensions, one with the initial events.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Starting(Arc<Mutex<Option<Seat>>>);
+
+impl Starting {
+    pub(crate) fn keep(self, seat: Seat) {
+        *self.0.lock() = Some(seat);
+    }
 }
 
 impl Seat {

@@ -1,5 +1,6 @@
 //! Stored objects to what a caller asked for: whole, metadata only, or table rows.
 
+mod cells;
 mod chunk;
 mod list;
 mod shared;
@@ -46,7 +47,7 @@ impl Presenter {
             }
             Form::Table(version) => {
                 table::write_head(out, version, &list_meta(stored), Some(self.row.strategy.columns));
-                self.write_row(stored, version, out)?;
+                self.write_row(stored, version, None, out)?;
                 out.extend(table::TAIL);
                 Ok(())
             }
@@ -60,19 +61,33 @@ impl Presenter {
             && self.row.serves_stored_form()
     }
 
-    /// What `make` makes of a version that is in the store, shared with all who ask for the same. Tables are not: they tell ages.
+    /// What `make` makes of a version that is in the store, shared with all who ask for the same. Of tables only cells are.
     pub(crate) fn once(
         &self,
         stored: &Borrowed<'_>,
         place: Place,
         make: impl FnOnce() -> Result<Vec<u8>, Status>,
     ) -> Result<Bytes, Status> {
+        if matches!(self.output.form, Form::Table(_)) {
+            make().map(Bytes::from)
+        } else {
+            self.shared(stored, place, 0, make)
+        }
+    }
+
+    fn shared(
+        &self,
+        stored: &Borrowed<'_>,
+        place: Place,
+        time: i64,
+        make: impl FnOnce() -> Result<Vec<u8>, Status>,
+    ) -> Result<Bytes, Status> {
         // What has no revision was never stored, and may be different next time.
-        if matches!(self.output.form, Form::Table(_)) || stored.revision.0 == 0 {
+        if stored.revision.0 == 0 {
             return make().map(Bytes::from);
         }
         let (row, key) = (Arc::clone(&self.row), Bytes::copy_from_slice(stored.key));
-        self.encodings.get(What { row, key, revision: stored.revision, place, output: self.output }, make)
+        self.encodings.get(What { row, key, revision: stored.revision, place, time, output: self.output }, make)
     }
 
     fn write_object(&self, stored: &Borrowed<'_>, with_type: bool, out: &mut Vec<u8>) -> Result<(), Status> {
@@ -107,16 +122,10 @@ impl Presenter {
         &self,
         stored: &Borrowed<'_>,
         version: MetaVersion,
+        place: Option<Place>,
         out: &mut Vec<u8>,
     ) -> Result<(), Status> {
-        let object = stored.object().map_err(stored_status)?;
-        let cells = (self.row.strategy.cells)(&object, self.now);
-        out.extend(b"{\"cells\":");
-        push_json(out, &cells);
-        if let Some(condition) = (self.row.strategy.row_condition)(&object) {
-            out.extend(b",\"conditions\":");
-            push_json(out, &[condition]);
-        }
+        out.extend_from_slice(&self.cells(stored, place)?);
         match self.include {
             table::Include::None => out.extend(b",\"object\":null"),
             table::Include::Metadata => {

@@ -31,7 +31,9 @@ use crate::present::Encodings;
 use crate::registry::Registry;
 use crate::storage::Storage;
 use crate::storage::namespaces::Namespaces;
+use crate::storage::placed::Placed;
 use crate::verb::list::Remainders;
+use crate::verb::watch::Pace;
 
 /// What the API server is told at its start.
 #[derive(Clone, Debug)]
@@ -106,6 +108,8 @@ struct Shared {
     openapi: Documents,
     encodings: Arc<Encodings>,
     remainders: Remainders,
+    placed: Placed,
+    pace: Pace,
     draining: AtomicBool,
     closing: CancellationToken,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
@@ -139,6 +143,8 @@ impl Server {
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
+            placed: Placed::default(),
+            pace: Pace::default(),
             draining: AtomicBool::new(false),
             closing,
             start_checks: Mutex::default(),
@@ -263,6 +269,14 @@ impl Server {
 
     pub(crate) fn encodings(&self) -> &Arc<Encodings> {
         &self.0.encodings
+    }
+
+    pub(crate) fn placed(&self) -> &Placed {
+        &self.0.placed
+    }
+
+    pub(crate) fn pace(&self) -> &Pace {
+        &self.0.pace
     }
 
     pub(crate) fn remainders(&self) -> &Remainders {

@@ -3,6 +3,7 @@
 pub mod continuation;
 pub mod key;
 pub mod namespaces;
+pub(crate) mod placed;
 pub(crate) mod record;
 pub(crate) mod standing;
 pub mod stored;

@@ -89,14 +89,15 @@ impl Framer {
         out: &mut Chunk,
     ) -> Result<(), Status> {
         let start = out.len();
+        let place = change.map_or(Place::Initial, Place::Event);
         let write = |out: &mut Vec<u8>| {
             out.reserve(stored.json_len() + FRAME_BYTES);
-            self.frame(change.unwrap_or(EventKind::Added).as_str(), out, |out| self.write_object(stored, out))
+            self.frame(change.unwrap_or(EventKind::Added).as_str(), out, |out| self.write_object(stored, place, out))
         };
         if self.presenter.is_cut_from_stored() && stored.json_len() < SHARED_BYTES {
             write(&mut out.own)?;
         } else {
-            out.push(self.presenter.once(stored, change.map_or(Place::Initial, Place::Event), || {
+            out.push(self.presenter.once(stored, place, || {
                 let mut frame = Vec::new();
                 write(&mut frame).map(|()| frame)
             })?);
@@ -105,10 +106,10 @@ impl Framer {
         Ok(())
     }
 
-    fn write_object(&self, stored: &Borrowed<'_>, out: &mut Vec<u8>) -> Result<(), Status> {
+    fn write_object(&self, stored: &Borrowed<'_>, place: Place, out: &mut Vec<u8>) -> Result<(), Status> {
         let Form::Table(version) = self.presenter.output.form else { return self.presenter.write(stored, out) };
         self.write_table_head(version, stored.revision, out);
-        self.presenter.write_row(stored, version, out)?;
+        self.presenter.write_row(stored, version, Some(place), out)?;
         out.extend(table::TAIL);
         Ok(())
     }

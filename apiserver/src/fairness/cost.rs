@@ -34,6 +34,7 @@ impl Likeness {
     pub(super) fn of(flow: u64, call: &Call) -> Self {
         let info = &call.info;
         let narrowed = [!info.namespace.is_empty(), call.query.has("limit"), call.query.has("fieldSelector")];
+        let narrowed = (narrowed, call.query.has("sendInitialEvents"));
         Self((hash((flow, info.action.as_str(), &info.resource, &info.subresource, narrowed)) >> 32) as u32)
     }
 }

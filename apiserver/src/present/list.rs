@@ -61,7 +61,7 @@ impl Presenter {
         match self.output.form {
             Form::Object => self.write_object(stored, false, out),
             Form::Partial(_) => self.write(stored, out),
-            Form::Table(version) => self.write_row(stored, version, out),
+            Form::Table(version) => self.write_row(stored, version, Some(Place::Item), out),
         }
     }
 

@@ -1,7 +1,7 @@
 //! What is costly to make of a stored version, made once for all who want it in the same form.
 //!
-//! Events make room for newer ones: their watchers come at about the same time. Objects do not: a list that is longer than
-//! the room would push out each of its items before the next list asks for it. Both are forgotten after a while, so that a
+//! Events and compressed pieces make room for newer ones: their readers come at about the same time. Objects do not: a list that is longer than
+//! the room would push out each of its items before the next list asks for it. All are forgotten after a while, so that a
 //! server holds nothing for clients that have gone.
 
 use std::collections::{HashMap, VecDeque};
@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
 use quorate_raft_store::Revision;
+use ring::digest::{SHA256, digest};
 
 use crate::negotiate::Output;
 use crate::registry::Row;
@@ -20,6 +21,7 @@ use crate::watch::EventKind;
 
 const MAX_EVENT_BYTES: usize = 16 << 20;
 const MAX_OBJECT_BYTES: usize = 64 << 20;
+const MAX_COMPRESSED_BYTES: usize = 16 << 20;
 /// About what an entry costs beside its bytes.
 const ENTRY_BYTES: usize = 256;
 /// An entry is kept for one to two of these.
@@ -42,12 +44,15 @@ pub(super) struct What {
     pub(super) key: Bytes,
     pub(super) revision: Revision,
     pub(super) place: Place,
+    /// The second from which cells are true; 0 for what tells no ages.
+    pub(super) time: i64,
     pub(super) output: Output,
 }
 
 impl PartialEq for What {
     fn eq(&self, other: &Self) -> bool {
         (self.revision, self.place, self.output, &self.key) == (other.revision, other.place, other.output, &other.key)
+            && self.time == other.time
             && Arc::ptr_eq(&self.row, &other.row)
     }
 }
@@ -62,15 +67,17 @@ impl Hash for What {
 
 #[derive(Debug)]
 pub(crate) struct Encodings {
-    events: Mutex<Kept>,
-    objects: Mutex<Kept>,
+    events: Mutex<Kept<What>>,
+    objects: Mutex<Kept<What>>,
+    /// By the SHA-256 of the plain bytes.
+    compressed: Mutex<Kept<Box<[u8]>>>,
 }
 
-#[derive(Debug, Default)]
-struct Kept {
-    made: HashMap<What, Bytes>,
+#[derive(Debug)]
+struct Kept<K> {
+    made: HashMap<K, Bytes>,
     /// The oldest first.
-    order: VecDeque<What>,
+    order: VecDeque<K>,
     /// So many of them were there when this period began.
     old: usize,
     /// Bytes that are free.
@@ -92,14 +99,42 @@ impl Encodings {
     }
 
     fn new(event_bytes: usize, object_bytes: usize) -> Self {
-        let kept = |room| Mutex::new(Kept { room, ..Kept::default() });
-        Self { events: kept(event_bytes), objects: kept(object_bytes) }
+        Self {
+            events: Kept::new(event_bytes),
+            objects: Kept::new(object_bytes),
+            compressed: Kept::new(MAX_COMPRESSED_BYTES),
+        }
     }
 
     /// The bytes of `what`, by `make` if they are not at hand.
     pub(super) fn get<E>(&self, what: What, make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Bytes, E> {
         let is_event = matches!(what.place, Place::Event(_));
-        let kept = if is_event { &self.events } else { &self.objects };
+        Kept::get(if is_event { &self.events } else { &self.objects }, what, is_event, make)
+    }
+
+    /// The same for the compressed form of a piece of an answer.
+    pub(crate) fn compressed<E>(&self, plain: &[u8], make: impl FnOnce() -> Result<Vec<u8>, E>) -> Result<Bytes, E> {
+        Kept::get(&self.compressed, digest(&SHA256, plain).as_ref().into(), true, make)
+    }
+
+    fn end_period(&self) {
+        self.events.lock().end_period();
+        self.objects.lock().end_period();
+        self.compressed.lock().end_period();
+    }
+}
+
+impl<K: Clone + Eq + Hash> Kept<K> {
+    fn new(room: usize) -> Mutex<Self> {
+        Mutex::new(Self { made: HashMap::new(), order: VecDeque::new(), old: 0, room })
+    }
+
+    fn get<E>(
+        kept: &Mutex<Self>,
+        what: K,
+        makes_room: bool,
+        make: impl FnOnce() -> Result<Vec<u8>, E>,
+    ) -> Result<Bytes, E> {
         if let Some(made) = kept.lock().made.get(&what) {
             return Ok(made.clone());
         }
@@ -110,7 +145,7 @@ impl Encodings {
             return Ok(made.clone());
         }
         let weight = made.len() + ENTRY_BYTES;
-        while is_event && kept.room < weight && kept.forget_oldest() {}
+        while makes_room && kept.room < weight && kept.forget_oldest() {}
         if kept.room >= weight {
             kept.room -= weight;
             kept.made.insert(what.clone(), made.clone());
@@ -119,18 +154,13 @@ impl Encodings {
         Ok(made)
     }
 
-    fn end_period(&self) {
-        for kept in [&self.events, &self.objects] {
-            let mut kept = kept.lock();
-            while kept.old > 0 && kept.forget_oldest() {}
-            kept.old = kept.order.len();
-            kept.made.shrink_to_fit();
-            kept.order.shrink_to_fit();
-        }
+    fn end_period(&mut self) {
+        while self.old > 0 && self.forget_oldest() {}
+        self.old = self.order.len();
+        self.made.shrink_to_fit();
+        self.order.shrink_to_fit();
     }
-}
 
-impl Kept {
     /// Returns whether there was any.
     fn forget_oldest(&mut self) -> bool {
         let Some(oldest) = self.order.pop_front() else { return false };
@@ -154,7 +184,8 @@ mod tests {
         let encodings = Encodings::new(two, two);
         let of = |plural, place, revision, text: &str| {
             let row = Arc::clone(registry.row("v1", plural).unwrap());
-            let what = What { row, key: "k".into(), revision: Revision(revision), place, output: Output::PLAIN_JSON };
+            let what =
+                What { row, key: "k".into(), revision: Revision(revision), place, time: 0, output: Output::PLAIN_JSON };
             encodings.get(what, || Ok::<_, Infallible>(text.into())).unwrap()
         };
         let event = |revision, text| of("pods", Place::Event(EventKind::Added), revision, text);

@@ -56,8 +56,12 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         selection.continue_at(row, continuation)?;
     }
     let selection = Arc::new(selection);
-    let walk =
-        Walk::new(call.server.storage().store(), Arc::clone(&selection), snapshot.pinned(), snapshot.consistency());
+    let walk = match snapshot.pinned() {
+        None if selection.node.is_some() => {
+            Walk::newest(&call.server, Arc::clone(&selection), snapshot.consistency()).await?
+        }
+        pinned => Walk::new(call.server.storage().store(), Arc::clone(&selection), pinned, snapshot.consistency()),
+    };
     let listing = Listing { server: call.server.clone(), selection, walk };
     // From the member's own state upstream ignores the limit, and informers count on a whole list.
     let response = if limit > 0 && snapshot != Snapshot::Any {

@@ -13,13 +13,14 @@ use crate::call::Call;
 use crate::registry::Row;
 use crate::storage::Version;
 use crate::storage::continuation::Continuation;
+use crate::storage::placed::NODE_NAME;
 use crate::storage::stored::field_of;
 
 /// Fields that watches are found by where they pin one, the most telling first. A namespace, and a name within one, are
 /// ranges of keys.
 const FACETS: [Facet; 2] = [
     Facet { name: "metadata.name", read: |key, _value| key.rsplit(|byte| *byte == b'/').next() },
-    Facet { name: "spec.nodeName", read: |_key, value| field_of(value, "spec.nodeName") },
+    Facet { name: NODE_NAME, read: |_key, value| field_of(value, NODE_NAME) },
 ];
 
 /// Each term passes over an object's labels. Beyond so many they are looked up in a map, or the work would be the product
@@ -37,6 +38,8 @@ pub(crate) struct Selection {
     pub(crate) end: Bytes,
     /// The length of the selectors, which the work on each object grows with.
     pub(crate) text_bytes: usize,
+    /// Where these are all pods of one node.
+    pub(crate) node: Option<String>,
     prefix_len: usize,
     namespaced: bool,
 }
@@ -72,7 +75,8 @@ impl Selection {
         };
         let prefix_len = row.home.object("", "").len();
         let text_bytes = ["labelSelector", "fieldSelector"].iter().map(|name| call.query.get(name).len()).sum();
-        Ok(Self { labels, fields, shard, start, end, text_bytes, prefix_len, namespaced: row.namespaced() })
+        let node = exact(&fields, NODE_NAME).filter(|_| row.is("", "pods") && namespace.is_empty()).map(str::to_owned);
+        Ok(Self { labels, fields, shard, start, end, text_bytes, node, prefix_len, namespaced: row.namespaced() })
     }
 
     /// Goes on where an earlier page of the same list ended.

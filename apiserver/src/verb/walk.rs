@@ -1,13 +1,16 @@
 //! The selected objects of one snapshot, in steps of bounded work. They are looked at where the store has them, on its
 //! threads: what is not selected is never copied, and what is selected only into the answer.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use quorate_api::status::Status;
-use quorate_raft_store::{Consistency, Revision, Scan, Store, Visitor};
+use quorate_raft_store::{Consistency, Revision, Scan, Store, Visitor, key_after};
 
 use super::selection::Selection;
+use crate::server::Server;
 use crate::storage::{Borrowed, read_status, stored_status};
 
 /// To pass over an object counts as this part of taking it.
@@ -38,6 +41,8 @@ pub(super) struct Walk {
     consistency: Consistency,
     /// `None` at the end.
     rest: Option<Scan>,
+    /// Single keys to go on with after `rest`, where an index has named them.
+    keys: VecDeque<Bytes>,
     revision: Revision,
 }
 
@@ -50,7 +55,38 @@ impl Walk {
         consistency: Consistency,
     ) -> Self {
         let rest = Some(Scan { start: selection.start.clone(), end: selection.end.clone(), revision });
-        Self { store: store.clone(), selection, consistency, rest, revision: Revision(0) }
+        Self {
+            store: store.clone(),
+            selection,
+            consistency,
+            rest,
+            keys: VecDeque::new(),
+            revision: revision.unwrap_or_default(),
+        }
+    }
+
+    /// At a revision that is as new as `consistency` asks, and by an index where there is one.
+    pub(super) async fn newest(
+        server: &Server,
+        selection: Arc<Selection>,
+        consistency: Consistency,
+    ) -> Result<Self, Status> {
+        let store = server.storage().store();
+        let confirmed = store.confirm(consistency).await.map_err(read_status)?;
+        let mut walk = Self::new(store, selection, Some(confirmed), Consistency::Local);
+        if let Some(node) = &walk.selection.node {
+            let (keys, revision) =
+                Box::pin(server.placed().on(node, confirmed, server.storage(), &server.env().clock)).await?;
+            walk.keys = keys.into_iter().filter(|key| *key >= walk.selection.start).collect();
+            walk.revision = revision;
+            walk.rest = walk.next_key();
+        }
+        Ok(walk)
+    }
+
+    fn next_key(&mut self) -> Option<Scan> {
+        let key = self.keys.pop_front()?;
+        Some(Scan { end: key_after(&key), start: key, revision: Some(self.revision) })
     }
 
     /// Whether there are keys left, selected or not.
@@ -58,17 +94,23 @@ impl Walk {
         self.rest.is_some()
     }
 
-    /// Of the snapshot; known after the first step.
+    /// Of the snapshot; if none was named, known after the first step.
     pub(super) fn revision(&self) -> Revision {
         self.revision
     }
 
     /// Gives `sink` about `bytes` of stored objects.
     pub(super) async fn step<S: Sink>(&mut self, sink: S, bytes: usize) -> Result<S, Status> {
-        let Some(scan) = self.rest.clone() else { return Ok(sink) };
-        let step = Step { selection: Arc::clone(&self.selection), sink, left: bytes, outcome: Ok(()) };
-        let (step, scanned) = self.store.scan(scan, self.consistency, step).await.map_err(read_status)?;
-        (self.rest, self.revision, self.consistency) = (scanned.rest, scanned.revision, Consistency::Local);
+        let mut step = Step { selection: Arc::clone(&self.selection), sink, left: bytes, outcome: Ok(()) };
+        while let Some(scan) = self.rest.clone() {
+            let scanned;
+            (step, scanned) = self.store.scan(scan, self.consistency, step).await.map_err(read_status)?;
+            (self.rest, self.revision, self.consistency) = (scanned.rest, scanned.revision, Consistency::Local);
+            if self.rest.is_some() {
+                break;
+            }
+            self.rest = self.next_key();
+        }
         step.outcome.map(|()| step.sink)
     }
 }

@@ -6,6 +6,7 @@
 //! event.
 
 mod options;
+mod pace;
 mod socket;
 
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use futures::stream::FuturesUnordered;
 use http::Response;
 use quorate_api::status::Status;
 use quorate_env::clock::Instant;
-use quorate_raft_store::{Batch, Consistency, Revision, WatchEnd, WatchRange};
+use quorate_raft_store::{Batch, Revision, WatchEnd, WatchRange};
 use tracing::Instrument;
 
 use super::get::presenter;
@@ -26,12 +27,14 @@ use super::walk::{Sink, Walk};
 use crate::body::{Body, BodySender, Gone};
 use crate::call::Call;
 use crate::compress;
+use crate::fairness::Starting;
 use crate::present::{Chunk, typed};
 use crate::registry::Row;
 use crate::server::Server;
-use crate::storage::{Borrowed, read_status, stored_status, too_old_version, watch_status};
+use crate::storage::{Borrowed, stored_status, too_old_version, watch_status};
 use crate::watch::{Framer, transition};
 use options::WatchOptions;
+pub(crate) use pace::Pace;
 
 /// A watch without `timeoutSeconds` ends after this long plus up to as much again, as upstream.
 const MIN_WATCH: Duration = Duration::from_secs(1_800);
@@ -40,6 +43,8 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 /// Stored bytes of the initial state that make one chunk.
 const INITIAL_STEP_BYTES: usize = 96 << 10;
+/// The initial state keeps its seats for so long at most, however slowly it is read.
+const SEATED_LIMIT: Duration = Duration::from_secs(5);
 /// Events are put together into chunks of about this size where many are waiting.
 const CHUNK_BYTES: usize = 12 << 10;
 /// A client that has no room for a chunk for so long is cut off: its watch ends, and it may resume from what it has
@@ -48,16 +53,19 @@ const STALL_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let options = WatchOptions::parse(&call.query)?;
-    let selection = Selection::parse(call, row)?;
+    let selection = Arc::new(Selection::parse(call, row)?);
     let presenter = presenter(call, row)?;
     let encoding = presenter.output.encoding;
     let content_type = encoding.stream_type()?;
     let limit = options.timeout.unwrap_or_else(|| call.server.env().random.jitter(MIN_WATCH, 1.0));
     // A revision that is not reached is told as an event, a member without quorum by the response's status.
-    let after = match options.revision {
-        Some(revision) if revision > Revision(0) && !options.initial => Ok(revision),
+    let store = call.server.storage().store();
+    let state = match options.revision {
+        Some(revision) if revision > Revision(0) && !options.initial => {
+            Ok(Walk::new(store, Arc::clone(&selection), Some(revision), options.consistency()))
+        }
         _ => match read::reach(&call.server, options.consistency()).await {
-            Ok(()) => Ok(call.server.storage().store().confirm(options.consistency()).await.map_err(read_status)?),
+            Ok(()) => Ok(Walk::newest(&call.server, Arc::clone(&selection), options.consistency()).await?),
             Err(too_large) => Err(too_large),
         },
     };
@@ -67,18 +75,21 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let stream = Stream {
         server: call.server.clone(),
         framer: Framer::new(presenter, client.is_some(), call.server.metrics()),
-        selection: Arc::new(selection),
+        selection,
         options,
         deadline: call.server.env().clock.now() + limit,
         sender,
         out: Chunk::default(),
     };
-    call.server.requests().spawn_until_cancelled("watch", stream.run(after).in_current_span());
-    match client {
-        Some(client) => socket::serve(call, client, body, encoding),
-        None if is_compressed => Ok(compress::compressed_events(typed(body, content_type))),
-        None => Ok(typed(body, content_type)),
-    }
+    let starting = Starting::default();
+    call.server.requests().spawn_until_cancelled("watch", stream.run(state, starting.clone()).in_current_span());
+    let mut response = match client {
+        Some(client) => socket::serve(call, client, body, encoding)?,
+        None if is_compressed => compress::compressed_events(typed(body, content_type), call.server.encodings()),
+        None => typed(body, content_type),
+    };
+    response.extensions_mut().insert(starting);
+    Ok(response)
 }
 
 /// Why the stream stops.
@@ -116,8 +127,8 @@ struct Stream {
 }
 
 impl Stream {
-    async fn run(mut self, after: Result<Revision, Status>) {
-        if let Err(Stop::Failed(status)) = async { self.follow(after?).await }.await {
+    async fn run(mut self, state: Result<Walk, Status>, starting: Starting) {
+        if let Err(Stop::Failed(status)) = async { self.follow(state?, starting).await }.await {
             if let Err(unwritten) = self.framer.push_error(&status, &mut self.out) {
                 tracing::error!(%status, %unwritten, "the end of a watch cannot be told");
             }
@@ -128,11 +139,10 @@ impl Stream {
         self.sender.end();
     }
 
-    async fn follow(&mut self, after: Revision) -> Result<(), Stop> {
-        if self.options.initial {
-            // Boxed, so that a watch does not keep the room for it while it waits.
-            Box::pin(self.send_state(after)).await?;
-        }
+    async fn follow(&mut self, state: Walk, starting: Starting) -> Result<(), Stop> {
+        let after = state.revision();
+        // Boxed, so that a watch does not keep the room for it while it waits.
+        Box::pin(self.start(state, starting)).await?;
         let server = self.server.clone();
         let range = WatchRange { start: self.selection.start.clone(), end: self.selection.end.clone() };
         let watcher = server.storage().store().watch_only(range, self.selection.facet(), after);
@@ -169,17 +179,29 @@ impl Stream {
         (self.options.bookmarks && !until_last.is_zero()).then(|| now + until_last.min(BOOKMARK_INTERVAL))
     }
 
-    /// Sends the selected objects at `revision` as ADDED, then the bookmark that ends them.
-    async fn send_state(&mut self, revision: Revision) -> Result<(), Stop> {
-        let selection = Arc::clone(&self.selection);
-        let mut walk = Walk::new(self.server.storage().store(), selection, Some(revision), Consistency::Local);
+    async fn start(&mut self, state: Walk, starting: Starting) -> Result<(), Stop> {
+        if !self.options.initial {
+            return Ok(());
+        }
+        let clock = self.server.env().clock.clone();
+        let mut sending = std::pin::pin!(self.send_state(state));
+        let seated = clock.timeout(SEATED_LIMIT, &mut sending).await;
+        drop(starting);
+        match seated {
+            Ok(sent) => sent,
+            Err(_elapsed) => sending.await,
+        }
+    }
+
+    /// Sends the selected objects as ADDED, then the bookmark that ends them.
+    async fn send_state(&mut self, mut walk: Walk) -> Result<(), Stop> {
         while walk.has_more() {
             let frames = Initial(self.framer.clone(), Chunk::default());
             Initial(self.framer, self.out) = walk.step(frames, INITIAL_STEP_BYTES).await?;
             self.flush().await?;
         }
         if self.options.bookmarks {
-            self.framer.push_bookmark(revision, true, &mut self.out)?;
+            self.framer.push_bookmark(walk.revision(), true, &mut self.out)?;
         }
         self.flush().await
     }
@@ -194,7 +216,12 @@ impl Stream {
                 self.flush().await?;
             }
         }
-        self.flush().await
+        self.flush().await?;
+        let clock = &self.server.env().clock;
+        if self.server.pace().delivered(clock.now()) {
+            clock.sleep(pace::REST).await;
+        }
+        Ok(())
     }
 
     async fn flush(&mut self) -> Result<(), Stop> {
