@@ -82,6 +82,7 @@ pub(crate) enum Part {
     Controllers,
     Node,
     Dns,
+    Routes,
 }
 
 /// What runs containers.
@@ -120,7 +121,7 @@ pub(crate) struct ApiFlags {
     /// Serve the old group-versions (extensions/v1beta1 and the like), stored as today's kinds.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub legacy_apis: bool,
-    /// Parts to leave out, so that upstream's can take their place.
+    /// Parts to leave out, so that upstream's can take their place; routes are those from this member to pods and Services.
     #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
     pub without: Vec<Part>,
     /// Light requests served at once; with --max-mutating-requests-inflight, the seats that the priority levels share.

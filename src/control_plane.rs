@@ -14,6 +14,7 @@ use quorate_apiserver::pod_cidr::PodNetwork;
 use quorate_apiserver::server::{self, Server};
 use quorate_apiserver::storage::Storage;
 use quorate_env::{Env, Scope};
+use quorate_node::network::reach;
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
 use tokio::net::TcpListener;
 
@@ -28,6 +29,10 @@ const DNS_HOST: u32 = 10;
 const LOOK: Duration = Duration::from_millis(2);
 /// One that stands by in each of five zones.
 const MAX_LEARNERS: usize = 5;
+/// It may read nodes, and little else.
+const ROUTES_USER: &str = "system:kube-proxy";
+/// History is kept for five minutes, and clients count on its being gone after ten.
+const COMPACT_EVERY: Duration = Duration::from_mins(1);
 const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// What a member is told beside its [`ApiFlags`].
@@ -93,6 +98,8 @@ pub(crate) struct ControlPlane {
     pub server: Server,
     pub pki: Arc<Pki>,
     founding: Founding,
+    /// Where nodes and clients reach it.
+    address: IpAddr,
     store: Store,
     leader: LeaderParts,
     etcd: EtcdApi,
@@ -148,7 +155,19 @@ impl ControlPlane {
         let leader = leader_parts::start(flags, &server, &store, &pki, metrics, env)?;
         tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");
         let unready_for = flags.shutdown_delay_duration;
-        Ok(Self { server, pki, founding, store, leader, etcd, api, serving, store_scope, unready_for })
+        Ok(Self {
+            server,
+            pki,
+            founding,
+            address: membership.advertise.ip(),
+            store,
+            leader,
+            etcd,
+            api,
+            serving,
+            store_scope,
+            unready_for,
+        })
     }
 
     /// Resolves when `/readyz` would say ok. A member of a new cluster learns only then what others began it with.
@@ -157,6 +176,20 @@ impl ControlPlane {
             self.server.env().clock.sleep(LOOK).await;
         }
         self.founding.settled(&self.server).await
+    }
+
+    /// For a member that is ready and runs no node. One that is reached on loopback has no nodes elsewhere.
+    pub(crate) fn route_to_pods(&self, flags: &ApiFlags) -> anyhow::Result<()> {
+        let IpAddr::V4(address) = self.address else { return Ok(()) };
+        if address.is_loopback() || is_without(&flags.without, Part::Routes) {
+            return Ok(());
+        }
+        let cluster = &self.founding.cluster;
+        let config = reach::Config { address, pod_cidr: cluster.pod_network.cidr, service_cidr: cluster.service_cidr };
+        let identity = quorate_apiserver::Identity::new(ROUTES_USER, &[]).authenticated();
+        let client = kube::Client::new(self.server.in_process(identity, None), "default");
+        reach::start(config, &client, self.server.env(), &self.api)
+            .context("routes to pods (--without routes leaves them out)")
     }
 
     /// Resolves when a task has failed that this member cannot do without: it would look alive, and is better started
@@ -305,7 +338,7 @@ pub(crate) fn store_config(flags: &ApiFlags, membership: &Membership, pki: &Arc<
         witness: membership.witness,
         max_learners: MAX_LEARNERS,
         replace_dead_after: membership.replace_dead_after,
-        timers: membership.timers.clone(),
+        timers: Timers { compact_every: COMPACT_EVERY, ..membership.timers.clone() },
         peer_tls: peer_tls.transpose()?,
         sealing: flags.seal.sealing(flags.seal_resources.iter().map(|resource| sealing::prefix(resource)).collect())?,
         archive: flags.backup.archive()?,

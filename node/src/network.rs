@@ -37,6 +37,7 @@ pub mod ipam;
 pub mod link;
 pub mod netlink;
 pub mod pods;
+pub mod reach;
 pub mod routes;
 
 /// What the network is told when it starts.
@@ -192,7 +193,7 @@ impl Network {
         let connection = scope.child("removal");
         let netlink = netlink::open(&connection)?;
         let _ended_before_its_handle = connection.token().drop_guard();
-        for (range, next_hop, error) in routes::sync(&netlink, &BTreeMap::new()).await? {
+        for (range, next_hop, error) in routes::sync(&netlink, routes::Owner::Node, &BTreeMap::new()).await? {
             tracing::warn!(%range, %next_hop, %error, "a route stays");
         }
         if let Some(dns) = &config.dns {

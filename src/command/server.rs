@@ -30,7 +30,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         }
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
-            refused = live(&control_plane) => refused,
+            refused = live(flags, &control_plane) => refused,
             failed = control_plane.failed() => Err(failed),
         };
         shutdown::begin();
@@ -40,8 +40,9 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
 }
 
 /// Tells when the member is ready; ends only when it must not go on.
-async fn live(control_plane: &ControlPlane) -> anyhow::Result<()> {
+async fn live(flags: &Server, control_plane: &ControlPlane) -> anyhow::Result<()> {
     control_plane.ready().await?;
+    control_plane.route_to_pods(&flags.api)?;
     tracing::info!("ready");
     shutdown::notify_service_manager("READY=1");
     std::future::pending().await

@@ -102,6 +102,7 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     control_plane.ready().await?;
     tell_ready(&place.kubeconfig);
     if !has_node(flags) {
+        control_plane.route_to_pods(&flags.api)?;
         return std::future::pending().await;
     }
     let client = kube::Client::new(control_plane.server.in_process(Identity::api_server(), None), "default");

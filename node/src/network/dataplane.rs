@@ -311,7 +311,7 @@ impl Owner {
     /// pods would carry this node's address instead of its pod's.
     async fn write_routes(&mut self) {
         let wanted = routes::plan(self.nodes.values(), &self.parts.viewpoint.node);
-        match routes::sync(&self.parts.netlink, &wanted).await {
+        match routes::sync(&self.parts.netlink, routes::Owner::Node, &wanted).await {
             Ok(refused) => {
                 for (range, next_hop, error) in refused {
                     tracing::warn!(%range, %next_hop, %error, "no route to the pods of another node");

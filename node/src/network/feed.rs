@@ -147,6 +147,13 @@ pub fn start(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event>
     receiver
 }
 
+/// Start the watch of nodes alone.
+pub fn nodes(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
+    let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
+    spawn::<Node>("watch-nodes", client, env, scope, &sender);
+    receiver
+}
+
 fn spawn<K: Watched>(name: &str, client: &Client, env: &Env, scope: &Scope, sender: &mpsc::Sender<Event>) {
     scope.spawn_lasting_until_cancelled(name, watch::<K>(Api::all(client.clone()), env.clone(), sender.clone()));
 }

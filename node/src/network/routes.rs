@@ -14,12 +14,31 @@ use super::netlink::{Doing, NetlinkError};
 /// Marks our routes in the kernel's table, so that they are told from those of others.
 const OUR_PROTOCOL: RouteProtocol = RouteProtocol::Other(81);
 
+/// Whose routes they are; several may share a machine.
+#[derive(Debug, Clone, Copy)]
+pub enum Owner {
+    Node,
+    /// With this address.
+    Member(Ipv4Addr),
+}
+
+impl Owner {
+    /// Of routes to one range the lowest counts. An address is higher than any that people choose, and its owner's alone.
+    fn metric(self) -> u32 {
+        match self {
+            Self::Node => 0,
+            Self::Member(address) => address.to_bits(),
+        }
+    }
+}
+
 /// What the network needs of a Node object.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAddress {
     pub name: String,
     pub address: Option<Ipv4Addr>,
     pub pods: Option<Ipv4Net>,
+    pub ready: bool,
 }
 
 pub fn node_from(object: &Node) -> Option<NodeAddress> {
@@ -27,6 +46,7 @@ pub fn node_from(object: &Node) -> Option<NodeAddress> {
     let ranges = spec.and_then(|spec| spec.pod_cidrs.as_ref()).into_iter().flatten();
     let single = spec.and_then(|spec| spec.pod_cidr.as_ref());
     let addresses = object.status.as_ref().and_then(|status| status.addresses.as_ref());
+    let conditions = object.status.as_ref().and_then(|status| status.conditions.as_ref());
     Some(NodeAddress {
         name: object.metadata.name.clone()?,
         address: addresses
@@ -35,6 +55,10 @@ pub fn node_from(object: &Node) -> Option<NodeAddress> {
             .filter(|address| address.type_ == "InternalIP")
             .find_map(|address| address.address.parse().ok()),
         pods: ranges.chain(single).find_map(|range| range.parse().ok()),
+        ready: conditions
+            .into_iter()
+            .flatten()
+            .any(|condition| condition.type_ == "Ready" && condition.status == "True"),
     })
 }
 
@@ -47,10 +71,11 @@ pub fn plan<'a>(nodes: impl Iterator<Item = &'a NodeAddress>, own_name: &str) ->
 /// network of this node; the others stand.
 pub async fn sync(
     handle: &rtnetlink::Handle,
+    owner: Owner,
     wanted: &BTreeMap<Ipv4Net, Ipv4Addr>,
 ) -> Result<Vec<(Ipv4Net, Ipv4Addr, NetlinkError)>, NetlinkError> {
     let mut missing = wanted.clone();
-    for route in ours(handle).await? {
+    for route in ours(handle, owner).await? {
         let known = destination(&route).filter(|range| gateway(&route).as_ref() == wanted.get(range));
         match known {
             Some(range) => {
@@ -68,6 +93,7 @@ pub async fn sync(
             .destination_prefix(range.network(), range.prefix_len())
             .gateway(next_hop)
             .protocol(OUR_PROTOCOL)
+            .priority(owner.metric())
             .build();
         if let Err(error) = handle.route().add(route).replace().execute().await.doing("add a route") {
             refused.push((range, next_hop, error));
@@ -76,9 +102,9 @@ pub async fn sync(
     Ok(refused)
 }
 
-async fn ours(handle: &rtnetlink::Handle) -> Result<Vec<RouteMessage>, NetlinkError> {
+async fn ours(handle: &rtnetlink::Handle, owner: Owner) -> Result<Vec<RouteMessage>, NetlinkError> {
     let all = handle.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
-    all.try_filter(|route| std::future::ready(route.header.protocol == OUR_PROTOCOL))
+    all.try_filter(|route| std::future::ready(route.header.protocol == OUR_PROTOCOL && metric(route) == owner.metric()))
         .try_collect()
         .await
         .doing("list routes")
@@ -91,6 +117,14 @@ fn destination(route: &RouteMessage) -> Option<Ipv4Net> {
         }
         _ => None,
     })
+}
+
+fn metric(route: &RouteMessage) -> u32 {
+    let told = route.attributes.iter().find_map(|attribute| match attribute {
+        RouteAttribute::Priority(metric) => Some(*metric),
+        _ => None,
+    });
+    told.unwrap_or(0)
 }
 
 fn gateway(route: &RouteMessage) -> Option<Ipv4Addr> {
@@ -110,6 +144,7 @@ mod tests {
             name: name.into(),
             address: address.map(|text| text.parse().unwrap()),
             pods: pods.map(|text| text.parse().unwrap()),
+            ready: true,
         };
         let nodes = [
             node("n1", Some("172.31.0.11"), Some("10.244.1.0/24")),
