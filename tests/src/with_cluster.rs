@@ -1,0 +1,51 @@
+//! `quorate-cluster`: a command beside a cluster that lives as long as the command runs.
+
+use std::process::{Command, ExitCode};
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Parser;
+use quorate_tests::cluster::{Cluster, Runtime};
+use quorate_tests::lab::Lab;
+use quorate_tests::tools::Tools;
+use quorate_tests::{answer, interrupt};
+
+/// Start members and real nodes in network namespaces, run a command where the members are, and end all of it.
+///
+/// The command finds the cluster by KUBECONFIG; logs and data directories lie beside that file.
+#[derive(Debug, Parser)]
+struct Flags {
+    #[arg(long, default_value_t = 3)]
+    members: usize,
+    #[arg(long, default_value_t = 2)]
+    nodes: usize,
+    /// Further flags for every member, with spaces between them.
+    #[arg(long, value_name = "FLAGS", default_value = "", allow_hyphen_values = true)]
+    member_flags: String,
+    #[arg(required = true, last = true)]
+    command: Vec<String>,
+}
+
+fn main() -> ExitCode {
+    match run(Flags::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => answer::failure(error.as_ref(), &format!("quorate-cluster: {error:#}")),
+    }
+}
+
+fn run(flags: Flags) -> Result<()> {
+    let (program, words) = flags.command.split_first().context("no command")?;
+    let tools = Tools::prepare()?;
+    if let Err(reason) = &tools.images {
+        bail!("no real nodes can be had: {reason}");
+    }
+    let lab = Lab::enter(std::env::var_os("QUORATE_KEEP").is_some())?;
+    interrupt::watch()?;
+    let member_flags: Vec<&'static str> = flags.member_flags.leak().split_whitespace().collect();
+    let mut cluster = Cluster::start_with(tools, lab, Runtime::Containerd, flags.members, member_flags.leak())?;
+    cluster.add_nodes(flags.nodes)?;
+    let status = Command::new(program).args(words).env("KUBECONFIG", &cluster.kubectl.kubeconfig).status();
+    cluster.stop()?;
+    let status = status.with_context(|| format!("{program} cannot be run"))?;
+    ensure!(status.success(), "{program} ended with {status}");
+    Ok(())
+}
