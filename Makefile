@@ -2,7 +2,10 @@
 SHELL := /bin/bash
 CARGO ?= cargo
 # Programs are started from here: `cargo run` selects one package, and would build the dependencies again.
-BUILT = $(or $(CARGO_TARGET_DIR),target)/release
+TARGET = $(or $(CARGO_TARGET_DIR),target)
+BUILT = $(TARGET)/release
+# Tests are compiled without optimisation, in a fifth of the time, on the same dependencies. Their clusters are of the programs in BUILT.
+TEST = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) test --release --workspace --config .cargo/quick.toml --target-dir $(TARGET)/quick
 
 .PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers peer-servers peer-clients diff-api bench bench-api bench-store fuzz deny clean
 
@@ -13,8 +16,8 @@ setup: ## Install the Debian packages that building, demo and tests need (as roo
 	@tests/setup
 
 # Always the whole workspace: another selection would unify features differently and build the dependencies again.
-build: setup ## Build everything
-	$(CARGO) build --release --workspace --all-targets
+build: setup ## Build the programs
+	$(CARGO) build --release --workspace --bins --examples
 
 demo: build ## Bring up a cluster, run the main job end to end, clean up
 	$(BUILT)/quorate-demo
@@ -32,10 +35,10 @@ lint: format ## Clippy, over everything
 	$(CARGO) clippy --release --workspace --all-targets --quiet -- -D warnings
 
 unit: build ## Unit, property, contract and architecture tests
-	$(CARGO) test --release --workspace --lib --bins --test it --test simulated --test containerd --test architecture
+	$(TEST) --lib --bins --test it --test simulated --test containerd --test architecture
 
 cluster-tests: build ## Scenarios on real clusters with unmodified clients
-	$(CARGO) test --release --workspace --test demo --test clients --test api_clients --test cluster
+	$(TEST) --test demo --test clients --test api_clients --test cluster
 
 simulation: build ## Three simulated members under the faults of 500 seeds
 	$(BUILT)/quorate-chaos simulate --seeds 500
@@ -60,11 +63,11 @@ calm: root build ## Elections that nobody needs in MINUTES=N at twice the load t
 test-peers: peer-servers peer-clients ## Upstream's own programs against and beside ours (needs Go; compiles them once)
 
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
-	$(CARGO) test --release --workspace --test api_clients -- --peers
+	$(TEST) --test api_clients -- --peers
 
 peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, etcd beside it; encodings, discovery and OpenAPI
 	tests/peers/build
-	$(CARGO) test --release --workspace --test peers --test wire
+	$(TEST) --test peers --test wire
 
 diff-api: build ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
