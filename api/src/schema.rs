@@ -151,7 +151,8 @@ pub struct Table {
     by_version: BTreeMap<&'static str, Vec<(&'static str, TypeRef)>>,
 }
 
-static TABLE: LazyLock<Table> = LazyLock::new(|| read::table(include_str!("../facts/schema-1.37.tsv")));
+const FACTS: &str = concat!(include_str!("../facts/schema-1.37.tsv"), include_str!("../facts/schema-removed.tsv"));
+static TABLE: LazyLock<Table> = LazyLock::new(|| read::table(FACTS));
 
 /// Kinds of the machinery that every group and version understands.
 const EVERYWHERE: [&str; 8] = [

@@ -2,8 +2,7 @@ use super::*;
 
 #[test]
 fn every_row_of_the_facts_is_understood() {
-    let text = include_str!("../../facts/schema-1.37.tsv");
-    let declared = text.lines().filter(|line| !line.starts_with(['=', '+'])).count();
+    let declared = FACTS.lines().filter(|line| !line.starts_with(['=', '+'])).count();
     let read: usize = types().iter().map(|one| one.wire.len()).sum();
     assert_eq!(read, declared);
 }

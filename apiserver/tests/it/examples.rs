@@ -125,6 +125,9 @@ async fn metrics_of_v2beta1_are_converted_both_ways() {
         "spec": {"scaleTargetRef": target, "maxReplicas": 5, "metrics": metrics},
     });
     assert_eq!(world.post(&old, &scaler).await.expect(201).field("/spec/metrics"), metrics);
+    let apply = [("content-type", "application/apply-patch+yaml")];
+    let applied = world.call(http::Method::PATCH, &format!("{old}/h?fieldManager=m"), &apply, scaler.to_string()).await;
+    assert_eq!(applied.expect(200).field("/spec/metrics"), metrics);
     let status = json!({"status": {"currentMetrics": [
         {"type": "External", "external": {"metric": {"name": "queue"}, "current": {"value": "7"}}},
     ]}});

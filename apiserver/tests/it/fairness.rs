@@ -67,6 +67,22 @@ async fn requests_are_classified_as_upstream_classifies_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_watch_is_seated_for_its_initial_events_but_not_for_ever() {
+    const EXECUTING: &str =
+        r#"apiserver_flowcontrol_current_executing_requests{flow_schema="exempt",priority_level="exempt"}"#;
+    let world = World::new().await;
+    for index in 0..8 {
+        world.config_map(&format!("c{index}"), &json!({"k": "x".repeat(100_000)})).await.expect(201);
+    }
+    let idle = metric(&world, EXECUTING).await;
+    let _unread = world.open("/api/v1/configmaps?watch=1", &[]).await;
+    pass(&world, 1).await;
+    assert_ne!(metric(&world, EXECUTING).await, idle);
+    pass(&world, 5).await;
+    assert_eq!(metric(&world, EXECUTING).await, idle);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_flood_is_shed_and_keeps_no_heartbeat_waiting() {
     let world = rooted_in(Settings::default()).await.world;
     let clock = &world.server.env().clock;

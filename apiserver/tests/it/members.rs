@@ -1,6 +1,6 @@
 //! Several members, some of them cut off: what they refuse to say or to do twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::Method;
@@ -112,6 +112,25 @@ async fn a_write_of_unknown_fate_is_not_made_again() {
         let answer = answer.expect(504);
         assert!(answer.message().contains("fate is unknown"), "judged a second time: {}", answer.message());
     }
+}
+
+#[tokio::test]
+async fn members_that_allocate_at_once_give_nothing_out_twice_and_leak_nothing() {
+    let group = Group::new().await;
+    let create = async |index: usize| {
+        // Each named port is wanted through all three members.
+        let ports = json!([{"name": "a", "port": 1, "nodePort": 30_000 + index / 3}, {"name": "b", "port": 2}]);
+        let service = json!({"metadata": {"name": format!("s{index}")}, "spec": {"type": "NodePort", "ports": ports}});
+        group.world(NAMES[index % 3]).post("/api/v1/namespaces/a/services", &service).await
+    };
+    let answers = futures::future::join_all((0..18).map(create)).await;
+    let (made, refused): (Vec<_>, Vec<_>) = answers.into_iter().partition(|answer| answer.field("/kind") == "Service");
+    assert_eq!(refused.iter().map(|answer| answer.field("/code")).collect::<Vec<_>>(), [422; 12]);
+    let all = |pointer| made.iter().map(|answer| answer.field(pointer).to_string()).collect::<BTreeSet<_>>();
+    assert_eq!(["/spec/clusterIP", "/spec/ports/0/nodePort", "/spec/ports/1/nodePort"].map(|of| all(of).len()), [6; 3]);
+    let held = group.world("m1").get("/apis/networking.k8s.io/v1/ipaddresses").await.field("/items");
+    let held = held.as_array().unwrap().iter().map(|address| address["metadata"]["name"].to_string());
+    assert_eq!(held.collect::<BTreeSet<_>>(), all("/spec/clusterIP"));
 }
 
 #[tokio::test]

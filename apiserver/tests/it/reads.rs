@@ -140,6 +140,40 @@ async fn a_node_and_a_name_are_told_of_their_own_pods() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_index_of_a_node_gives_what_a_pass_over_all_pods_gives() {
+    const PODS: &str = "/api/v1/namespaces/a/pods";
+    const INDEXED: &str = "/api/v1/pods?fieldSelector=spec.nodeName=n1";
+    let world = World::new().await;
+    world.default_account("a").await;
+    for step in 0..30 {
+        let name = format!("p{}", step * 5 % 7);
+        world.delete(&format!("{PODS}/{name}"), &json!({"gracePeriodSeconds": 0})).await;
+        let node = ["n1", "n2", "n1", ""][step % 4];
+        let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": "i"}]});
+        world.post(PODS, &json!({"metadata": {"name": name}, "spec": spec})).await.expect(201);
+        world.config_map(&format!("c{step}"), &json!({})).await.expect(201);
+        let passed = world.get(&format!("{PODS}?fieldSelector=spec.nodeName=n1")).await;
+        assert_eq!(world.get(INDEXED).await.json(), passed.json());
+    }
+    let watch = world.get(&format!("{INDEXED}&watch=1&timeoutSeconds=1")).await;
+    assert_eq!(names(&objects(&watch)), ["p0", "p1", "p4"]);
+    let first = world.get(&format!("{INDEXED}&limit=2")).await;
+    let rest = world.get(&format!("{INDEXED}&continue={}", first.field("/metadata/continue").as_str().unwrap())).await;
+    assert_eq!([first, rest].map(|page| names(page.field("/items").as_array().unwrap()).join(" ")), ["p0 p1", "p4"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn shared_cells_tell_the_age_of_now() {
+    let world = World::new().await;
+    world.config_map("c", &json!({})).await.expect(201);
+    for (seconds, age) in [(1, "1s"), (2, "2s"), (35_900, "9h"), (35_901, "9h"), (35_999, "9h"), (36_000, "10h")] {
+        world.server.env().clock.set_offset(seconds * 1_000);
+        let table = get_as(&world, CONFIG_MAPS, "application/json;as=Table;v=v1;g=meta.k8s.io").await;
+        assert_eq!(table.field("/rows/0/cells"), json!(["c", 0, age]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_watch_that_begins_with_a_list_is_compressed_and_holds_nothing_back() {
     let world = World::new().await;
     for index in 0..20 {

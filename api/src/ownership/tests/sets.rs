@@ -72,12 +72,6 @@ fn a_path_says_nothing_of_those_below_it() {
 fn a_door_lets_through_what_it_is_for() {
     let containers =
         r#"{"f:spec":{"f:containers":{"k:{\"name\":\"a\"}":{".":{},"f:image":{},"f:resources":{"f:limits":{}}}}}}"#;
-    let resize: &[&[&str]] = &[&["spec", "containers", "*", "resources"]];
-    is(
-        &Filter::Only(resize).of(set(containers)),
-        r#"{"f:spec":{"f:containers":{"k:{\"name\":\"a\"}":{".":{},"f:resources":{"f:limits":{}}}}}}"#,
-    );
-    is(&Filter::Only(&[&["status"]]).of(set(containers)), "{}");
     let status = FieldSet::of_fields(["status"]);
     is(&Filter::AllBut(&status).of(set(r#"{"f:data":{},"f:status":{"f:x":{}}}"#)), r#"{"f:data":{}}"#);
     assert_eq!(

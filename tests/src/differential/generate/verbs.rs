@@ -96,6 +96,7 @@ fn updates(target: &Target) -> Vec<Case> {
         json!({"annotations": {"a": "b"}}),
         json!({"labels": {"not valid": ""}}),
         json!({"finalizers": ["unqualified"]}),
+        json!({"generateName": "Not_Valid"}),
         json!({"deletionGracePeriodSeconds": 5}),
     ];
     let update = |metadata: Value| {
