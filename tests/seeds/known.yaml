@@ -51,11 +51,6 @@
     - {case: '^scripts/metadata: create with .*revision', at: '^(/body/metadata/resourceVersion|/revisionMoved)$'}
     - {case: '^scripts/metadata: ', at: '^/body/metadata/selfLink$'}
 
-- what: An update may set generateName to any path segment.
-  why: The field has no effect after creation. kube-apiserver checks it again by the kind's rule for names, for some kinds only.
-  where:
-    - {case: '^scripts/metadata: .* malformed prefix', at: '^cause$', theirs: 'RFC 1123'}
-
 - what: The empty object in a bookmark lacks some zeros, such as `spec.replicas`.
   why: They come from kube-apiserver's conversion of its internal types. Only the metadata of a bookmark mean anything.
   where:

@@ -23,6 +23,7 @@ const PRECEDENCE: i64 = 1000;
 const SHARES: i64 = 30;
 
 pub(crate) static FLOW_SCHEMA: Strategy = Strategy {
+    rechecks_prefix: true,
     default: |schema| default_number(ensure(schema.as_map_mut(), "spec"), "matchingPrecedence", PRECEDENCE),
     validate_create: schema::validate,
     validate_update: |new, _| schema::validate(new),
@@ -72,6 +73,7 @@ fn schema_cells(schema: &Object, now: Timestamp) -> Vec<Value> {
 }
 
 pub(crate) static PRIORITY_LEVEL: Strategy = Strategy {
+    rechecks_prefix: true,
     default: default_level,
     validate_create: level::validate,
     validate_update: |new, _| level::validate(new),

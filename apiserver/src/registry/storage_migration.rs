@@ -16,6 +16,7 @@ const FAILED: &str = "Failed";
 const RUNNING: &str = "Running";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     validate_create: |migration| {
         let mut errors = Errors::default();

@@ -87,6 +87,8 @@ pub struct Strategy {
     pub validate_update: fn(new: &Object, old: &Object) -> Vec<FieldError>,
     /// What is wrong with a name, in upstream's words; the flag says that it is a generateName prefix.
     pub validate_name: fn(name: &str, prefix: bool) -> Vec<String>,
+    /// Whether an update is held to that rule for its generateName, too, as upstream does for half of the kinds.
+    pub rechecks_prefix: bool,
     pub warnings: fn(new: &Object, old: Option<&Object>) -> Vec<String>,
     /// What every user of a kind on its way out is told, whatever the verb.
     pub deprecated: Option<&'static str>,
@@ -167,6 +169,7 @@ impl Strategy {
         validate_create: |_| Vec::new(),
         validate_update: |_, _| Vec::new(),
         validate_name: quorate_api::validate::name_is_dns_subdomain,
+        rechecks_prefix: false,
         warnings: |_, _| Vec::new(),
         deprecated: None,
         prepare_status: |_, _| {},

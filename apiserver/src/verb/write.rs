@@ -384,6 +384,10 @@ impl<'a> Writer<'a> {
         }
         Self::keep_times(&mut new, old);
         let mut errors = validate::metadata_update(&new, old);
+        if let (Part::Main, true, Some(prefix)) = (part, strategy.rechecks_prefix, new.generate_name()) {
+            let path = quorate_api::field::FieldPath::new("metadata.generateName");
+            errors.extend(validate::invalid_each(&path, prefix, (strategy.validate_name)(prefix, true)));
+        }
         match part {
             Part::Main => errors.extend((strategy.validate_update)(&new, old)),
             Part::Status => errors.extend((strategy.validate_status)(&new, old)),

@@ -19,6 +19,7 @@ const DENY_AND_WARN: &str = "must not contain both Deny and Warn (repeating the 
     in the API response and headers serves no purpose)";
 
 pub(crate) static VALIDATING: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     default: |binding| with(ensure(binding.as_map_mut(), "spec"), "matchResources", matching::default),
     validate_create: |new| created(new, validate(new)),
@@ -30,6 +31,7 @@ pub(crate) static VALIDATING: Strategy = Strategy {
 };
 
 pub(crate) static MUTATING: Strategy = Strategy {
+    rechecks_prefix: true,
     validate_create: |new| created(new, validate_mutating(new)),
     validate_update: |new, _| validate_mutating(new).into_vec(),
     ..VALIDATING

@@ -23,6 +23,7 @@ const NO_EXPRESSION: &str = "expression is not specified";
 const CEL_KEYWORDS: &str = "as break const continue else false for function if import in let loop namespace null package return true var void while";
 
 pub(crate) static VALIDATING: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     prepare_status: keep_metadata,
     default: default_policy,
@@ -41,6 +42,7 @@ pub(crate) static VALIDATING: Strategy = Strategy {
 };
 
 pub(crate) static MUTATING: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     validate_create: |new| created(new, mutating(new)),
     validate_update: |new, _| mutating(new).into_vec(),

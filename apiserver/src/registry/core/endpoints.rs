@@ -17,6 +17,7 @@ const ADDRESS_LISTS: [&str; 2] = ["addresses", "notReadyAddresses"];
 const DEPRECATED: &str = "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default,
     validate_create,
     validate_update: |new, old| {

@@ -18,6 +18,7 @@ const TYPES: [&str; 3] = ["Pod", "Container", "PersistentVolumeClaim"];
 const NOT_FOR_PODS: &str = "may not be specified when `type` is 'Pod'";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default,
     // The one kind that upstream names by a UUID where no name is given.
     prepare_create: |range| {

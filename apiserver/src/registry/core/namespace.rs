@@ -18,6 +18,7 @@ const CONTENT_FINALIZER: &str = "kubernetes";
 const STANDARD_FINALIZERS: [&str; 3] = [CONTENT_FINALIZER, "orphan", "foregroundDeletion"];
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default,
     prepare_create,
     prepare_update,

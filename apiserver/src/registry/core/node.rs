@@ -22,6 +22,7 @@ const ROLE_PREFIX: &str = "node-role.kubernetes.io/";
 const ROLE_LABEL: &str = "kubernetes.io/role";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     guards: Some(crate::pod_cidr::guards),
     default,
     validate_create: rules::create,

@@ -16,6 +16,7 @@ use super::pod_spec::defaults;
 pub(crate) use rules::validate_inline;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default: |volume| {
         let spec = ensure(volume.as_map_mut(), "spec");
         default_text(spec, "persistentVolumeReclaimPolicy", "Retain");

@@ -24,6 +24,7 @@ pub(super) const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
 pub(crate) const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default: |claim| {
         let mut value = Value::Object(std::mem::take(claim.as_map_mut()));
         default_fields(&mut value);

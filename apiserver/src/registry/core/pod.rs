@@ -24,6 +24,7 @@ pub(crate) use ephemeral::validate_update as validate_ephemeral_containers;
 pub(crate) use resize::{narrow as narrow_resize, validate as validate_resize};
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default,
     prepare_create,
     prepare_update,

@@ -10,6 +10,7 @@ use super::super::strategy::{Column, Strategy};
 const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     prepare_create: names_only,
     prepare_update: |new, _| names_only(new),
     warnings: |new, old| {

@@ -22,6 +22,7 @@ const NO_REQUEST: &str =
     "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default: |claim| {
         default_requests(claim, "/spec/devices");
         if let Some(devices) = claim.get_mut("/status/allocation/devices") {
@@ -43,6 +44,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 };
 
 pub(crate) static TEMPLATE: Strategy = Strategy {
+    rechecks_prefix: true,
     default: |template| default_requests(template, "/spec/spec/devices"),
     validate_create: |template| validate_template(template).into_vec(),
     validate_update: |new, old| {

@@ -24,6 +24,7 @@ const MAX_PORTS: usize = 20_000;
 const MAX_HINTS: usize = 8;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default,
     prepare_create: drop_topology,
     prepare_update: |new, old| {

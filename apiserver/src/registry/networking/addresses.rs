@@ -81,6 +81,7 @@ fn validate_address(address: &Object) -> Vec<FieldError> {
 }
 
 pub(crate) static IP_ADDRESS: Strategy = Strategy {
+    rechecks_prefix: true,
     validate_name: |name, _prefix| formats::canonical_ip(name),
     random_suffix: false,
     validate_create: validate_address,

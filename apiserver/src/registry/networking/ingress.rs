@@ -17,6 +17,7 @@ const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const SHOWN_HOSTS: usize = 3;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     validate_create,
     validate_update: |new, old| validate(new, Some(old)).into_vec(),
     validate_status: |new, old| load_balancer::validate(new, old, |_, _| {}),

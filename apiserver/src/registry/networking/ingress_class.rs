@@ -15,6 +15,7 @@ const MAX_CONTROLLER_BYTES: usize = 250;
 const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default: |class| with(ensure(class.as_map_mut(), "spec"), "parameters", |at| default_value(at, "scope", "Cluster")),
     validate_create: |class| validate(class, None),
     validate_update: |new, old| validate(new, Some(old)),

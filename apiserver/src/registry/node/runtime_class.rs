@@ -14,6 +14,7 @@ use super::super::selectors::labels;
 use super::super::strategy::Strategy;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     validate_create: validate,
     validate_update: |new, _| validate(new),

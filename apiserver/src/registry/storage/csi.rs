@@ -129,6 +129,7 @@ fn validate_driver(driver: &Object) -> Vec<FieldError> {
 }
 
 pub(crate) static NODE: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     validate_create: |node| validate_node(node).into_vec(),
     validate_update: validate_node_update,
@@ -201,6 +202,7 @@ fn topology_warnings(selector: &At<'_>) -> Vec<String> {
 }
 
 pub(crate) static CAPACITY: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     validate_create: |capacity| validate_capacity(capacity).into_vec(),
     validate_update: |new, old| {

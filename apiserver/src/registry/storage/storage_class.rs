@@ -24,6 +24,7 @@ const RECLAIM_POLICIES: &[&str] = &["Delete", "Retain"];
 const BINDING_MODES: &[&str] = &["Immediate", "WaitForFirstConsumer"];
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     default: |class| {
         default_entry(class.as_map_mut(), "reclaimPolicy", "Delete");
         default_entry(class.as_map_mut(), "volumeBindingMode", "Immediate");
@@ -133,6 +134,7 @@ fn validate_attributes(class: &Object, old: Option<&Object>) -> Vec<FieldError> 
 }
 
 pub(crate) static ATTRIBUTES: Strategy = Strategy {
+    rechecks_prefix: true,
     validate_create: |class| validate_attributes(class, None),
     validate_update: |new, old| validate_attributes(new, Some(old)),
     return_deleted_object: true,

@@ -19,6 +19,7 @@ const MAX_MESSAGE: usize = 1024;
 const ONE_SOURCE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    rechecks_prefix: true,
     allow_unconditional_update: false,
     prepare_status: keep_metadata,
     default: |attachment| {
