@@ -70,6 +70,7 @@ pub mod metrics;
 pub mod negotiate;
 mod nodes;
 mod openapi;
+pub mod outbound;
 mod paths;
 pub mod pki;
 pub mod pod_cidr;

@@ -106,7 +106,7 @@ pub(crate) struct Answer {
 }
 
 /// A connection, whatever it is made of.
-trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Wire for T {}
 
@@ -237,7 +237,7 @@ impl Nodes {
 }
 
 /// With keep-alive, so that a follower of logs learns when its node is gone.
-async fn dial_tcp(address: SocketAddr) -> std::io::Result<TcpStream> {
+pub(crate) async fn dial_tcp(address: SocketAddr) -> std::io::Result<TcpStream> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_keepalive(true)?;
     socket.set_nodelay(true)?;

@@ -26,6 +26,7 @@ use crate::inprocess::InProcess;
 use crate::metrics::{Metrics, MetricsError};
 use crate::nodes::Nodes;
 use crate::openapi::Documents;
+use crate::outbound::Outbound;
 use crate::pki::{Pki, PkiError};
 use crate::present::Encodings;
 use crate::registry::Registry;
@@ -104,6 +105,7 @@ struct Shared {
     admission: Admission,
     metrics: Metrics,
     nodes: Nodes,
+    outbound: Outbound,
     fairness: Arc<Fairness>,
     openapi: Documents,
     encodings: Arc<Encodings>,
@@ -118,6 +120,7 @@ struct Shared {
 impl Server {
     pub fn open(config: Config, store: Store, env: Env, scope: Scope) -> Result<Self, OpenError> {
         let storage = Storage::new(store);
+        let outbound = Outbound::new(storage.clone(), env.clone(), &scope);
         let metrics = Metrics::register(&config.metrics)?;
         let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
         let namespaces = Namespaces::start(source);
@@ -139,6 +142,7 @@ impl Server {
             admission,
             metrics,
             nodes,
+            outbound,
             fairness,
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
@@ -261,6 +265,11 @@ impl Server {
     /// The way to the nodes' own servers.
     pub(crate) fn nodes(&self) -> &Nodes {
         &self.0.nodes
+    }
+
+    /// The way to webhooks and aggregated servers.
+    pub fn outbound(&self) -> &Outbound {
+        &self.0.outbound
     }
 
     pub(crate) fn openapi(&self) -> &Documents {

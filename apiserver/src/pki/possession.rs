@@ -47,6 +47,7 @@ macro_rules! holds_the_key {
         }
     };
 }
+pub(crate) use holds_the_key;
 
 impl ServerCertVerifier for Possession {
     fn verify_server_cert(

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_raft_store::{PeerIdentity, PeerTls};
 use rustls::crypto::CryptoProvider;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, DistinguishedName, ServerConfig};
@@ -68,6 +69,11 @@ impl ResolvesServerCert for Serving {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.0.get())
     }
+}
+
+/// Asks clients for a certificate, and leaves it to the server to judge it.
+pub fn any_client() -> Arc<dyn ClientCertVerifier> {
+    Arc::new(Possession::new(&rustls::crypto::ring::default_provider(), Vec::new()))
 }
 
 /// For looking whether a member is well, by somebody who has no authority's certificate at hand: nothing secret is sent,

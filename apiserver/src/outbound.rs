@@ -1,0 +1,97 @@
+//! The API server as a client of other servers: webhooks of every sort, issuers of tokens, aggregated APIs.
+//!
+//! [`Outbound`] makes a [`Client`] of a URL, a reference to a Service or a kubeconfig file. A client keeps its
+//! connections, so it is kept with the configuration that it was made of. Failures are told in the words of Go's
+//! client, because they end up in messages that people search for.
+
+mod client;
+mod dial;
+mod error;
+mod kubeconfig;
+pub(crate) mod service;
+mod tls;
+
+use std::path::Path;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use quorate_env::{Env, Scope};
+use serde_json::Value;
+
+use crate::storage::Storage;
+pub use client::{Client, Reply};
+pub use error::{CallError, ConfigError, Fault};
+use kubeconfig::Token;
+pub(crate) use service::ServiceReference;
+pub(crate) use tls::{Believed, Shown};
+
+/// Makes clients; their connections end with the server.
+#[derive(Clone, Debug)]
+pub struct Outbound {
+    storage: Storage,
+    env: Env,
+    scope: Scope,
+}
+
+/// Whom a client calls, and how the two know each other.
+#[derive(Debug)]
+pub(crate) struct Target {
+    url: String,
+    /// Dialled in place of the URL's host.
+    service: Option<ServiceReference>,
+    /// Looked for in the server's certificate in place of the URL's host.
+    server_name: Option<String>,
+    believed: Believed,
+    pub(crate) shown: Shown,
+    token: Token,
+    pub(crate) http2: bool,
+}
+
+impl Target {
+    fn url(url: &str, believed: Believed) -> Self {
+        let (shown, token) = (Shown::Nothing, Token::None);
+        Self { url: url.to_owned(), service: None, server_name: None, believed, shown, token, http2: true }
+    }
+
+    /// By HTTP/1.1: one connection of HTTP/2 would bring all calls to one of the service's pods.
+    pub(crate) fn service(service: ServiceReference, path: &str, believed: Believed) -> Self {
+        let url = format!("https://{}.{}.svc:{}{path}", service.name, service.namespace, service.port);
+        Self { service: Some(service), http2: false, ..Self::url(&url, believed) }
+    }
+}
+
+impl Outbound {
+    pub fn new(storage: Storage, env: Env, scope: &Scope) -> Self {
+        Self { storage, env, scope: scope.part("outbound") }
+    }
+
+    /// A client of what the `clientConfig` of an admission or conversion webhook names.
+    pub fn webhook(&self, client_config: &Value) -> Result<Client, ConfigError> {
+        let believed = Believed::of_bundle(&client_config["caBundle"])?;
+        let service = &client_config["service"];
+        self.client(match ServiceReference::of(service) {
+            Some(reference) => Target::service(reference, service["path"].as_str().unwrap_or_default(), believed),
+            None => Target::url(client_config["url"].as_str().ok_or(ConfigError::NoServer)?, believed),
+        })
+    }
+
+    /// Without `ca_pem` the machine's roots are believed.
+    pub fn url(&self, url: &str, ca_pem: &[u8]) -> Result<Client, ConfigError> {
+        self.client(Target::url(url, Believed::of_pem(ca_pem)?))
+    }
+
+    /// A client of the current context of a kubeconfig file.
+    pub fn kubeconfig(&self, file: &Path) -> Result<Client, ConfigError> {
+        self.client(kubeconfig::read(file)?)
+    }
+
+    pub(crate) fn client(&self, target: Target) -> Result<Client, ConfigError> {
+        Client::new(self, target)
+    }
+}
+
+/// The bytes of a field in base64; none if it is absent.
+fn bytes_of(field: &Value) -> Result<Vec<u8>, ConfigError> {
+    let text: String = field.as_str().unwrap_or_default().split_whitespace().collect();
+    STANDARD.decode(text).map_err(|error| ConfigError::Base64(error.to_string()))
+}
