@@ -1,83 +1,67 @@
-//! Admission: the built-in plugins that change or refuse a write, in upstream's order.
+//! Admission: who changes or refuses a write, in upstream's order.
+//!
+//! Mutation: built-in plugins → policies → webhooks, and all once more if one of the last two changed the object.
+//! Validation: built-in plugins → policies → webhooks. A new plugin is a file here and a line in its phase.
 
+mod configured;
 mod device_taints;
 mod escalation;
+mod exemption;
 mod ingress_class;
+mod matching;
 mod mountable_secrets;
 mod namespaces;
 mod node_restriction;
 mod pod_resize;
 mod priority;
+mod reinvocation;
+mod request;
 mod requestor;
 mod rights;
 mod runtime_class;
 mod service_account;
+mod shown;
 mod signers;
 mod taints;
 mod tolerations;
 pub(crate) mod topology_labels;
 mod volumes;
 
+use futures::future::BoxFuture;
 use quorate_api::object::Object;
-use quorate_api::resource::Resource;
 use quorate_api::status::Status;
 use quorate_env::Env;
 use quorate_raft_store::Consistency;
 use serde_json::Value;
 
 use crate::authorize::Authorizer;
-use crate::identity::Identity;
-use crate::registry::Row;
 use crate::registry::core::pod_spec::profiles::adopt_app_armor;
 pub(crate) use crate::registry::core::pod_spec::template::MIRROR as MIRROR_ANNOTATION;
 use crate::storage::standing::Standing;
 use crate::storage::{Home, Storage, stored_status};
-use crate::warnings::Warnings;
+use reinvocation::Reinvocation;
 
+pub(crate) use exemption::breaks_glass;
 pub use node_restriction::may_label as node_may_label;
+pub(crate) use request::Progress;
+pub use request::{AdmissionRequest, Operation};
 pub(crate) use service_account::TOKEN_SECONDS;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
-    Create,
-    Update,
-    Delete,
+/// Who has mutated, and who is due in a second round.
+#[derive(Debug, Default)]
+struct Turns {
+    webhooks: Reinvocation,
 }
 
-/// One write, as the plugins see it. The object itself is passed beside it, because mutation changes it.
-#[derive(Clone, Copy, Debug)]
-pub struct AdmissionRequest<'a> {
-    pub identity: &'a Identity,
-    pub operation: Operation,
-    pub row: &'a Row,
-    /// Empty unless the request is for a subresource.
-    pub subresource: &'a str,
-    /// Empty for cluster-scoped resources.
-    pub namespace: &'a str,
-    /// Also on a create: a name that is generated is generated before.
-    pub name: &'a str,
-    /// The stored object on update and delete.
-    pub old: Option<&'a Object>,
-    /// Whether this is one of the deletes of a `deletecollection`.
-    pub of_collection: bool,
-    pub dry_run: bool,
-    pub warnings: &'a Warnings,
-}
-
-impl AdmissionRequest<'_> {
-    pub fn resource(&self) -> &Resource {
-        &self.row.resource
-    }
-
-    /// Whether this is about `resource` of `group` itself (no subresource).
-    pub fn is(&self, group: &str, resource: &str) -> bool {
-        self.subresource.is_empty() && self.row.resource.group == group && self.row.resource.plural == resource
+impl Turns {
+    fn again(&self) -> bool {
+        self.webhooks.has_changed()
     }
 }
 
 /// The plugins' owner. `mutate` runs after defaulting and before the strategy; `validate` after validation, last
 /// before the transaction. Both may run again when the transaction lost a race.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Admission {
     storage: Storage,
     authorizer: Authorizer,
@@ -90,14 +74,71 @@ impl Admission {
         Self { storage, authorizer, env, priority_classes: priority::classes() }
     }
 
-    pub async fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Object) -> Result<(), Status> {
+    /// Both phases, where nothing happens between them. Tells what [`Admission::mutate`] does.
+    pub async fn admit(&self, request: &AdmissionRequest<'_>, mut object: Option<&mut Object>) -> Result<bool, Status> {
+        let changed = self.mutate(request, object.as_deref_mut()).await?;
+        self.validate(request, object.as_deref()).await?;
+        Ok(changed)
+    }
+
+    /// `object` is the new state, absent on delete. Tells whether a policy or a webhook has changed it.
+    pub fn mutate<'a>(
+        &'a self,
+        request: &'a AdmissionRequest<'a>,
+        mut object: Option<&'a mut Object>,
+    ) -> BoxFuture<'a, Result<bool, Status>> {
+        Box::pin(async move {
+            let mut turns = Turns::default();
+            self.mutate_round(request, object.as_deref_mut(), &mut turns).await?;
+            if turns.again() {
+                self.mutate_round(request, object, &mut turns).await?;
+            }
+            Ok(turns.again())
+        })
+    }
+
+    async fn mutate_round(
+        &self,
+        request: &AdmissionRequest<'_>,
+        mut object: Option<&mut Object>,
+        turns: &mut Turns,
+    ) -> Result<(), Status> {
+        match object.as_deref_mut() {
+            _ if request.operation == Operation::Connect => {}
+            Some(object) => self.mutate_built_in(request, object).await?,
+            None => {
+                namespaces::validate(request)?;
+                node_restriction::validate(request, None, &self.storage, &self.authorizer).await?;
+            }
+        }
+        if exemption::is_exempt(request) {
+            return Ok(());
+        }
+        Ok(())
+    }
+
+    pub fn validate<'a>(
+        &'a self,
+        request: &'a AdmissionRequest<'a>,
+        object: Option<&'a Object>,
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(async move {
+            if request.operation != Operation::Connect {
+                self.validate_built_in(request, object).await?;
+            }
+            if exemption::is_exempt(request) {
+                exemption::announce(request);
+                return Ok(());
+            }
+            Ok(())
+        })
+    }
+
+    async fn mutate_built_in(&self, request: &AdmissionRequest<'_>, object: &mut Object) -> Result<(), Status> {
         service_account::mutate(request, object, &self.storage, &self.env).await?;
         requestor::mutate(request, object)?;
         requestor::date_conditions(request, object, &self.env);
-        // The field is dropped before validation, and a node that sets it is to be refused.
-        if request.is("", "nodes") && object.get("/spec/configSource").is_some() {
-            node_restriction::validate(request, Some(&*object), &self.storage, &self.authorizer).await?;
-        }
+        node_restriction::validate(request, Some(&*object), &self.storage, &self.authorizer).await?;
         taints::mutate(request, object)?;
         device_taints::mutate(request, object, &self.env)?;
         priority::mutate(request, object, &self.storage, &self.priority_classes).await?;
@@ -114,11 +155,8 @@ impl Admission {
         Ok(())
     }
 
-    /// `object` is the new state, absent on delete.
-    pub async fn validate(&self, request: &AdmissionRequest<'_>, object: Option<&Object>) -> Result<(), Status> {
-        namespaces::validate(request)?;
+    async fn validate_built_in(&self, request: &AdmissionRequest<'_>, object: Option<&Object>) -> Result<(), Status> {
         mountable_secrets::validate(request, object, &self.storage, &self.env).await?;
-        node_restriction::validate(request, object, &self.storage, &self.authorizer).await?;
         priority::validate(request, object, &self.storage, &self.priority_classes).await?;
         if let Some(object) = object {
             volumes::validate(request, object, &self.storage).await?;

@@ -12,7 +12,9 @@ use quorate_api::resource::Verb;
 use quorate_api::status::Status;
 use quorate_api::validate;
 
+use crate::admission::Progress;
 use crate::attributes::Attributes;
+use crate::audit::Trail;
 use crate::body::{RequestBody, Unread};
 use crate::chain::stages::Stages;
 use crate::fairness::Class;
@@ -43,6 +45,8 @@ pub struct Call {
     pub warnings: Warnings,
     /// The request id, in logs and in the `Audit-Id` header.
     pub audit_id: String,
+    pub(crate) audit: Trail,
+    pub(crate) admission: Progress,
     pub(crate) stages: Arc<Stages>,
     /// Its FlowSchema and priority level, once they are known.
     pub(crate) class: Option<Arc<Class>>,
@@ -60,6 +64,8 @@ impl Call {
     ) -> Self {
         Self {
             stages: Arc::new(Stages::begin(&server.env().clock)),
+            audit: Trail::default(),
+            admission: Progress::default(),
             server,
             info,
             query,

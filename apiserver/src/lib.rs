@@ -46,6 +46,7 @@
 
 pub mod admission;
 pub mod attributes;
+pub mod audit;
 pub mod authenticate;
 pub mod authorize;
 pub mod backup;

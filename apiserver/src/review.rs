@@ -136,7 +136,7 @@ impl Reviewer<'_> {
 }
 
 /// An identity as reviews show it, empty parts left out.
-fn user_info(identity: &Identity) -> Value {
+pub(crate) fn user_info(identity: &Identity) -> Value {
     let mut info = Map::new();
     info.insert("username".to_owned(), json!(identity.user));
     if !identity.uid.is_empty() {

@@ -3,6 +3,7 @@
 //! Most are another door to the same object that lets fewer changes through ([`door`]); the others have a kind of
 //! their own and a file here.
 
+mod admit;
 pub(crate) mod binding;
 pub(crate) mod door;
 pub(crate) mod eviction;
@@ -28,6 +29,7 @@ pub(crate) async fn dispatch(call: &mut Call, row: &Arc<Row>) -> Result<Response
     let subresource = row.subresource(&call.info.subresource).ok_or_else(Status::unknown_resource)?;
     let verb = call.info.action.verb().filter(|verb| subresource.verbs.contains(verb));
     let verb = verb.ok_or_else(not_allowed)?;
+    admit::connection(call, row).await?;
     if let Some(streamed) = stream::handle(call, row).await {
         return streamed;
     }

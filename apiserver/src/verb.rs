@@ -77,7 +77,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         Verb::Get => get::handle(call, &row).await,
         Verb::List => list::handle(call, &row).await,
         Verb::Watch => watch::handle(call, &row).await,
-        Verb::Create if row.is("", "bindings") => subresource::binding::create(call).await,
+        Verb::Create if row.is("", "bindings") => subresource::binding::handle(call, &row).await,
         Verb::Create => match Question::of(&row) {
             Some(question) => review::handle(call, &row, question).await,
             None => create::handle(call, &row).await,

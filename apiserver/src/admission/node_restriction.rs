@@ -94,7 +94,7 @@ async fn pods(
         }
         (Operation::Delete, ..) => Ok(()),
         (operation, ..) => {
-            let operation = format!("{operation:?}").to_uppercase();
+            let operation = operation.as_str();
             Err(format!("unexpected operation {operation:?}, node {named} can only create and delete mirror pods"))
         }
     })
@@ -158,6 +158,7 @@ fn claim_status(node: &str, request: &AdmissionRequest<'_>, object: Option<&Obje
     let rest = |claim: &Object| {
         let mut claim = claim.clone();
         claim.set_resource_version(None);
+        claim.remove("/metadata/managedFields");
         for field in ["capacity", "conditions", "allocatedResourceStatuses", "allocatedResources"] {
             claim.remove(&format!("/status/{field}"));
         }
@@ -178,7 +179,7 @@ fn resource_slices(node: &str, request: &AdmissionRequest<'_>, object: Option<&O
     let (verb, own) = match request.operation {
         Operation::Create => ("create", of_node(object)),
         Operation::Delete => ("delete", of_node(request.old)),
-        Operation::Update => return Ok(()),
+        Operation::Update | Operation::Connect => return Ok(()),
     };
     if own {
         Ok(())

@@ -24,12 +24,7 @@ use crate::{decode, respond};
 /// What the binding changes has been checked here. The pod's place is no wish of its owner's, so its generation stays.
 const BOUND: Door = Door { narrow: |_, _| {}, validate: |_, _| Vec::new(), counts_as_change: false };
 
-/// The old door: a binding posted by itself, naming its pod.
-pub(crate) async fn create(call: &mut Call) -> Result<Response<Body>, Status> {
-    let pods = call.server.registry().row("v1", "pods").cloned().ok_or_else(Status::unknown_resource)?;
-    handle(call, &pods).await
-}
-
+/// `row` is that of pods, or of the old door: a binding posted by itself, naming its pod.
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let options = WriteOptions::parse(&call.query, "CreateOptions")?;
     let body = call.read_body().await?;
@@ -39,19 +34,21 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     if binding.name() != name {
         return Err(Status::bad_request("name in URL does not match name in Binding object"));
     }
-    check(&binding)?;
-    if name.is_empty() {
-        return Err(Status::bad_request("Name parameter required."));
-    }
     if text(&binding, "/target/kind") == "Node" {
         let node = text(&binding, "/target/name").to_owned();
         topology_labels::label(&mut binding, &node, call.server.storage()).await?;
     }
+    super::admit::posted(call, row, &mut binding, options.dry_run).await?;
+    check(&binding)?;
+    if name.is_empty() {
+        return Err(Status::bad_request("Name parameter required."));
+    }
+    let pods = call.server.registry().row("v1", "pods").cloned().ok_or_else(Status::unknown_resource)?;
     let now = Time::from_timestamp(call.now());
     let namespace = call.info.namespace.clone();
     let writer = Writer {
         call,
-        row,
+        row: &pods,
         namespace: &namespace,
         name: &name,
         subresource: "binding",

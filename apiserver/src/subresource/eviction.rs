@@ -39,8 +39,9 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let create = WriteOptions::parse(&call.query, "CreateOptions")?;
     let body = call.read_body().await?;
     let kinds = EVICTION_VERSIONS.map(|version| Gvk::new("policy", version, "Eviction"));
-    let eviction = decode::one_of(call, &body, &kinds, create.field_validation)?;
+    let mut eviction = decode::one_of(call, &body, &kinds, create.field_validation)?;
     super::check_namespace(call, &eviction)?;
+    super::admit::posted(call, row, &mut eviction, create.dry_run).await?;
     if eviction.name() != call.info.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }

@@ -164,7 +164,7 @@ impl Versions for OneVersion {
 }
 
 /// The object with the replicas that the scale asks for.
-fn scaled(old: &Object, scale: &Object) -> Result<Object, Status> {
+pub(crate) fn scaled(old: &Object, scale: &Object) -> Result<Object, Status> {
     let replicas = scale.get_i64(REPLICAS).ok().flatten().unwrap_or(0);
     if replicas < 0 {
         let path = FieldPath::new("spec").child("replicas");
@@ -227,7 +227,7 @@ fn partial(scale: &Value, version: MetaVersion) -> Value {
     json!({"kind": "PartialObjectMetadata", "apiVersion": version.api_version(), "metadata": scale["metadata"]})
 }
 
-fn scale_of(object: &Object) -> Result<Value, Status> {
+pub(crate) fn scale_of(object: &Object) -> Result<Value, Status> {
     let mut metadata = Map::new();
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         if let Some(value) = object.metadata().and_then(|metadata| metadata.get(field)) {

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::scale::OneVersion;
-use crate::admission::{AdmissionRequest, Operation, TOKEN_SECONDS};
+use crate::admission::TOKEN_SECONDS;
 use crate::authenticate::jwt::{self, Audiences, Bound, Claims, ISSUER, Reference};
 use crate::body::Body;
 use crate::call::Call;
@@ -50,23 +50,11 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let body = call.read_body().await?;
     let request = decode::object(call, &body, &Gvk::new(GROUP, "v1", KIND), options.field_validation)?;
     super::check_namespace(call, &request)?;
-    let admission = AdmissionRequest {
-        identity: &call.identity,
-        operation: Operation::Create,
-        row,
-        subresource: "token",
-        namespace: &call.info.namespace,
-        name: &call.info.name,
-        old: None,
-        of_collection: false,
-        dry_run: options.dry_run,
-        warnings: &call.warnings,
-    };
-    call.server.admission().validate(&admission, Some(&request)).await?;
+    let mut request = with_manager(call, request)?;
+    super::admit::posted(call, row, &mut request, options.dry_run).await?;
     let pki =
         call.server.pki().ok_or_else(|| Status::service_unavailable("this server has no key to sign tokens with"))?;
     let issuer = Issuer { key: pki.tokens(), storage: call.server.storage(), env: call.server.env() };
-    let request = with_manager(call, request)?;
     let answer = issuer.create(&call.info.namespace, &call.info.name, request).await?;
     respond::object(StatusCode::CREATED, output.encoding, &answer.into_value())
 }

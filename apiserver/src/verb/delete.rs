@@ -15,7 +15,6 @@ use quorate_raft_store::Consistency;
 use super::get::presenter;
 use super::options::{DeleteOptions, Preconditions};
 use super::write::{Refused, Step, Writer, Written};
-use crate::admission::Operation;
 use crate::body::Body;
 use crate::call::Call;
 use crate::registry::Row;
@@ -119,8 +118,9 @@ impl Writer<'_> {
         also: &(dyn Fn(&mut Object) -> Result<(), Status> + Send + Sync),
     ) -> Result<Step<Deletion>, Refused> {
         self.check_preconditions(options.preconditions.as_ref(), old)?;
-        let request = self.admission(Operation::Delete, self.name, Some(old));
-        self.call.server.admission().validate(&request, None).await?;
+        if let Err(status) = self.admit_delete(options, old).await {
+            return Err(self.refusal(status, stored).await);
+        }
         let plan = self.plan(old, options);
         let stays = matches!(plan, Plan::Mark(_));
         match plan {

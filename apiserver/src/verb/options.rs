@@ -6,6 +6,7 @@ use quorate_api::name::GroupKind;
 use quorate_api::status::Status;
 use quorate_api::validate::{self, PropagationPolicy};
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::call::Call;
 use crate::decode;
@@ -123,6 +124,26 @@ impl DeleteOptions {
         let why = "is not allowed with DELETECOLLECTION, try again after removing the option";
         let error = self.is_unsafe().then(|| FieldError::invalid(&FieldPath::new(UNSAFE), true, why));
         refuse(error.into_iter().collect(), "DeleteOptions")
+    }
+
+    /// What was asked for, without the kind.
+    pub(crate) fn to_json(&self) -> Value {
+        let given = |mut all: Value| {
+            if let Some(fields) = all.as_object_mut() {
+                fields.retain(|_, value| !value.is_null());
+            }
+            all
+        };
+        let preconditions = self.preconditions.as_ref();
+        let preconditions =
+            preconditions.map(|own| given(json!({"uid": own.uid, "resourceVersion": own.resource_version})));
+        given(json!({
+            "gracePeriodSeconds": self.grace_period_seconds,
+            "preconditions": preconditions,
+            "orphanDependents": self.orphan_dependents,
+            "propagationPolicy": self.propagation_policy,
+            "dryRun": self.dry_run.as_ref().filter(|_| self.is_dry_run()),
+        }))
     }
 
     pub(crate) fn is_dry_run(&self) -> bool {

@@ -144,7 +144,7 @@ impl Selection {
     }
 }
 
-struct LabelsOf<'a, B>(&'a Version<B>);
+pub(crate) struct LabelsOf<'a, B>(pub(crate) &'a Version<B>);
 
 impl<B: Deref<Target = [u8]>> Labels for LabelsOf<'_, B> {
     fn label(&self, key: &str) -> Option<&str> {

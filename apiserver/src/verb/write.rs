@@ -3,6 +3,7 @@
 //! defaults → managers → mutating admission → strategy → canonical form → validation → validating admission → guards → one
 //! transaction that compares what the decision was based on. Equal bytes write nothing. A lost race runs again.
 
+mod admit;
 mod commit;
 mod metadata;
 pub(crate) mod owners;
@@ -17,7 +18,7 @@ use quorate_api::time::Time;
 use quorate_api::validate;
 use quorate_raft_store::{Compare, Consistency, MAX_TRANSACTION_BYTES, Op, Revision, Seconds};
 
-use crate::admission::{AdmissionRequest, Operation};
+use crate::admission::Operation;
 use crate::attributes::{Attributes, Decision};
 use crate::call::Call;
 use crate::chain::stages::Stage;
@@ -137,14 +138,14 @@ impl<'a> Writer<'a> {
     pub(crate) async fn create(&self, mut object: Object) -> Result<Stored, Status> {
         let random = &self.call.server.env().random;
         let names_revision = matches!(metadata::named_revision(&object), Ok(1..));
-        let generated = metadata::begin_create(&mut object, self.namespace, self.row, random, self.call.now())?;
+        metadata::begin_create(&mut object, self.namespace, self.row)?;
         let namespaces = self.call.server.namespaces();
         if self.row.namespaced() {
-            let called = object.generate_name().filter(|_| generated).unwrap_or(object.name());
+            let called = object.generate_name().filter(|_| object.name().is_empty()).unwrap_or(object.name());
             namespaces.guard(self.namespace, &self.row.group_resource, called).await?;
         }
         let unallocated = self.row.strategy.allocate.map(|_| object.clone());
-        let mut object = self.admitted_create(object, generated).await?;
+        let (mut object, generated) = self.admitted_create(object).await?;
         if names_revision && !self.dry_run {
             return Err(super::apply::failed("resourceVersion should not be set on objects to be created".to_owned()));
         }
@@ -165,7 +166,7 @@ impl<'a> Writer<'a> {
                 Step::Raced(Race::Namespace) => namespaces.forget(self.namespace).await?,
                 Step::Raced(Race::Guard) => {
                     if let Some(sent) = &unallocated {
-                        object = Box::pin(self.admitted_create(sent.clone(), generated)).await?;
+                        object = Box::pin(self.admitted_create(sent.clone())).await?.0;
                     }
                 }
             }
@@ -187,23 +188,19 @@ impl<'a> Writer<'a> {
         status
     }
 
-    async fn admitted_create(&self, mut object: Object, generated: bool) -> Result<Object, Status> {
+    /// Also tells whether its name was generated.
+    async fn admitted_create(&self, mut object: Object) -> Result<(Object, bool), Status> {
         let strategy = self.row.strategy;
         let labels_from = strategy.labels_from.filter(|_| object.labels().is_empty());
         self.convertible(&object)?;
-        let name = object.name().to_owned();
-        if generated {
-            // Defaults, which the client comes to own, follow only from what it has sent.
-            object.set_name("");
-            (strategy.default)(&mut object);
-            object.set_name(&name);
-        } else {
-            (strategy.default)(&mut object);
-        }
+        (strategy.default)(&mut object);
         (strategy.default_times)(&mut object, Time::from_timestamp(self.call.now()));
         let mut object = self.with_managers(object, None)?;
+        let name = object.name().to_owned();
+        self.mutate(&self.admission(Operation::Create, &name, None), &mut object).await?;
+        let generated = metadata::identify(&mut object, self.row, &self.call.server.env().random, self.call.now());
+        let name = object.name().to_owned();
         let request = self.admission(Operation::Create, &name, None);
-        self.call.server.admission().mutate(&request, &mut object).await?;
         gated::drop_fields(&self.row.resource.storage, &mut object, None);
         if self.row.has_status() && !strategy.keep_status_on_create {
             object.remove("/status");
@@ -229,9 +226,9 @@ impl<'a> Writer<'a> {
         // Upstream defaults them once more as it reads what it stored, so these are not validated.
         inherit_labels(&mut object, labels_from);
         self.warn((strategy.warnings)(&object, None));
-        self.call.server.admission().validate(&request, Some(&object)).await?;
+        self.validate(&request, &object).await?;
         self.call.stages.pass(Stage::Admitted);
-        Ok(object)
+        Ok((object, generated))
     }
 
     async fn try_create(&self, object: &mut Object) -> Result<Step<Stored>, Refused> {
@@ -316,7 +313,10 @@ impl<'a> Writer<'a> {
             metadata::check_uid(&new, &old, &scale)?;
         }
         metadata::begin_update(&mut new, &old, self.row)?;
-        let mut new = self.admitted_update(part, new, &old).await?;
+        let mut new = match self.admitted_update(part, new, &old).await {
+            Ok(new) => new,
+            Err(status) => return Err(self.refusal(status, &stored).await),
+        };
         if metadata::is_done_deleting(&new, self.row.strategy) {
             return self.remove(&stored, &old, Some(&new)).await;
         }
@@ -362,7 +362,7 @@ impl<'a> Writer<'a> {
         (strategy.default_times)(&mut new, Time::from_timestamp(self.call.now()));
         let mut new = self.with_managers(new, Some(old))?;
         let request = self.admission(Operation::Update, self.name, Some(old));
-        self.call.server.admission().mutate(&request, &mut new).await?;
+        self.mutate(&request, &mut new).await?;
         gated::drop_fields(&self.row.resource.storage, &mut new, Some(old));
         match part {
             Part::Main => {
@@ -402,7 +402,7 @@ impl<'a> Writer<'a> {
             Part::Status => (strategy.status_warnings)(&new),
             Part::Main | Part::Through(_) => (strategy.warnings)(&new, Some(old)),
         });
-        self.call.server.admission().validate(&request, Some(&new)).await?;
+        self.validate(&request, &new).await?;
         self.call.stages.pass(Stage::Admitted);
         Ok(new)
     }
@@ -458,26 +458,6 @@ impl<'a> Writer<'a> {
     }
 
     // === shared ===
-
-    pub(crate) fn admission<'b>(
-        &'b self,
-        operation: Operation,
-        name: &'b str,
-        old: Option<&'b Object>,
-    ) -> AdmissionRequest<'b> {
-        AdmissionRequest {
-            identity: &self.call.identity,
-            operation,
-            row: self.row,
-            subresource: self.subresource,
-            namespace: self.namespace,
-            name,
-            old,
-            of_collection: self.call.attributes().verb == "deletecollection",
-            dry_run: self.dry_run,
-            warnings: &self.call.warnings,
-        }
-    }
 
     pub(crate) async fn guards(&self, new: Option<&mut Object>, old: Option<&Object>) -> Result<Guards, Status> {
         let Some(guards) = self.row.strategy.guards else { return Ok(Guards::default()) };

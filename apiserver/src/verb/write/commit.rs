@@ -20,6 +20,8 @@ pub(crate) enum Step<T> {
 pub(crate) enum Refused {
     /// By what this member had read. The newest state may say otherwise, so a judgement on an older one is repeated.
     ByState(Status),
+    /// The same, but there is no newer state.
+    ByNewestState(Status),
     /// By the store, which may have made the change or may make it yet (or has no room or leader for it). Running the
     /// write again would judge it on its own result and apply it twice.
     ByStore(Status),
@@ -34,7 +36,7 @@ impl From<Status> for Refused {
 impl From<Refused> for Status {
     fn from(refused: Refused) -> Self {
         match refused {
-            Refused::ByState(status) | Refused::ByStore(status) => status,
+            Refused::ByState(status) | Refused::ByNewestState(status) | Refused::ByStore(status) => status,
         }
     }
 }

@@ -24,26 +24,26 @@ const GENERATED_PREFIX_BYTES: usize = 58;
 /// … and so many random letters.
 const GENERATED_SUFFIX: usize = 5;
 
+/// Takes from a new object what is the server's to give.
+pub(super) fn begin_create(object: &mut Object, namespace: &str, row: &Row) -> Result<(), Status> {
+    let metadata = object.metadata_mut();
+    for field in
+        ["resourceVersion", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"]
+    {
+        metadata.remove(field);
+    }
+    place(object, namespace, row)
+}
+
 /// Sets what a new object gets from the server. Tells whether its name was generated.
-pub(super) fn begin_create(
-    object: &mut Object,
-    namespace: &str,
-    row: &Row,
-    random: &Random,
-    now: Timestamp,
-) -> Result<bool, Status> {
-    place(object, namespace, row)?;
-    object.set_resource_version(None);
+pub(super) fn identify(object: &mut Object, row: &Row, random: &Random, now: Timestamp) -> bool {
     object.set_uid(Some(&random.uuid().to_string()));
     object.set_creation_timestamp(Some(Time::from_timestamp(now)));
-    object.set_deletion_timestamp(None);
-    object.set_deletion_grace_period_seconds(None);
-    object.metadata_mut().remove("selfLink");
     let generated = object.name().is_empty() && object.generate_name().is_some();
     if generated {
         generate_name(object, row, random);
     }
-    Ok(generated)
+    generated
 }
 
 /// The object lives where the path says.
@@ -85,7 +85,7 @@ pub(super) fn named_revision(object: &Object) -> Result<u64, Status> {
 }
 
 /// Drops owner references that repeat an earlier one exactly, and returns the warning about them.
-pub(super) fn merge_repeated_owners(object: &mut Object, is_patch: bool) -> Option<String> {
+pub(super) fn merge_repeated_owners(object: &mut Object, after_mutation: bool) -> Option<String> {
     let owners = object.get_mut("/metadata/ownerReferences")?.as_array_mut().filter(|owners| owners.len() > 1)?;
     let (mut seen, mut repeated) = (BTreeSet::new(), Vec::new());
     owners.retain(|owner| {
@@ -95,7 +95,7 @@ pub(super) fn merge_repeated_owners(object: &mut Object, is_patch: bool) -> Opti
         }
         is_first
     });
-    let when = if is_patch { " after mutating admission happens" } else { "" };
+    let when = if after_mutation { " after mutating admission happens" } else { "" };
     (!repeated.is_empty()).then(|| {
         format!(
             ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, \

@@ -1,0 +1,32 @@
+//! What neither webhooks nor policies get to see, so that they cannot lock a cluster for good.
+
+use super::AdmissionRequest;
+use super::configured::GROUP;
+use crate::identity::{API_SERVER, Identity, MASTERS};
+use crate::review::Question;
+
+const BREAK_GLASS: &str = "quorate:break-glass";
+
+/// It gives no new power: a master may delete every webhook and policy anyway.
+pub(crate) fn breaks_glass(identity: &Identity) -> bool {
+    identity.in_group(BREAK_GLASS) && identity.in_group(MASTERS)
+}
+
+pub(super) fn is_exempt(request: &AdmissionRequest<'_>) -> bool {
+    // Only a caller within the process can have a fence.
+    let is_start_up = request.call.fence.is_some() && request.identity.user == API_SERVER;
+    is_start_up
+        || request.resource().group == GROUP
+        || Question::of(request.row).is_some()
+        || breaks_glass(request.identity)
+}
+
+/// Broken glass is seen by the caller, in the audit log and in the server's own.
+pub(super) fn announce(request: &AdmissionRequest<'_>) {
+    const TEXT: &str = "break-glass: admission webhooks and policies were not asked";
+    if breaks_glass(request.identity) {
+        request.warnings.add(TEXT);
+        request.call.audit.annotate("admission.quorate.io/break-glass", "true");
+        tracing::warn!(user = request.identity.user, name = request.name, "{TEXT}");
+    }
+}

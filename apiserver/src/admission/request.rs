@@ -1,0 +1,122 @@
+//! What admission is asked about.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_api::name::Gvk;
+use quorate_api::object::Object;
+use quorate_api::resource::{Resource, Verb};
+
+use crate::call::Call;
+use crate::identity::Identity;
+use crate::registry::Row;
+use crate::storage::Stored;
+use crate::verb::options::DeleteOptions;
+use crate::warnings::Warnings;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Create,
+    Update,
+    Delete,
+    /// Exec, attach, port-forward and proxies.
+    Connect,
+}
+
+impl Operation {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Create => "CREATE",
+            Self::Update => "UPDATE",
+            Self::Delete => "DELETE",
+            Self::Connect => "CONNECT",
+        }
+    }
+}
+
+/// One write, as the plugins see it. The object itself is passed beside it, because mutation changes it.
+#[derive(Clone, Copy, Debug)]
+pub struct AdmissionRequest<'a> {
+    pub call: &'a Call,
+    pub identity: &'a Identity,
+    pub operation: Operation,
+    pub row: &'a Row,
+    /// Empty unless the request is for a subresource.
+    pub subresource: &'a str,
+    /// Empty for cluster-scoped resources.
+    pub namespace: &'a str,
+    /// Empty while an object is mutated whose name is to be generated.
+    pub name: &'a str,
+    /// The stored object on update and delete.
+    pub old: Option<&'a Object>,
+    /// Whether this is one of the deletes of a `deletecollection`.
+    pub of_collection: bool,
+    pub(crate) delete_options: Option<&'a DeleteOptions>,
+    pub dry_run: bool,
+    pub warnings: &'a Warnings,
+}
+
+/// What lasts over all phases and attempts of one request.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// How long webhooks have been waited for; none until one is called.
+    pub(super) waited: Mutex<Option<Duration>>,
+    pub(super) namespace: OnceLock<Stored>,
+}
+
+impl Progress {
+    pub(crate) fn has_called_out(&self) -> bool {
+        self.waited.lock().is_some()
+    }
+}
+
+impl<'a> AdmissionRequest<'a> {
+    /// About what the request's path names.
+    pub(crate) fn of_path(call: &'a Call, row: &'a Row, operation: Operation, dry_run: bool) -> Self {
+        Self {
+            call,
+            identity: &call.identity,
+            operation,
+            row,
+            subresource: &call.info.subresource,
+            namespace: &call.info.namespace,
+            name: &call.info.name,
+            old: None,
+            of_collection: call.info.action.verb() == Some(Verb::DeleteCollection),
+            delete_options: None,
+            dry_run,
+            warnings: &call.warnings,
+        }
+    }
+
+    pub fn resource(&self) -> &Resource {
+        &self.row.resource
+    }
+
+    /// Whether this is about `resource` of `group` itself (no subresource).
+    pub fn is(&self, group: &str, resource: &str) -> bool {
+        self.subresource.is_empty() && self.row.is(group, resource)
+    }
+
+    /// Of the object as its client sent it.
+    pub(crate) fn kind(&self) -> Gvk {
+        self.own_kind().cloned().unwrap_or_else(|| self.row.gvk())
+    }
+
+    /// The kind of a subresource that has one of its own, such as `Scale`.
+    pub(super) fn own_kind(&self) -> Option<&'a Gvk> {
+        let kind = &self.row.subresource(self.subresource)?.kind;
+        (!kind.version.is_empty() && *kind != self.row.gvk()).then_some(kind)
+    }
+
+    /// The name as webhooks and policies are told it.
+    pub(super) fn told_name(&self) -> &'a str {
+        if self.of_collection { "" } else { self.name }
+    }
+
+    /// To webhooks and policies a namespace is within itself.
+    pub(super) fn told_namespace(&self) -> &'a str {
+        if self.row.is("", "namespaces") { self.name } else { self.namespace }
+    }
+}

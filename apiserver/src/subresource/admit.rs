@@ -1,0 +1,84 @@
+//! Admission of what is sent to a subresource and never stored.
+
+use std::fmt::Write as _;
+
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use quorate_api::object::Object;
+use quorate_api::status::Status;
+use serde_json::Value;
+
+use crate::admission::{AdmissionRequest, Operation};
+use crate::call::Call;
+use crate::query::Query;
+use crate::registry::Row;
+
+const STREAMS: [&str; 4] = ["stdin", "stdout", "stderr", "tty"];
+
+/// A binding, an eviction, a request for a token.
+pub(super) async fn posted(call: &Call, row: &Row, object: &mut Object, dry_run: bool) -> Result<(), Status> {
+    let name = if call.info.name.is_empty() { object.name() } else { &call.info.name }.to_owned();
+    let request = AdmissionRequest { name: &name, ..AdmissionRequest::of_path(call, row, Operation::Create, dry_run) };
+    object.set_namespace(Some(request.namespace));
+    object.set_gvk(&request.kind());
+    call.server.admission().admit(&request, Some(object)).await.map(drop)
+}
+
+/// Admits the options of a connection, if the request is for one; what mutators make of them becomes the request's.
+pub(super) async fn connection(call: &mut Call, row: &Row) -> Result<(), Status> {
+    if !matches!(call.info.subresource.as_str(), "exec" | "attach" | "portforward" | "proxy") {
+        return Ok(());
+    }
+    let request = AdmissionRequest::of_path(call, row, Operation::Connect, false);
+    let mut options = options(call);
+    options.set_gvk(&request.kind());
+    if !call.server.admission().admit(&request, Some(&mut options)).await? {
+        return Ok(());
+    }
+    if call.info.subresource == "proxy" {
+        let path = options.get("/path").and_then(Value::as_str).unwrap_or_default();
+        path.trim_start_matches('/').clone_into(&mut call.info.rest);
+    } else {
+        call.query = query(&options)?;
+    }
+    Ok(())
+}
+
+fn options(call: &Call) -> Object {
+    let (query, info) = (&call.query, &call.info);
+    let mut fields: Vec<(&str, Value)> = Vec::new();
+    match info.subresource.as_str() {
+        "proxy" => {
+            let slash = if info.path.ends_with('/') { "/" } else { "" };
+            let rest = info.rest.trim_matches('/');
+            fields.push(("path", if rest.is_empty() { slash.into() } else { format!("/{rest}{slash}").into() }));
+        }
+        "portforward" => {
+            let ports = query.all("ports").flat_map(|ports| ports.split(','));
+            let ports: Vec<u16> = ports.filter_map(|port| port.parse().ok()).collect();
+            fields.extend((!ports.is_empty()).then(|| ("ports", ports.into())));
+        }
+        kind => {
+            fields.extend(STREAMS.map(|name| (name, (query.has(name) && query.flag(name)).into())));
+            fields.push(("container", query.get("container").into()));
+            if kind == "exec" {
+                fields.push(("command", query.has("command").then(|| query.all("command").collect::<Value>()).into()));
+            }
+        }
+    }
+    let mut options = Object::default();
+    let given = fields.into_iter().filter(|(_, value)| *value != false && *value != "");
+    options.as_map_mut().extend(given.map(|(name, value)| (name.to_owned(), value)));
+    options
+}
+
+fn query(options: &Object) -> Result<Query, Status> {
+    let mut text = String::new();
+    for name in STREAMS.into_iter().chain(["container", "command", "ports"]) {
+        let Some(given) = options.as_map().get(name).filter(|given| !given.is_null()) else { continue };
+        for value in given.as_array().map_or(std::slice::from_ref(given), Vec::as_slice) {
+            let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            write!(text, "{name}={}&", utf8_percent_encode(&value, NON_ALPHANUMERIC)).map_err(Status::internal)?;
+        }
+    }
+    Ok(Query::parse(text.trim_end_matches('&')))
+}
