@@ -55,5 +55,6 @@ pub mod route;
 pub mod schema;
 pub mod selector;
 pub mod status;
+pub mod structural;
 pub mod time;
 pub mod validate;

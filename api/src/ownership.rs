@@ -13,6 +13,7 @@ mod check;
 mod collect;
 mod compare;
 mod conflict;
+mod custom;
 mod element;
 mod extract;
 mod filter;
@@ -34,7 +35,7 @@ pub use element::{PathElement, Steps};
 pub use extract::extract;
 pub use filter::Filter;
 pub use managers::{BadEntry, Given, MAX_UPDATE_MANAGERS, Managed, Manager, Owned};
-pub use scale::SCALE_VERSION;
+pub use scale::{SCALE_VERSION, usual_replicas};
 pub use set::{BadFields, FieldSet, Path};
 pub use shape::Shape;
 pub use update::update;
@@ -47,7 +48,7 @@ use crate::time::Time;
 pub trait Versions {
     /// What objects of the kind look like in a version; `None` when there is no such version (any more), whose managers
     /// then lose what they had.
-    fn shape(&self, api_version: &str) -> Option<Shape>;
+    fn shape(&self, api_version: &str) -> Option<Shape<'_>>;
     /// `object`, given in the version `from`, in canonical form of the version `to`.
     fn convert(&self, object: &Map<String, Value>, from: &str, to: &str) -> Option<Map<String, Value>>;
 }

@@ -97,10 +97,10 @@ fn has_hollow(value: &Value) -> bool {
     }
 }
 
-struct OneVersion(Shape);
+struct OneVersion(Shape<'static>);
 
 impl Versions for OneVersion {
-    fn shape(&self, _api_version: &str) -> Option<Shape> {
+    fn shape(&self, _api_version: &str) -> Option<Shape<'_>> {
         Some(self.0)
     }
 

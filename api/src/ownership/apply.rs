@@ -43,7 +43,7 @@ pub enum ApplyError {
 }
 
 /// The object of a kind before it has anything, in canonical form.
-pub fn nothing(shape: Shape) -> Map<String, Value> {
+pub fn nothing(shape: Shape<'_>) -> Map<String, Value> {
     let mut value = Value::Object(Map::new());
     if let Shape::Message(of) = shape {
         // An object without fields fits every schema.
@@ -100,7 +100,7 @@ pub fn apply(
 struct Attempt<'a> {
     live: &'a Map<String, Value>,
     config: &'a Value,
-    shape: Shape,
+    shape: Shape<'a>,
     write: &'a Write<'a>,
     versions: &'a dyn Versions,
 }

@@ -5,11 +5,11 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-use super::shape::{Leaf, element_of};
+use super::shape::{Items, Leaf, element_of};
 use super::{PathElement, Shape, Steps};
 use crate::codec::{MAX_DEPTH, MAX_FINDING_BYTES, MAX_STRICT_FINDINGS};
 use crate::quote::clip;
-use crate::schema::{self, Field};
+use crate::schema;
 
 /// What does not fit in a configuration: of each map only what was met before a field that the schema lacks, and of all no
 /// more than [`MAX_STRICT_FINDINGS`].
@@ -29,7 +29,7 @@ impl fmt::Display for Fault {
 }
 
 /// An applied configuration has no field that the schema lacks, and no element of a list twice.
-pub(super) fn check(config: &Value, shape: Shape) -> Result<(), Fault> {
+pub(super) fn check(config: &Value, shape: Shape<'_>) -> Result<(), Fault> {
     let mut checker = Checker::default();
     checker.value(config, shape, MAX_DEPTH);
     if checker.found.0.is_empty() { Ok(()) } else { Err(checker.found) }
@@ -49,16 +49,16 @@ impl Checker {
         }
     }
 
-    fn value(&mut self, value: &Value, shape: Shape, depth: usize) {
+    fn value(&mut self, value: &Value, shape: Shape<'_>, depth: usize) {
         let Some(depth) = depth.checked_sub(1) else { return self.fault("nested too deeply") };
         match shape {
             Shape::Leaf(leaf) => self.leaf(value, leaf, depth),
-            Shape::List(field) => match value {
+            Shape::List(list) => match value {
                 Value::Null => {}
-                Value::Array(items) => self.list(items, field, true, depth),
+                Value::Array(items) => self.list(items, list, true, depth),
                 other => self.fault(format_args!("expected list, got {}", shown(other))),
             },
-            Shape::Message(_) | Shape::Map(_) => match value {
+            Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) => match value {
                 Value::Null => {}
                 Value::Object(map) => self.map(map, shape, depth),
                 other => self.fault(format_args!("expected map, got {}", shown(other))),
@@ -68,7 +68,7 @@ impl Checker {
     }
 
     /// Ends at the first field that the schema lacks, as upstream does.
-    fn map(&mut self, map: &Map<String, Value>, shape: Shape, depth: usize) {
+    fn map(&mut self, map: &Map<String, Value>, shape: Shape<'_>, depth: usize) {
         for (name, value) in map {
             let child = shape.child(name);
             self.path.push(PathElement::field(name));
@@ -83,11 +83,11 @@ impl Checker {
         }
     }
 
-    fn list(&mut self, items: &[Value], field: &'static Field, told_apart: bool, depth: usize) {
+    fn list(&mut self, items: &[Value], list: Items<'_>, told_apart: bool, depth: usize) {
         let mut seen: BTreeSet<PathElement> = BTreeSet::new();
         for (at, item) in items.iter().enumerate() {
             let element = if told_apart {
-                match element_of(field, item) {
+                match element_of(list, item) {
                     Ok(element) => element,
                     Err(why) => return self.fault(format_args!("element {at}: {why}")),
                 }
@@ -99,12 +99,12 @@ impl Checker {
             }
             self.path.push(element.clone());
             seen.insert(element);
-            self.value(item, Shape::of_element(field), depth);
+            self.value(item, list.shape(), depth);
             self.path.pop();
         }
     }
 
-    fn leaf(&mut self, value: &Value, leaf: Leaf, depth: usize) {
+    fn leaf(&mut self, value: &Value, leaf: Leaf<'_>, depth: usize) {
         match (leaf, value) {
             (_, Value::Null)
             | (Leaf::Anything, _)
@@ -118,10 +118,15 @@ impl Checker {
             }
             (Leaf::Bool, other) => self.fault(format_args!("expected boolean, got {}", shown(other))),
             (Leaf::Scalar, other) => self.fault(format_args!("expected any scalar, got {}", shown(other))),
+            (Leaf::Custom(node), Value::Array(items)) if node.is_list() => {
+                self.list(items, Items::Custom(node), false, depth);
+            }
+            (Leaf::Custom(node), other) if node.is_list() => self.value(other, Shape::List(Items::Custom(node)), depth),
+            (Leaf::Custom(node), other) => self.value(other, Shape::Custom(node), depth + 1),
             (Leaf::Struct(of), Value::Object(map)) => self.map(map, Shape::Message(of), depth),
             (Leaf::Struct(_), other) => self.fault(format_args!("expected map, got {}", shown(other))),
             (Leaf::Many(field), Value::Array(items)) if field.shape == schema::Shape::List => {
-                self.list(items, field, false, depth);
+                self.list(items, Items::Field(field), false, depth);
             }
             (Leaf::Many(field), Value::Object(map)) if field.shape == schema::Shape::Map => {
                 self.map(map, Shape::Map(field), depth);

@@ -8,28 +8,28 @@ use super::shape::element_of;
 use super::{FieldSet, PathElement, Shape};
 
 /// Every leaf of the value; entries of maps and elements of lists beside what is below them.
-pub(super) fn paths_of(value: &Value, shape: Shape) -> FieldSet {
+pub(super) fn paths_of(value: &Value, shape: Shape<'_>) -> FieldSet {
     collect(value, shape).1
 }
 
 /// Whether the value is a leaf itself, and the paths below it.
-fn collect(value: &Value, shape: Shape) -> (bool, FieldSet) {
+fn collect(value: &Value, shape: Shape<'_>) -> (bool, FieldSet) {
     let mut set = FieldSet::default();
     match (shape, value) {
         (Shape::Leaf(_), _) => return (true, set),
-        (Shape::List(field), Value::Array(items)) => {
+        (Shape::List(list), Value::Array(items)) => {
             let mut found: BTreeMap<PathElement, Option<&Value>> = BTreeMap::new();
             for item in items {
-                let Ok(element) = element_of(field, item) else { continue };
+                let Ok(element) = element_of(list, item) else { continue };
                 // Elements that cannot be told apart are owned as one.
                 found.entry(element).and_modify(|item| *item = None).or_insert(Some(item));
             }
             for (element, item) in found {
-                let below = item.map(|item| collect(item, Shape::of_element(field)).1);
+                let below = item.map(|item| collect(item, list.shape()).1);
                 set.add(element, true, below.unwrap_or_default());
             }
         }
-        (Shape::Message(_) | Shape::Map(_) | Shape::Deduced, Value::Object(map)) => {
+        (Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) | Shape::Deduced, Value::Object(map)) => {
             for (name, item) in map {
                 let (leaf, below) = match shape.child(name) {
                     Some(child) => collect(item, child),
@@ -40,7 +40,7 @@ fn collect(value: &Value, shape: Shape) -> (bool, FieldSet) {
             }
         }
         (Shape::Deduced, _) => return (true, set),
-        (Shape::Message(_) | Shape::Map(_) | Shape::List(_), _) => {}
+        (Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) | Shape::List(_), _) => {}
     }
     (false, set)
 }

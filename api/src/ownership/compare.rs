@@ -6,9 +6,8 @@ use std::sync::LazyLock;
 use serde_json::{Map, Value};
 
 use super::element::same;
-use super::shape::element_of;
+use super::shape::{Items, element_of};
 use super::{FieldSet, Filter, Path, PathElement, Shape};
-use crate::schema::Field;
 
 /// Where an object keeps its managers.
 static MANAGERS: LazyLock<Path> =
@@ -33,7 +32,7 @@ enum Fate {
 
 impl Difference {
     /// Two objects. The managers in their metadata do not count.
-    pub(super) fn between(old: &Map<String, Value>, new: &Map<String, Value>, shape: Shape) -> Self {
+    pub(super) fn between(old: &Map<String, Value>, new: &Map<String, Value>, shape: Shape<'_>) -> Self {
         let mut found = maps(Some(old), Some(new), shape).unwrap_or_default();
         for set in [&mut found.removed, &mut found.modified, &mut found.added] {
             if set.has(&MANAGERS) {
@@ -71,11 +70,11 @@ impl Difference {
     }
 }
 
-fn walk(old: Option<&Value>, new: Option<&Value>, shape: Shape) -> (Fate, Difference) {
+fn walk(old: Option<&Value>, new: Option<&Value>, shape: Shape<'_>) -> (Fate, Difference) {
     let parts = match shape {
         Shape::Leaf(_) => return (leaf(old, new), Difference::default()),
-        Shape::List(field) => lists(old, new, field),
-        Shape::Message(_) | Shape::Map(_) => maps(entries(old), entries(new), shape),
+        Shape::List(list) => lists(old, new, list),
+        Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) => maps(entries(old), entries(new), shape),
         Shape::Deduced => {
             // Null takes the form of whatever it is compared with.
             let is_map = |value: Option<&Value>| value.is_none_or(|value| value.is_object() || value.is_null());
@@ -108,7 +107,7 @@ fn entries(value: Option<&Value>) -> Option<&Map<String, Value>> {
 }
 
 /// `None` when both are empty.
-fn maps(old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>, shape: Shape) -> Option<Difference> {
+fn maps(old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>, shape: Shape<'_>) -> Option<Difference> {
     if old.is_none() && new.is_none() {
         return None;
     }
@@ -138,10 +137,10 @@ fn maps(old: Option<&Map<String, Value>>, new: Option<&Map<String, Value>>, shap
 type Groups<'a> = BTreeMap<PathElement, Vec<&'a Value>>;
 
 /// The elements of a list that cannot be told apart stand together.
-fn grouped<'a>(value: Option<&'a Value>, field: &'static Field) -> Groups<'a> {
+fn grouped<'a>(value: Option<&'a Value>, list: Items<'_>) -> Groups<'a> {
     let mut groups = Groups::new();
     for item in value.and_then(Value::as_array).into_iter().flatten() {
-        if let Ok(element) = element_of(field, item) {
+        if let Ok(element) = element_of(list, item) {
             groups.entry(element).or_default().push(item);
         }
     }
@@ -149,27 +148,27 @@ fn grouped<'a>(value: Option<&'a Value>, field: &'static Field) -> Groups<'a> {
 }
 
 /// `None` when both are empty.
-fn lists(old: Option<&Value>, new: Option<&Value>, field: &'static Field) -> Option<Difference> {
+fn lists(old: Option<&Value>, new: Option<&Value>, list: Items<'_>) -> Option<Difference> {
     let is_empty = |value: Option<&Value>| value.and_then(Value::as_array).is_none_or(Vec::is_empty);
     if is_empty(old) && is_empty(new) {
         return None;
     }
     let mut found = Difference::default();
-    let (old, new) = (grouped(old, field), grouped(new, field));
+    let (old, new) = (grouped(old, list), grouped(new, list));
     for (element, items) in &old {
         let counterpart = new.get(element).map_or(&[][..], Vec::as_slice);
-        elements(&mut found, element, items, counterpart, field);
+        elements(&mut found, element, items, counterpart, list);
     }
     let mut come = Difference::default();
     for (element, items) in new.iter().filter(|(element, _)| !old.contains_key(*element)) {
-        elements(&mut come, element, &[], items, field);
+        elements(&mut come, element, &[], items, list);
     }
     found.absorb(come);
     Some(found)
 }
 
-fn elements(found: &mut Difference, element: &PathElement, old: &[&Value], new: &[&Value], field: &'static Field) {
-    let shape = Shape::of_element(field);
+fn elements(found: &mut Difference, element: &PathElement, old: &[&Value], new: &[&Value], list: Items<'_>) {
+    let shape = list.shape();
     let mut put = |fate, below| found.put(element.clone(), fate, below);
     match (old, new) {
         ([] | [_], [] | [_]) => {

@@ -6,19 +6,21 @@ use super::shape::element_of;
 use super::{FieldSet, PathElement, Shape};
 
 /// The parts of `value` that are in `owned`, with what leads to them; `None` if that is nothing.
-pub fn extract(value: &Value, owned: &FieldSet, shape: Shape) -> Option<Value> {
+pub fn extract(value: &Value, owned: &FieldSet, shape: Shape<'_>) -> Option<Value> {
     match (shape, value) {
-        (Shape::List(field), Value::Array(items)) if !items.is_empty() => {
+        (Shape::List(list), Value::Array(items)) if !items.is_empty() => {
             let kept: Vec<Value> = items
                 .iter()
                 .filter_map(|item| {
-                    let element = element_of(field, item).ok()?;
-                    part(item, owned, &element, Shape::of_element(field))
+                    let element = element_of(list, item).ok()?;
+                    part(item, owned, &element, list.shape())
                 })
                 .collect();
             (!kept.is_empty()).then_some(Value::Array(kept))
         }
-        (Shape::Message(_) | Shape::Map(_) | Shape::Deduced, Value::Object(map)) if !map.is_empty() => {
+        (Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) | Shape::Deduced, Value::Object(map))
+            if !map.is_empty() =>
+        {
             let kept: Map<String, Value> = map
                 .iter()
                 .filter_map(|(name, item)| {
@@ -33,7 +35,7 @@ pub fn extract(value: &Value, owned: &FieldSet, shape: Shape) -> Option<Value> {
 }
 
 /// A part that has owned parts of its own is no more than these.
-fn part(item: &Value, owned: &FieldSet, element: &PathElement, shape: Shape) -> Option<Value> {
+fn part(item: &Value, owned: &FieldSet, element: &PathElement, shape: Shape<'_>) -> Option<Value> {
     match owned.below(element) {
         Some(below) => extract(item, below, shape),
         None if owned.has_member(element) => Some(item.clone()),

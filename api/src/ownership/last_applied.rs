@@ -20,7 +20,7 @@ fn annotation(object: &Map<String, Value>) -> Option<&str> {
 
 /// The fields of the configuration that was applied last, as far as the live object still has them so. `None` without
 /// such a configuration in this version.
-pub(super) fn allowed(live: &Map<String, Value>, shape: Shape, api_version: &str) -> Option<FieldSet> {
+pub(super) fn allowed(live: &Map<String, Value>, shape: Shape<'_>, api_version: &str) -> Option<FieldSet> {
     let last: Value = serde_json::from_str(annotation(live)?).ok()?;
     if last.get("apiVersion").and_then(Value::as_str) != Some(api_version) {
         return None;

@@ -4,23 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::shape::element_of;
+use super::shape::{Items, element_of};
 use super::{PathElement, Shape};
-use crate::schema::Field;
 
 /// `live` with what `config` says laid over it: leaves are replaced, all else merges part by part. What both lists have
 /// stands in the order of `config`.
-pub(super) fn merge(live: &Value, config: &Value, shape: Shape) -> Value {
+pub(super) fn merge(live: &Value, config: &Value, shape: Shape<'_>) -> Value {
     match shape {
         Shape::Leaf(_) => config.clone(),
-        Shape::List(field) => match (live, config) {
+        Shape::List(list) => match (live, config) {
             (Value::Array(live), Value::Array(config)) if !live.is_empty() => {
-                Value::Array(merge_lists(live, config, field))
+                Value::Array(merge_lists(live, config, list))
             }
             (Value::Array(live), Value::Null) if !live.is_empty() => Value::Array(live.clone()),
             _ => config.clone(),
         },
-        Shape::Message(_) | Shape::Map(_) => match (live, config) {
+        Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) => match (live, config) {
             (Value::Object(live), Value::Object(config)) => Value::Object(merge_maps(live, config, shape)),
             (Value::Object(live), Value::Null) if !live.is_empty() => Value::Object(live.clone()),
             _ => config.clone(),
@@ -32,7 +31,11 @@ pub(super) fn merge(live: &Value, config: &Value, shape: Shape) -> Value {
     }
 }
 
-pub(super) fn merge_maps(live: &Map<String, Value>, config: &Map<String, Value>, shape: Shape) -> Map<String, Value> {
+pub(super) fn merge_maps(
+    live: &Map<String, Value>,
+    config: &Map<String, Value>,
+    shape: Shape<'_>,
+) -> Map<String, Value> {
     let untouched = live.iter().filter(|(name, _)| !config.contains_key(*name));
     let mut merged: Map<String, Value> = untouched.map(|(name, value)| (name.clone(), value.clone())).collect();
     for (name, value) in config {
@@ -53,8 +56,8 @@ struct Indexed<'a> {
 }
 
 impl<'a> Indexed<'a> {
-    fn new(items: &'a [Value], field: &'static Field) -> Self {
-        let items: Vec<_> = items.iter().filter_map(|item| Some((element_of(field, item).ok()?, item))).collect();
+    fn new(items: &'a [Value], list: Items<'_>) -> Self {
+        let items: Vec<_> = items.iter().filter_map(|item| Some((element_of(list, item).ok()?, item))).collect();
         let mut by_element = BTreeMap::new();
         for (element, item) in &items {
             by_element.entry(element.clone()).and_modify(|item| *item = None).or_insert(Some(*item));
@@ -73,8 +76,8 @@ impl<'a> Indexed<'a> {
 }
 
 /// Elements that only the live list has keep their place between those that both have; these stand as in `config`.
-fn merge_lists(live: &[Value], config: &[Value], field: &'static Field) -> Vec<Value> {
-    let (live, config) = (Indexed::new(live, field), Indexed::new(config, field));
+fn merge_lists(live: &[Value], config: &[Value], list: Items<'_>) -> Vec<Value> {
+    let (live, config) = (Indexed::new(live, list), Indexed::new(config, list));
     let shared: Vec<&PathElement> =
         config.items.iter().map(|(element, _)| element).filter(|element| live.has(element)).collect();
     let mut shared = shared.into_iter();
@@ -87,7 +90,7 @@ fn merge_lists(live: &[Value], config: &[Value], field: &'static Field) -> Vec<V
         let right = config.items.get(from_config);
         if let (Some((element, _)), Some((other, value))) = (left, right) {
             if element == other {
-                out.push(merged_element(live.only(other), value, field));
+                out.push(merged_element(live.only(other), value, list));
                 taken.insert(other);
                 from_live += 1;
                 from_config += 1;
@@ -111,7 +114,7 @@ fn merge_lists(live: &[Value], config: &[Value], field: &'static Field) -> Vec<V
             }
         }
         if let Some((element, value)) = right {
-            out.push(merged_element(live.only(element), value, field));
+            out.push(merged_element(live.only(element), value, list));
             taken.insert(element);
             from_config += 1;
             if next_shared == Some(element) {
@@ -122,6 +125,6 @@ fn merge_lists(live: &[Value], config: &[Value], field: &'static Field) -> Vec<V
     out
 }
 
-fn merged_element(live: Option<&Value>, config: &Value, field: &'static Field) -> Value {
-    live.map_or_else(|| config.clone(), |live| merge(live, config, Shape::of_element(field)))
+fn merged_element(live: Option<&Value>, config: &Value, list: Items<'_>) -> Value {
+    live.map_or_else(|| config.clone(), |live| merge(live, config, list.shape()))
 }

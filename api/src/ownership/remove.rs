@@ -6,23 +6,23 @@ use super::shape::{Leaf, element_of};
 use super::{FieldSet, PathElement, Shape};
 
 /// `value` without the paths of `removed`. Parts of a leaf cannot go; what loses all its parts becomes null.
-pub(super) fn remove(value: &Value, removed: &FieldSet, shape: Shape) -> Value {
+pub(super) fn remove(value: &Value, removed: &FieldSet, shape: Shape<'_>) -> Value {
     match (shape, value) {
-        (Shape::List(field), Value::Array(items)) => {
+        (Shape::List(list), Value::Array(items)) => {
             let mut kept = Vec::with_capacity(items.len());
             for item in items {
-                let Ok(element) = element_of(field, item) else { continue };
+                let Ok(element) = element_of(list, item) else { continue };
                 if removed.has_member(&element) {
                     continue;
                 }
                 kept.push(match removed.below(&element) {
-                    Some(below) => remove(item, below, Shape::of_element(field)),
+                    Some(below) => remove(item, below, list.shape()),
                     None => item.clone(),
                 });
             }
             if kept.is_empty() { Value::Null } else { Value::Array(kept) }
         }
-        (Shape::Message(_) | Shape::Map(_) | Shape::Deduced, Value::Object(map)) => {
+        (Shape::Message(_) | Shape::Map(_) | Shape::Custom(_) | Shape::Deduced, Value::Object(map)) => {
             let mut kept = Map::new();
             for (name, item) in map {
                 let element = PathElement::field(name);
@@ -45,11 +45,11 @@ pub(super) fn remove(value: &Value, removed: &FieldSet, shape: Shape) -> Value {
 
 /// The set with each field that has something below it, where the schema names that field. So a field goes with the
 /// last of its parts.
-pub(super) fn with_named_fields(set: &FieldSet, shape: Option<Shape>) -> FieldSet {
+pub(super) fn with_named_fields(set: &FieldSet, shape: Option<Shape<'_>>) -> FieldSet {
     set.map_nodes(&|element, member, below| {
         let (named, child) = match (element, shape) {
             (PathElement::Field(name), Some(shape)) => (shape.names(name), shape.child(name)),
-            (PathElement::Key(_), Some(Shape::List(field))) => (false, Some(Shape::of_element(field))),
+            (PathElement::Key(_), Some(Shape::List(list))) => (false, Some(list.shape())),
             _ => (false, None),
         };
         let named = named && !below.is_empty();
@@ -59,15 +59,17 @@ pub(super) fn with_named_fields(set: &FieldSet, shape: Option<Shape>) -> FieldSe
 
 /// The set with whatever lies within a part that is owned as a whole replaced by that part: what a writer, or a version
 /// with another schema, had told apart.
-pub(super) fn reconciled(set: &FieldSet, shape: Shape) -> FieldSet {
+pub(super) fn reconciled(set: &FieldSet, shape: Shape<'_>) -> FieldSet {
     set.map_nodes(&|element, member, below| {
         let child = match (element, shape) {
             (PathElement::Field(name), _) => shape.child(name),
-            (PathElement::Key(_) | PathElement::Value(_), Shape::List(field)) => Some(Shape::of_element(field)),
+            (PathElement::Key(_) | PathElement::Value(_), Shape::List(list)) => Some(list.shape()),
             _ => None,
         };
         match child {
-            Some(Shape::Leaf(Leaf::Many(_) | Leaf::Struct(_))) if !below.is_empty() => (true, FieldSet::default()),
+            Some(Shape::Leaf(Leaf::Many(_) | Leaf::Struct(_) | Leaf::Custom(_))) if !below.is_empty() => {
+                (true, FieldSet::default())
+            }
             Some(child) => (member, reconciled(below, child)),
             None => (member, below.clone()),
         }

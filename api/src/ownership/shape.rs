@@ -3,26 +3,29 @@
 use serde_json::Value;
 
 use super::PathElement;
+use super::custom::Node;
 use crate::schema::{self, Field, FieldType, ListKind, Presence, Type};
 
 /// How a value is told apart into parts.
 #[derive(Clone, Copy, Debug)]
-pub enum Shape {
+pub enum Shape<'a> {
     /// A struct whose fields are owned one by one.
     Message(&'static Type),
     /// A map whose entries are owned one by one.
     Map(&'static Field),
     /// A list whose elements are owned one by one.
-    List(&'static Field),
+    List(Items<'a>),
+    /// An object in a custom resource whose fields are owned one by one.
+    Custom(Node<'a>),
     /// Owned as a whole.
-    Leaf(Leaf),
+    Leaf(Leaf<'a>),
     /// Without a schema: objects are owned by their fields, all else as a whole.
     Deduced,
 }
 
 /// What stands in a [`Shape::Leaf`]; only the check of an applied configuration asks.
 #[derive(Clone, Copy, Debug)]
-pub enum Leaf {
+pub enum Leaf<'a> {
     Text,
     Number,
     Bool,
@@ -31,10 +34,29 @@ pub enum Leaf {
     /// A list or map of this field's elements.
     Many(&'static Field),
     Struct(&'static Type),
+    /// A list or object in a custom resource.
+    Custom(Node<'a>),
     Anything,
 }
 
-impl Shape {
+/// What describes a list.
+#[derive(Clone, Copy, Debug)]
+pub enum Items<'a> {
+    Field(&'static Field),
+    Custom(Node<'a>),
+}
+
+impl<'a> Items<'a> {
+    /// What each element is.
+    pub(super) fn shape(self) -> Shape<'a> {
+        match self {
+            Self::Field(field) => Shape::of_element(field),
+            Self::Custom(node) => node.element(),
+        }
+    }
+}
+
+impl Shape<'_> {
     /// A built-in kind's; anything else is deduced.
     pub fn of_kind(api_version: &str, kind: &str) -> Self {
         schema::for_version_kind(api_version, kind).map_or(Self::Deduced, Self::Message)
@@ -53,7 +75,7 @@ impl Shape {
             schema::Shape::One => Self::of_element(field),
             schema::Shape::Map if field.list == ListKind::Atomic => Self::Leaf(Leaf::Many(field)),
             schema::Shape::Map => Self::Map(field),
-            schema::Shape::List if is_associative(field) => Self::List(field),
+            schema::Shape::List if is_associative(field) => Self::List(Items::Field(field)),
             schema::Shape::List => Self::Leaf(Leaf::Many(field)),
         }
     }
@@ -86,6 +108,7 @@ impl Shape {
                 None => None,
             },
             Self::Map(field) => Some(Self::of_element(field)),
+            Self::Custom(node) => node.child(name),
             Self::Deduced => Some(Self::Deduced),
             Self::List(_) | Self::Leaf(_) => None,
         }
@@ -104,6 +127,7 @@ impl Shape {
     pub(super) fn names(self, name: &str) -> bool {
         match self {
             Self::Message(of) => of.field(name).is_some() || is_type_field(of, name),
+            Self::Custom(node) => node.names(name),
             Self::Map(_) | Self::List(_) | Self::Leaf(_) | Self::Deduced => false,
         }
     }
@@ -133,8 +157,18 @@ fn keys(field: &Field) -> &[&'static str] {
 }
 
 /// How an element of an associative list is told apart from the others.
-pub(super) fn element_of(field: &'static Field, item: &Value) -> Result<PathElement, String> {
-    let keys = keys(field);
+pub(super) fn element_of(list: Items<'_>, item: &Value) -> Result<PathElement, String> {
+    match list {
+        Items::Field(field) => by_keys(keys(field), item, &|key| default_of(field, key)),
+        Items::Custom(node) => by_keys(node.keys(), item, &|key| node.default_of(key)),
+    }
+}
+
+fn by_keys(
+    keys: &[impl AsRef<str>],
+    item: &Value,
+    default: &dyn Fn(&str) -> Option<Value>,
+) -> Result<PathElement, String> {
     if keys.is_empty() {
         return match item {
             Value::Object(_) => Err("associative list without keys has an element that's a map type".to_owned()),
@@ -153,12 +187,12 @@ pub(super) fn element_of(field: &'static Field, item: &Value) -> Result<PathElem
     let mut found: Vec<(String, Value)> = keys
         .iter()
         .filter_map(|key| {
-            let value = map.get(*key).cloned().or_else(|| default_of(field, key))?;
-            Some(((*key).to_owned(), value))
+            let value = map.get(key.as_ref()).cloned().or_else(|| default(key.as_ref()))?;
+            Some((key.as_ref().to_owned(), value))
         })
         .collect();
     if found.is_empty() {
-        let names: Vec<String> = keys.iter().map(|key| crate::quote::quote(key)).collect();
+        let names: Vec<String> = keys.iter().map(|key| crate::quote::quote(key.as_ref())).collect();
         return Err(format!(
             "associative list with keys has an element that omits all key fields [{}] (and doesn't have default values \
              for any key fields)",

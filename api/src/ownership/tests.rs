@@ -31,7 +31,7 @@ struct Kind {
 }
 
 impl Versions for Kind {
-    fn shape(&self, api_version: &str) -> Option<Shape> {
+    fn shape(&self, api_version: &str) -> Option<Shape<'_>> {
         self.versions.contains(&api_version).then(|| Shape::of_kind(self.versions[0], self.kind))
     }
 

@@ -95,7 +95,7 @@ async fn patch(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response
 fn updated(call: &Call, row: &Row, old: &Object, scale: &Object) -> Result<Object, Status> {
     let managed = Managed::read(managers_of(old)).unwrap_or_default();
     let (live, new) = (fields(scale_of(old)?), fields(canonical(scale)?));
-    let before = managed.to_scale().write();
+    let before = managed.to_scale(&ownership::usual_replicas).write();
     let manager = call.manager();
     let write = write_to_scale(call, &manager);
     let change = |managed: &dyn Fn() -> Managed| {
@@ -104,7 +104,7 @@ fn updated(call: &Call, row: &Row, old: &Object, scale: &Object) -> Result<Objec
     let after = owners::after(&Given::Nothing, before.as_ref(), false, change);
     let mut new = scaled(old, scale)?;
     let after = Managed::read(after.as_ref()).unwrap_or_default();
-    set_managers(&mut new, &managed.after_scale(after, &row.api_version));
+    set_managers(&mut new, &managed.after_scale(after, &row.api_version, &ownership::usual_replicas));
     Ok(new)
 }
 
@@ -113,14 +113,14 @@ fn applied(call: &Call, row: &Row, old: &Object, wanted: &Configuration) -> Resu
     let managed = Managed::read(managers_of(old)).unwrap_or_default();
     let live = fields(scale_of(old)?);
     let write = write_to_scale(call, call.query.get("fieldManager"));
-    let before = managed.to_scale().write();
+    let before = managed.to_scale(&ownership::usual_replicas).write();
     let applied = wanted.merge(live.clone(), before.as_ref(), &write, &OneVersion(SCALE_VERSION, "Scale"))?;
     let scale = wanted.typed(applied.object.unwrap_or(live))?;
     wanted.tell_repeated(call)?;
     let mut scale = Object::from_value(scale).map_err(|error| Status::bad_request(error.to_string()))?;
     check_path(call, row, &mut scale)?;
     let mut new = scaled(old, &scale)?;
-    set_managers(&mut new, &managed.after_scale(applied.managed, &row.api_version));
+    set_managers(&mut new, &managed.after_scale(applied.managed, &row.api_version, &ownership::usual_replicas));
     Ok(new)
 }
 
@@ -154,7 +154,7 @@ fn fields(value: Value) -> Map<String, Value> {
 pub(super) struct OneVersion(pub(super) &'static str, pub(super) &'static str);
 
 impl Versions for OneVersion {
-    fn shape(&self, api_version: &str) -> Option<Shape> {
+    fn shape(&self, api_version: &str) -> Option<Shape<'_>> {
         (api_version == self.0).then(|| Shape::of_kind(self.0, self.1))
     }
 

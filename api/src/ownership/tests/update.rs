@@ -2,6 +2,7 @@ use serde_json::json;
 
 use super::super::{BadEntry, Given, MAX_UPDATE_MANAGERS, Managed, nothing};
 use super::{Story, fields};
+use crate::ownership::usual_replicas;
 
 #[test]
 fn the_writer_owns_what_it_changed_and_nobody_what_is_gone() {
@@ -114,14 +115,14 @@ fn who_scales_owns_the_replicas() {
     let read = |entries: serde_json::Value| Managed::read(Some(&entries)).unwrap();
     let parent =
         read(json!([entry("a", "", "Apply", "apps/v1", &both), entry("u", "", "Update", "apps/v1", &selector)]));
-    let scale = parent.to_scale();
+    let scale = parent.to_scale(&usual_replicas);
     assert_eq!(scale, read(json!([entry("a", "", "Apply", "autoscaling/v1", &replicas)])));
-    assert_eq!(parent.clone().after_scale(scale, "apps/v1"), parent);
+    assert_eq!(parent.clone().after_scale(scale, "apps/v1", &usual_replicas), parent);
     let stolen = read(json!([entry("kubectl", "scale", "Update", "autoscaling/v1", &replicas)]));
     let expected = read(json!([
         entry("a", "", "Apply", "apps/v1", &selector),
         entry("kubectl", "scale", "Update", "apps/v1", &replicas),
         entry("u", "", "Update", "apps/v1", &selector),
     ]));
-    assert_eq!(parent.after_scale(stolen, "apps/v1").write(), expected.write());
+    assert_eq!(parent.after_scale(stolen, "apps/v1", &usual_replicas).write(), expected.write());
 }

@@ -183,7 +183,7 @@ fn canonical(row: &Row, object: Map<String, Value>) -> Map<String, Value> {
 }
 
 impl Versions for Served<'_> {
-    fn shape(&self, api_version: &str) -> Option<Shape> {
+    fn shape(&self, api_version: &str) -> Option<Shape<'_>> {
         let row = self.row_of(api_version)?;
         let schema = schema::for_gvk(&row.gvk()).or_else(|| schema::for_gvk(&row.resource.storage));
         Some(schema.map_or(Shape::Deduced, Shape::Message))
