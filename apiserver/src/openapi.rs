@@ -4,6 +4,7 @@
 //! Flow: registry rows → `routes` (what can be asked where) → `paths` and `schemas` in a [`Dialect`] → `gnostic`.
 
 mod descriptions;
+mod foreign;
 mod gnostic;
 mod parameters;
 mod paths;
@@ -30,6 +31,7 @@ use crate::discovery::hash;
 use crate::negotiate::{JSON, accept};
 use crate::registry::{Registry, Row};
 use crate::respond;
+pub(crate) use foreign::Foreign;
 
 const V2_PATH: &str = "/openapi/v2";
 const V3_ROOT: &str = "/openapi/v3";
@@ -98,7 +100,9 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         let refusal = Response::builder().status(StatusCode::NOT_ACCEPTABLE).header(VARY, "Accept");
         return refusal.body(Body::empty()).map_err(Status::internal);
     };
-    let current = fingerprint(commit, path, sections.values().flatten());
+    let foreign: Vec<Foreign> = Vec::new();
+    let own = fingerprint(commit, path, sections.values().flatten());
+    let current = foreign.iter().fold(own, |sum, other| hash((sum + &other.tag).as_bytes()));
     let asked = if dialect == Dialect::V3 { call.query.get("hash") } else { "" };
     if !asked.is_empty() && asked != current {
         let mut moved = respond::bytes(StatusCode::MOVED_PERMANENTLY, media_type, "");
@@ -106,7 +110,10 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         return respond::tagged(&http::HeaderMap::new(), &current, moved);
     }
     let make = move || {
-        let document = document(dialect, &sections);
+        let mut document = document(dialect, &sections);
+        for other in &foreign {
+            other.merge_into(&mut document);
+        }
         if media_type == JSON { document.to_string().into_bytes() } else { gnostic::encode(dialect, &document) }
     };
     let body = call.server.openapi().get(&current, media_type, make).await;

@@ -98,7 +98,9 @@ impl Criteria {
             let itself = object.filter(|_| request.subresource.is_empty()).or(request.old);
             return Ok(itself.is_some_and(|namespace| selector.matches(&namespace.labels())));
         }
-        Ok(selector.is_everything() || request.namespace.is_empty() || selector.matches(&LabelsOf(namespace(request).await?)))
+        Ok(selector.is_everything()
+            || request.namespace.is_empty()
+            || selector.matches(&LabelsOf(namespace(request).await?)))
     }
 }
 

@@ -6,12 +6,13 @@ use quorate_api::codec::yaml;
 use serde_json::Value;
 
 use super::Dialect;
-use Form::{Choice, Each, Message, Named, Scalar, Within, Yaml};
+use Form::{Choice, Each, Integer, Message, Named, Scalar, Within, Yaml};
 
 /// How a JSON value becomes a field.
 enum Form {
     /// A string, a boolean or a double.
     Scalar,
+    Integer,
     /// A string that holds the value as YAML.
     Yaml,
     /// The field once for each element.
@@ -29,6 +30,8 @@ enum Form {
 type Members = &'static [(&'static str, u32, &'static Form)];
 
 static ANY: Form = Within(2, &Yaml);
+static LINK: Form = Message(&[("description", 1, &Scalar), ("url", 2, &Scalar)]);
+static REFERENCE: Form = Message(&[("$ref", 1, &Scalar)]);
 static TEXTS: Form = Each(&Scalar);
 
 static V2: Members = &[
@@ -36,6 +39,7 @@ static V2: Members = &[
     ("info", 2, &Message(&[("title", 1, &Scalar), ("version", 2, &Scalar)])),
     ("paths", 8, &Named(2, &V2_PATH)),
     ("definitions", 9, &Named(1, &V2_SCHEMA)),
+    ("parameters", 10, &Named(1, &V2_PARAMETER)),
     ("security", 12, &Each(&Named(1, &Within(1, &TEXTS)))),
     ("securityDefinitions", 13, &Named(1, &Within(2, &V2_API_KEY))),
 ];
@@ -49,7 +53,7 @@ static V2_PATH: Form = Message(&[
     ("options", 6, &V2_OPERATION),
     ("head", 7, &V2_OPERATION),
     ("patch", 8, &V2_OPERATION),
-    ("parameters", 9, &Each(&Within(1, &V2_PARAMETER))),
+    ("parameters", 9, &V2_PARAMETERS),
 ]);
 static V2_OPERATION: Form = Message(&[
     ("tags", 1, &TEXTS),
@@ -57,12 +61,14 @@ static V2_OPERATION: Form = Message(&[
     ("operationId", 5, &Scalar),
     ("produces", 6, &TEXTS),
     ("consumes", 7, &TEXTS),
-    ("parameters", 8, &Each(&Within(1, &V2_PARAMETER))),
+    ("parameters", 8, &V2_PARAMETERS),
     ("responses", 9, &Named(1, &Within(1, &V2_RESPONSE))),
     ("schemes", 10, &TEXTS),
     ("x-", 13, &ANY),
 ]);
 static V2_RESPONSE: Form = Message(&[("description", 1, &Scalar), ("schema", 2, &Within(1, &V2_SCHEMA))]);
+static V2_PARAMETERS: Form =
+    Each(&Choice(|it| if it["$ref"].is_null() { (1, &V2_PARAMETER) } else { (2, &REFERENCE) }));
 static V2_PARAMETER: Form =
     Choice(|parameter| if parameter["in"] == "body" { (1, &V2_IN_BODY) } else { (2, &V2_IN_URL) });
 static V2_IN_BODY: Form =
@@ -87,13 +93,29 @@ static V2_IN_PATH: Form = Message(&[
 static V2_SCHEMA: Form = Message(&[
     ("$ref", 1, &Scalar),
     ("format", 2, &Scalar),
+    ("title", 3, &Scalar),
     ("description", 4, &Scalar),
+    ("multipleOf", 6, &Scalar),
+    ("maximum", 7, &Scalar),
+    ("exclusiveMaximum", 8, &Scalar),
+    ("minimum", 9, &Scalar),
+    ("exclusiveMinimum", 10, &Scalar),
+    ("maxLength", 11, &Integer),
+    ("minLength", 12, &Integer),
+    ("pattern", 13, &Scalar),
+    ("maxItems", 14, &Integer),
+    ("minItems", 15, &Integer),
+    ("uniqueItems", 16, &Scalar),
+    ("maxProperties", 17, &Integer),
+    ("minProperties", 18, &Integer),
     ("required", 19, &TEXTS),
     ("enum", 20, &Each(&ANY)),
-    ("additionalProperties", 21, &Within(1, &V2_SCHEMA)),
+    ("additionalProperties", 21, &Choice(|it| if it.is_boolean() { (2, &Scalar) } else { (1, &V2_SCHEMA) })),
     ("type", 22, &Within(1, &Scalar)),
     ("items", 23, &Within(1, &V2_SCHEMA)),
     ("properties", 25, &Named(1, &V2_SCHEMA)),
+    ("externalDocs", 29, &LINK),
+    ("example", 30, &ANY),
     ("x-", 31, &ANY),
 ]);
 
@@ -134,18 +156,35 @@ static V3_PARAMETER: Form = Message(&[
     ("required", 4, &Scalar),
     ("schema", 10, &V3_SCHEMA),
 ]);
-static V3_SCHEMA: Form = Choice(|schema| if schema["$ref"].is_null() { (1, &V3_INLINE) } else { (2, &V3_REFERENCE) });
-static V3_REFERENCE: Form = Message(&[("$ref", 1, &Scalar)]);
+static V3_SCHEMA: Form = Choice(|schema| if schema["$ref"].is_null() { (1, &V3_INLINE) } else { (2, &REFERENCE) });
 static V3_INLINE: Form = Message(&[
+    ("nullable", 1, &Scalar),
+    ("externalDocs", 6, &LINK),
+    ("example", 7, &ANY),
+    ("title", 9, &Scalar),
+    ("multipleOf", 10, &Scalar),
+    ("maximum", 11, &Scalar),
+    ("exclusiveMaximum", 12, &Scalar),
+    ("minimum", 13, &Scalar),
+    ("exclusiveMinimum", 14, &Scalar),
+    ("maxLength", 15, &Integer),
+    ("minLength", 16, &Integer),
+    ("pattern", 17, &Scalar),
+    ("maxItems", 18, &Integer),
+    ("minItems", 19, &Integer),
     ("uniqueItems", 20, &Scalar),
+    ("maxProperties", 21, &Integer),
+    ("minProperties", 22, &Integer),
     ("required", 23, &TEXTS),
     ("enum", 24, &Each(&ANY)),
     ("type", 25, &Scalar),
     ("allOf", 26, &Each(&V3_SCHEMA)),
     ("oneOf", 27, &Each(&V3_SCHEMA)),
+    ("anyOf", 28, &Each(&V3_SCHEMA)),
+    ("not", 29, &V3_INLINE),
     ("items", 30, &Within(1, &V3_SCHEMA)),
     ("properties", 31, &Named(1, &V3_SCHEMA)),
-    ("additionalProperties", 32, &Within(1, &V3_SCHEMA)),
+    ("additionalProperties", 32, &Choice(|it| if it.is_boolean() { (2, &Scalar) } else { (1, &V3_SCHEMA) })),
     ("default", 33, &V3_DEFAULT),
     ("description", 34, &Scalar),
     ("format", 35, &Scalar),
@@ -190,6 +229,7 @@ fn field(number: u32, form: &Form, value: &Value, out: &mut Writer) {
         (Scalar, Value::Number(value)) => out.fixed64(number, value.as_f64().unwrap_or_default().to_bits()),
         (Each(form), Value::Array(items)) => items.iter().for_each(|item| field(number, form, item, out)),
         (Scalar | Each(_), _) => {}
+        (Integer, _) => out.varint(number, value.as_i64().unwrap_or_default().cast_unsigned()),
         (Yaml, _) => out.bytes(number, &yaml::encode(value)),
         (Within(inner, form), _) => out.nested(number, |out| field(*inner, form, value, out)),
         (Named(inner, form), _) => out.nested(number, |out| pairs(*inner, form, value, "", out)),
