@@ -29,6 +29,8 @@ const HEADERS: [&str; 9] = [
 ];
 /// A parameter that servers ignore: a watch that has it is read up to its first deletion, not until it times out.
 pub(super) const UNTIL_DELETED: &str = "until=deleted";
+/// Another: the request is repeated while it is answered with 404, as that for a new custom resource is at first.
+const UNTIL_FOUND: &str = "until=found";
 
 /// A server, as each of the [`Who`] sees it.
 pub(super) struct Clients {
@@ -100,7 +102,12 @@ impl Clients {
             (None, Ok(text)) => chosen.fill(text).into_bytes(),
             (_, Err(_binary)) => case.body.clone(),
         };
-        self.exchange(case, &chosen.fill(&case.path), body).await
+        loop {
+            let answer = self.exchange(case, &chosen.fill(&case.path), body.clone()).await?;
+            if answer["status"] != 404 || !case.path.contains(UNTIL_FOUND) {
+                return Ok(answer);
+            }
+        }
     }
 
     async fn exchange(&self, case: &Case, path: &str, body: Vec<u8>) -> Result<Value> {
