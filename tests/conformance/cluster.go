@@ -1,0 +1,88 @@
+// Beside one cluster: its share of the tests, each in a process of its own, which is how each gets a limit and a log.
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"sync"
+	"time"
+)
+
+// For a test that was stopped to remove what it made.
+const cleanupLimit = time.Minute
+
+type share struct {
+	Tests   []test
+	Results results
+	Limit   time.Duration
+	Workers int
+}
+
+func runShare(ctx context.Context) error {
+	var share share
+	if err := json.NewDecoder(os.Stdin).Decode(&share); err != nil {
+		return err
+	}
+	lab := filepath.Dir(os.Getenv("KUBECONFIG"))
+	fmt.Println("conformance: a cluster is up; its logs are in", lab)
+	if err := serveImages(lab); err != nil {
+		return fmt.Errorf("the registry: %w", err)
+	}
+	return errors.Join(share.runEach(ctx, false, share.Workers), share.runEach(ctx, true, 1))
+}
+
+func (s share) runEach(ctx context.Context, serial bool, workers int) error {
+	turns, failures := make(chan struct{}, workers), make([]error, len(s.Tests))
+	var running sync.WaitGroup
+	for index, test := range s.Tests {
+		if test.isSerial() == serial && ctx.Err() == nil {
+			turns <- struct{}{}
+			running.Go(func() {
+				failures[index] = s.run(ctx, test)
+				<-turns
+			})
+		}
+	}
+	running.Wait()
+	return errors.Join(failures...)
+}
+
+func (s share) run(ctx context.Context, test test) error {
+	log, err := os.Create(s.Results.path(test, ".log"))
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	limit := s.Limit + test.Waits
+	bounded, cancel := context.WithTimeout(ctx, limit+2*cleanupLimit)
+	defer cancel()
+	command := exec.CommandContext(bounded, inSuite("e2e.test"), "--provider=skeleton", "--kubectl-path="+inSuite("kubectl"),
+		"--ginkgo.focus="+regexp.QuoteMeta(test.Name), "--ginkgo.timeout="+limit.String(), "--ginkgo.grace-period="+cleanupLimit.String(),
+		"--ginkgo.v", "--ginkgo.no-color", "--ginkgo.silence-skips", "--disable-log-dump")
+	// A third of the suite's start is spent collecting garbage. All clusters have one address, and must not share kubectl's cache.
+	command.Env = append(os.Environ(), "GOGC=400", "KUBECACHEDIR="+os.Getenv("KUBECONFIG")+".cache")
+	command.Stdout, command.Stderr = log, log
+	begun := time.Now()
+	ending := command.Run()
+	if ctx.Err() != nil {
+		return nil
+	}
+	output, err := os.ReadFile(log.Name())
+	if err != nil {
+		return err
+	}
+	outcome, seconds := judge(string(output), ending, limit), time.Since(begun).Seconds()
+	if outcome.Passed {
+		fmt.Printf("    ok %4.0f s  %s\n", seconds, test.Name)
+	} else {
+		fmt.Printf("FAILED %4.0f s  %s\n\t%s\n\t%s\n", seconds, test.Name, outcome.Reason, log.Name())
+	}
+	return s.Results.write(test, outcome)
+}

@@ -1,0 +1,145 @@
+// Runs upstream's conformance tests on clusters of Quorate and tells what came of them.
+//
+// Flow: the suite's own list (catalog.go) → a share of it for each cluster → this program again, beside that cluster
+// (cluster.go), with the images (registry.go) → a process and a result for each test (result.go) → the report (report.go).
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// The word by which this program is started beside a cluster.
+const besideCluster = "beside-cluster"
+
+var (
+	built       = flag.String("built", "target/release", "the folder of quorate and quorate-cluster; QUORATE_BIN names another quorate")
+	focus       = flag.String("focus", "", "run the tests whose names match this pattern")
+	skip        = flag.String("skip", "^$", "but not those that match this one")
+	resume      = flag.Bool("resume", false, "leave out what has passed already")
+	resultsDir  = flag.String("results", "", "the folder of results and logs (default: one for each quorate binary, in the cache)")
+	document    = flag.String("document", "", "write the report over all results in that folder to this file")
+	limit       = flag.Duration("limit", 3*time.Minute, "for each test, beyond what waits.tsv gives it")
+	workers     = flag.Int("workers", 16, "tests at a time, of those that can share a cluster")
+	spare       = flag.Int("serial-clusters", 2, "further clusters for tests that need one to themselves; with 0 these come last")
+	members     = flag.Int("members", 3, "of each cluster")
+	memberFlags = flag.String("member-flags", "", "further flags of quorate server")
+)
+
+func main() {
+	flag.Parse()
+	// A terminal sends its signals to every process of the run; each waits for those that it has started.
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	run := runAll
+	if flag.Arg(0) == besideCluster {
+		run = runShare
+	}
+	if err := run(ctx); err != nil {
+		fmt.Fprintln(os.Stderr, "conformance:", err)
+		os.Exit(1)
+	}
+}
+
+// inSuite is the path of something that `build` has made: `run` puts this program there, too.
+func inSuite(name string) string {
+	return filepath.Join(filepath.Dir(os.Args[0]), name)
+}
+
+func runAll(ctx context.Context) error {
+	if flag.NArg() > 0 || *workers < 1 || *spare < 0 {
+		return errors.New("takes flags only, at least one worker and no negative number of clusters: see -help")
+	}
+	all, err := listTests()
+	if err != nil {
+		return err
+	}
+	kept, err := openResults(*resultsDir, *built)
+	if err != nil {
+		return err
+	}
+	chosen, err := choose(all, kept)
+	if err != nil {
+		return err
+	}
+	fmt.Printf("conformance: %d tests; their logs are in %s\n", len(chosen), kept)
+	shares := divide(chosen, *spare)
+	failures := make([]error, len(shares))
+	var clusters sync.WaitGroup
+	for index, tests := range shares {
+		clusters.Go(func() { failures[index] = startCluster(share{tests, kept, *limit, *workers}) })
+	}
+	clusters.Wait()
+	return errors.Join(append(failures, ctx.Err(), conclude(all, chosen, kept))...)
+}
+
+// choose picks what is to run, and forgets its former results.
+func choose(all []test, kept results) ([]test, error) {
+	wanted, badFocus := regexp.Compile(*focus)
+	unwanted, badSkip := regexp.Compile(*skip)
+	known, unreadable := kept.read(all)
+	if err := errors.Join(badFocus, badSkip, unreadable); err != nil {
+		return nil, err
+	}
+	var chosen []test
+	matched := false
+	for _, test := range all {
+		if !wanted.MatchString(test.Name) || unwanted.MatchString(test.Name) || test.Missing != "" {
+			continue
+		}
+		matched = true
+		if *resume && known[test.Name].Passed {
+			continue
+		}
+		if err := kept.forget(test); err != nil {
+			return nil, err
+		}
+		chosen = append(chosen, test)
+	}
+	if !matched {
+		return nil, fmt.Errorf("no test that can be run matches %q: see not-run.tsv, and %s --list-conformance-tests", *focus, inSuite("e2e.test"))
+	}
+	return chosen, nil
+}
+
+func startCluster(share share) error {
+	told, err := json.Marshal(share)
+	if err != nil {
+		return err
+	}
+	command := exec.Command(filepath.Join(*built, "quorate-cluster"), "--members", strconv.Itoa(*members),
+		"--member-flags", "--legacy-apis=false "+*memberFlags, "--", os.Args[0], besideCluster)
+	command.Stdin, command.Stdout, command.Stderr = bytes.NewReader(told), os.Stdout, os.Stderr
+	return command.Run()
+}
+
+func conclude(all, chosen []test, kept results) error {
+	known, err := kept.read(all)
+	if err != nil {
+		return err
+	}
+	if *document != "" {
+		if err := os.WriteFile(*document, []byte(report(all, known)), 0o644); err != nil {
+			return err
+		}
+	}
+	passed := count(chosen, known).passed
+	fmt.Printf("conformance: %d of these %d passed; in all: passed %d of %d\n", passed, len(chosen), count(all, known).passed, len(all))
+	if passed < len(chosen) {
+		return errors.New("not all have passed")
+	}
+	return nil
+}
