@@ -8,10 +8,12 @@
 mod api_services;
 mod client;
 pub(crate) mod controller_roles;
+mod definitions;
 mod endpoints;
 mod flow_control;
 mod objects;
 mod policy;
+mod rewrite;
 pub(crate) mod roles;
 mod service_cidr;
 pub mod token;
@@ -107,6 +109,7 @@ async fn open_gate(server: &Server) {
         tracing::debug!(%status, "waiting for the cluster's bootstrap");
         clock.sleep(backoff.next_delay()).await;
     }
+    server.definitions().wait_loaded().await;
     server.set_start_check(OBJECTS_CHECK, None);
     server.authorizer().wait_ready().await;
     server.set_start_check(ROLES_CHECK, None);
@@ -155,6 +158,8 @@ async fn work(server: &Server, term: u64) {
     };
     tokio::join!(
         endpoints::keep(server, &client),
+        Box::pin(definitions::keep(server, &client, &fence)),
+        Box::pin(rewrite::run(server, &fence)),
         ledger::check::keep(server, &fence),
         flow_control::keep(server, &client),
         service_cidr::keep(server, &client, &fence)

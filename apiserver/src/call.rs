@@ -17,6 +17,7 @@ use crate::attributes::Attributes;
 use crate::audit::Trail;
 use crate::body::{RequestBody, Unread};
 use crate::chain::stages::Stages;
+use crate::custom::replay::Conversions;
 use crate::fairness::Class;
 use crate::fence::Fence;
 use crate::identity::Identity;
@@ -48,6 +49,7 @@ pub struct Call {
     pub(crate) audit: Trail,
     pub(crate) admission: Progress,
     pub(crate) stages: Arc<Stages>,
+    pub(crate) conversions: Conversions,
     /// Its FlowSchema and priority level, once they are known.
     pub(crate) class: Option<Arc<Class>>,
 }
@@ -74,6 +76,7 @@ impl Call {
             identity: Identity::default(),
             fence: None,
             class: None,
+            conversions: Conversions::default(),
             warnings: Warnings::default(),
             audit_id,
         }

@@ -1,5 +1,6 @@
 //! Request bodies to objects.
 
+pub(crate) mod custom;
 mod type_fields;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use serde_json::Value;
 use crate::call::Call;
 use crate::chain::stages::Stage;
 use crate::negotiate::Encoding;
+use crate::registry::Row;
 use crate::verb::options::DeleteOptions;
 use type_fields::TypeFields;
 
@@ -26,6 +28,12 @@ pub(crate) fn object(call: &Call, body: &[u8], expected: &Gvk, validation: Field
     object.set_gvk(expected);
     call.stages.pass(Stage::Decoded);
     Ok(object)
+}
+
+/// As [`object`], of a built-in or a custom kind.
+pub(crate) fn of_row(call: &Call, body: &[u8], row: &Row, validation: FieldValidation) -> Result<Object, Status> {
+    let Some(of) = &row.custom else { return object(call, body, &row.gvk(), validation) };
+    custom::object(call, body, row, of, validation).inspect(|_| call.stages.pass(Stage::Decoded))
 }
 
 /// Reads an object of whichever of `kinds` the body names by its apiVersion; the first if it names none of them.
@@ -55,6 +63,17 @@ fn value(call: &Call, body: &[u8], expected: &Gvk, validation: FieldValidation) 
         call.warnings.add(warning);
     }
     Ok(decoded.value)
+}
+
+/// Does with unknown and duplicate fields what the request asks for.
+pub(crate) fn tell(call: &Call, findings: Vec<String>, validation: FieldValidation) -> Result<(), DecodeError> {
+    if validation == FieldValidation::Strict && !findings.is_empty() {
+        return Err(DecodeError::Strict(findings));
+    }
+    for finding in findings.into_iter().filter(|_| validation == FieldValidation::Warn) {
+        call.warnings.add(finding);
+    }
+    Ok(())
 }
 
 fn protobuf(body: &[u8], expected: &Gvk) -> Result<(Gvk, Value), Status> {

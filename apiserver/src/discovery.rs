@@ -20,7 +20,10 @@ use crate::respond;
 const AGGREGATED: [&str; 3] = ["apidiscovery.k8s.io", "v2", "APIGroupDiscoveryList"];
 
 /// `/api`, `/apis` and what lies below them without naming a resource.
-pub(crate) fn handle(call: &Call) -> Result<Response<Body>, Status> {
+pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
+    if call.info.path.starts_with("/apis") {
+        call.server.learn_definitions().await?;
+    }
     let registry = call.server.registry();
     let segments: Vec<&str> = call.info.path.trim_matches('/').split('/').collect();
     // Upstream's lists of groups and of versions answer any method.
@@ -35,6 +38,12 @@ pub(crate) fn handle(call: &Call) -> Result<Response<Body>, Status> {
         (["apis"], None) => Some(legacy::groups(&registry)),
         (["api", version], _) => legacy::resources(&registry, "", version),
         (["apis", group, ..], _) if legacy::group(&registry, group).is_none() => return Ok(respond::unknown_path()),
+        (["apis", group, version], _)
+            if !registry.rows().iter().any(|row| row.resource.group == *group)
+                && registry.rows_of(group, version).is_empty() =>
+        {
+            return Ok(respond::unknown_path());
+        }
         (["apis", group], _) => legacy::group(&registry, group),
         (["apis", group, version], _) => legacy::resources(&registry, group, version),
         _ => None,

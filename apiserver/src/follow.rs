@@ -31,6 +31,8 @@ pub(crate) trait View: Send + Sync + 'static {
     fn state(&self) -> &RwLock<Self::State>;
     fn put(&self, state: &mut Self::State, stored: &Stored);
     fn delete(&self, state: &mut Self::State, key: &[u8]);
+    /// After the state was read whole, and after each batch of changes.
+    fn settled(&self) {}
 }
 
 /// What all followers of one server are given.
@@ -102,6 +104,13 @@ impl Follower {
         self.is_loaded() || (self.env.clock.timeout(limit, self.wait_loaded()).await.is_ok() && self.is_loaded())
     }
 
+    /// As [`Follower::catch_up`], for those who must know whether it has.
+    pub(crate) async fn caught_up_within(&self, limit: Duration) -> bool {
+        let (sender, receiver) = oneshot::channel();
+        let heard = async { self.catch_up.send(sender).await.is_ok() && receiver.await.is_ok() };
+        self.env.clock.timeout(limit, heard).await.unwrap_or(false)
+    }
+
     /// Waits, bounded, until every change has been taken in that this member had applied when this was called.
     pub(crate) async fn catch_up(&self) {
         let (sender, receiver) = oneshot::channel();
@@ -129,6 +138,7 @@ async fn load<V: View>(storage: &Storage, range: &WatchRange, view: &V) -> Resul
             None => {
                 let watcher = storage.watch(range.clone(), scanned.revision)?;
                 *view.state().write() = fresh;
+                view.settled();
                 return Ok(watcher);
             }
         }
@@ -155,6 +165,7 @@ async fn follow<V: View>(watcher: &mut Watcher, view: &V, waiting: &mut mpsc::Re
                         Change::Delete => view.delete(&mut view.state().write(), &event.key),
                     }
                 }
+                view.settled();
             }
             Some(waiter) = waiting.recv() => drop(waiter.send(())),
         }

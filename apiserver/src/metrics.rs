@@ -19,6 +19,7 @@ const SECONDS: &[f64] = &[
     10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
 ];
 const RESPONSE_BYTES: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
+const OUTCOME: &[&str] = &["result", "failure_type"];
 const EVENT_BYTES: &[f64] = &[1024.0, 2048.0, 4096.0, 8192.0, 16_384.0, 32_768.0, 65_536.0, 131_072.0];
 
 /// What each one counts is said where it is registered.
@@ -38,6 +39,8 @@ pub struct Metrics {
     pub(crate) watch_events: IntCounterVec,
     pub(crate) watch_event_sizes: HistogramVec,
     pub(crate) terminated: IntCounterVec,
+    pub(crate) conversions: IntCounterVec,
+    pub(crate) conversion_seconds: HistogramVec,
     pub(crate) storage: StorageMetrics,
     pub(crate) retries: IntCounterVec,
     pub(crate) unheard: IntCounter,
@@ -77,6 +80,13 @@ impl Metrics {
                 "terminated_watchers_total",
                 "Watches that were not read.",
                 &["group", "resource"],
+            )?,
+            conversions: make.counters("conversion_webhook_request_total", "Calls of conversion webhooks.", OUTCOME)?,
+            conversion_seconds: make.histograms(
+                "conversion_webhook_duration_seconds",
+                "Their time.",
+                OUTCOME,
+                SECONDS,
             )?,
             storage: StorageMetrics::register(registry)?,
             retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,

@@ -153,6 +153,14 @@ impl Output {
         offers.find(|output| convertible || output.form == Form::Object).ok_or_else(not_acceptable)
     }
 
+    /// Of custom objects only the metadata have a form in protobuf.
+    pub(crate) fn of_custom(headers: &HeaderMap) -> Result<Self, Status> {
+        let mut offers = alternatives(headers.get(ACCEPT)).into_iter().filter_map(|wanted| Self::of(&wanted));
+        offers
+            .find(|output| (output.form, output.encoding) != (Form::Object, Encoding::Protobuf))
+            .ok_or_else(not_acceptable)
+    }
+
     fn of(wanted: &Alternative<'_>) -> Option<Self> {
         let encoding = Encoding::of(wanted)?;
         let drops_managed_fields = wanted

@@ -33,7 +33,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         "metrics" if path == "/metrics" => metrics(&call.server).await,
         ".well-known" if path.trim_end_matches('/') == "/.well-known/openid-configuration" => issuer(call),
         "openid" if path.trim_end_matches('/') == "/openid/v1/jwks" => token_keys(call),
-        "api" | "apis" => discovery::handle(call),
+        "api" | "apis" => discovery::handle(call).await,
         "openapi" => openapi::handle(call).await,
         "quorate" if path == join::STATUS_PATH => join::status(call),
         "quorate" if path == backup::SNAPSHOT_PATH => backup::snapshot(call).await,
@@ -67,7 +67,8 @@ fn index(call: &Call) -> Response<Body> {
     if call.server.pki().is_some() {
         paths.extend(["/.well-known/openid-configuration".to_owned(), "/openid/v1/jwks".to_owned()]);
     }
-    for row in call.server.registry().rows() {
+    let registry = call.server.registry();
+    for row in registry.rows().iter().chain(registry.custom_rows()) {
         if row.resource.group.is_empty() {
             paths.insert(format!("/api/{}", row.version));
         } else {

@@ -16,7 +16,7 @@ mod coordination;
 pub(crate) mod core;
 pub(crate) mod devices;
 mod discovery;
-mod extensions;
+pub(crate) mod extensions;
 mod flow_control;
 pub(crate) mod legacy;
 mod networking;
@@ -54,8 +54,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use quorate_api::name::{GroupKind, GroupResource, Gvk};
+use quorate_api::ownership::Shape;
 use quorate_api::resource::{Resource, Subresource, Table, Verb};
+use quorate_api::schema;
 
+use crate::custom::Custom;
+use crate::custom::catalog::Catalog;
 use crate::storage::Home;
 use strategy::Conversion;
 pub use strategy::Strategy;
@@ -77,6 +81,8 @@ pub struct Row {
     /// The schema of the stored version.
     pub storage_message: String,
     pub home: Home,
+    /// Present when a CustomResourceDefinition made the row.
+    pub(crate) custom: Option<Arc<Custom>>,
 }
 
 impl Row {
@@ -111,7 +117,19 @@ impl Row {
 
     /// What every user of this version is told, whatever the verb: that the version or the kind is on its way out.
     pub fn deprecation(&self) -> Option<String> {
+        if let Some(custom) = &self.custom {
+            return custom.deprecation(&self.resource.kind);
+        }
         legacy::warning(&self.resource, &self.version).or_else(|| self.strategy.deprecated.map(str::to_owned))
+    }
+
+    /// How server-side apply tells its objects apart into parts.
+    pub fn shape(&self) -> Shape<'_> {
+        if let Some(custom) = &self.custom {
+            return Shape::of_custom(custom.schema());
+        }
+        let schema = schema::for_gvk(&self.gvk()).or_else(|| schema::for_gvk(&self.resource.storage));
+        schema.map_or(Shape::Deduced, Shape::Message)
     }
 
     /// Whether this is the row of `plural` in `group`, in any version.
@@ -129,9 +147,11 @@ impl Row {
 /// All rows, by `GROUP/VERSION` (or `v1`) and plural.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
-    rows: HashMap<String, HashMap<String, Arc<Row>>>,
+    rows: Arc<HashMap<String, HashMap<String, Arc<Row>>>>,
     /// In the table's order, for discovery.
-    ordered: Vec<Arc<Row>>,
+    ordered: Arc<Vec<Arc<Row>>>,
+    catalog: Catalog,
+    epoch: u64,
 }
 
 impl Registry {
@@ -147,27 +167,58 @@ impl Registry {
         registry
     }
 
-    pub fn insert(&mut self, row: Row) {
+    fn insert(&mut self, row: Row) {
         let row = Arc::new(row);
-        let version = self.rows.entry(row.api_version.clone()).or_default();
+        let version = Arc::make_mut(&mut self.rows).entry(row.api_version.clone()).or_default();
         version.insert(row.resource.plural.clone(), Arc::clone(&row));
-        self.ordered.push(row);
+        Arc::make_mut(&mut self.ordered).push(row);
     }
 
     /// `api_version` is `v1` or `GROUP/VERSION`.
     pub fn row(&self, api_version: &str, plural: &str) -> Option<&Arc<Row>> {
-        self.rows.get(api_version)?.get(plural)
+        self.rows.get(api_version).and_then(|rows| rows.get(plural)).or_else(|| {
+            let (group, version) = api_version.split_once('/')?;
+            self.catalog.rows_of(group, plural).iter().find(|row| row.version == version)
+        })
     }
 
     /// A row by group alone, in the most preferred version.
     pub fn preferred(&self, group: &str, plural: &str) -> Option<&Arc<Row>> {
-        self.ordered.iter().find(|row| row.is(group, plural))
+        self.ordered.iter().find(|row| row.is(group, plural)).or_else(|| self.catalog.rows_of(group, plural).first())
     }
 
     pub fn by_kind(&self, api_version: &str, kind: &str) -> Option<&Arc<Row>> {
-        self.rows.get(api_version)?.values().find(|row| row.resource.kind == kind)
+        let is_it = |row: &&Arc<Row>| row.resource.kind == kind && row.api_version == api_version;
+        let built_in = self.rows.get(api_version).and_then(|rows| rows.values().find(is_it));
+        built_in.or_else(|| self.catalog.rows_of_group(api_version.split_once('/')?.0).find(is_it))
     }
 
+    /// The same built-in rows with other definitions.
+    pub(crate) fn with(&self, catalog: Catalog) -> Self {
+        Self { rows: Arc::clone(&self.rows), ordered: Arc::clone(&self.ordered), catalog, epoch: self.epoch + 1 }
+    }
+
+    pub(crate) fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// Grows with each change of a definition.
+    pub fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// By group and plural.
+    pub fn custom_rows(&self) -> impl Iterator<Item = &Arc<Row>> {
+        self.catalog.rows()
+    }
+
+    /// Built-in and custom ones.
+    pub fn rows_of(&self, group: &str, version: &str) -> Vec<&Arc<Row>> {
+        let built_in = self.ordered.iter().filter(|row| row.resource.group == group);
+        built_in.chain(self.catalog.rows_of_group(group)).filter(|row| row.version == version).collect()
+    }
+
+    /// The built-in ones.
     pub fn rows(&self) -> &[Arc<Row>] {
         &self.ordered
     }
@@ -196,5 +247,6 @@ fn built_in_row(table: &Table, resource: &Arc<Resource>, version: &str) -> Row {
         message,
         storage_message,
         home,
+        custom: None,
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use parking_lot::Mutex;
@@ -18,6 +17,7 @@ use crate::authorize::Authorizer;
 use crate::body::{Body, RequestBody};
 use crate::bootstrap::Settings;
 use crate::chain;
+use crate::custom::catalog::Definitions;
 use crate::fairness::{self, Fairness};
 use crate::fence::{Fence, FenceError};
 use crate::follow::Source;
@@ -99,7 +99,7 @@ struct Shared {
     requests: Scope,
     storage: Storage,
     namespaces: Namespaces,
-    registry: ArcSwap<Registry>,
+    definitions: Definitions,
     authenticator: Authenticator,
     authorizer: Authorizer,
     admission: Admission,
@@ -125,6 +125,7 @@ impl Server {
         let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
         let namespaces = Namespaces::start(source);
         let registry = Registry::built_in(quorate_api::resource::table(), config.legacy_apis);
+        let definitions = Definitions::start(source, registry);
         let authenticator = Authenticator::new(config.pki.as_ref(), &storage, &env)?;
         let authorizer = Authorizer::start(source);
         let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
@@ -136,7 +137,7 @@ impl Server {
             config,
             storage,
             namespaces,
-            registry: ArcSwap::from_pointee(registry),
+            definitions,
             authenticator,
             authorizer,
             admission,
@@ -242,7 +243,11 @@ impl Server {
 
     /// The rows as they are now.
     pub fn registry(&self) -> arc_swap::Guard<Arc<Registry>> {
-        self.0.registry.load()
+        self.0.definitions.registry()
+    }
+
+    pub(crate) fn definitions(&self) -> &Definitions {
+        &self.0.definitions
     }
 
     /// The cluster's roots of trust, where this server has them.

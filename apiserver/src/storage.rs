@@ -146,7 +146,8 @@ fn commit_status(error: CommitError) -> Status {
     }
 }
 
-fn unavailable(error: &dyn std::fmt::Display) -> Status {
+/// 503 with a time to come back.
+pub(crate) fn unavailable(error: &dyn std::fmt::Display) -> Status {
     let mut status = Status::service_unavailable(error.to_string());
     status.details.get_or_insert_default().retry_after_seconds = RETRY_AFTER_SECONDS;
     status

@@ -34,12 +34,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if !call.info.is_resource {
         return paths::handle(call).await;
     }
-    let api_version = call.info.group_version();
-    let registry = call.server.registry();
-    let Some(row) = registry.row(&api_version, &call.info.resource).map(Arc::clone) else {
-        let is_group_served = registry.rows().iter().any(|row| row.resource.group == call.info.group);
-        return if is_group_served { Err(Status::unknown_resource()) } else { Ok(respond::unknown_path()) };
-    };
+    let Some(row) = find_row(call).await? else { return Ok(respond::unknown_path()) };
     let is_route = match call.info.subresource.as_str() {
         "" => call.info.action.verb().is_some_and(|verb| row.allows(verb)),
         name => row.subresource(name).is_some(),
@@ -47,13 +42,19 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if let Some(warning) = row.deprecation().filter(|_| is_route) {
         call.warnings.add(warning);
     }
+    if row.custom.is_some() {
+        if check_scope(call, &row).is_err() {
+            return Ok(respond::unknown_path());
+        }
+        check_custom_route(call, &row)?;
+    }
     check_scope(call, &row)?;
     // It is authorized as GET, but only what is behind a proxy knows it.
     if call.parts.method == http::Method::HEAD && call.info.subresource != "proxy" {
         return Err(not_allowed());
     }
     // What is behind a stream or a proxy has types of its own.
-    if call.info.subresource.is_empty() || !crate::chain::is_long_running(&call.info) {
+    if row.custom.is_none() && (call.info.subresource.is_empty() || !crate::chain::is_long_running(&call.info)) {
         negotiate::check_route(&call.parts.headers, matches!(call.info.action.verb(), Some(Verb::List | Verb::Watch)))?;
     }
     if is_route {
@@ -92,6 +93,38 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         negotiate::check_number(&call.parts.headers, &row.resource, verb == Verb::List)?;
     }
     Ok(response)
+}
+
+/// `None` where not even the group is a built-in one.
+async fn find_row(call: &Call) -> Result<Option<Arc<Row>>, Status> {
+    let api_version = call.info.group_version();
+    let find = || call.server.registry().row(&api_version, &call.info.resource).map(Arc::clone);
+    if let Some(row) = find() {
+        return Ok(Some(row));
+    }
+    if call.info.group.contains('.') {
+        Box::pin(call.server.learn_definitions()).await?;
+    }
+    let is_built_in = call.server.registry().rows().iter().any(|row| row.resource.group == call.info.group);
+    match find() {
+        None if is_built_in => Err(Status::unknown_resource()),
+        found => Ok(found),
+    }
+}
+
+/// Upstream serves custom resources without its router, and so refuses in other words.
+fn check_custom_route(call: &Call, row: &Row) -> Result<(), Status> {
+    let verbs = match call.info.subresource.as_str() {
+        "" => &row.resource.verbs,
+        name => &row.subresource(name).ok_or_else(|| get::not_found(call, row))?.verbs,
+    };
+    match call.info.action.verb().filter(|verb| verbs.contains(verb)) {
+        None => Err(Status::method_not_allowed(&row.group_resource, call.info.action.as_str())),
+        Some(Verb::Update | Verb::Patch) if call.info.name.is_empty() => {
+            Err(Status::bad_request("name must be provided"))
+        }
+        Some(_) => Ok(()),
+    }
 }
 
 /// A cluster-scoped resource has no namespace in its path; a namespaced one needs it for everything but list and

@@ -108,8 +108,16 @@ impl Client {
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value, Status> {
-        let bytes = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         let kind = if method == Method::PATCH { "application/apply-patch+yaml" } else { "application/json" };
+        serde_json::from_slice(&self.exchange(method, path, kind, body).await?).map_err(Status::internal)
+    }
+
+    pub(super) async fn merge(&self, path: &str, patch: &Value) -> Result<(), Status> {
+        self.exchange(Method::PATCH, path, crate::negotiate::MERGE_PATCH, Some(patch)).await.map(drop)
+    }
+
+    async fn exchange(&self, method: Method, path: &str, kind: &str, body: Option<&Value>) -> Result<Bytes, Status> {
+        let bytes = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
         let request = Request::builder()
             .method(method)
             .uri(path)
@@ -125,7 +133,7 @@ impl Client {
         let collected = response.into_body().collect().await.map_err(Status::internal)?;
         let bytes = collected.to_bytes();
         if success {
-            return serde_json::from_slice(&bytes).map_err(Status::internal);
+            return Ok(bytes);
         }
         Err(serde_json::from_slice(&bytes).unwrap_or_else(Status::internal))
     }

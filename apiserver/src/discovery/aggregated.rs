@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::legacy::{aliases, group_names, group_versions, verbs};
+use super::legacy::{aliases, group_names, group_versions, own_verbs, verbs};
 use crate::registry::{Registry, Row};
 
 /// Without `apiVersion` and `kind`.
@@ -71,7 +71,7 @@ pub(super) fn groups(registry: &Registry) -> List<'_> {
 
 fn group<'a>(registry: &'a Registry, name: &str) -> Group<'a> {
     let versions = group_versions(registry, name).into_iter().map(|version| {
-        let rows = registry.rows().iter().filter(|row| row.resource.group == name && row.version == version);
+        let rows = registry.rows_of(name, &version).into_iter();
         let mut resources: Vec<Entry<'_>> = rows.map(|row| entry(row)).collect();
         resources.sort_by_key(|entry| entry.resource);
         Version { name: version, resources, freshness: "Current" }
@@ -83,19 +83,20 @@ fn group<'a>(registry: &'a Registry, name: &str) -> Group<'a> {
 fn entry(row: &Row) -> Entry<'_> {
     let resource = &row.resource;
     let alias = |wanted| aliases(row).find(|(field, _)| *field == wanted).map(|(_, names)| names);
+    let own = if row.custom.is_some() { (resource.group.as_str(), row.version.as_str()) } else { ("", "") };
     let parts = resource.subresources.iter().map(|part| {
         let (group, version) = (part.kind.group.as_str(), part.kind.version.as_str());
         let is_own = group == resource.group && (version.is_empty() || version == row.version);
-        let (group, version) = if is_own { ("", "") } else { (group, version) };
+        let (group, version) = if is_own { own } else { (group, version) };
         let response_kind = ResponseKind { group, version, kind: &part.kind.kind };
         Part { subresource: &part.name, response_kind, verbs: verbs(&part.verbs) }
     });
     Entry {
         resource: &resource.plural,
-        response_kind: ResponseKind { group: "", version: "", kind: &resource.kind },
+        response_kind: ResponseKind { group: own.0, version: own.1, kind: &resource.kind },
         scope: if resource.namespaced() { "Namespaced" } else { "Cluster" },
         singular_resource: &resource.singular,
-        verbs: verbs(&resource.verbs),
+        verbs: own_verbs(row),
         short_names: alias("shortNames"),
         categories: alias("categories"),
         subresources: parts.collect(),

@@ -1,5 +1,7 @@
 //! The lists that came before aggregated discovery: APIVersions, APIGroupList, APIGroup, APIResourceList.
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_api::name::Gvk;
@@ -7,6 +9,7 @@ use quorate_api::resource::{Subresource, Verb};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::custom::preference;
 use crate::registry::{Registry, Row};
 
 pub(super) fn versions(api_url: &str) -> Value {
@@ -30,7 +33,7 @@ pub(super) fn group(registry: &Registry, name: &str) -> Option<Value> {
     Some(body)
 }
 
-/// All groups but the core one, in the table's order.
+/// All groups but the core one, in the table's order, then custom ones by name.
 pub(super) fn group_names(registry: &Registry) -> Vec<String> {
     let mut names: Vec<String> = Vec::new();
     for row in registry.rows().iter().filter(|row| !row.resource.group.is_empty()) {
@@ -38,7 +41,9 @@ pub(super) fn group_names(registry: &Registry) -> Vec<String> {
             names.push(row.resource.group.clone());
         }
     }
-    names
+    let custom: BTreeSet<&String> = registry.custom_rows().map(|row| &row.resource.group).collect();
+    let custom: Vec<String> = custom.into_iter().filter(|name| !names.contains(name)).cloned().collect();
+    [names, custom].concat()
 }
 
 /// A group's versions in order of preference: today's rows come before those of old APIs.
@@ -49,7 +54,9 @@ pub(super) fn group_versions(registry: &Registry, group: &str) -> Vec<String> {
             versions.push(row.version.clone());
         }
     }
-    versions
+    let custom: BTreeSet<_> = registry.catalog().rows_of_group(group).map(|row| preference(&row.version)).collect();
+    let custom = custom.into_iter().map(|(_, name)| name.to_owned()).filter(|name| !versions.contains(name)).collect();
+    [versions, custom].concat()
 }
 
 fn group_body(registry: &Registry, name: &str) -> Option<Value> {
@@ -62,12 +69,11 @@ fn group_body(registry: &Registry, name: &str) -> Option<Value> {
 }
 
 pub(super) fn resources(registry: &Registry, group: &str, version: &str) -> Option<Value> {
-    let rows = registry.rows().iter().filter(|row| row.resource.group == group && row.version == version);
-    let mut resources: Vec<Value> = rows.flat_map(|row| resource_and_parts(row)).collect();
-    if resources.is_empty() {
-        return None;
+    let rows = registry.rows_of(group, version);
+    let mut resources: Vec<Value> = rows.iter().flat_map(|row| resource_and_parts(row)).collect();
+    if rows.first()?.custom.is_none() {
+        resources.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     }
-    resources.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     let group_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     let mut list = json!({"kind": "APIResourceList", "groupVersion": group_version, "resources": resources});
     if !group.is_empty() {
@@ -83,13 +89,17 @@ fn resource_and_parts(row: &Row) -> Vec<Value> {
         "singularName": resource.singular,
         "namespaced": resource.namespaced(),
         "kind": resource.kind,
-        "verbs": verbs(&resource.verbs),
+        "verbs": own_verbs(row),
     });
     for (field, names) in aliases(row) {
         own[field] = json!(names);
     }
-    // Only what is stored can be watched.
-    if resource.allows(Verb::Watch) {
+    if let Some(stored) = row.custom.as_ref().map(|custom| &custom.definition.stored) {
+        if stored.served {
+            own["storageVersionHash"] = storage_version_hash(&resource.gvk(&stored.name)).into();
+        }
+    } else if resource.allows(Verb::Watch) {
+        // Only what is stored can be watched.
         own["storageVersionHash"] = storage_version_hash(&resource.storage).into();
     }
     let parts = resource.subresources.iter().map(|part| part_of(row, part));
@@ -121,6 +131,15 @@ fn part_of(row: &Row, part: &Subresource) -> Value {
         value["version"] = version.clone().into();
     }
     value
+}
+
+/// A resource whose definition is being deleted invites no more writes.
+pub(super) fn own_verbs(row: &Row) -> Vec<&'static str> {
+    let mut all = verbs(&row.resource.verbs);
+    if row.custom.as_ref().is_some_and(|custom| custom.definition.is_terminating()) {
+        all.retain(|verb| !matches!(*verb, "create" | "update" | "patch"));
+    }
+    all
 }
 
 pub(super) fn verbs(verbs: &[Verb]) -> Vec<&'static str> {

@@ -63,7 +63,7 @@ impl StorageMetrics {
         }
         let registry = Arc::clone(&server.registry());
         let mut homes = BTreeSet::new();
-        for row in registry.rows() {
+        for row in registry.rows().iter().chain(registry.custom_rows()).collect::<Vec<_>>() {
             if !row.allows(Verb::Watch) || !homes.insert(&row.home) {
                 continue;
             }

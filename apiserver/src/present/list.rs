@@ -50,7 +50,7 @@ impl Presenter {
             Encoding::Protobuf => protobuf::list::item(self.list_schema()?, &parsed(&json)?).map_err(Status::internal),
             Encoding::Cbor => {
                 let mut out = Vec::with_capacity(json.len());
-                let schema = self.list_schema()?.field("items").and_then(|items| items.message());
+                let schema = self.list_schema().ok().and_then(|list| list.field("items")?.message());
                 cbor::write(schema, &parsed(&json)?, &mut out);
                 Ok(out)
             }
@@ -59,7 +59,7 @@ impl Presenter {
 
     fn write_item(&self, stored: &Borrowed<'_>, out: &mut Vec<u8>) -> Result<(), Status> {
         match self.output.form {
-            Form::Object => self.write_object(stored, false, out),
+            Form::Object => self.write_object(stored, self.row.custom.is_some(), out),
             Form::Partial(_) => self.write(stored, out),
             Form::Table(version) => self.write_row(stored, version, Some(Place::Item), out),
         }
@@ -67,6 +67,12 @@ impl Presenter {
 
     /// `item_bytes` is the length of what stands within.
     pub(crate) fn envelope(&self, metadata: &Value, item_bytes: usize) -> Result<Envelope, Status> {
+        let mut metadata = metadata.clone();
+        // Upstream's lists of custom objects have it even when it is empty.
+        if self.row.custom.is_some() && self.output.form == Form::Object && metadata.get("continue").is_none() {
+            metadata["continue"] = "".into();
+        }
+        let metadata = &metadata;
         let (api_version, kind) = self.list_type();
         match self.output.encoding {
             // Upstream makes this one list without an empty slice.

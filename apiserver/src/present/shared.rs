@@ -5,6 +5,7 @@
 //! server holds nothing for clients that have gone.
 
 use std::collections::{HashMap, VecDeque};
+use std::convert::Infallible;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,12 @@ use ring::digest::{SHA256, digest};
 
 use crate::negotiate::Output;
 use crate::registry::Row;
+use crate::storage::Stored;
 use crate::watch::EventKind;
 
 const MAX_EVENT_BYTES: usize = 16 << 20;
 const MAX_OBJECT_BYTES: usize = 64 << 20;
+const MAX_LIFTED_BYTES: usize = 32 << 20;
 const MAX_COMPRESSED_BYTES: usize = 16 << 20;
 /// About what an entry costs beside its bytes.
 const ENTRY_BYTES: usize = 256;
@@ -49,6 +52,13 @@ pub(super) struct What {
     pub(super) output: Output,
 }
 
+impl What {
+    fn record(row: &Arc<Row>, stored: &Stored) -> Self {
+        let (row, key) = (Arc::clone(row), Bytes::copy_from_slice(&stored.key));
+        Self { row, key, revision: stored.revision, place: Place::Alone, time: 0, output: Output::PLAIN_JSON }
+    }
+}
+
 impl PartialEq for What {
     fn eq(&self, other: &Self) -> bool {
         (self.revision, self.place, self.output, &self.key) == (other.revision, other.place, other.output, &other.key)
@@ -69,6 +79,8 @@ impl Hash for What {
 pub(crate) struct Encodings {
     events: Mutex<Kept<What>>,
     objects: Mutex<Kept<What>>,
+    /// Whole records; see [`crate::lift`].
+    lifted: Mutex<Kept<What>>,
     /// By the SHA-256 of the plain bytes.
     compressed: Mutex<Kept<Box<[u8]>>>,
 }
@@ -102,6 +114,7 @@ impl Encodings {
         Self {
             events: Kept::new(event_bytes),
             objects: Kept::new(object_bytes),
+            lifted: Kept::new(MAX_LIFTED_BYTES),
             compressed: Kept::new(MAX_COMPRESSED_BYTES),
         }
     }
@@ -117,9 +130,20 @@ impl Encodings {
         Kept::get(&self.compressed, digest(&SHA256, plain).as_ref().into(), true, make)
     }
 
+    pub(crate) fn lifted(&self, row: &Arc<Row>, stored: &Stored) -> Option<Bytes> {
+        self.lifted.lock().made.get(&What::record(row, stored)).cloned()
+    }
+
+    pub(crate) fn keep_lifted(&self, row: &Arc<Row>, stored: &Stored, record: &[u8]) -> Bytes {
+        let Ok(kept) =
+            Kept::get(&self.lifted, What::record(row, stored), true, || Ok::<_, Infallible>(record.to_vec()));
+        kept
+    }
+
     fn end_period(&self) {
         self.events.lock().end_period();
         self.objects.lock().end_period();
+        self.lifted.lock().end_period();
         self.compressed.lock().end_period();
     }
 }
@@ -172,8 +196,6 @@ impl<K: Clone + Eq + Hash> Kept<K> {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
-
     use super::*;
     use crate::registry::Registry;
 

@@ -21,6 +21,8 @@ use super::lists::{name_of, texts};
 use super::rules::{At, Errors};
 use super::strategy::{Generation, Strategy};
 use super::webhook_client;
+use crate::custom::lifecycle;
+pub(crate) use definition::has_roots;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     default,
@@ -51,6 +53,9 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         wide(boolean("Established", "Whether the resource is served.")),
     ],
     cells,
+    begin_deletion: Some(lifecycle::begin_deletion),
+    guards: Some(lifecycle::write_terms),
+    guards_only_read: true,
     generation: Generation::OnSpecChange,
     allow_unconditional_update: false,
     ..Strategy::DEFAULT

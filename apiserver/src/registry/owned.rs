@@ -51,6 +51,7 @@ pub(crate) fn door(row: &Row, subresource: &str) -> Filter<'static> {
         ("", "pods", "status") => Filter::AllBut(&SPEC_AND_OWNERS),
         ("apps", "deployments", "status") => Filter::AllBut(&SPEC_AND_LABELS),
         (_, _, "status") if STATUS_WITHOUT_METADATA.contains(&(group, plural)) => Filter::AllBut(&SPEC_AND_METADATA),
+        (_, _, "status") if row.custom.is_some() => Filter::AllBut(&SPEC_AND_METADATA),
         (_, _, "status") => Filter::AllBut(&SPEC),
         (_, _, "") if row.has_status() => Filter::AllBut(&STATUS),
         _ => Filter::All,

@@ -20,6 +20,8 @@ pub enum Generation {
     None,
     /// It stays 1.
     Fixed,
+    /// By one when anything outside metadata changes, unless through `/status`.
+    OnContentChange,
     /// By one when anything outside metadata and status changes.
     OnSpecChange,
     /// Likewise, but a new object has none.
@@ -118,6 +120,8 @@ pub struct Strategy {
     pub holds_deletion: fn(&Object) -> bool,
     /// Marks an object whose deletion has begun, beyond its deletionTimestamp.
     pub mark_deleting: fn(&mut Object),
+    /// All that the first delete does, whatever its options.
+    pub begin_deletion: Option<fn(&mut Object, now: Time)>,
     /// Upstream deletes namespaces by code of their own: `orphanDependents: false` means the foreground, and failed
     /// preconditions are worded as those of an update.
     pub deletes_as_namespace: bool,
@@ -187,6 +191,7 @@ impl Strategy {
         graceful_delete: None,
         holds_deletion: |_| false,
         mark_deleting: |_| {},
+        begin_deletion: None,
         deletes_as_namespace: false,
         return_deleted_object: false,
         keep_status_on_create: false,

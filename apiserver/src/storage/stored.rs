@@ -41,7 +41,7 @@ pub enum StoredError {
 pub struct HeaderFields<'a> {
     pub schema_level: u16,
     /// Field selector labels and their values, `metadata.*` excluded (the key has those).
-    pub fields: &'a [(&'static str, String)],
+    pub fields: &'a [(&'a str, String)],
 }
 
 /// Encodes an object for the store. Its resourceVersion is left out, so equal objects give equal bytes.
@@ -223,7 +223,7 @@ impl<B: Deref<Target = [u8]>> Version<B> {
     }
 
     pub fn schema_level(&self) -> u16 {
-        u16::from_le_bytes([self.value.get(1).copied().unwrap_or(0), self.value.get(2).copied().unwrap_or(0)])
+        level_of(&self.value)
     }
 
     /// Appends the object's JSON, as of its own revision.
@@ -307,6 +307,11 @@ impl<B: Deref<Target = [u8]>> Version<B> {
     pub(crate) fn damaged(&self, detail: &dyn Display) -> StoredError {
         StoredError::Damaged { key: printable(&self.key), detail: detail.to_string() }
     }
+}
+
+/// The schema level in the header row; `value` may be any bytes.
+pub(crate) fn level_of(value: &[u8]) -> u16 {
+    u16::from_le_bytes([1, 2].map(|at| value.get(at).copied().unwrap_or(0)))
 }
 
 /// The value of a field selector's label in the header row; `value` may be any bytes.

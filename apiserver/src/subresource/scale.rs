@@ -8,7 +8,7 @@ use quorate_api::codec;
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::{GroupKind, Gvk};
 use quorate_api::object::{Object, StringMap};
-use quorate_api::ownership::{self, Filter, Given, Managed, SCALE_VERSION, Shape, Versions, Write};
+use quorate_api::ownership::{self, FieldSet, Filter, Given, Managed, SCALE_VERSION, Shape, Versions, Write};
 use quorate_api::resource::Verb;
 use quorate_api::schema;
 use quorate_api::selector::{LabelSelector, SelectorError};
@@ -19,11 +19,12 @@ use serde_json::{Map, Value, json};
 
 use crate::body::Body;
 use crate::call::Call;
+use crate::custom::ScalePaths;
 use crate::decode;
 use crate::negotiate::{Form, MetaVersion, Output};
 use crate::present::{encoded, push_json};
 use crate::registry::Row;
-use crate::registry::display::{AGE, NAME, age, integer};
+use crate::registry::display::{AGE, NAME, age, integer, number_at, text_at};
 use crate::registry::strategy::Column;
 use crate::storage::{Stored, stored_status};
 use crate::table::{self, Include};
@@ -41,6 +42,27 @@ fn scale_kind() -> Gvk {
     Gvk::new("autoscaling", "v1", "Scale")
 }
 
+fn paths(row: &Row) -> Option<&ScalePaths> {
+    row.custom.as_ref()?.spec.scale.as_ref()
+}
+
+fn replicas_pointer(row: &Row) -> String {
+    paths(row).map_or_else(|| REPLICAS.to_owned(), |paths| ScalePaths::pointer(&paths.spec_replicas_path))
+}
+
+/// What a manager who wrote `api_version` owns if it owns the replicas.
+fn replicas_in(row: &Row, api_version: &str) -> FieldSet {
+    let Some(custom) = &row.custom else { return ownership::usual_replicas(api_version) };
+    let paths = custom.definition.version(api_version).and_then(|version| version.scale.as_ref());
+    FieldSet::of_fields(paths.map(|paths| paths.spec_replicas_path.trim_start_matches('.')))
+}
+
+/// Names the replicas of a custom object that has none.
+fn lacking(row: &Row, object: &Object) -> Option<String> {
+    let paths = paths(row).filter(|_| object.get(&replicas_pointer(row)).is_none())?;
+    Some(format!("the spec replicas field {:?}", paths.spec_replicas_path))
+}
+
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>, verb: Verb) -> Result<Response<Body>, Status> {
     // What cannot be answered is refused before it is done.
     let shown = Shown {
@@ -51,7 +73,11 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>, verb: Verb) -> Resul
     match verb {
         Verb::Get => {
             let found = get::find(call, row, Consistency::Linearizable).await?;
-            shown.respond(&found.ok_or_else(|| get::not_found(call, row))?)
+            let found = found.ok_or_else(|| get::not_found(call, row))?;
+            match lacking(row, &found.object().map_err(stored_status)?) {
+                Some(field) => Err(Status::internal(format!("{field} does not exist"))),
+                None => shown.respond(row, &found),
+            }
         }
         Verb::Update => put(call, row, shown).await,
         Verb::Patch => patch(call, row, shown).await,
@@ -67,7 +93,7 @@ async fn put(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response<B
     let writer = Writer::of_path(call, row, options.dry_run).with_managers_as_given();
     let transform = |old: &Object| updated(call, row, old, &scale);
     let written = writer.update(Part::Main, &transform, None).await?;
-    shown.respond(written.stored())
+    shown.respond(row, written.stored())
 }
 
 async fn patch(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response<Body>, Status> {
@@ -78,49 +104,56 @@ async fn patch(call: &mut Call, row: &Arc<Row>, shown: Shown) -> Result<Response
         let wanted = Configuration::read(call, kind, options.field_validation).await?;
         let writer = Writer::of_path(call, row, options.dry_run).with_managers_as_given();
         let written = writer.update(Part::Main, &|old| applied(call, row, old, &wanted), None).await?;
-        return shown.respond(written.stored());
+        return shown.respond(row, written.stored());
     }
-    let patch = Patch::read(call, schema::for_gvk(&kind), options.field_validation).await?;
+    let patch =
+        Patch::read(call, schema::for_gvk(&kind).filter(|_| row.custom.is_none()), options.field_validation).await?;
     let writer = Writer::of_path(call, row, options.dry_run).with_managers_as_given();
     let transform = |old: &Object| {
-        let mut scale = patch.applied_to(&scale_of(old)?, schema::for_gvk(&kind), call)?;
+        let mut scale = patch.applied_to(&scale_of(row, old)?, schema::for_gvk(&kind), call)?;
         check_path(call, row, &mut scale)?;
+        if let Some(field) = lacking(row, old).filter(|_| scale.get(REPLICAS).is_none()) {
+            return Err(Status::bad_request(format!("{field} cannot be empty")));
+        }
         updated(call, row, old, &scale)
     };
     let written = writer.update(Part::Main, &transform, None).await?;
-    shown.respond(written.stored())
+    shown.respond(row, written.stored())
 }
 
 /// The object after an update of its scale. Who owns the replicas of the scale owns the object's.
 fn updated(call: &Call, row: &Row, old: &Object, scale: &Object) -> Result<Object, Status> {
     let managed = Managed::read(managers_of(old)).unwrap_or_default();
-    let (live, new) = (fields(scale_of(old)?), fields(canonical(scale)?));
-    let before = managed.to_scale(&ownership::usual_replicas).write();
+    let (live, new) = (fields(scale_of(row, old)?), fields(canonical(scale)?));
+    let before = managed.to_scale(&|version| replicas_in(row, version)).write();
     let manager = call.manager();
     let write = write_to_scale(call, &manager);
     let change = |managed: &dyn Fn() -> Managed| {
         ownership::update(&live, &new, managed, &write, &OneVersion(SCALE_VERSION, "Scale"))
     };
     let after = owners::after(&Given::Nothing, before.as_ref(), false, change);
-    let mut new = scaled(old, scale)?;
+    let mut new = scaled(row, old, scale)?;
     let after = Managed::read(after.as_ref()).unwrap_or_default();
-    set_managers(&mut new, &managed.after_scale(after, &row.api_version, &ownership::usual_replicas));
+    set_managers(&mut new, &managed.after_scale(after, &row.api_version, &|version| replicas_in(row, version)));
     Ok(new)
 }
 
 /// The object with a configuration laid over its scale.
 fn applied(call: &Call, row: &Row, old: &Object, wanted: &Configuration) -> Result<Object, Status> {
     let managed = Managed::read(managers_of(old)).unwrap_or_default();
-    let live = fields(scale_of(old)?);
+    let live = fields(scale_of(row, old)?);
     let write = write_to_scale(call, call.query.get("fieldManager"));
-    let before = managed.to_scale(&ownership::usual_replicas).write();
+    let before = managed.to_scale(&|version| replicas_in(row, version)).write();
     let applied = wanted.merge(live.clone(), before.as_ref(), &write, &OneVersion(SCALE_VERSION, "Scale"))?;
     let scale = wanted.typed(applied.object.unwrap_or(live))?;
     wanted.tell_repeated(call)?;
     let mut scale = Object::from_value(scale).map_err(|error| Status::bad_request(error.to_string()))?;
     check_path(call, row, &mut scale)?;
-    let mut new = scaled(old, &scale)?;
-    set_managers(&mut new, &managed.after_scale(applied.managed, &row.api_version, &ownership::usual_replicas));
+    let mut new = scaled(row, old, &scale)?;
+    set_managers(
+        &mut new,
+        &managed.after_scale(applied.managed, &row.api_version, &|version| replicas_in(row, version)),
+    );
     Ok(new)
 }
 
@@ -164,17 +197,18 @@ impl Versions for OneVersion {
 }
 
 /// The object with the replicas that the scale asks for.
-pub(crate) fn scaled(old: &Object, scale: &Object) -> Result<Object, Status> {
+pub(crate) fn scaled(row: &Row, old: &Object, scale: &Object) -> Result<Object, Status> {
     let replicas = scale.get_i64(REPLICAS).ok().flatten().unwrap_or(0);
-    if replicas < 0 {
+    // A custom object is validated where it has its replicas.
+    if replicas < 0 && row.custom.is_none() {
         let path = FieldPath::new("spec").child("replicas");
         let error = FieldError::invalid(&path, replicas, "must be greater than or equal to 0");
         return Err(Status::invalid(&GroupKind::new("autoscaling", "Scale"), scale.name(), &[error]));
     }
     let mut new = old.clone();
-    new.set(REPLICAS, replicas).map_err(Status::internal)?;
+    new.set(&replicas_pointer(row), replicas).map_err(Status::internal)?;
     // A scale that names a version is judged by it, as any update.
-    new.set_resource_version(scale.resource_version());
+    new.set_resource_version(scale.resource_version().or(old.resource_version()));
     if scale.uid().is_some() {
         new.set_uid(scale.uid());
     }
@@ -197,9 +231,9 @@ const COLUMNS: &[Column] = &[
 ];
 
 impl Shown {
-    fn respond(self, stored: &Stored) -> Result<Response<Body>, Status> {
+    fn respond(self, row: &Row, stored: &Stored) -> Result<Response<Body>, Status> {
         let object = stored.object().map_err(stored_status)?;
-        let scale = scale_of(&object)?;
+        let scale = scale_of(row, &object)?;
         let shown = match self.output.form {
             Form::Object => scale.to_string().into_bytes(),
             Form::Partial(version) => partial(&scale, version).to_string().into_bytes(),
@@ -227,21 +261,27 @@ fn partial(scale: &Value, version: MetaVersion) -> Value {
     json!({"kind": "PartialObjectMetadata", "apiVersion": version.api_version(), "metadata": scale["metadata"]})
 }
 
-pub(crate) fn scale_of(object: &Object) -> Result<Value, Status> {
+pub(crate) fn scale_of(row: &Row, object: &Object) -> Result<Value, Status> {
     let mut metadata = Map::new();
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         if let Some(value) = object.metadata().and_then(|metadata| metadata.get(field)) {
             metadata.insert(field.to_owned(), value.clone());
         }
     }
-    let wanted = object.get_i64(REPLICAS).ok().flatten().unwrap_or(0);
-    let current = object.get_i64("/status/replicas").ok().flatten().unwrap_or(0);
+    let wanted = number_at(object, &replicas_pointer(row));
+    let current = number_at(
+        object,
+        &ScalePaths::pointer(paths(row).map_or(".status.replicas", |paths| &paths.status_replicas_path)),
+    );
     let mut spec = Map::new();
     if wanted != 0 {
         spec.insert("replicas".to_owned(), wanted.into());
     }
     let mut status = json!({"replicas": current});
-    let selector = selector_text(object.get("/spec/selector"));
+    let selector = match paths(row) {
+        Some(paths) => Ok(text_at(object, &ScalePaths::pointer(&paths.label_selector_path)).to_owned()),
+        None => selector_text(object.get("/spec/selector")),
+    };
     let unread =
         |error: SelectorError| Status::internal(format!("the selector of {} cannot be read: {error}", object.name()));
     let selector = selector.map_err(unread)?;

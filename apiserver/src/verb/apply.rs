@@ -78,7 +78,7 @@ impl Configuration {
     /// manages it.
     pub(crate) fn over(&self, call: &Call, row: &Row, old: Option<&Object>) -> Result<Object, Status> {
         let registry = call.server.registry();
-        let versions = Served { registry: &registry, row };
+        let versions = Served { registry: &registry, row, conversions: &call.conversions };
         let live = match old {
             Some(old) => served(row, old),
             None => versions.shape(&row.api_version).map(ownership::nothing).unwrap_or_default(),
@@ -92,7 +92,11 @@ impl Configuration {
             door: owned::door(row, &call.info.subresource),
         };
         let applied = self.merge(live.clone(), managers, &write, &versions)?;
-        let merged = self.typed(applied.object.unwrap_or(live))?;
+        let merged = applied.object.unwrap_or(live);
+        let merged = match &row.custom {
+            Some(custom) => custom.adopt(merged.into())?.into_value(),
+            None => self.typed(merged)?,
+        };
         self.tell_repeated(call)?;
         let mut object = Object::from_value(merged).map_err(|error| Status::bad_request(error.to_string()))?;
         object.set_gvk(&self.kind);

@@ -17,7 +17,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let options = WriteOptions::parse(&call.query, "CreateOptions")?;
     let presenter = presenter(call, row)?;
     let body = call.read_body().await?;
-    let mut object = decode::object(call, &body, &row.gvk(), options.field_validation)?;
+    let mut object = decode::of_row(call, &body, row, options.field_validation)?;
     present::to_stored(row, &mut object);
     let stored = Writer::of_path(call, row, options.dry_run).create(object).await?;
     presenter.respond(StatusCode::CREATED, &stored)

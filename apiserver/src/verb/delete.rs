@@ -42,10 +42,13 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let outcome = writer.delete(&options).await?;
     let orphans_refused = options.orphan_dependents == Some(false);
     match outcome {
-        Deletion::Gone(stored) if row.strategy.return_deleted_object => presenter.respond(StatusCode::OK, &stored),
+        Deletion::Gone(stored) if row.strategy.return_deleted_object => {
+            presenter.respond(StatusCode::OK, &writer.answer(stored).await?)
+        }
         Deletion::Gone(stored) => Ok(respond::status(&deleted(row, &stored)?)),
         // It is still there: clients see by the object what it waits for.
         Deletion::Begun(stored) | Deletion::Pending(stored) => {
+            let stored = writer.answer(stored).await?;
             presenter.respond(if orphans_refused { StatusCode::ACCEPTED } else { StatusCode::OK }, &stored)
         }
     }
@@ -104,7 +107,7 @@ impl Writer<'_> {
         let storage = self.call.server.storage();
         let found = storage.get(&self.row.home, self.namespace, self.name, consistency).await?;
         let stored = found.ok_or_else(|| Status::not_found(&self.row.group_resource, self.name))?;
-        let old = self.at_this_level(&stored)?;
+        let old = self.at_this_level(&stored).await?;
         self.delete_guarded(options, &stored, &old, Guards::default(), &|_| Ok(())).await
     }
 
@@ -168,9 +171,10 @@ impl Writer<'_> {
         for (field, wanted, found, fate) in checks {
             let found = found.unwrap_or_default();
             let Some(wanted) = wanted.as_deref().filter(|wanted| *wanted != found) else { continue };
-            if self.row.strategy.deletes_as_namespace {
-                let why =
-                    format!("Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
+            let is_definition = self.row.strategy.begin_deletion.is_some();
+            if self.row.strategy.deletes_as_namespace || is_definition {
+                let word = if is_definition { "precondition" } else { "Precondition" };
+                let why = format!("{word} failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
                 return Err(Status::conflict(&self.row.group_resource, self.name, why));
             }
             // Upstream names the kind here, where all other conflicts name the resource.
@@ -192,6 +196,10 @@ impl Writer<'_> {
             Grace::Seconds(seconds) => Some(seconds),
         };
         let mut new = old.clone();
+        if let Some(begin) = strategy.begin_deletion.filter(|_| !old.is_deleting()) {
+            begin(&mut new, now);
+            return Plan::Mark(new);
+        }
         let policy = match options.orphan_dependents {
             Some(false) if strategy.deletes_as_namespace => Some(PropagationPolicy::Foreground),
             _ => options.propagation(),
@@ -263,7 +271,7 @@ fn apply_propagation(object: &mut Object, policy: Option<PropagationPolicy>, rul
 }
 
 /// Marks an object whose finalizers have work to do.
-fn mark(object: &mut Object, now: Time) {
+pub(crate) fn mark(object: &mut Object, now: Time) {
     if !object.is_deleting() && object.generation() > 0 {
         object.set_generation(object.generation() + 1);
     }

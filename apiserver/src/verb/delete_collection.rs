@@ -54,8 +54,9 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         consistency = Consistency::Local;
         let mut selected = Vec::new();
         let mut rest = None;
-        for item in &page.items {
-            let stored = Stored::open(item).map_err(stored_status)?;
+        let mut objects = page.items.iter().map(Stored::open).collect::<Result<Vec<_>, _>>().map_err(stored_status)?;
+        selection.lifter.all(&mut objects).await?;
+        for stored in objects {
             if !selection.matches(&stored) {
                 continue;
             }

@@ -38,7 +38,10 @@ pub(crate) fn presenter(call: &Call, row: &Arc<Row>) -> Result<Presenter, Status
         "approval" | "ephemeralcontainers" | "resize" => false,
         _ => row.strategy.subresources_have_tables,
     };
-    let output = Output::negotiate(&call.parts.headers, has_table)?;
+    let output = match row.custom {
+        Some(_) => Output::of_custom(&call.parts.headers)?,
+        None => Output::negotiate(&call.parts.headers, has_table)?,
+    };
     Ok(Presenter {
         row: Arc::clone(row),
         output,
@@ -50,7 +53,10 @@ pub(crate) fn presenter(call: &Call, row: &Arc<Row>) -> Result<Presenter, Status
 
 /// The object that the path names.
 pub(crate) async fn find(call: &Call, row: &Row, consistency: Consistency) -> Result<Option<Stored>, Status> {
-    call.server.storage().get(&row.home, &call.info.namespace, &call.info.name, consistency).await
+    match call.server.storage().get(&row.home, &call.info.namespace, &call.info.name, consistency).await? {
+        Some(stored) => crate::lift::one(&call.server, row, stored).await.map(Some),
+        None => Ok(None),
+    }
 }
 
 pub(crate) fn not_found(call: &Call, row: &Row) -> Status {

@@ -20,6 +20,7 @@ use super::update::check_path;
 use super::write::{Create, Part, Writer};
 use crate::body::Body;
 use crate::call::Call;
+use crate::custom::Custom;
 use crate::decode;
 use crate::negotiate::{self, JSON_PATCH, PATCH_TYPES, STRATEGIC_PATCH};
 use crate::present::{to_served, to_stored};
@@ -60,7 +61,7 @@ pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result
     }
     // A kind that is only a name of old for another has that one's fields.
     let schema = schema::for_gvk(&row.gvk()).or_else(|| schema::for_gvk(&row.resource.storage));
-    let patch = Patch::read(call, schema, options.field_validation).await?;
+    let patch = Patch::read(call, schema.filter(|_| row.custom.is_none()), options.field_validation).await?;
     let writer = Writer::of_path(call, row, options.dry_run);
     let transform = |old: &Object| patched(call, row, &patch, old);
     let written = writer.update(part, &transform, None).await?;
@@ -69,6 +70,11 @@ pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result
 
 /// The stored object with the patch applied in the served version.
 fn patched(call: &Call, row: &Row, patch: &Patch, old: &Object) -> Result<Object, Status> {
+    if let Some(custom) = &row.custom {
+        let mut object = patch.applied_to_custom(&old.to_value(), custom, call)?;
+        check_path(call, row, &mut object)?;
+        return decode::custom::check_kind(row, &object).map(|()| object);
+    }
     let mut served = old.clone();
     to_served(row, &mut served);
     let gvk = row.gvk();
@@ -104,7 +110,9 @@ impl Patch {
         validation: FieldValidation,
     ) -> Result<Self, Status> {
         let media = patch_media(call);
-        negotiate::check_patch_type(&media)?;
+        if schema.is_some() {
+            negotiate::check_patch_type(&media)?;
+        }
         let mut accepted = PATCH_TYPES.to_vec();
         accepted.retain(|name| schema.is_some() || *name != STRATEGIC_PATCH);
         if !accepted.contains(&media.as_str()) {
@@ -138,14 +146,26 @@ impl Patch {
         let unfit = |error: DecodeError| self.change.unfit(current, &self.change.wording(&error));
         let value = self.change.apply(current).map_err(|error| refused(&error))?;
         let checked = codec::json::check(value, schema, gathering(self.validation)).map_err(unfit)?;
-        let findings: Vec<String> = self.findings.iter().cloned().chain(checked.warnings).collect();
-        if self.validation == FieldValidation::Strict && !findings.is_empty() {
-            return Err(unfit(DecodeError::Strict(findings)));
-        }
-        for finding in findings {
-            call.warnings.add(finding);
-        }
+        self.tell(checked.warnings, current, call)?;
         Object::from_value(checked.value).map_err(|error| Status::bad_request(error.to_string()))
+    }
+
+    fn applied_to_custom(&self, current: &Value, custom: &Custom, call: &Call) -> Result<Object, Status> {
+        let unfit = |why: String| self.change.unfit(current, &why);
+        let value = self.change.apply(current).map_err(|error| refused(&error))?;
+        let value =
+            codec::json::check(value, None, FieldValidation::Ignore).map_err(|error| unfit(error.to_string()))?.value;
+        if value["kind"].as_str().is_none_or(str::is_empty) {
+            return Err(unfit(format!("Object 'Kind' is missing in '{value}'")));
+        }
+        let (object, unknown) = custom.read(value).map_err(unfit)?;
+        self.tell(unknown, current, call).map(|()| object)
+    }
+
+    /// Refuses for the findings of the patch and of its result, or warns of them.
+    fn tell(&self, of_result: Vec<String>, current: &Value, call: &Call) -> Result<(), Status> {
+        let findings: Vec<String> = self.findings.iter().cloned().chain(of_result).collect();
+        decode::tell(call, findings, self.validation).map_err(|error| self.change.unfit(current, &error.to_string()))
     }
 }
 

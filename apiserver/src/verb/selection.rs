@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_api::selector::{FieldSelector, LabelSelector, Labels, ShardKey, ShardSelector};
@@ -10,6 +11,7 @@ use quorate_raft_store::{Facet, key_after};
 
 use super::read::unexpected;
 use crate::call::Call;
+use crate::lift::Lifter;
 use crate::registry::Row;
 use crate::storage::Version;
 use crate::storage::continuation::Continuation;
@@ -40,12 +42,14 @@ pub(crate) struct Selection {
     pub(crate) text_bytes: usize,
     /// Where these are all pods of one node.
     pub(crate) node: Option<String>,
+    /// Selectors judge lifted records.
+    pub(crate) lifter: Lifter,
     prefix_len: usize,
     namespaced: bool,
 }
 
 impl Selection {
-    pub(crate) fn parse(call: &Call, row: &Row) -> Result<Self, Status> {
+    pub(crate) fn parse(call: &Call, row: &Arc<Row>) -> Result<Self, Status> {
         let labels = LabelSelector::parse(call.query.get("labelSelector"))
             .map_err(|error| Status::bad_request(error.to_string()))?;
         let fields = FieldSelector::parse(call.query.get("fieldSelector"))
@@ -76,7 +80,19 @@ impl Selection {
         let prefix_len = row.home.object("", "").len();
         let text_bytes = ["labelSelector", "fieldSelector"].iter().map(|name| call.query.get(name).len()).sum();
         let node = exact(&fields, NODE_NAME).filter(|_| row.is("", "pods") && namespace.is_empty()).map(str::to_owned);
-        Ok(Self { labels, fields, shard, start, end, text_bytes, node, prefix_len, namespaced: row.namespaced() })
+        let lifter = Lifter { server: call.server.clone(), row: Arc::clone(row) };
+        Ok(Self {
+            labels,
+            fields,
+            shard,
+            start,
+            end,
+            text_bytes,
+            node,
+            lifter,
+            prefix_len,
+            namespaced: row.namespaced(),
+        })
     }
 
     /// Goes on where an earlier page of the same list ended.
@@ -99,7 +115,9 @@ impl Selection {
     /// What all selected objects have in common beside their range of keys.
     pub(crate) fn facet(&self) -> Option<(Facet, Bytes)> {
         let pinned = |facet: Facet| Some((facet, exact(&self.fields, facet.name)?.to_owned().into()));
-        FACETS.into_iter().find_map(pinned).filter(|_| self.end != key_after(&self.start))
+        // The store reads header rows as they were written, which for custom objects may be before a field was selectable.
+        let is_reliable = |facet: &Facet| facet.name != NODE_NAME || self.lifter.row.custom.is_none();
+        FACETS.into_iter().filter(is_reliable).find_map(pinned).filter(|_| self.end != key_after(&self.start))
     }
 
     pub(crate) fn matches(&self, stored: &Version<impl Deref<Target = [u8]>>) -> bool {
@@ -158,6 +176,10 @@ fn exact<'a>(fields: &'a FieldSelector, field: &str) -> Option<&'a str> {
 }
 
 fn is_supported(row: &Row, field: &str) -> bool {
+    if let Some(custom) = &row.custom {
+        let is_metadata = field == "metadata.name" || (field == "metadata.namespace" && row.namespaced());
+        return is_metadata || custom.spec.labels().any(|label| label == field);
+    }
     let known = matches!(field, "metadata.name" | "metadata.namespace") || own_labels(row).contains(&field);
     known && !row.strategy.unselectable.iter().any(|prefix| field.starts_with(prefix))
 }
@@ -169,7 +191,7 @@ fn own_labels(row: &Row) -> Vec<&'static str> {
 
 /// Upstream words it in four ways: for jobs, for slices, for other kinds with labels of their own and for those without.
 fn unsupported(row: &Row, field: &str) -> String {
-    if own_labels(row).is_empty() {
+    if own_labels(row).is_empty() && row.custom.is_none() {
         return format!("{field:?} is not a known field selector: only \"metadata.name\", \"metadata.namespace\"");
     }
     if row.is("batch", "jobs") {

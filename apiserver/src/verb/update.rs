@@ -22,7 +22,7 @@ pub(crate) async fn put(call: &mut Call, row: &Arc<Row>, part: Part) -> Result<R
     let options = WriteOptions::parse(&call.query, "UpdateOptions")?;
     let presenter = presenter(call, row)?;
     let body = call.read_body().await?;
-    let mut object = decode::object(call, &body, &row.gvk(), options.field_validation)?;
+    let mut object = decode::of_row(call, &body, row, options.field_validation)?;
     check_path(call, row, &mut object)?;
     present::to_stored(row, &mut object);
     let writer = Writer::of_path(call, row, options.dry_run);

@@ -10,14 +10,18 @@ use quorate_api::status::Status;
 use quorate_raft_store::{Consistency, Revision, Scan, Store, Visitor, key_after};
 
 use super::selection::Selection;
+use crate::lift;
 use crate::server::Server;
-use crate::storage::{Borrowed, read_status, stored_status};
+use crate::storage::{Borrowed, Stored, read_status, stored_status};
 
 /// To pass over an object counts as this part of taking it.
 const PASSED_SHARE: usize = 32;
 
 /// Takes the objects of a walk.
 pub(super) trait Sink: Send + 'static {
+    /// Whether it looks into them.
+    const READS: bool = true;
+
     fn take(&mut self, stored: &Borrowed<'_>) -> Result<(), Status>;
 
     fn has_enough(&self) -> bool {
@@ -27,6 +31,8 @@ pub(super) trait Sink: Send + 'static {
 
 /// Counts them.
 impl Sink for u64 {
+    const READS: bool = false;
+
     fn take(&mut self, _stored: &Borrowed<'_>) -> Result<(), Status> {
         *self += 1;
         Ok(())
@@ -101,11 +107,18 @@ impl Walk {
 
     /// Gives `sink` about `bytes` of stored objects.
     pub(super) async fn step<S: Sink>(&mut self, sink: S, bytes: usize) -> Result<S, Status> {
-        let mut step = Step { selection: Arc::clone(&self.selection), sink, left: bytes, outcome: Ok(()) };
+        let mut step =
+            Step { selection: Arc::clone(&self.selection), sink, held: Vec::new(), left: bytes, outcome: Ok(()) };
         while let Some(scan) = self.rest.clone() {
+            let end = scan.end.clone();
             let scanned;
             (step, scanned) = self.store.scan(scan, self.consistency, step).await.map_err(read_status)?;
             (self.rest, self.revision, self.consistency) = (scanned.rest, scanned.revision, Consistency::Local);
+            if !step.held.is_empty()
+                && let Some(start) = Box::pin(step.take_held()).await?
+            {
+                self.rest = Some(Scan { start, end, revision: Some(self.revision) });
+            }
             if self.rest.is_some() {
                 break;
             }
@@ -118,14 +131,39 @@ impl Walk {
 struct Step<S> {
     selection: Arc<Selection>,
     sink: S,
+    /// From the first that has to be lifted on, which the store's threads cannot wait for.
+    held: Vec<Stored>,
     left: usize,
     outcome: Result<(), Status>,
+}
+
+impl<S: Sink> Step<S> {
+    /// Gives the key of the first that the sink had no room for.
+    async fn take_held(&mut self) -> Result<Option<Bytes>, Status> {
+        let mut held = std::mem::take(&mut self.held);
+        self.selection.lifter.all(&mut held).await?;
+        for stored in held {
+            if self.sink.has_enough() {
+                return Ok(Some(stored.key));
+            }
+            if self.selection.matches(&stored) {
+                self.sink.take(&stored.borrowed())?;
+            }
+        }
+        Ok(None)
+    }
 }
 
 impl<S: Sink> Visitor for Step<S> {
     fn visit(&mut self, key: &[u8], value: &[u8], modified: Revision) -> ControlFlow<()> {
         if self.left == 0 || self.outcome.is_err() || self.sink.has_enough() {
             return ControlFlow::Break(());
+        }
+        if S::READS && (!self.held.is_empty() || !lift::is_current(&self.selection.lifter.row, value)) {
+            self.left = self.left.saturating_sub(value.len().max(self.selection.text_bytes));
+            let stored = Stored::from_parts(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value), modified);
+            self.outcome = stored.map(|stored| self.held.push(stored)).map_err(stored_status);
+            return ControlFlow::Continue(());
         }
         self.outcome = Borrowed::from_parts(key, value, modified).map_err(stored_status).and_then(|stored| {
             let is_selected = self.selection.matches(&stored);

@@ -143,7 +143,7 @@ impl Stream {
         let after = state.revision();
         // Boxed, so that a watch does not keep the room for it while it waits.
         Box::pin(self.start(state, starting)).await?;
-        let server = self.server.clone();
+        let (server, selection) = (self.server.clone(), Arc::clone(&self.selection));
         let range = WatchRange { start: self.selection.start.clone(), end: self.selection.end.clone() };
         let watcher = server.storage().store().watch_only(range, self.selection.facet(), after);
         let mut watcher = watcher.map_err(|error| watch_status(error, after))?;
@@ -157,6 +157,7 @@ impl Stream {
                 tokio::select! {
                     () = clock.sleep_until(due) => Ok(()),
                     () = server.closing().cancelled() => Err(Stop::Quiet),
+                    () = selection.lifter.retired() => Err(Stop::Quiet),
                     () = gone => Err(Stop::Quiet),
                 }
             }]);
@@ -206,7 +207,11 @@ impl Stream {
         self.flush().await
     }
 
-    async fn send_changes(&mut self, batch: Batch) -> Result<(), Stop> {
+    async fn send_changes(&mut self, mut batch: Batch) -> Result<(), Stop> {
+        if !self.selection.lifter.are_current(&batch.events) {
+            let lifted = Box::pin(self.selection.lifter.events(&batch.events, !self.selection.is_everything())).await?;
+            batch.events = lifted.ok_or(Stop::Quiet)?;
+        }
         self.framer.presenter.now = self.server.env().clock.wall();
         for event in &batch.events {
             if let Some((kind, stored)) = transition(event, &self.selection).map_err(stored_status)? {

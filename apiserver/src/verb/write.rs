@@ -7,6 +7,7 @@ mod admit;
 mod commit;
 mod metadata;
 pub(crate) mod owners;
+mod versions;
 
 use bytes::Bytes;
 use http::StatusCode;
@@ -16,16 +17,16 @@ use quorate_api::schema;
 use quorate_api::status::{Reason, Status};
 use quorate_api::time::Time;
 use quorate_api::validate;
-use quorate_raft_store::{Compare, Consistency, MAX_TRANSACTION_BYTES, Op, Revision, Seconds};
+use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
 use crate::admission::Operation;
 use crate::attributes::{Attributes, Decision};
 use crate::call::Call;
 use crate::chain::stages::Stage;
+use crate::custom::{Custom, checks};
 use crate::registry::guard::{GuardRequest, Guards};
 use crate::registry::keep::keep;
 use crate::registry::{Row, declared, gated};
-use crate::storage::stored::{HeaderFields, encode};
 use crate::storage::{Stored, stored_status};
 use crate::subresource::door::Door;
 use commit::Race;
@@ -42,8 +43,6 @@ const GUARD_ATTEMPTS: u32 = 16;
 const UPDATE_ATTEMPTS: u32 = 64;
 /// A client whose generated name was taken comes back after this.
 const GENERATE_RETRY_SECONDS: u32 = 1;
-/// The largest record that keeps its managers; the rest of a transaction is for keys, compares and guards.
-const MAX_MANAGED_RECORD_BYTES: usize = MAX_TRANSACTION_BYTES - (64 << 10);
 /// The level of the schemas that objects are stored under. Since 2 the canonical form has the `null`s that Go writes.
 pub(crate) const SCHEMA_LEVEL: u16 = 2;
 
@@ -153,7 +152,7 @@ impl<'a> Writer<'a> {
         let mut guarded = 0;
         loop {
             match self.try_create(&mut object).await? {
-                Step::Done(stored) => return Ok(stored),
+                Step::Done(stored) => return self.answer(stored).await,
                 Step::Raced(Race::Object) if !generated => return Err(self.already_exists(object.name()).await),
                 Step::Raced(Race::Object) if names == GENERATE_NAME_ATTEMPTS => {
                     let resource = &self.row.group_resource;
@@ -195,7 +194,7 @@ impl<'a> Writer<'a> {
         self.convertible(&object)?;
         (strategy.default)(&mut object);
         (strategy.default_times)(&mut object, Time::from_timestamp(self.call.now()));
-        let mut object = self.with_managers(object, None)?;
+        let mut object = self.managed(object, None).await?;
         let name = object.name().to_owned();
         self.mutate(&self.admission(Operation::Create, &name, None), &mut object).await?;
         let generated = metadata::identify(&mut object, self.row, &self.call.server.env().random, self.call.now());
@@ -214,7 +213,10 @@ impl<'a> Writer<'a> {
         let mut object = self.canonical(object)?;
         let mut errors = validate::metadata_create(&object, self.row.resource.scope, strategy.validate_name);
         errors.extend((strategy.validate_create)(&object));
-        declared::validate(&object, None, &mut errors);
+        match &self.row.custom {
+            Some(custom) => errors.extend(Box::pin(checks::validate(custom, self.call, &object, None, false)).await),
+            None => declared::validate(&object, None, &mut errors),
+        }
         self.call
             .server
             .admission()
@@ -244,7 +246,7 @@ impl<'a> Writer<'a> {
         let object = copy.as_mut().unwrap_or(object);
         let guards = self.guards(Some(&mut *object), None).await?;
         let key = self.row.home.object(self.namespace, object.name());
-        let value = self.encode(object);
+        let value = self.lowered(object).await?;
         if self.dry_run {
             return Ok(self.dry_create(key, value).await?);
         }
@@ -275,7 +277,11 @@ impl<'a> Writer<'a> {
         let mut attempts = 0;
         loop {
             match self.try_update(part, transform, create, consistency).await {
-                Ok(Step::Done(written)) => return Ok(written),
+                Ok(Step::Done(mut written)) => {
+                    let (Written::Created(stored) | Written::Updated(stored) | Written::Deleted(stored)) = &mut written;
+                    *stored = self.answer(stored.clone()).await?;
+                    return Ok(written);
+                }
                 Ok(Step::Raced(_)) => {
                     attempts += 1;
                     self.count_retry("update");
@@ -300,12 +306,14 @@ impl<'a> Writer<'a> {
         let storage = self.call.server.storage();
         let Some(stored) = storage.get(&self.row.home, self.namespace, self.name, consistency).await? else {
             return match create {
-                Some(create) if consistency == Consistency::Linearizable => self.create_instead(create()?).await,
+                Some(create) if consistency == Consistency::Linearizable => {
+                    self.create_instead(self.converting(create).await?).await
+                }
                 _ => Err(Status::not_found(&self.row.group_resource, self.name).into()),
             };
         };
-        let old = self.at_this_level(&stored)?;
-        let mut new = transform(&old)?;
+        let old = self.at_this_level(&stored).await?;
+        let mut new = self.converting(&|| transform(&old)).await?;
         if !self.is_patch() {
             metadata::check_uid(&new, &old, &self.row.group_resource)?;
         } else if self.subresource == "scale" {
@@ -320,15 +328,15 @@ impl<'a> Writer<'a> {
         if metadata::is_done_deleting(&new, self.row.strategy) {
             return self.remove(&stored, &old, Some(&new)).await;
         }
-        let value = self.encode(&new);
-        if value == *stored.value() {
+        let value = self.lowered(&new).await?;
+        if self.is_unchanged(&value, &stored) {
             // "Nothing to do" must be true of the newest state, not of a state that this member is behind with.
             let newest = storage.get_key(stored.key.clone(), Consistency::Linearizable).await?;
             let current = newest.is_some_and(|newest| newest.revision == stored.revision);
             return Ok(if current { Step::Done(Written::Updated(stored)) } else { Step::Raced(Race::Object) });
         }
-        if self.row.strategy.guards.is_none() {
-            return self.put_over(&stored, value, Guards::default()).await;
+        if self.row.strategy.guards.is_none() || self.row.strategy.guards_only_read {
+            return self.put_over(&stored, value, self.guards(Some(&mut new), Some(&old)).await?).await;
         }
         // They may fill in what they allocate.
         let guards = self.guards(Some(&mut new), Some(&old)).await?;
@@ -360,7 +368,7 @@ impl<'a> Writer<'a> {
         self.convertible(&new)?;
         (strategy.default)(&mut new);
         (strategy.default_times)(&mut new, Time::from_timestamp(self.call.now()));
-        let mut new = self.with_managers(new, Some(old))?;
+        let mut new = self.managed(new, Some(old)).await?;
         let request = self.admission(Operation::Update, self.name, Some(old));
         self.mutate(&request, &mut new).await?;
         gated::drop_fields(&self.row.resource.storage, &mut new, Some(old));
@@ -393,7 +401,12 @@ impl<'a> Writer<'a> {
             Part::Status => errors.extend((strategy.validate_status)(&new, old)),
             Part::Through(door) => errors.extend((door.validate)(&new, old)),
         }
-        declared::validate(&new, Some(old), &mut errors);
+        match (&self.row.custom, matches!(part, Part::Status)) {
+            (Some(custom), only_status) => {
+                errors.extend(Box::pin(checks::validate(custom, self.call, &new, Some(old), only_status)).await)
+            }
+            (None, _) => declared::validate(&new, Some(old), &mut errors),
+        }
         self.call.server.admission().validate_fields(&request, self.call.attributes().verb, &new, &mut errors).await?;
         if !errors.is_empty() {
             return Err(Status::invalid(&self.row.group_kind(), self.name, &errors));
@@ -414,7 +427,7 @@ impl<'a> Writer<'a> {
         new: &Object,
         guards: Guards,
     ) -> Result<Step<Written>, Refused> {
-        self.put_over(stored, self.encode(new), guards).await
+        self.put_over(stored, self.lowered(new).await?, guards).await
     }
 
     async fn put_over(&self, stored: &Stored, value: Bytes, guards: Guards) -> Result<Step<Written>, Refused> {
@@ -446,7 +459,10 @@ impl<'a> Writer<'a> {
         guards: Guards,
     ) -> Result<Step<Written>, Refused> {
         let key = stored.key.clone();
-        let value = last.map_or_else(|| stored.value().clone(), |object| self.encode(object));
+        let value = match last {
+            Some(object) => self.lowered(object).await?,
+            None => stored.value().clone(),
+        };
         if self.dry_run {
             return Ok(Step::Done(Written::Deleted(open(key, value, stored.revision)?)));
         }
@@ -460,6 +476,10 @@ impl<'a> Writer<'a> {
     // === shared ===
 
     pub(crate) async fn guards(&self, new: Option<&mut Object>, old: Option<&Object>) -> Result<Guards, Status> {
+        if let (Some(custom), Some(new)) = (&self.row.custom, new.as_deref()) {
+            let created = old.is_none().then(|| new.name());
+            return Box::pin(custom.guards(self.call.server.storage(), &self.row.group_resource, created)).await;
+        }
         let Some(guards) = self.row.strategy.guards else { return Ok(Guards::default()) };
         guards(self.guard_request(new, old)).await
     }
@@ -488,20 +508,13 @@ impl<'a> Writer<'a> {
     }
 
     pub(crate) fn canonical(&self, mut object: Object) -> Result<Object, Status> {
+        if self.row.custom.is_some() {
+            return Custom::canonical(object);
+        }
         if let Some(schema) = schema::for_gvk(&self.row.resource.storage) {
             object.canonicalize(schema).map_err(|error| Status::bad_request(error.to_string()))?;
         }
         Ok(object)
-    }
-
-    /// An object stored under an older level gets today's defaults and form, so that an update is not taken to change them.
-    pub(crate) fn at_this_level(&self, stored: &Stored) -> Result<Object, Status> {
-        let mut object = stored.object().map_err(stored_status)?;
-        if stored.schema_level() >= SCHEMA_LEVEL {
-            return Ok(object);
-        }
-        (self.row.strategy.default)(&mut object);
-        self.canonical(object)
     }
 
     fn is_patch(&self) -> bool {
@@ -512,22 +525,6 @@ impl<'a> Writer<'a> {
         for warning in warnings {
             self.call.warnings.add(warning);
         }
-    }
-
-    /// The record to store. As upstream, an object too large for the store loses its managers, but not by an apply.
-    pub(crate) fn encode(&self, object: &Object) -> Bytes {
-        let whole = self.record(object);
-        if whole.len() <= MAX_MANAGED_RECORD_BYTES || self.owners == Owners::AsGiven {
-            return whole;
-        }
-        let mut unmanaged = object.clone();
-        unmanaged.metadata_mut().remove(owners::MANAGED_FIELDS);
-        self.record(&unmanaged)
-    }
-
-    fn record(&self, object: &Object) -> Bytes {
-        let fields = (self.row.strategy.field_labels)(object);
-        Bytes::from(encode(object, &HeaderFields { schema_level: SCHEMA_LEVEL, fields: &fields }))
     }
 
     fn put(&self, key: Bytes, value: Bytes) -> Op {

@@ -125,7 +125,7 @@ fn conversion(spec: &At<'_>, old: Option<&Object>, errors: &mut Errors) {
 }
 
 /// No bundle stands for the system's roots.
-fn has_roots(bundle: &str) -> bool {
+pub(crate) fn has_roots(bundle: &str) -> bool {
     bundle.is_empty() || x509::blocks(&x509::bytes(bundle)).iter().any(|block| x509::certificate(block).is_some())
 }
 

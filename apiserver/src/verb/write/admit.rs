@@ -29,7 +29,7 @@ impl Writer<'_> {
             ("scale", Some(old)) => {
                 let (before, mut wanted) = (self.scale(old)?, self.scale(new)?);
                 if admission.mutate(&AdmissionRequest { old: Some(&before), ..*request }, Some(&mut wanted)).await? {
-                    *new = scale::scaled(new, &wanted)?;
+                    *new = scale::scaled(self.row, new, &wanted)?;
                 }
             }
             (_, old) => {
@@ -81,6 +81,6 @@ impl Writer<'_> {
     }
 
     fn scale(&self, object: &Object) -> Result<Object, Status> {
-        Object::from_value(scale::scale_of(object)?).map_err(Status::internal)
+        Object::from_value(scale::scale_of(self.row, object)?).map_err(Status::internal)
     }
 }

@@ -69,9 +69,11 @@ pub(super) fn generate_name(object: &mut Object, row: &Row, random: &Random) {
 pub(super) fn set_first_generation(object: &mut Object, rule: Generation) {
     object.set_generation(match rule {
         Generation::None | Generation::OnLaterSpecChange => object.generation(),
-        Generation::Fixed | Generation::OnSpecChange | Generation::OnSpecOrAnnotations | Generation::OnSpecOrLabels => {
-            1
-        }
+        Generation::Fixed
+        | Generation::OnContentChange
+        | Generation::OnSpecChange
+        | Generation::OnSpecOrAnnotations
+        | Generation::OnSpecOrLabels => 1,
     });
 }
 
@@ -162,6 +164,7 @@ pub(super) fn bump_generation(new: &mut Object, old: &Object, rule: Generation) 
     let changed = match rule {
         Generation::None | Generation::Fixed => false,
         Generation::OnSpecChange | Generation::OnLaterSpecChange => content_changed(new, old),
+        Generation::OnContentChange => content_changed(new, old) || new.get("/status") != old.get("/status"),
         Generation::OnSpecOrAnnotations => content_changed(new, old) || beside("annotations"),
         Generation::OnSpecOrLabels => content_changed(new, old) || beside("labels"),
     };

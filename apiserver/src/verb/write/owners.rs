@@ -9,6 +9,7 @@ use quorate_api::time::Time;
 use serde_json::{Map, Value};
 
 use super::Writer;
+use crate::custom::replay::Conversions;
 use crate::present::{to_served, to_stored};
 use crate::registry::{Registry, Row, owned};
 
@@ -28,6 +29,7 @@ pub(crate) enum Owners {
 pub(crate) struct Served<'a> {
     pub(crate) registry: &'a Registry,
     pub(crate) row: &'a Row,
+    pub(crate) conversions: &'a Conversions,
 }
 
 impl Writer<'_> {
@@ -50,7 +52,7 @@ impl Writer<'_> {
             given => match Given::read(given.as_ref()) {
                 Given::Managers(managed) => {
                     let registry = self.call.server.registry();
-                    let versions = Served { registry: &registry, row: self.row };
+                    let versions = Served { registry: &registry, row: self.row, conversions: &self.call.conversions };
                     Given::Managers(managed.reconciled(&versions))
                 }
                 given => given,
@@ -66,7 +68,7 @@ impl Writer<'_> {
     fn changed_managers(&self, new: &Object, old: Option<&Object>, managed: &dyn Fn() -> Managed) -> Option<Managed> {
         let manager = self.call.manager();
         let registry = self.call.server.registry();
-        let versions = Served { registry: &registry, row: self.row };
+        let versions = Served { registry: &registry, row: self.row, conversions: &self.call.conversions };
         let write = Write {
             manager: &manager,
             api_version: &self.row.api_version,
@@ -172,6 +174,7 @@ pub(crate) fn served(row: &Row, object: &Object) -> Map<String, Value> {
 fn canonical(row: &Row, object: Map<String, Value>) -> Map<String, Value> {
     let mut value = Value::Object(object);
     if let Some(schema) = schema::for_gvk(&row.gvk())
+        && row.custom.is_none()
         && let Err(error) = codec::canonicalize(schema, &mut value)
     {
         tracing::warn!(%error, kind = row.resource.kind, "a converted object has no canonical form");
@@ -184,12 +187,17 @@ fn canonical(row: &Row, object: Map<String, Value>) -> Map<String, Value> {
 
 impl Versions for Served<'_> {
     fn shape(&self, api_version: &str) -> Option<Shape<'_>> {
-        let row = self.row_of(api_version)?;
-        let schema = schema::for_gvk(&row.gvk()).or_else(|| schema::for_gvk(&row.resource.storage));
-        Some(schema.map_or(Shape::Deduced, Shape::Message))
+        match &self.row.custom {
+            // Also of a version that is no longer served.
+            Some(custom) => Some(Shape::of_custom(custom.definition.version(api_version)?.schema())),
+            None => self.row_of(api_version).map(Row::shape),
+        }
     }
 
     fn convert(&self, object: &Map<String, Value>, from: &str, to: &str) -> Option<Map<String, Value>> {
+        if let Some(custom) = &self.row.custom {
+            return self.conversions.get(custom, object, to);
+        }
         let (from, to) = (self.row_of(from)?, self.row_of(to)?);
         let mut object = Object::from_map(object.clone()).ok()?;
         to_stored(from, &mut object);

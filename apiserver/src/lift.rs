@@ -1,0 +1,140 @@
+//! The slow way of reads. A record of an older schema level, or of another version or schema of a custom resource, is
+//! *lifted* into the record that it would be today, header row included. Selectors and encodings see only such records.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_api::object::Object;
+use quorate_api::schema;
+use quorate_api::status::Status;
+use quorate_raft_store::{Change, Event, KeyValue};
+
+use crate::registry::Row;
+use crate::server::Server;
+use crate::storage::stored::{HeaderFields, encode, level_of};
+use crate::storage::{Stored, stored_status};
+use crate::verb::write::SCHEMA_LEVEL;
+
+/// Stored bytes that are parsed, and sent to a webhook, at once.
+const BATCH_BYTES: usize = 256 << 10;
+
+pub(crate) fn is_current(row: &Row, record: &[u8]) -> bool {
+    match &row.custom {
+        None => level_of(record) >= SCHEMA_LEVEL,
+        Some(custom) => custom.is_current(record),
+    }
+}
+
+/// `stored` need not be what the store has: nothing is shared.
+pub(crate) async fn one(server: &Server, row: &Row, stored: Stored) -> Result<Stored, Status> {
+    if is_current(row, stored.value()) {
+        return Ok(stored);
+    }
+    let mut records = records(server, row, vec![stored.object().map_err(stored_status)?]).await?;
+    with_record(&stored, records.pop().unwrap_or_default())
+}
+
+/// The record of a built-in object in canonical form.
+pub(crate) fn record(row: &Row, object: &Object) -> Bytes {
+    let fields = (row.strategy.field_labels)(object);
+    Bytes::from(encode(object, &HeaderFields { schema_level: SCHEMA_LEVEL, fields: &fields }))
+}
+
+fn records<'a>(server: &'a Server, row: &'a Row, objects: Vec<Object>) -> BoxFuture<'a, Result<Vec<Bytes>, Status>> {
+    if let Some(custom) = &row.custom {
+        return Box::pin(custom.lifted(server, objects));
+    }
+    let records = objects.into_iter().map(|mut object| {
+        (row.strategy.default)(&mut object);
+        if let Some(schema) = schema::for_gvk(&row.resource.storage) {
+            object.canonicalize(schema).map_err(Status::internal)?;
+        }
+        Ok(record(row, &object))
+    });
+    Box::pin(std::future::ready(records.collect::<Result<Vec<Bytes>, Status>>()))
+}
+
+fn with_record(stored: &Stored, record: Bytes) -> Result<Stored, Status> {
+    Stored::from_parts(stored.key.clone(), record, stored.revision).map_err(stored_status)
+}
+
+/// Lifts versions that are in the store, once for all lists and watches of a row.
+#[derive(Clone, Debug)]
+pub(crate) struct Lifter {
+    pub(crate) server: Server,
+    pub(crate) row: Arc<Row>,
+}
+
+impl Lifter {
+    pub(crate) async fn all(&self, versions: &mut [Stored]) -> Result<(), Status> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for stored in versions {
+            if is_current(&self.row, stored.value()) {
+                continue;
+            }
+            if let Some(record) = self.server.encodings().lifted(&self.row, stored) {
+                *stored = with_record(stored, record)?;
+                continue;
+            }
+            bytes += stored.value().len();
+            batch.push(stored);
+            if bytes >= BATCH_BYTES {
+                self.anew(std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+        }
+        self.anew(batch).await
+    }
+
+    async fn anew(&self, batch: Vec<&mut Stored>) -> Result<(), Status> {
+        let objects = batch.iter().map(|stored| stored.object()).collect::<Result<_, _>>().map_err(stored_status)?;
+        let records = records(&self.server, &self.row, objects).await?;
+        for (stored, record) in batch.into_iter().zip(records) {
+            *stored = with_record(stored, self.server.encodings().keep_lifted(&self.row, stored, &record))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn are_current(&self, events: &[Arc<Event>]) -> bool {
+        let is_current = |kv: &KeyValue| is_current(&self.row, &kv.value);
+        events.iter().all(|event| {
+            event.previous.iter().all(is_current) && !matches!(&event.change, Change::Put(kv) if !is_current(kv))
+        })
+    }
+
+    /// Only a watch that `selects` looks into the state before a change. `None`: the definition has changed, and the
+    /// watch must end rather than prune new objects by the old schema.
+    pub(crate) async fn events(&self, events: &[Arc<Event>], selects: bool) -> Result<Option<Vec<Arc<Event>>>, Status> {
+        let _turn = match &self.row.custom {
+            Some(custom) if !self.server.definitions().catch_up().await || custom.definition.is_replaced() => {
+                return Ok(None);
+            }
+            Some(custom) => custom.turn(&self.server).await,
+            None => None,
+        };
+        let mut events: Vec<Event> = events.iter().map(|event| Event::clone(event)).collect();
+        let mut states: Vec<&mut KeyValue> = Vec::new();
+        for Event { change, previous, .. } in &mut events {
+            match change {
+                Change::Put(kv) => states.extend(previous.as_mut().filter(|_| selects).into_iter().chain([kv])),
+                Change::Delete => states.extend(previous.as_mut()),
+            }
+        }
+        let mut versions =
+            states.iter().map(|kv| Stored::open(kv)).collect::<Result<Vec<_>, _>>().map_err(stored_status)?;
+        self.all(&mut versions).await?;
+        for (kv, lifted) in states.into_iter().zip(versions) {
+            kv.value = lifted.value().clone();
+        }
+        Ok(Some(events.into_iter().map(Arc::new).collect()))
+    }
+
+    /// Resolves when the row is no longer served as it was.
+    pub(crate) async fn retired(&self) {
+        match &self.row.custom {
+            Some(custom) => Box::pin(custom.definition.retired(&self.server.env().clock)).await,
+            None => std::future::pending().await,
+        }
+    }
+}
