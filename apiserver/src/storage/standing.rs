@@ -30,8 +30,7 @@ impl Standing {
 
     /// As [`Storage::all`].
     pub(crate) async fn all(&self, storage: &Storage) -> Result<Arc<[Stored]>, Status> {
-        let head = storage.store().head();
-        if let Some(last) = self.last.lock().as_ref().filter(|last| last.changes.progress() >= head) {
+        if let Some(last) = self.last.lock().as_ref().filter(|last| last.changes.is_at_head()) {
             return Ok(Arc::clone(&last.objects));
         }
         let (objects, revision) = storage.all(&self.home, "").await?;

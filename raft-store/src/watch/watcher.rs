@@ -176,6 +176,14 @@ impl Watcher {
         self.served().map_or(self.cursor, |served| served.through())
     }
 
+    /// Whether it has returned every event that was applied before this call. It does the dispatcher's work rather than
+    /// wait for it, which under load is often a step behind.
+    pub fn is_at_head(&self) -> bool {
+        let head = self.hub.head();
+        while self.hub.dispatched.load(Ordering::Acquire) < head.0 && self.hub.dispatch_step() {}
+        self.progress() >= head
+    }
+
     /// How far it is, also later on while nobody calls [`Watcher::next`]; `None` while it reads history.
     pub(crate) fn served(&self) -> Option<Served> {
         let queue = self.queue.clone()?;
