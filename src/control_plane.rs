@@ -120,6 +120,7 @@ impl ControlPlane {
         let cluster = settings(flags, membership.advertise)?;
         anyhow::ensure!(!flags.request_timeout.is_zero(), "--request-timeout must be more than 0, such as 60s");
         flags::tls_sans(&flags.tls_san)?;
+        let audit = flags.audit.config()?;
         check_pki_is_there(flags, &membership)?;
         places::create_private_dir(&membership.data_dir)?;
         let listeners = bind(&membership.listen).await?;
@@ -143,6 +144,8 @@ impl ControlPlane {
             git_commit: version::COMMIT.to_owned(),
             build_date: version::DATE.to_owned(),
             seats: u32::from(flags.max_requests_inflight) + u32::from(flags.max_mutating_requests_inflight),
+            webhook_budget: flags.admission_webhook_budget,
+            audit,
             request_timeout: flags.request_timeout,
             max_connections: open_files::connections(listeners.len())?,
         };

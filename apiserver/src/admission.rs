@@ -7,6 +7,7 @@ mod configured;
 mod device_taints;
 mod escalation;
 mod exemption;
+pub(crate) mod expressions;
 mod ingress_class;
 mod matching;
 mod mountable_secrets;
@@ -26,6 +27,7 @@ mod taints;
 mod tolerations;
 pub(crate) mod topology_labels;
 mod volumes;
+mod webhook;
 
 use futures::future::BoxFuture;
 use quorate_api::object::Object;
@@ -35,17 +37,20 @@ use quorate_raft_store::Consistency;
 use serde_json::Value;
 
 use crate::authorize::Authorizer;
+use crate::metrics::MetricsError;
 use crate::registry::core::pod_spec::profiles::adopt_app_armor;
 pub(crate) use crate::registry::core::pod_spec::template::MIRROR as MIRROR_ANNOTATION;
 use crate::storage::standing::Standing;
 use crate::storage::{Home, Storage, stored_status};
 use reinvocation::Reinvocation;
+use webhook::Webhooks;
 
 pub(crate) use exemption::breaks_glass;
 pub use node_restriction::may_label as node_may_label;
 pub(crate) use request::Progress;
 pub use request::{AdmissionRequest, Operation};
 pub(crate) use service_account::TOKEN_SECONDS;
+pub(crate) use webhook::DEFAULT_BUDGET;
 
 /// Who has mutated, and who is due in a second round.
 #[derive(Debug, Default)]
@@ -67,11 +72,17 @@ pub struct Admission {
     authorizer: Authorizer,
     env: Env,
     priority_classes: Standing,
+    webhooks: Webhooks,
 }
 
 impl Admission {
-    pub fn new(storage: Storage, authorizer: Authorizer, env: Env) -> Self {
-        Self { storage, authorizer, env, priority_classes: priority::classes() }
+    pub fn new(
+        storage: Storage,
+        authorizer: Authorizer,
+        env: Env,
+        metrics: &prometheus::Registry,
+    ) -> Result<Self, MetricsError> {
+        Ok(Self { storage, authorizer, env, priority_classes: priority::classes(), webhooks: Webhooks::new(metrics)? })
     }
 
     /// Both phases, where nothing happens between them. Tells what [`Admission::mutate`] does.
@@ -90,8 +101,10 @@ impl Admission {
         Box::pin(async move {
             let mut turns = Turns::default();
             self.mutate_round(request, object.as_deref_mut(), &mut turns).await?;
-            if turns.again() {
-                self.mutate_round(request, object, &mut turns).await?;
+            if let Some(object) = object.filter(|_| turns.again()) {
+                self.mutate_round(request, Some(&mut *object), &mut turns).await?;
+                // Signers go by it, so no webhook has the last word.
+                requestor::mutate(request, object)?;
             }
             Ok(turns.again())
         })
@@ -114,7 +127,7 @@ impl Admission {
         if exemption::is_exempt(request) {
             return Ok(());
         }
-        Ok(())
+        self.webhooks.mutate(request, object, &mut turns.webhooks).await
     }
 
     pub fn validate<'a>(
@@ -130,7 +143,7 @@ impl Admission {
                 exemption::announce(request);
                 return Ok(());
             }
-            Ok(())
+            self.webhooks.validate(request, object).await
         })
     }
 

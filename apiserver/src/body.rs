@@ -172,6 +172,11 @@ impl Body {
         Self::of(Kind::Boxed(body.map_err(Into::into).boxed_unsync()))
     }
 
+    /// All of it, unless it is streamed.
+    pub(crate) fn known(&self) -> Option<&VecDeque<Bytes>> {
+        if let Kind::Slices { slices, .. } = &self.kind { Some(slices) } else { None }
+    }
+
     /// Keeps `held` until the body has been sent or dropped.
     pub(crate) fn holding(mut self, held: impl Any + Send) -> Self {
         self.held = Some(match self.held.take() {

@@ -66,7 +66,7 @@ impl Call {
     ) -> Self {
         Self {
             stages: Arc::new(Stages::begin(&server.env().clock)),
-            audit: Trail::default(),
+            audit: Trail::begin(server.auditor()),
             admission: Progress::default(),
             server,
             info,

@@ -1,6 +1,6 @@
 //! The path of every request, read from top to bottom:
 //!
-//! request id → request info → panics become 500 → deadline → caught up? → authenticate → impersonate → fairness →
+//! request id → request info → panics become 500 → deadline → caught up? → authenticate → audit → impersonate → fairness →
 //! authorize → verb → `Status` for every refusal → warnings and headers → indented, compressed → rest of the body → metrics
 //! and the slow log.
 
@@ -63,12 +63,13 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     let waits_for_us = parts.headers.contains_key(EXPECT);
     let clock = server.env().clock.clone();
     let unread = Unread::new(body);
-    let mut call = Call::new(server, info, query, parts, unread.clone(), audit_id.clone());
+    let mut call = Call::new(server, info, query, parts, unread.clone(), audit_id);
     let observation = Observation::begin(&call);
     let span = observation.span();
     let guarded = AssertUnwindSafe(within_deadline(&mut call)).catch_unwind().instrument(span);
-    let result = guarded.await.unwrap_or_else(|panic| Err(panicked(panic.as_ref(), &audit_id)));
-    let mut response = result.unwrap_or_else(|status| respond::status(&status));
+    let result = guarded.await.unwrap_or_else(|panic| Err(panicked(panic.as_ref(), &call)));
+    let response = result.unwrap_or_else(|status| respond::status(&status));
+    let mut response = call.audit.close(&call, response).await;
     respond::negotiate_status(&mut response, accept.as_ref());
     finish(&mut response, &mut call);
     let is_long = may_compress && compress::is_worth_it(&response);
@@ -121,10 +122,12 @@ async fn authenticated(call: &mut Call, deadline: Duration) -> Result<Response<B
         call.identity = found.unwrap_or_else(Identity::anonymous);
     }
     call.stages.pass(Stage::Authenticated);
+    call.audit.open(call).await?;
     gate::can_judge(call).await?;
     let authorizer = call.server.authorizer();
     if let Some(assumed) = impersonate(&call.parts.headers, &call.identity, authorizer).await? {
         tracing::debug!(by = call.identity.user, as_user = assumed.user, "impersonation");
+        call.audit.impersonates(call, &assumed);
         call.identity = assumed;
     }
     seated(call, deadline).await
@@ -158,8 +161,10 @@ async fn seated(call: &mut Call, deadline: Duration) -> Result<Response<Body>, S
 async fn authorized(call: &mut Call) -> Result<Response<Body>, Status> {
     let attributes = call.attributes();
     if let Decision::Deny { reason } = call.server.authorizer().authorize(&attributes).await {
+        call.audit.authorized(false, &reason);
         return Err(message::forbidden(&attributes, &reason));
     }
+    call.audit.authorized(true, "");
     call.stages.pass(Stage::Authorized);
     verb::dispatch(call).await
 }
@@ -219,12 +224,13 @@ fn finish(response: &mut Response<Body>, call: &mut Call) {
     }
 }
 
-fn panicked(panic: &(dyn std::any::Any + Send), audit_id: &str) -> Status {
+fn panicked(panic: &(dyn std::any::Any + Send), call: &Call) -> Status {
+    call.audit.panicked();
     let text = panic
         .downcast_ref::<String>()
         .map(String::as_str)
         .or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("no message");
-    tracing::error!(audit_id, panic = text, "a request panicked");
+    tracing::error!(audit_id = call.audit_id, panic = text, "a request panicked");
     Status::internal("This request caused apiserver to panic. Look in the logs for details.")
 }

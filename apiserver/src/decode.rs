@@ -26,6 +26,7 @@ pub(crate) fn object(call: &Call, body: &[u8], expected: &Gvk, validation: Field
     let value = value(call, body, expected, validation)?;
     let mut object = Object::from_value(value).map_err(|error| unfit(expected, &error))?;
     object.set_gvk(expected);
+    call.audit.sent_object(&object);
     call.stages.pass(Stage::Decoded);
     Ok(object)
 }
@@ -179,5 +180,6 @@ pub(crate) fn delete_options(call: &Call, body: &[u8]) -> Result<DeleteOptions, 
     if !matches!(kind, "" | "DeleteOptions") {
         return Err(Status::bad_request(format!("decoded object cannot be converted to DeleteOptions: {kind}")));
     }
+    call.audit.sent(&value);
     serde_json::from_value(value).map_err(|error| refused(&error))
 }

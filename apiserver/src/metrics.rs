@@ -129,7 +129,7 @@ impl Maker<'_> {
         Opts::new(format!("{}{name}", self.prefix), help)
     }
 
-    fn counter(&self, name: &str, help: &str) -> Result<IntCounter, MetricsError> {
+    pub(crate) fn counter(&self, name: &str, help: &str) -> Result<IntCounter, MetricsError> {
         self.registered(IntCounter::with_opts(self.options(name, help))?)
     }
 

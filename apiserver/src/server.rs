@@ -12,6 +12,7 @@ use quorate_raft_store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admission;
+use crate::audit::{self, Auditor};
 use crate::authenticate::Authenticator;
 use crate::authorize::Authorizer;
 use crate::body::{Body, RequestBody};
@@ -58,6 +59,9 @@ pub struct Config {
     pub seats: u32,
     /// What is not long-running is answered within this time, and its answer must be read within as much.
     pub request_timeout: Duration,
+    /// How long one request waits for all its admission webhooks together.
+    pub webhook_budget: Duration,
+    pub audit: Option<audit::Config>,
     /// Connections of one listener; further ones wait in the kernel's backlog.
     pub max_connections: u32,
 }
@@ -73,6 +77,8 @@ impl Default for Config {
             git_commit: String::new(),
             build_date: String::new(),
             seats: fairness::DEFAULT_SEATS,
+            webhook_budget: crate::admission::DEFAULT_BUDGET,
+            audit: None,
             request_timeout: chain::deadline::DEFAULT,
             max_connections: crate::serve::MAX_CONNECTIONS,
         }
@@ -81,6 +87,8 @@ impl Default for Config {
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
+    #[error(transparent)]
+    Audit(#[from] audit::StartError),
     #[error(transparent)]
     Metrics(#[from] MetricsError),
     #[error(transparent)]
@@ -103,6 +111,7 @@ struct Shared {
     authenticator: Authenticator,
     authorizer: Authorizer,
     admission: Admission,
+    auditor: Option<Arc<Auditor>>,
     metrics: Metrics,
     nodes: Nodes,
     outbound: Outbound,
@@ -129,7 +138,9 @@ impl Server {
         let authenticator = Authenticator::new(config.pki.as_ref(), &storage, &env)?;
         let authorizer = Authorizer::start(source);
         let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
-        let admission = Admission::new(storage.clone(), authorizer.clone(), env.clone());
+        let admission = Admission::new(storage.clone(), authorizer.clone(), env.clone(), &config.metrics)?;
+        let auditor =
+            config.audit.as_ref().map(|audit| Auditor::start(audit, &outbound, &env, &scope, &config.metrics));
         let closing = scope.token().child_token();
         let requests = scope.part("requests");
         let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;
@@ -141,6 +152,7 @@ impl Server {
             authenticator,
             authorizer,
             admission,
+            auditor: auditor.transpose()?,
             metrics,
             nodes,
             outbound,
@@ -261,6 +273,10 @@ impl Server {
 
     pub(crate) fn authorizer(&self) -> &Authorizer {
         &self.0.authorizer
+    }
+
+    pub(crate) fn auditor(&self) -> Option<&Arc<Auditor>> {
+        self.0.auditor.as_ref()
     }
 
     pub(crate) fn admission(&self) -> &Admission {

@@ -41,6 +41,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     };
     if let Some(warning) = row.deprecation().filter(|_| is_route) {
         call.warnings.add(warning);
+        call.audit.annotate("k8s.io/deprecated", "true");
     }
     if row.custom.is_some() {
         if check_scope(call, &row).is_err() {

@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 use quorate_api::codec::{self, FieldValidation};
 use quorate_api::name::Gvk;
 use quorate_api::object::Object;
+use quorate_api::ownership::Managed;
 use quorate_api::schema;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
@@ -13,6 +14,8 @@ use serde_json::{Value, json};
 
 use super::{AdmissionRequest, Operation};
 use crate::registry::Row;
+use crate::verb::options::DeleteOptions;
+use crate::verb::write::owners::{MANAGED_FIELDS, managers_of};
 use crate::{present, review};
 
 #[derive(Debug)]
@@ -74,6 +77,7 @@ impl<'a> Shown<'a> {
         let mut new = Object::from_value(typed.map_err(Status::internal)?.value).map_err(Status::internal)?;
         new.set_gvk(&self.kind);
         canonicalize(&mut new, &self.kind)?;
+        self.keep_managers_readable(&mut new);
         if self.object.as_deref() == Some(&new) {
             return Ok(None);
         }
@@ -84,6 +88,17 @@ impl<'a> Shown<'a> {
             canonicalize(&mut new, &self.row.resource.storage)?;
         }
         Ok(Some(new))
+    }
+
+    fn keep_managers_readable(&self, new: &mut Object) {
+        let before = self.object.as_deref().and_then(managers_of);
+        let Some(Err(why)) = (managers_of(new) != before).then(|| Managed::read(managers_of(new))) else { return };
+        self.request.warnings.add(format!(
+            ".metadata.managedFields was in an invalid state after admission; this could be caused by an outdated \
+             mutating admission controller; please fix your requests: {why}"
+        ));
+        new.metadata_mut().remove(MANAGED_FIELDS);
+        new.metadata_mut().extend(before.map(|managers| (MANAGED_FIELDS.to_owned(), managers.clone())));
     }
 }
 
@@ -101,7 +116,7 @@ fn options(request: &AdmissionRequest<'_>) -> Value {
     let (kind, mut options) = match request.operation {
         Operation::Create => ("CreateOptions", of_write()),
         Operation::Update => ("UpdateOptions", of_write()),
-        Operation::Delete => ("DeleteOptions", request.delete_options.map(|given| given.to_json()).unwrap_or_default()),
+        Operation::Delete => ("DeleteOptions", request.delete_options.map(DeleteOptions::to_json).unwrap_or_default()),
         Operation::Connect => return Value::Null,
     };
     set_given(&mut options, &[("kind", kind), ("apiVersion", "meta.k8s.io/v1")]);

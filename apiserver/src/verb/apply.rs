@@ -51,6 +51,7 @@ impl Configuration {
         };
         let Decoded { value, warnings } =
             decoded.map_err(|error| Status::bad_request(format!("error {step} patch: {error}")))?;
+        call.audit.sent(&value);
         let value = match value {
             Value::Null => Value::Object(Map::new()),
             value @ Value::Object(_) => value,

@@ -123,6 +123,7 @@ impl Patch {
             DecodeError::Syntax(_) => Status::bad_request("invalid JSON patch"),
             other => Status::bad_request(format!("error decoding patch: {other}")),
         })?;
+        call.audit.sent(&decoded.value);
         let (change, mut findings) = (Change::of(&media, decoded.value, schema, validation)?, decoded.warnings);
         if let Change::Json(Value::Array(operations)) = &change
             && validation != FieldValidation::Ignore

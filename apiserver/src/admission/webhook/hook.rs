@@ -1,0 +1,129 @@
+//! One webhook of a configuration, and one call to it.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_api::object::Object;
+use quorate_api::validate::qualified_name;
+use serde_json::Value;
+
+use super::patience::{self, Breaker};
+use super::review::{self, Failure, Verdict, Version};
+use crate::admission::expressions::{Conditions, environment};
+use crate::admission::matching::Criteria;
+use crate::admission::shown::Shown;
+use crate::call::{Call, MAX_BODY_BYTES};
+use crate::outbound::{Client, ConfigError};
+use crate::registry::display::{field, items_at};
+
+const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
+/// Some webhooks send the request back, with both objects, beside a patch as large as one.
+const MAX_REPLY_BYTES: usize = 4 * MAX_BODY_BYTES;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Mutating,
+    Validating,
+}
+
+/// It lives as long as its configuration is unchanged, and with it its connections and its breaker.
+#[derive(Debug)]
+pub(super) struct Hook {
+    pub(super) name: String,
+    pub(super) configuration: String,
+    /// Unique within its phase.
+    pub(super) key: String,
+    pub(super) phase: Phase,
+    pub(super) criteria: Criteria,
+    pub(super) conditions: Conditions,
+    pub(super) fails_open: bool,
+    pub(super) wants_second_call: bool,
+    pub(super) has_side_effects: bool,
+    pub(super) breaker: Mutex<Breaker>,
+    timeout: Duration,
+    version: Option<Version>,
+    client_config: Value,
+    client: OnceLock<Result<Client, ConfigError>>,
+    /// Whether the last call failed: the log tells of the changes only.
+    is_failing: AtomicBool,
+}
+
+impl Hook {
+    pub(super) fn all(configuration: &Object, phase: Phase) -> Vec<Self> {
+        let environment = environment().authorizer();
+        let read = |source: &Value| Self {
+            name: field(source, "name").to_owned(),
+            configuration: configuration.name().to_owned(),
+            key: format!("{}/{}", configuration.name(), field(source, "name")),
+            phase,
+            criteria: Criteria::of_webhook(source),
+            conditions: Conditions::compile(&source["matchConditions"], &environment),
+            fails_open: source["failurePolicy"] == "Ignore",
+            wants_second_call: source["reinvocationPolicy"] == "IfNeeded",
+            has_side_effects: !matches!(field(source, "sideEffects"), "None" | "NoneOnDryRun"),
+            breaker: Mutex::default(),
+            timeout: Duration::from_secs(source["timeoutSeconds"].as_u64().unwrap_or(DEFAULT_TIMEOUT_SECONDS)),
+            version: source["admissionReviewVersions"].as_array().into_iter().flatten().find_map(Version::named),
+            client_config: source["clientConfig"].clone(),
+            client: OnceLock::new(),
+            is_failing: AtomicBool::new(false),
+        };
+        items_at(configuration, "/webhooks").iter().map(read).collect()
+    }
+
+    pub(super) async fn call(&self, shown: &Shown<'_>) -> Result<Verdict, Failure> {
+        let outcome = self.ask(shown).await;
+        match (&outcome, self.is_failing.swap(outcome.is_err(), Ordering::Relaxed)) {
+            (Err(failure), false) => {
+                tracing::warn!(webhook = self.key, ignored = self.fails_open, %failure, "an admission webhook fails");
+            }
+            (Ok(_), true) => tracing::info!(webhook = self.key, "the admission webhook answers again"),
+            _ => {}
+        }
+        outcome
+    }
+
+    async fn ask(&self, shown: &Shown<'_>) -> Result<Verdict, Failure> {
+        let call = shown.request.call;
+        let version = self.version.ok_or(Failure::NoVersion)?;
+        let uid = call.server.env().random.uuid().to_string();
+        let reply = self.post(call, review::question(shown, version, &uid)).await?;
+        let answer = review::answer(&reply, version, self.phase, &uid)?;
+        for (key, value) in answer.audit_annotations.iter().flatten() {
+            let key = format!("{}/{key}", self.name);
+            if call.audit.is_on() && qualified_name(&key).is_empty() {
+                call.audit.annotate(&key, value);
+            }
+        }
+        answer.warnings.iter().flatten().for_each(|warning| call.warnings.add(warning));
+        answer.verdict(&self.name)
+    }
+
+    async fn post(&self, call: &Call, question: Bytes) -> Result<Bytes, Failure> {
+        let (server, clock) = (&call.server, &call.server.env().clock);
+        let connect = || server.outbound().webhook(&self.client_config).map(|client| client.bounded(MAX_REPLY_BYTES));
+        let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
+        let (begun, before) = (clock.now(), call.admission.waited.lock().unwrap_or_default());
+        let granted = self.breaker.lock().grant(self.timeout, begun);
+        let limit = granted.min(patience::left(server.config().webhook_budget, before));
+        let query = format!("timeout={}s", limit.as_millis().div_ceil(1000));
+        let reply = client.post(&query, question, limit).await;
+        let now = clock.now();
+        // Calls that run side by side count once.
+        let mut waited = call.admission.waited.lock();
+        *waited = (*waited).max(Some(before + (now - begun)));
+        match &reply {
+            Ok(_) => self.breaker.lock().answered(),
+            Err(error) if !error.is_timeout() => {}
+            Err(_) if limit == self.timeout => self.breaker.lock().timed_out(now),
+            Err(_) => {
+                let by = if limit == granted { "breaker" } else { "budget" };
+                call.audit.annotate(&format!("{}/cut-short-by", self.name), by);
+            }
+        }
+        reply?.success().map_err(Failure::Refused)
+    }
+}
