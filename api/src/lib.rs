@@ -38,6 +38,7 @@
 
 pub mod codec;
 pub mod continuation;
+pub mod duration;
 pub mod field;
 pub mod int_or_string;
 pub mod level;
@@ -57,4 +58,5 @@ pub mod selector;
 pub mod status;
 pub mod structural;
 pub mod time;
+pub mod url;
 pub mod validate;
