@@ -10,7 +10,7 @@ use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Strategy};
 
 pub(crate) static STRATEGY: Strategy =
-    Strategy { validate_create, validate_update, columns: COLUMNS, cells, ..Strategy::DEFAULT };
+    Strategy { rechecks_prefix: true, validate_create, validate_update, columns: COLUMNS, cells, ..Strategy::DEFAULT };
 
 const COLUMNS: &[Column] =
     &[NAME, text("Controller", "Whose revision it is."), text("Revision", "Its number; higher is newer."), AGE];

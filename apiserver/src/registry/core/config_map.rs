@@ -16,7 +16,7 @@ pub(super) const MAX_DATA_BYTES: usize = 1024 * 1024;
 const SEALED: &str = "field is immutable when `immutable` is set";
 
 pub(crate) static STRATEGY: Strategy =
-    Strategy { validate_create, validate_update, columns: COLUMNS, cells, ..Strategy::DEFAULT };
+    Strategy { rechecks_prefix: true, validate_create, validate_update, columns: COLUMNS, cells, ..Strategy::DEFAULT };
 
 const COLUMNS: &[Column] = &[NAME, text("Data", "How many keys it has."), AGE];
 
