@@ -1,9 +1,11 @@
 //! What can be measured, one sub-command each.
 
 mod applies;
+mod audited;
 mod creates;
 mod etcd;
 mod get;
+mod guarded;
 mod list_pods;
 mod memory;
 mod pods;
@@ -47,6 +49,10 @@ enum Command {
     Pods(pods::Flags),
     /// Server-side applies by many clients at once.
     Applies(applies::Flags),
+    /// What an admission webhook adds to a create.
+    Guarded(guarded::Flags),
+    /// What audit takes from the rate of creates.
+    Audited(audited::Flags),
     /// Creates seen by many watchers.
     Watches(watches::Flags),
     /// LISTs of many pods, which are created first where they are missing.
@@ -110,6 +116,8 @@ async fn measure(command: Command) -> Result<Report> {
         Command::ListPods(flags) => list_pods::run(&flags).await,
         Command::Pods(flags) => pods::run(&flags).await,
         Command::Applies(flags) => applies::run(&flags).await,
+        Command::Guarded(flags) => guarded::run(&flags).await,
+        Command::Audited(flags) => audited::run(&flags).await,
         Command::Watches(flags) => watches::run(&flags).await,
         Command::Get(flags) => get::run(&flags).await,
         Command::Start(flags) => start::run(&flags).await,

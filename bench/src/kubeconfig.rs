@@ -54,7 +54,7 @@ struct ContextEntry {
     user: String,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 struct UserEntry {
     client_certificate_data: Option<String>,
@@ -77,6 +77,17 @@ impl Target {
         let context = find(config.contexts, &config.current_context, "context")?;
         let cluster = find(config.clusters, &context.cluster, "cluster")?;
         let user = find(config.users, &context.user, "user")?;
+        Self::of(&cluster, user, directory)
+    }
+
+    /// A server that asks for no credentials; `authority` is PEM in base64.
+    pub fn anonymous(url: &str, authority: &str) -> Result<Self> {
+        let (server, certificate_authority_data) = (url.to_owned(), Some(authority.to_owned()));
+        let cluster = ClusterEntry { server, certificate_authority_data, certificate_authority: None };
+        Self::of(&cluster, UserEntry::default(), Path::new("."))
+    }
+
+    fn of(cluster: &ClusterEntry, user: UserEntry, directory: &Path) -> Result<Self> {
         let server: Uri = cluster.server.parse().with_context(|| format!("server {:?}", cluster.server))?;
         if server.scheme_str() != Some("https") {
             bail!("server {server}: only https is measured");
@@ -86,7 +97,7 @@ impl Target {
         Ok(Self {
             authority: format!("{host}:{}", server.port_u16().unwrap_or(HTTPS_PORT)),
             name: ServerName::try_from(name).context("the server's host")?,
-            tls: Arc::new(tls(&cluster, &user, directory)?),
+            tls: Arc::new(tls(cluster, &user, directory)?),
             authorization: user.token.map(|token| format!("Bearer {token}")),
         })
     }

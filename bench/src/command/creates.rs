@@ -9,7 +9,7 @@ use crate::connection::{Call, Pool};
 use crate::load::{MAX_PREPARED, Source, drive};
 use crate::report::Report;
 
-const NAMESPACE: &str = "bench-creates";
+pub(super) const NAMESPACE: &str = "bench-creates";
 const PAYLOAD_BYTES: usize = 256;
 /// More than any server in the tables does; a run that uses them all up says so.
 const PREPARED_PER_SECOND: usize = 20_000;
@@ -42,7 +42,7 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     Ok(report)
 }
 
-fn sources(pool: &Pool, clients: usize, each: usize) -> Result<Vec<Source>> {
+pub(super) fn sources(pool: &Pool, clients: usize, each: usize) -> Result<Vec<Source>> {
     let run = run_name()?;
     let mut sources: Vec<Source> = Vec::with_capacity(clients);
     for client in 0..clients {
