@@ -68,6 +68,7 @@ peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manage
 peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, etcd beside it; encodings, discovery and OpenAPI
 	tests/peers/build
 	$(TEST) --test peers --test wire
+	tests/peers/admission $(BUILT)/quorate
 
 diff-api: build ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md

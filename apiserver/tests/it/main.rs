@@ -4,6 +4,7 @@
 
 mod answers;
 mod arbitrary;
+mod audit;
 mod bodies;
 mod certificates;
 mod delete;
@@ -35,4 +36,5 @@ mod streams;
 mod tls;
 mod verbs;
 mod watch;
+mod webhooks;
 mod world;

@@ -1,0 +1,97 @@
+//! Audit. `tests/peers/admission` holds whole events against kube-apiserver's.
+
+use std::time::Duration;
+
+use http::{Method, Response};
+use quorate_apiserver::Config;
+use quorate_apiserver::audit::{self, Delivery, Log, Mode, Policy, Truncate, Webhook};
+use quorate_apiserver::body::Body;
+use serde_json::{Value, json};
+
+use crate::remote::{Asked, Remote};
+use crate::world::{CONFIG_MAPS, World};
+
+const POLICY: &str = "
+apiVersion: audit.k8s.io/v1
+kind: Policy
+omitManagedFields: true
+rules: [{level: RequestResponse, resources: [{resources: [configmaps]}]}]";
+const BLOCKING: Delivery = Delivery {
+    mode: Mode::Blocking,
+    buffer: 100,
+    batch: 2,
+    wait: Duration::from_secs(600),
+    throttle: None,
+    truncate: None,
+};
+
+async fn world(log: Option<(Log, Delivery)>, webhook: Option<(Webhook, Delivery)>) -> World {
+    let audit = audit::Config { policy: Policy::parse(POLICY.as_bytes()).unwrap(), log, webhook };
+    World::with(Config { audit: Some(audit), ..Config::default() }).await
+}
+
+async fn posting_to(remote: &Remote, delivery: Delivery) -> World {
+    let dir = tempfile::tempdir().unwrap();
+    let webhook = Webhook { kubeconfig: remote.kubeconfig(dir.path(), "/"), initial_backoff: Duration::from_millis(1) };
+    world(None, Some((webhook, delivery))).await
+}
+
+async fn logged(legacy_format: bool) -> String {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let world = world(Some((Log { path: path.clone(), legacy_format, ..Log::default() }, BLOCKING)), None).await;
+    let headers = [("audit-id", "id"), ("user-agent", "a\"b"), ("content-type", "application/json")];
+    let made = world.call(Method::POST, CONFIG_MAPS, &headers, "{\"metadata\":\n{\"name\":\"c\"}}").await.expect(201);
+    drop(world.open(&format!("{CONFIG_MAPS}?watch=1"), &headers).await);
+    let secrets = "/api/v1/namespaces/a/secrets";
+    world.get(secrets).await.expect(200);
+    let glass = [
+        ("impersonate-user", "ann"),
+        ("impersonate-group", "system:masters"),
+        ("impersonate-group", "quorate:break-glass"),
+    ];
+    world.call(Method::POST, secrets, &[headers, glass].concat(), r#"{"metadata":{"name":"s"}}"#).await.expect(201);
+    std::fs::read_to_string(path).unwrap().replace(made.field("/metadata/uid").as_str().unwrap(), "UID")
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_has_every_stage_and_broken_glass_whatever_the_policy() {
+    insta::assert_snapshot!(logged(false).await + &logged(true).await);
+}
+
+#[tokio::test]
+async fn a_batch_is_truncated_and_posted_again_after_a_failure() {
+    let (sender, mut posts) = tokio::sync::mpsc::channel::<Value>(8);
+    let remote = Remote::start(move |asked: Asked| {
+        sender.try_send(asked.json()).unwrap();
+        async { Response::builder().status(503).body(Body::empty()).unwrap() }
+    });
+    let (remote, truncate) = (remote.await, Some(Truncate { event_bytes: 2000, batch_bytes: 4000 }));
+    let world = posting_to(&remote, Delivery { mode: Mode::Batch, truncate, ..BLOCKING }).await;
+    world.config_map("c", &json!({"a": "x".repeat(2000)})).await.expect(201);
+    let both = async { (posts.recv().await.unwrap(), posts.recv().await.unwrap()) };
+    let (first, second) = world.server.env().clock.timeout(Duration::from_secs(30), both).await.unwrap();
+    assert_eq!((&first, &first["kind"]), (&second, &json!("EventList")));
+    let brief =
+        |event: &Value| json!([event["stage"], event["requestObject"], event["annotations"]["audit.k8s.io/truncated"]]);
+    let events: Value = first["items"].as_array().unwrap().iter().map(brief).collect();
+    assert_eq!(events, json!([["RequestReceived", null, null], ["ResponseComplete", null, "true"]]));
+}
+
+#[tokio::test]
+async fn a_sink_that_hangs_costs_events_and_only_a_strict_one_requests() {
+    let remote = Remote::start(|_| std::future::pending()).await;
+    let world = posting_to(&remote, Delivery { mode: Mode::Batch, buffer: 2, ..BLOCKING }).await;
+    for name in ["a", "b", "c", "d", "e"] {
+        world.config_map(name, &json!({})).await.expect(201);
+    }
+    let metrics = String::from_utf8(world.get("/metrics").await.body.to_vec()).unwrap();
+    let counts: Vec<_> = metrics.lines().filter(|line| line.starts_with("apiserver_audit_e")).collect();
+    assert_eq!(counts, ["apiserver_audit_error_total{plugin=\"webhook\"} 6", "apiserver_audit_event_total 10"]);
+
+    let strict = posting_to(&remote, Delivery { mode: Mode::BlockingStrict, ..BLOCKING }).await;
+    let head = strict.server.storage().store().head();
+    let refused = strict.config_map("c", &json!({})).await.expect(500);
+    assert_eq!(refused.message(), "Internal error occurred: failed to store audit event");
+    assert_eq!(strict.server.storage().store().head(), head);
+}

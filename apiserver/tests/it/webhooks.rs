@@ -1,0 +1,200 @@
+//! Admission webhooks. `tests/peers/admission` holds every review and refusal against kube-apiserver's; here are the main
+//! ways, and what upstream does not have.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use http::{Method, Response};
+use quorate_apiserver::body::Body;
+use quorate_apiserver::{Config, Identity};
+use serde_json::{Value, json};
+
+use crate::remote::{Asked, Remote, json_response};
+use crate::world::{CONFIG_MAPS, World};
+
+fn answer(asked: &Asked, mut response: Value) -> Value {
+    response["uid"] = asked.json()["request"]["uid"].take();
+    json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response})
+}
+
+fn adding(path: &str, value: &Value) -> Value {
+    let patch = json!([{"op": "add", "path": path, "value": value}]).to_string();
+    json!({"allowed": true, "patchType": "JSONPatch", "patch": patch.as_bytes()})
+}
+
+/// A webhook for everything, reached at `/NAME`, but for the fields in `own`.
+async fn register(world: &World, remote: &Remote, phase: &str, name: &str, own: Value) {
+    let mut webhook = json!({
+        "name": format!("{name}.example.com"), "clientConfig": remote.client_config(&format!("/{name}")),
+        "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        "rules": [{"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"]}],
+    });
+    webhook.as_object_mut().unwrap().extend(own.as_object().unwrap().clone());
+    let path = format!("/apis/admissionregistration.k8s.io/v1/{phase}webhookconfigurations");
+    world.post(&path, &json!({"metadata": {"name": name}, "webhooks": [webhook]})).await.expect(201);
+}
+
+fn uris(remote: &Remote) -> Vec<String> {
+    remote.asked().into_iter().map(|asked| asked.uri).collect()
+}
+
+/// Operation, resource and the object's type of each review.
+fn reviews(remote: &Remote) -> Vec<String> {
+    let places = ["/operation", "/resource/resource", "/subResource", "/object/apiVersion", "/object/kind"];
+    let line = |review: Value| {
+        places.iter().filter_map(|at| review["request"].pointer(at)?.as_str()).collect::<Vec<_>>().join(" ")
+    };
+    remote.asked().iter().map(Asked::json).map(line).collect()
+}
+
+fn pod() -> Value {
+    json!({"metadata": {"name": "p", "labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}})
+}
+
+#[tokio::test]
+async fn every_way_to_write_is_asked_about_once() {
+    let (world, remote) = (World::new().await, Remote::json(|asked| answer(asked, json!({"allowed": false}))).await);
+    let (pods, deployments) = ("/api/v1/namespaces/a/pods", "/apis/apps/v1beta1/namespaces/a/deployments");
+    let deployment = json!({"metadata": {"name": "d"}, "spec": {"template": pod()}});
+    world.default_account("a").await;
+    world.post(pods, &pod()).await.expect(201);
+    world.post(deployments, &deployment).await.expect(201);
+    register(&world, &remote, "validating", "no", json!({})).await;
+    let named = json!({"metadata": {"name": "p"}});
+    for refused in [
+        world.post(deployments, &deployment).await,
+        world.merge("/apis/apps/v1/namespaces/a/deployments/d/scale", &json!({"spec": {"replicas": 2}})).await,
+        world.merge(&format!("{pods}/p/status"), &named).await,
+        world.post(&format!("{pods}/p/binding"), &named).await,
+        world.post(&format!("{pods}/p/eviction"), &named).await,
+        world.get(&format!("{pods}/p/exec?command=ls")).await,
+        world.post("/api/v1/namespaces/a/serviceaccounts/default/token", &json!({})).await,
+        world.delete(pods, &Value::Null).await,
+    ] {
+        assert_eq!(
+            refused.expect(400).message(),
+            "admission webhook \"no.example.com\" denied the request without explanation"
+        );
+    }
+    let expected = [
+        "CREATE deployments apps/v1 Deployment",
+        "UPDATE deployments scale autoscaling/v1 Scale",
+        "UPDATE pods status v1 Pod",
+        "CREATE pods binding v1 Binding",
+        "CREATE pods eviction policy/v1 Eviction",
+        "CONNECT pods exec v1 PodExecOptions",
+        "CREATE serviceaccounts token authentication.k8s.io/v1 TokenRequest",
+        "DELETE pods",
+    ];
+    assert_eq!(reviews(&remote), expected);
+}
+
+#[tokio::test]
+async fn an_injected_container_is_defaulted_and_shown_to_those_before() {
+    let world = World::new().await;
+    let remote = Remote::json(|asked| {
+        let injection = adding("/spec/containers/-", &json!({"name": "side", "image": "car:1"}));
+        answer(asked, if asked.uri.starts_with("/c") { injection } else { json!({"allowed": true}) })
+    })
+    .await;
+    world.default_account("a").await;
+    let when = |expression: &str| json!({"matchConditions": [{"name": "x", "expression": expression}]});
+    register(&world, &remote, "mutating", "c", when("object.spec.containers.size() == 1")).await;
+    register(&world, &remote, "mutating", "d", when("object.spec.containers.size() == 1")).await;
+    register(&world, &remote, "mutating", "b", json!({"namespaceSelector": {"matchLabels": {"x": "y"}}})).await;
+    register(&world, &remote, "mutating", "a", json!({"reinvocationPolicy": "IfNeeded"})).await;
+    let containers = world.post("/api/v1/namespaces/a/pods", &pod()).await.expect(201).field("/spec/containers");
+    assert_eq!(uris(&remote), ["/a?timeout=10s", "/c?timeout=10s", "/a?timeout=10s"]);
+    assert_eq!(containers[1]["imagePullPolicy"], "IfNotPresent");
+    assert_eq!(containers[1]["volumeMounts"][0]["mountPath"], "/var/run/secrets/kubernetes.io/serviceaccount");
+}
+
+#[tokio::test]
+async fn a_webhook_that_refuses_everything_locks_nobody_out() {
+    let (world, remote) = (World::new().await, Remote::json(|asked| answer(asked, json!({"allowed": false}))).await);
+    register(&world, &remote, "mutating", "no", json!({})).await;
+    register(&world, &remote, "validating", "no", json!({})).await;
+    let object = json!({"metadata": {"generateName": "c"}});
+    let start_up = world.server.take_leadership(1).await.unwrap();
+    world.fenced(start_up, Method::POST, CONFIG_MAPS, &object).await.expect(201);
+    let rescuer = Identity::new("ann", &["system:masters", "quorate:break-glass"]);
+    let rescued = world.by(rescuer, Method::POST, CONFIG_MAPS, &object).await.expect(201);
+    assert_eq!(rescued.headers["warning"], "299 - \"break-glass: admission webhooks and policies were not asked\"");
+    assert_eq!(uris(&remote), [""; 0]);
+    world.post(CONFIG_MAPS, &object).await.expect(400);
+    let pretender = Identity::new("system:node:n", &["system:nodes", "quorate:break-glass"]);
+    world.by(pretender, Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": "n"}})).await.expect(400);
+}
+
+/// Hangs until it is told to work.
+async fn late() -> (Remote, Arc<AtomicBool>) {
+    let works = Arc::new(AtomicBool::new(false));
+    let seen = Arc::clone(&works);
+    let remote = Remote::start(move |asked| {
+        let works = seen.load(Ordering::Relaxed);
+        async move {
+            if works { json_response(&answer(&asked, json!({"allowed": true}))) } else { std::future::pending().await }
+        }
+    });
+    (remote.await, works)
+}
+
+#[tokio::test]
+async fn the_breaker_shortens_the_wait_and_closes_with_the_first_answer() {
+    let (world, (remote, works)) = (World::new().await, late().await);
+    register(&world, &remote, "validating", "late", json!({"timeoutSeconds": 2})).await;
+    let object = json!({"metadata": {"generateName": "c"}});
+    let failure = |seconds: u8| {
+        format!(
+            "Internal error occurred: failed calling webhook \"late.example.com\": failed to call webhook: \
+             Post \"{}?timeout={seconds}s\": context deadline exceeded",
+            remote.url("/late")
+        )
+    };
+    for refused in join_all((0..5).map(|_| world.post(CONFIG_MAPS, &object))).await {
+        assert_eq!(refused.message(), failure(2));
+    }
+    assert_eq!(world.post(CONFIG_MAPS, &object).await.message(), failure(1));
+    works.store(true, Ordering::Relaxed);
+    world.post(CONFIG_MAPS, &object).await.expect(201);
+    world.post(CONFIG_MAPS, &object).await.expect(201);
+    assert_eq!(uris(&remote).last().unwrap(), "/late?timeout=2s");
+}
+
+#[tokio::test]
+async fn dead_webhooks_share_one_budget() {
+    let world = World::with(Config { webhook_budget: Duration::from_millis(1100), ..Config::default() }).await;
+    let (remote, _) = late().await;
+    register(&world, &remote, "mutating", "a", json!({"failurePolicy": "Ignore"})).await;
+    register(&world, &remote, "validating", "b", json!({"failurePolicy": "Ignore"})).await;
+    world.config_map("c", &json!({})).await.expect(201);
+    assert_eq!(uris(&remote), ["/a?timeout=2s", "/b?timeout=1s"]);
+}
+
+#[tokio::test]
+async fn hostile_answers_refuse_the_write() {
+    let world = World::new().await;
+    let remote = Remote::start(|asked: Asked| async move {
+        let doubling = (0..40).map(|step| json!({"op": "copy", "from": "/metadata", "path": format!("/metadata/{step}")}));
+        let response = match asked.json()["request"]["name"].as_str().unwrap() {
+            "huge" => return Response::new(Body::full(vec![b' '; 13 << 20])),
+            "deep" => return Response::new(Body::full(format!("{{\"response\":{{\"patch\":{}", "[".repeat(100_000)))),
+            "loop" => return Response::builder().status(307).header("location", &asked.uri).body(Body::empty()).unwrap(),
+            "bomb" => json!({"allowed": true, "patchType": "JSONPatch", "patch": doubling.collect::<Value>().to_string().as_bytes()}),
+            "no-object" => adding("/metadata", &json!(1)),
+            _ => json!({"allowed": false, "status": {"code": 65_736, "details": 1}}),
+        };
+        json_response(&answer(&asked, response))
+    })
+    .await;
+    register(&world, &remote, "mutating", "bad", json!({})).await;
+    let mut lines = Vec::new();
+    for name in ["huge", "deep", "loop", "bomb", "no-object", "code"] {
+        let refused = world.config_map(name, &json!({})).await;
+        lines.push(format!("{name}: {} {}", refused.code, refused.message().replace(&remote.url(""), "")));
+    }
+    assert_eq!(world.get(CONFIG_MAPS).await.field("/items"), json!([]));
+    insta::assert_snapshot!(lines.join("\n"));
+}
