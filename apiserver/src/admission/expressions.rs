@@ -1,25 +1,171 @@
-pub(crate) struct E;
-impl E {
-    pub(crate) fn authorizer(self) -> Self {
-        self
+//! CEL about a request: what an expression can name, and the conditions under which a webhook or policy applies.
+
+use std::sync::LazyLock;
+
+use quorate_api::object::Object;
+use quorate_cel::{Bindings, CONDITIONS_COST_MAX, Environment, Error, Outcome, Program, Question, Shape, Value};
+use serde_json::{Value as Json, json};
+
+use super::AdmissionRequest;
+use super::shown::Shown;
+use crate::attributes::{Attributes, Decision};
+use crate::identity::Identity;
+
+pub(crate) const OUT_OF_BUDGET: &str =
+    "validation failed due to running out of cost budget, no further validation rules will be run";
+
+/// Without the authorizer, which not every expression may use.
+pub(crate) fn environment() -> Environment {
+    static ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
+        Environment::new()
+            .variable("object", Shape::any())
+            .variable("oldObject", Shape::any())
+            .variable("request", request_shape())
+            .variable("namespaceObject", namespace_shape())
+    });
+    ENVIRONMENT.clone()
+}
+
+/// `groups` are the names of fields, separated by spaces, and the shape that they share.
+fn record(name: &str, groups: &[(&str, Shape)]) -> Shape {
+    let fields = groups.iter().flat_map(|(names, shape)| names.split(' ').map(move |name| (name, shape.clone())));
+    Shape::object(&format!("kubernetes.{name}"), &fields.collect::<Vec<_>>())
+}
+
+fn request_shape() -> Shape {
+    let (text, texts) = (Shape::string, || Shape::list(Shape::string()));
+    let user = [("username uid", text()), ("groups", texts()), ("extra", Shape::map(texts()))];
+    let fields = [
+        ("name namespace operation subResource requestSubResource", text()),
+        ("kind requestKind", record("GroupVersionKind", &[("group version kind", text())])),
+        ("resource requestResource", record("GroupVersionResource", &[("group version resource", text())])),
+        ("userInfo", record("UserInfo", &user)),
+        ("dryRun", Shape::bool()),
+        ("options", Shape::any()),
+    ];
+    record("AdmissionRequest", &fields)
+}
+
+fn namespace_shape() -> Shape {
+    let text = Shape::string;
+    let time = || Shape::of_schema(&json!({"type": "string", "format": "date-time"}), false).unwrap_or_else(Shape::any);
+    let finalizers = || ("finalizers", Shape::list(text()));
+    let metadata = [
+        ("name generateName namespace UID resourceVersion", text()),
+        ("labels annotations", Shape::map(text())),
+        ("creationTimestamp deletionTimestamp", time()),
+        ("generation deletionGracePeriodSeconds", Shape::int()),
+        finalizers(),
+    ];
+    let condition =
+        record("NamespaceCondition", &[("type status reason message", text()), ("lastTransitionTime", time())]);
+    let fields = [
+        ("metadata", record("NamespaceMetadata", &metadata)),
+        ("spec", record("NamespaceSpec", &[finalizers()])),
+        ("status", record("NamespaceStatus", &[("phase", text()), ("conditions", Shape::list(condition))])),
+    ];
+    record("Namespace", &fields)
+}
+
+pub(crate) fn bindings<'a>(shown: &'a Shown<'a>, namespace: Option<&'a Object>) -> Bindings<'a> {
+    let value = |object: Option<&'a Object>| object.map_or(Value::Null, |object| Value::object(object.as_map()));
+    let request = shown.request;
+    let resource = Question {
+        group: request.resource().group.clone(),
+        resource: request.resource().plural.clone(),
+        subresource: request.subresource.to_owned(),
+        namespace: request.told_namespace().to_owned(),
+        name: request.told_name().to_owned(),
+        ..Question::default()
+    };
+    Bindings::new()
+        .with("object", value(shown.object.as_deref()))
+        .with("oldObject", value(shown.old.as_deref()))
+        .with("request", Value::json(shown.attributes()))
+        .with("namespaceObject", value(namespace))
+        .with_authorizer(resource)
+}
+
+/// Evaluates again whenever the expression has stopped at a question to the authorizer; their cost bounds how often.
+pub(crate) async fn evaluate<'a>(
+    request: &AdmissionRequest<'_>,
+    program: &Program,
+    bindings: &mut Bindings<'a>,
+) -> Outcome<'a> {
+    loop {
+        let question = match program.eval(bindings) {
+            Outcome { value: Err(Error::Ask(question)), .. } => question,
+            outcome => return outcome,
+        };
+        let decision = decide(request, &question).await;
+        bindings.answer(*question, decision);
     }
 }
-pub(crate) fn environment() -> E {
-    E
+
+async fn decide(request: &AdmissionRequest<'_>, question: &Question) -> quorate_cel::Decision {
+    let account = question.service_account.as_ref().map(|(namespace, name)| Identity::service_account(namespace, name));
+    let attributes = Attributes {
+        identity: account.as_ref().unwrap_or(request.identity),
+        verb: &question.verb,
+        group: &question.group,
+        version: "*",
+        resource: &question.resource,
+        subresource: &question.subresource,
+        namespace: &question.namespace,
+        name: &question.name,
+        label_selector: &question.label_selector,
+        field_selector: &question.field_selector,
+        path: question.path.as_deref().unwrap_or_default(),
+        is_resource: question.path.is_none(),
+    };
+    match request.call.server.authorizer().authorize(&attributes).await {
+        Decision::Allow => quorate_cel::Decision { allowed: true, reason: String::new(), error: None },
+        Decision::Deny { reason } => quorate_cel::Decision { allowed: false, reason, error: None },
+    }
 }
-pub(crate) fn bindings(_: &super::shown::Shown<'_>, _: Option<()>) -> E {
-    E
-}
+
+/// `matchConditions`; one that does not compile fails whenever it is asked.
 #[derive(Debug)]
-pub(crate) struct Conditions(bool);
+pub(crate) struct Conditions(Vec<Result<Program, String>>);
+
 impl Conditions {
-    pub(crate) fn compile(v: &serde_json::Value, _: &E) -> Self {
-        Self(v.is_null())
+    pub(crate) fn compile(list: &Json, environment: &Environment) -> Self {
+        let sources = list.as_array().into_iter().flatten().map(|one| one["expression"].as_str().unwrap_or_default());
+        let compile = |source| environment.compile(source).map_err(|error| format!("compilation error: {error}"));
+        Self(sources.map(compile).collect())
     }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.0
+        self.0.is_empty()
     }
-    pub(crate) async fn hold(&self, _: &super::AdmissionRequest<'_>, _: &mut E) -> Result<bool, String> {
-        Err("conditions cannot be evaluated".into())
+
+    /// One that is false settles it, whatever went wrong in others.
+    pub(crate) async fn hold(
+        &self,
+        request: &AdmissionRequest<'_>,
+        bindings: &mut Bindings<'_>,
+    ) -> Result<bool, String> {
+        let (mut budget, mut faults) = (CONDITIONS_COST_MAX, Vec::new());
+        for condition in &self.0 {
+            let program = match condition {
+                Ok(program) => program,
+                Err(fault) => {
+                    faults.push(fault.clone());
+                    continue;
+                }
+            };
+            let outcome = evaluate(request, program, bindings).await;
+            budget = budget.checked_sub(outcome.cost).ok_or(OUT_OF_BUDGET)?;
+            match outcome.value {
+                Ok(value) if value.as_bool() == Some(false) => return Ok(false),
+                Ok(_) => {}
+                Err(error) => faults.push(format!("expression '{}' resulted in error: {error}", program.source())),
+            }
+        }
+        match faults.as_slice() {
+            [] => Ok(true),
+            [only] => Err(only.clone()),
+            several => Err(format!("[{}]", several.join(", "))),
+        }
     }
 }

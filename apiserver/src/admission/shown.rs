@@ -38,7 +38,7 @@ impl<'a> Shown<'a> {
         let mut both = [object, request.old].map(|one| one.map(Cow::Borrowed));
         for one in both.iter_mut().flatten() {
             if request.own_kind().is_none() && one.api_version() != row.api_version {
-                present::to_served(row, one.to_mut());
+                convert(request, one.to_mut(), row).await?;
             }
         }
         let [object, old] = both;
@@ -81,7 +81,14 @@ impl<'a> Shown<'a> {
         if self.object.as_deref() == Some(&new) {
             return Ok(None);
         }
-        if self.request.own_kind().is_none() {
+        if self.request.own_kind().is_some() {
+            return Ok(Some(new));
+        }
+        if let Some(custom) = &self.row.custom {
+            new = custom.adopt(new.into_value())?;
+            // A custom object is written in the version of its request.
+            convert(self.request, &mut new, self.request.row).await?;
+        } else {
             present::to_stored(self.row, &mut new);
             (self.row.strategy.default)(&mut new);
             (self.row.strategy.default_times)(&mut new, Time::from_timestamp(self.request.call.now()));
@@ -100,6 +107,17 @@ impl<'a> Shown<'a> {
         new.metadata_mut().remove(MANAGED_FIELDS);
         new.metadata_mut().extend(before.map(|managers| (MANAGED_FIELDS.to_owned(), managers.clone())));
     }
+}
+
+async fn convert(request: &AdmissionRequest<'_>, object: &mut Object, to: &Row) -> Result<(), Status> {
+    match &to.custom {
+        Some(custom) => {
+            let converted = custom.convert(&request.call.server, vec![std::mem::take(object)], &to.api_version).await;
+            *object = converted.map_err(|status| Status::internal(status.message))?.pop().unwrap_or_default();
+        }
+        None => present::to_served(to, object),
+    }
+    Ok(())
 }
 
 fn canonicalize(object: &mut Object, kind: &Gvk) -> Result<(), Status> {

@@ -60,10 +60,14 @@ impl Answer {
 impl World {
     /// A server with the namespace `a`.
     pub(crate) async fn new() -> Self {
+        Self::with(Config::default()).await
+    }
+
+    pub(crate) async fn with(config: Config) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let scope = Scope::root("test");
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-        let server = Server::open(Config::default(), store, env, scope.child("api")).unwrap();
+        let server = Server::open(config, store, env, scope.child("api")).unwrap();
         let world = Self::of(server);
         world.namespace("a").await;
         world
