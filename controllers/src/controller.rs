@@ -26,6 +26,7 @@ pub mod disruption;
 pub mod endpoints;
 pub mod endpointslice;
 pub mod garbage;
+pub mod migration;
 pub mod mirror;
 pub mod namespace;
 pub mod nodefit;

@@ -86,6 +86,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
             Arc::new(move |change: &Change| stations.iter().for_each(|station| station.hear(&cache, change)))
         };
         observe::start(&config.client, &cache, &listener, &env, &scope);
+        controller::migration::start(&config, &env, &scope);
         controller::garbage::start(&config, &cache, &env, &scope);
         for station in stations {
             let (cache, scope_of_work) = (Arc::clone(&cache), scope.clone());

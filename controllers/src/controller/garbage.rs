@@ -33,6 +33,8 @@ pub use plan::{Owner, plan};
 pub const ACCOUNT: &str = "generic-garbage-collector";
 /// How often the list of kinds is read anew.
 const REDISCOVERY: Duration = Duration::from_secs(30);
+/// After a definition has changed, more are waited for so long: they come in dozens.
+const GATHERING: Duration = Duration::from_millis(500);
 /// How long the first lists may take. After that the collector works with what it has: an owner that the graph lacks
 /// is always asked for by name before anything is deleted.
 const FIRST_LISTS: Duration = Duration::from_secs(30);
@@ -42,6 +44,8 @@ const FIRST_LISTS: Duration = Duration::from_secs(30);
 pub(crate) struct Shared {
     graph: Mutex<Graph>,
     kinds: Mutex<Vec<ResourceType>>,
+    /// A CustomResourceDefinition or an APIService has changed.
+    kinds_changed: tokio::sync::Notify,
     unlisted: tokio::sync::watch::Sender<Option<BTreeSet<ResourceType>>>,
 }
 
@@ -148,6 +152,9 @@ impl GarbageCollector {
         {
             return Ok(if known.awaits_dependents() { Owner::Waiting } else { Owner::Lives });
         }
+        if self.shared.graph().has_departed(&reference.uid) {
+            return Ok(Owner::Gone);
+        }
         let Some(resource) = self.shared.resource_of(reference) else {
             return Err(PassError(format!("no resource is known for {} {}", reference.api_version, reference.kind)));
         };
@@ -168,7 +175,8 @@ impl GarbageCollector {
                 Ok(if waits { Owner::Waiting } else { Owner::Lives })
             }
             Ok(_replaced) => Ok(Owner::Gone),
-            Err(kube::Error::Api(status)) if status.is_not_found() => Ok(Owner::Gone),
+            // A bare 404 says only that this version is no longer served.
+            Err(kube::Error::Api(status)) if status.reason == "NotFound" => Ok(Owner::Gone),
             Err(error) => Err(error.into()),
         }
     }
@@ -206,7 +214,10 @@ async fn keep_up(observer: observe::Observer, scope: Scope) {
             Ok(found) => follow_kinds(&observer, &scope, &mut watched, found),
             Err(error) => tracing::debug!(%error, "the kinds could not be read"),
         }
-        observer.env.clock.sleep(if watched.is_empty() { Duration::from_millis(500) } else { REDISCOVERY }).await;
+        tokio::select! {
+        () = observer.env.clock.sleep(if watched.is_empty() { GATHERING } else { REDISCOVERY }) => {}
+        () = observer.shared.kinds_changed.notified() => observer.env.clock.sleep(GATHERING).await,
+        }
     }
 }
 

@@ -21,11 +21,12 @@ use quorate_tests::tools::{HELM_3_LAYER, LAYER, Tools};
 use quorate_tests::{interrupt, peer};
 
 const SIZES: [(usize, &str); 2] = [(1, "one member"), (3, "three members")];
-const KUBECTL_SCRIPTS: [&str; 8] = [
+const KUBECTL_SCRIPTS: [&str; 9] = [
     "kubectl/discovery",
     "kubectl/create",
     "kubectl/apply",
     "kubectl/workloads",
+    "kubectl/custom",
     "kubectl/streams",
     "kubectl/identity",
     "kubectl/refusals",

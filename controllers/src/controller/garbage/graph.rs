@@ -25,6 +25,10 @@ pub struct Item {
 
 #[derive(Debug, Default)]
 pub struct Graph {
+    /// Owners whose deletion a watch has told, for as long as they have dependents.
+    departed: BTreeSet<String>,
+    /// The resources that ever had an object. Most custom ones have none, and cost no search.
+    populated: BTreeSet<Arc<ResourceType>>,
     items: BTreeMap<String, Item>,
     dependents: BTreeMap<String, BTreeSet<String>>,
 }
@@ -113,6 +117,7 @@ impl Graph {
         if item.awaits_dependents() && !was_waiting {
             woken.extend(self.dependents.get(&item.uid).into_iter().flatten().cloned());
         }
+        self.populated.insert(Arc::clone(&item.resource));
         self.items.insert(item.uid.clone(), item);
         woken
     }
@@ -130,8 +135,23 @@ impl Graph {
         woken
     }
 
+    /// As [`Graph::remove`], for an object that was deleted. Its kind may go with it, and then nobody can be asked.
+    pub fn depart(&mut self, uid: &str) -> Vec<String> {
+        if self.dependents.contains_key(uid) {
+            self.departed.insert(uid.to_owned());
+        }
+        self.remove(uid)
+    }
+
+    pub fn has_departed(&self, uid: &str) -> bool {
+        self.departed.contains(uid)
+    }
+
     /// A list has been read to its end: what it did not name is gone.
     pub fn retain(&mut self, resource: &ResourceType, listed: &BTreeSet<String>) -> Vec<String> {
+        if !self.populated.contains(resource) {
+            return Vec::new();
+        }
         let own = self.items.values().filter(|item| *item.resource == *resource && !listed.contains(&item.uid));
         let gone: Vec<String> = own.map(|item| item.uid.clone()).collect();
         gone.iter().flat_map(|uid| self.remove(uid)).collect()
@@ -139,10 +159,8 @@ impl Graph {
 
     /// The kind itself is no more. Its dependents are not woken: whether their owners still live cannot be asked.
     pub fn forget(&mut self, resource: &ResourceType) {
-        let own = self.items.values().filter(|item| *item.resource == *resource);
-        for uid in own.map(|item| item.uid.clone()).collect::<Vec<_>>() {
-            self.remove(&uid);
-        }
+        self.retain(resource, &BTreeSet::new());
+        self.populated.remove(resource);
     }
 
     fn waits(&self, uid: &str) -> bool {
@@ -154,6 +172,7 @@ impl Graph {
             all.remove(dependent);
             if all.is_empty() {
                 self.dependents.remove(owner);
+                self.departed.remove(owner);
             }
         }
     }

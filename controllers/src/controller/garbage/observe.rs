@@ -61,6 +61,9 @@ impl Observer {
         event: Event<PartialObjectMeta<DynamicObject>>,
         listed: &mut BTreeSet<String>,
     ) {
+        if matches!(&*resource.kind, "CustomResourceDefinition" | "APIService") {
+            self.shared.kinds_changed.notify_one();
+        }
         let woken = match event {
             Event::Init => {
                 listed.clear();
@@ -71,7 +74,7 @@ impl Observer {
                 self.put(resource, object)
             }
             Event::Apply(object) => self.put(resource, object),
-            Event::Delete(object) => self.shared.graph().remove(object.metadata.uid.as_deref().unwrap_or_default()),
+            Event::Delete(object) => self.shared.graph().depart(object.metadata.uid.as_deref().unwrap_or_default()),
             Event::InitDone => {
                 let woken = self.shared.graph().retain(resource, &std::mem::take(listed));
                 self.shared.unlisted.send_modify(|left| {

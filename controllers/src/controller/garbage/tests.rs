@@ -194,3 +194,18 @@ proptest! {
         prop_assert_eq!(left, expected);
     }
 }
+
+#[test]
+fn a_deleted_owner_is_remembered_beyond_its_kind_but_not_beyond_its_dependents() {
+    let mut graph = Graph::default();
+    graph.put(item("dependent", &[("deleted", false), ("unwatched", false)], &[], false));
+    let resource = Arc::new(Kind::Secret.resource());
+    for uid in ["deleted", "unwatched"] {
+        graph.put(Item { resource: Arc::clone(&resource), ..item(uid, &[], &[], false) });
+    }
+    assert_eq!(graph.depart("deleted"), ["dependent"]);
+    graph.forget(&resource);
+    assert_eq!(["deleted", "unwatched"].map(|uid| graph.has_departed(uid)), [true, false]);
+    graph.depart("dependent");
+    assert_eq!(["deleted", "dependent"].map(|uid| graph.has_departed(uid)), [false; 2]);
+}
