@@ -8,6 +8,7 @@
 mod cache;
 mod case;
 mod cases;
+mod custom;
 mod difference;
 mod document;
 mod exchange;
@@ -98,7 +99,8 @@ async fn compare_all(options: &Options, directory: &Path) -> Result<()> {
     let binary = std::path::absolute(options.quorate.clone().map_or_else(tools::quorate_binary, Ok)?)?;
     let mut report = Report::new(read_yaml(&seeds.join("known.yaml"))?);
     let mut peer = Peer::new(directory.join("kube-apiserver"), &options.service_cidr, options.fresh)?;
-    let kinds = kinds::discover(&mut peer).await?;
+    let mut kinds = kinds::discover(&mut peer).await?;
+    kinds.extend(custom::kinds(&seeds.join("custom"))?);
     let ours = Side::quorate(&binary, &directory.join("quorate"), &options.service_cidr).await?;
     let mut run = Run { options, binary, peer, ours, report: &mut report };
 

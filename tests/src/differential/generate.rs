@@ -25,7 +25,8 @@ struct Target<'a> {
     kind: &'a Kind,
     /// The other group-versions that serve the same objects.
     twins: Vec<&'a Kind>,
-    schema: &'static Type,
+    /// None of a custom resource.
+    schema: Option<&'static Type>,
     object: &'a Value,
     name: &'a str,
     collection: String,
@@ -38,7 +39,7 @@ pub(super) fn scripts(subject: &str, seeds: &[Seed], kinds: &[Kind]) -> Result<V
         ensure!(seeds.iter().any(|seed| kind.describes(&seed.object)), "no seed of {}", kind.api_version);
     }
     let valid = seeds.iter().zip(&targets).filter(|(seed, _)| seed.is_mutated());
-    let mut mutator = Mutator::new(valid.map(|(_, target)| (target.schema, target.object)));
+    let mut mutator = Mutator::new(valid.filter_map(|(_, target)| Some((target.schema?, target.object))));
     let (mut versions, mut selected, mut scripts) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for (seed, target) in seeds.iter().zip(&targets) {
         let is_first = versions.insert(&target.kind.api_version);
@@ -46,7 +47,11 @@ pub(super) fn scripts(subject: &str, seeds: &[Seed], kinds: &[Kind]) -> Result<V
         let mut trials = Trials::default();
         if seed.is_mutated() && target.kind.serves("create") {
             trials.whole(target)?;
-            for mutation in mutator.mutations(target.schema, target.object) {
+            let mutations = match target.schema {
+                Some(schema) => mutator.mutations(schema, target.object),
+                None => mutator.untyped(target.object),
+            };
+            for mutation in mutations {
                 trials.mutation(target, &mutation);
             }
         }
@@ -85,7 +90,9 @@ fn script(subject: &str, seed: &Seed, cases: Vec<Case>, kinds: &[Kind]) -> Resul
     let fixture = |case: Case| Case { name: format!("needs: {}", case.name), ..case.effect(Effect::Fixture) };
     let before = needs.iter().flat_map(|needed| needed.creation(true)).map(fixture);
     let after = needs.iter().rev().flat_map(Target::removal).map(fixture);
-    let cases = before.chain(cases).chain(after).map(Case::by_tester).collect();
+    let target = Target::new(&seed.object, kinds)?;
+    let served = target.schema.is_none().then(|| Case::get("served", &target.collection).query("until=found"));
+    let cases = before.chain(served.map(fixture)).chain(cases).chain(after).map(Case::by_tester).collect();
     Ok(Script::new(subject, seed.object["metadata"]["name"].as_str().unwrap_or_default(), cases))
 }
 
@@ -99,7 +106,7 @@ impl<'a> Target<'a> {
         Ok(Self {
             kind,
             twins: kinds.iter().filter(is_twin).collect(),
-            schema: schema_of(object)?,
+            schema: schema_of(object).ok(),
             object,
             name,
             collection: kind.collection(),
@@ -189,12 +196,14 @@ struct Trials {
 impl Trials {
     fn whole(&mut self, target: &Target) -> Result<()> {
         let Target { path, object, .. } = target;
-        let mut normal = target.object.clone();
-        canonicalize(target.schema, &mut normal)?;
-        let gvk = Gvk::from_type_fields(&target.kind.api_version, &target.kind.response.kind)?;
-        let encoded = protobuf::encode(&gvk, target.schema, &normal)?;
-        let create = Case::new("create in protobuf", Method::POST, &target.collection, encoded);
-        self.creates.push(create.header("content-type", PROTOBUF).accept(PROTOBUF).dry());
+        if let Some(schema) = target.schema {
+            let mut normal = target.object.clone();
+            canonicalize(schema, &mut normal)?;
+            let gvk = Gvk::from_type_fields(&target.kind.api_version, &target.kind.response.kind)?;
+            let encoded = protobuf::encode(&gvk, schema, &normal)?;
+            let create = Case::new("create in protobuf", Method::POST, &target.collection, encoded);
+            self.creates.push(create.header("content-type", PROTOBUF).accept(PROTOBUF).dry());
+        }
         self.creates.push(apply("create by apply", path, "first", object).dry());
         self.updates.extend([
             Case::edit("update with what was read", path, path, &json!({})).dry(),

@@ -20,7 +20,7 @@ const MUTATED_IN_TEMPLATES: [&str; 4] = ["activeDeadlineSeconds", "containers", 
 pub(super) struct Mutation {
     /// A JSON pointer to the message that has the field.
     parent: String,
-    field: &'static str,
+    field: String,
     value: Option<Value>,
     /// Most malformed values meet the same rule in an update as in a create, so only some are sent as both.
     pub(super) is_also_update: bool,
@@ -65,11 +65,34 @@ impl Mutator {
             let changes = self.changes(place).into_iter().filter(|(value, _)| value.as_ref() != place.value);
             mutations.extend(changes.map(|(value, is_also_update)| Mutation {
                 parent: place.parent.to_owned(),
-                field: place.field.name,
+                field: place.field.name.to_owned(),
                 value,
                 is_also_update,
             }));
         });
+        mutations
+    }
+
+    /// For a custom object: each field absent and of each other type, and an unknown one in each object.
+    pub(super) fn untyped(&mut self, object: &Value) -> Vec<Mutation> {
+        let others = [Value::Null, json!(""), json!(-1), json!(1.5), json!({}), json!([]), json!([null])];
+        let (mut mutations, mut left) = (Vec::new(), vec![(String::new(), object)]);
+        while let Some((parent, value)) = left.pop() {
+            left.extend(value.get(0).map(|first| (format!("{parent}/0"), first)));
+            let Some(fields) = value.as_object() else { continue };
+            let mut changes = vec![("unknown", Some(json!({"a": 1})))];
+            for (name, value) in fields.iter().filter(|(name, _)| !parent.is_empty() || *name != "metadata") {
+                left.push((format!("{parent}/{name}"), value));
+                changes.extend(others.iter().cloned().map(Some).chain([None]).map(|other| (name.as_str(), other)));
+            }
+            mutations.extend(changes.into_iter().map(|(field, value)| Mutation {
+                parent: parent.clone(),
+                field: field.to_owned(),
+                is_also_update: value.is_some(),
+                value,
+            }));
+        }
+        mutations.retain(|mutation| self.tried.insert(mutation.to_string()));
         mutations
     }
 
@@ -152,8 +175,8 @@ impl Mutation {
         let mut object = object.clone();
         if let Some(Value::Object(parent)) = object.pointer_mut(&self.parent) {
             match &self.value {
-                Some(value) => parent.insert(self.field.to_owned(), value.clone()),
-                None => parent.remove(self.field),
+                Some(value) => parent.insert(self.field.clone(), value.clone()),
+                None => parent.remove(&self.field),
             };
         }
         object

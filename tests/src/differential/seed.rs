@@ -34,5 +34,14 @@ impl Seed {
 pub(super) fn read(path: &Path) -> Result<Vec<Seed>> {
     let documents: Vec<Value> =
         serde_saphyr::from_str_multiple_with_options(&super::read_text(path)?, super::yaml_options())?;
-    documents.into_iter().filter(|document| !document.is_null()).map(|seed| Ok(serde_json::from_value(seed)?)).collect()
+    let seeds = documents.into_iter().filter(|document| !document.is_null()).map(serde_json::from_value);
+    let mut seeds: Vec<Seed> = seeds.collect::<Result<_, _>>()?;
+    if let [first, others @ ..] = seeds.as_mut_slice()
+        && path.parent().is_some_and(|folder| folder.ends_with("custom"))
+    {
+        for seed in others {
+            seed.needs.clone_from(&first.needs);
+        }
+    }
+    Ok(seeds)
 }

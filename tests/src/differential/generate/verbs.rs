@@ -143,7 +143,12 @@ fn deletes(target: &Target) -> Vec<Case> {
         json!({"preconditions": {"resourceVersion": "1"}}),
     ];
     let hold = |name: &str, finalizer: &str| {
-        Case::patch(name, path, STRATEGIC, &json!({"metadata": {"finalizers": [finalizer]}}))
+        Case::patch(
+            name,
+            path,
+            if target.schema.is_some() { STRATEGIC } else { MERGE },
+            &json!({"metadata": {"finalizers": [finalizer]}}),
+        )
     };
     let mut cases: Vec<Case> =
         options.map(|options| dry_delete(&format!("delete with {options}"), path, options)).into();
