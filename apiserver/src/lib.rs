@@ -11,7 +11,7 @@
 //!
 //! **Flow.** `serve` or [`InProcess`] → `chain::handle` → `verb::dispatch` → `verb/create.rs` … → `verb/write.rs`
 //! (defaults, admission, strategy, validation, guards) → `storage` → the store. Reads: `verb/list.rs`, `verb/watch.rs` →
-//! `verb/walk.rs` → `present.rs`.
+//! `verb/walk.rs` → (`lift.rs`) → `present.rs`. Rows of custom resources come from `custom.rs`.
 //!
 //! **Invariants and where they are tested.**
 //! - Equal objects have equal stored bytes, and an update to the same bytes writes nothing (`tests/it/verbs.rs`).
@@ -19,6 +19,8 @@
 //! - A list in pieces is the list encoded whole, and only what is in the store is shared (`tests/it/reads.rs`).
 //! - A bookmark is sent only after every event up to it (`verb/watch.rs`, `tests/it/watch.rs`).
 //! - An object is created only in a namespace that is alive in the same transaction (`tests/it/verbs.rs`).
+//! - An object is read by today's schema, whichever it was stored under; none is created once its definition is being deleted
+//!   (`tests/it/custom.rs`, `tests/it/metadata.rs`).
 //! - A deposed leader's parts cannot write (`tests/it/fence.rs`).
 //! - A right just granted can be used at once on the same member, on the others when their view has it; nobody grants
 //!   what they do not hold (`tests/it/identity.rs`).
