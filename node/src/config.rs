@@ -84,7 +84,8 @@ pub struct ServerConfig {
 /// The node's serving certificate, which may be renewed, and the authority whose client certificates are let in.
 #[derive(Clone)]
 pub struct ServerTls {
-    pub ca_pem: String,
+    /// Changes only together with `leaf`, and before it.
+    pub ca_pem: watch::Receiver<String>,
     pub leaf: watch::Receiver<Leaf>,
 }
 
@@ -104,7 +105,7 @@ impl std::fmt::Debug for Leaf {
 impl ServerTls {
     /// A certificate that stays the same.
     pub fn fixed(ca_pem: String, leaf: Leaf) -> Self {
-        Self { ca_pem, leaf: watch::Sender::new(leaf).subscribe() }
+        Self { ca_pem: watch::Sender::new(ca_pem).subscribe(), leaf: watch::Sender::new(leaf).subscribe() }
     }
 }
 

@@ -161,11 +161,12 @@ pub fn forget(joining: &Joining) -> Result<(), JoinError> {
 async fn up_to_date(kept: Record, token: Option<&Token>, joining: &Joining, env: &Env) -> Result<Record, JoinError> {
     let path = joining.path();
     let shown = path.display().to_string();
-    if token.is_some_and(|token| !kept.is_of(&token.ca_hash)) {
+    // The token that it joined with may name an authority that has been replaced since.
+    let unused = token.filter(|token| kept.token.as_deref() != Some(token.id.as_str()));
+    if unused.is_some_and(|token| !kept.is_of(&token.ca_hash)) {
         return Err(JoinError::OtherCluster { path: shown });
     }
     let standing = kept.standing(&joining.addresses, env.clock.wall());
-    let unused = token.filter(|token| kept.token.as_deref() != Some(token.id.as_str()));
     let credential = match (unused, standing, token) {
         // A token that is not the one it joined with says that the node shall join anew.
         (_, Standing::Expired(_), Some(token)) => Credential::Token(token, None),

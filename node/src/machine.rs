@@ -154,6 +154,23 @@ impl Pressure {
     }
 }
 
+/// What all processes of the machine use.
+pub(crate) async fn usage(at: jiff::Timestamp) -> Result<crate::runtime::Usage, LookError> {
+    const STAT: &str = "/proc/stat";
+    /// The columns user, nice, system, irq and softirq.
+    const BUSY: [usize; 5] = [1, 2, 3, 6, 7];
+    const MILLISECONDS_A_TICK: u64 = 10;
+    blocking(move || {
+        let text = read(STAT)?;
+        let ticks: Option<u64> =
+            BUSY.iter().map(|column| text.split_whitespace().nth(*column)?.parse::<u64>().ok()).sum();
+        let cpu =
+            std::time::Duration::from_millis(ticks.ok_or_else(|| LookError::unreadable(STAT))? * MILLISECONDS_A_TICK);
+        Ok(crate::runtime::Usage { cpu, memory_bytes: memory("MemTotal:")?.abs_diff(memory("MemAvailable:")?), at })
+    })
+    .await
+}
+
 /// A value of `/proc/meminfo`, in bytes.
 fn memory(key: &str) -> Result<i64, LookError> {
     let text = read(MEMINFO)?;

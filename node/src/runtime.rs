@@ -82,6 +82,16 @@ pub struct Container {
     pub log_path: String,
 }
 
+/// What a container or a machine uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// Since its start, on all processors.
+    pub cpu: Duration,
+    /// What cannot be taken from it at once.
+    pub memory_bytes: u64,
+    pub at: Timestamp,
+}
+
 /// All that the runtime holds of one pod, newest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodObservation {
@@ -248,6 +258,14 @@ impl Runtime {
     pub async fn written_bytes(&self, uid: &str) -> Result<BTreeMap<String, u64>, RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.written_bytes(uid).await,
+            Self::Simulated(_) => Ok(BTreeMap::new()),
+        }
+    }
+
+    /// Of each running container, by id.
+    pub async fn usage(&self) -> Result<BTreeMap<String, Usage>, RuntimeError> {
+        match self {
+            Self::Cri(runtime) => runtime.usage().await,
             Self::Simulated(_) => Ok(BTreeMap::new()),
         }
     }

@@ -1,7 +1,7 @@
 //! The node's HTTPS server: logs, exec, attach and port-forward for the API server, health and metrics for others.
 //!
-//! A client is known by a certificate of the cluster's authority. Administrators may do everything; anybody else is
-//! asked about at the API (`nodes/proxy`).
+//! A client is known by a certificate of the cluster's authority, or by a token. Administrators may do everything; anybody
+//! else is asked about at the API (`nodes/metrics`, `nodes/proxy` …).
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use k8s_openapi::List;
 use k8s_openapi::api::core::v1::Pod;
@@ -29,6 +29,7 @@ use crate::runtime::Runtime;
 mod identity;
 mod log;
 mod metrics;
+mod resource;
 mod stream;
 mod tls;
 
@@ -37,6 +38,8 @@ pub use tls::TlsError;
 /// Connections open at the same time; more wait to be accepted.
 const CONNECTIONS_MAX: usize = 512;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// For the head of the next request: longer than scrapers usually pause.
+const IDLE_LIMIT: Duration = Duration::from_secs(90);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the handlers work with.
@@ -97,7 +100,7 @@ pub struct Listener {
     /// Where it listens in fact.
     pub address: SocketAddr,
     socket: TcpListener,
-    acceptor: TlsAcceptor,
+    acceptor: tokio::sync::watch::Receiver<TlsAcceptor>,
 }
 
 impl std::fmt::Debug for Listener {
@@ -140,7 +143,7 @@ pub fn start(node: Node, listener: Listener) {
                     continue;
                 }
             };
-            let (acceptor, router, node) = (acceptor.clone(), router.clone(), node.clone());
+            let (acceptor, router, node) = (acceptor.borrow().clone(), router.clone(), node.clone());
             connections.spawn_until_cancelled("connection", async move {
                 let _permit = permit;
                 connection(stream, peer, acceptor, router, node).await;
@@ -165,22 +168,28 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
     let router = router.layer(axum::Extension(identity));
     let service = TowerToHyperService::new(router);
     // Streams take over the connection, which only version 1.1 allows.
-    let connection = http1::Builder::new().serve_connection(TokioIo::new(stream), service).with_upgrades();
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_LIMIT)
+        .serve_connection(TokioIo::new(stream), service)
+        .with_upgrades();
     if let Err(error) = connection.await {
         tracing::debug!(%error, %peer, "connection ended");
     }
 }
 
 fn router(node: Node) -> Router {
+    let gate = identity::Gate::new(node.config.name.clone(), node.client.clone(), node.env.clock.clone());
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
         .route("/pods", get(pods))
         .route("/metrics", get(metrics::metrics))
+        .route("/metrics/resource", get(resource::metrics))
         .route("/containerLogs/{namespace}/{pod}/{container}", get(log::container_logs))
         .route("/exec/{namespace}/{pod}/{container}", any(stream::exec))
         .route("/attach/{namespace}/{pod}/{container}", any(stream::attach))
         .route("/portForward/{namespace}/{pod}", any(stream::port_forward))
-        .layer(axum::middleware::from_fn_with_state(node.clone(), identity::authorize))
+        .layer(axum::middleware::from_fn_with_state(Arc::new(gate), identity::authorize))
         .with_state(node)
 }
 

@@ -1,7 +1,5 @@
 //! `quorate balancer`: one loopback address for all members, where no node runs that has one.
 
-use std::sync::Arc;
-
 use quorate_env::{Env, Scope};
 use quorate_node::balancer::{self, Probe};
 
@@ -15,7 +13,7 @@ pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
         let (env, scope) = (Env::real(), Scope::root("balancer"));
-        let probe = Probe::Ready(Arc::new(quorate_apiserver::pki::tls::unverified_client()?));
+        let probe = Probe::ready(quorate_apiserver::pki::tls::unverified_client()?);
         let config = balancer::Config { listen: flags.listen, members: members.clone(), probe };
         let handle = balancer::start(config, &env, &scope).await?;
         tracing::info!(listen = %handle.address(), ?members, "balancing");

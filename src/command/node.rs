@@ -66,11 +66,8 @@ async fn start(
 ) -> anyhow::Result<impl Future<Output = anyhow::Error> + use<>> {
     places::create_private_dir(&joining.directory)?;
     let membership = node_agent::join(&joining, env).await?;
-    let balancer = balancer::Config {
-        listen: flags.balancer_listen,
-        members: joining.members.clone(),
-        probe: membership.probe()?,
-    };
+    let balancer =
+        balancer::Config { listen: flags.balancer_listen, members: joining.members.clone(), probe: membership.probe() };
     let balancer = balancer::start(balancer, env, way).await?;
     let client = membership.client(&balancer.address().to_string(), &env.random).await?;
     refresh::start(balancer, client.clone(), env.clone(), way);

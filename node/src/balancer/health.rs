@@ -39,7 +39,14 @@ pub enum Probe {
     /// Does it accept connections?
     Connect,
     /// Does `/readyz` over TLS answer 200? A member that lost its quorum listens, but is of no use.
-    Ready(Arc<rustls::ClientConfig>),
+    Ready(tokio::sync::watch::Receiver<Arc<rustls::ClientConfig>>),
+}
+
+impl Probe {
+    /// With roots that stay the same.
+    pub fn ready(config: rustls::ClientConfig) -> Self {
+        Self::Ready(tokio::sync::watch::Sender::new(Arc::new(config)).subscribe())
+    }
 }
 
 impl std::fmt::Debug for Probe {
@@ -98,8 +105,9 @@ async fn ask(member: &str, probe: &Probe, line: &mut Option<Line>, clock: &Clock
         Ok(stream) => stream,
         Err(finding) => return finding,
     };
+    let config = config.borrow().clone();
     let fresh = async {
-        let mut open = Line::open(member, stream, config).await?;
+        let mut open = Line::open(member, stream, &config).await?;
         let finding = open.ask().await?;
         Ok::<_, std::io::Error>((open, finding))
     };

@@ -69,8 +69,9 @@ pub(super) enum Standing {
 impl Record {
     /// Whether the record is of the cluster whose authority has this digest.
     pub(super) fn is_of(&self, ca_hash: &str) -> bool {
-        let ca = CertificateDer::from_pem_slice(self.ca.as_bytes());
-        ca.is_ok_and(|ca| crate::machine::hex(&Sha256::digest(ca.as_ref())) == ca_hash)
+        CertificateDer::pem_slice_iter(self.ca.as_bytes())
+            .map_while(Result::ok)
+            .any(|ca| crate::machine::hex(&Sha256::digest(ca.as_ref())) == ca_hash)
     }
 
     pub(super) fn standing(&self, addresses: &[IpAddr], now: Timestamp) -> Standing {
@@ -100,8 +101,12 @@ impl Record {
     fn roots(&self) -> Result<RootCertStore, JoinError> {
         let failed = |error: &dyn std::fmt::Display| JoinError::Client(error.to_string());
         let mut roots = RootCertStore::empty();
-        let ca = CertificateDer::from_pem_slice(self.ca.as_bytes()).map_err(|error| failed(&error))?;
-        roots.add(ca).map_err(|error| failed(&error))?;
+        for ca in CertificateDer::pem_slice_iter(self.ca.as_bytes()) {
+            roots.add(ca.map_err(|error| failed(&error))?).map_err(|error| failed(&error))?;
+        }
+        if roots.is_empty() {
+            return Err(JoinError::Answer("authority"));
+        }
         Ok(roots)
     }
 
@@ -241,6 +246,8 @@ struct Inner {
     joining: Joining,
     record: Mutex<Record>,
     leaf: watch::Sender<Leaf>,
+    roots: watch::Sender<String>,
+    probe: watch::Sender<Arc<ClientConfig>>,
     clients: Mutex<Vec<HandedOut>>,
 }
 
@@ -259,7 +266,8 @@ impl Membership {
         // Whoever has a membership can speak with the API.
         record.client_config()?;
         let leaf = watch::Sender::new(record.leaf());
-        Ok(Self(Arc::new(Inner { joining, record: Mutex::new(record), leaf, clients: Mutex::default() })))
+        let (roots, probe) = (watch::Sender::new(record.ca.clone()), watch::Sender::new(record.probe_config()?.into()));
+        Ok(Self(Arc::new(Inner { joining, record: Mutex::new(record), leaf, roots, probe, clients: Mutex::default() })))
     }
 
     pub(super) fn joining(&self) -> &Joining {
@@ -281,12 +289,21 @@ impl Membership {
     }
 
     pub fn server_tls(&self) -> ServerTls {
-        ServerTls { ca_pem: self.0.record.lock().ca.clone(), leaf: self.0.leaf.subscribe() }
+        ServerTls { ca_pem: self.0.roots.subscribe(), leaf: self.0.leaf.subscribe() }
     }
 
     /// How the node's balancer finds out whether a member is of use.
-    pub fn probe(&self) -> Result<Probe, JoinError> {
-        Ok(Probe::Ready(Arc::new(self.0.record.lock().probe_config()?)))
+    pub fn probe(&self) -> Probe {
+        Probe::Ready(self.0.probe.subscribe())
+    }
+
+    /// The client that the node works with; where it needs none, one of the first member.
+    pub(super) async fn any_client(&self) -> Result<kube::Client, JoinError> {
+        if let Some(handed) = self.0.clients.lock().first() {
+            return Ok(handed.client.read().clone());
+        }
+        let first = self.0.joining.members.first().ok_or(JoinError::Answer("member"))?;
+        self.record().client(first.trim_start_matches("https://")).await
     }
 
     /// A client for the API at `address`. It goes on with each renewed certificate, and names each request, so that the
@@ -324,6 +341,8 @@ impl Membership {
             let renewed = record.client(&address).await?;
             *client.write() = renewed;
         }
+        self.0.probe.send_replace(record.probe_config()?.into());
+        self.0.roots.send_replace(record.ca.clone());
         self.0.leaf.send_replace(record.leaf());
         *self.0.record.lock() = record;
         Ok(())

@@ -1,17 +1,19 @@
-//! New certificates for a node that runs.
+//! New certificates for a node that runs: when two thirds of their life are over, and when the cluster's roots change.
 
 use std::time::Duration;
 
 use quorate_env::{Backoff, Env};
+use sha2::{Digest, Sha256};
 
 use super::ask::{self, Credential};
 use super::membership::{Membership, Standing};
 use super::{JoinError, RENEW_LIMIT};
 
-/// The wall clock may be set, so it is looked at this often.
-const LOOK_PERIOD: Duration = Duration::from_secs(3600);
+/// How often the clock and the cluster's roots are looked at.
+const LOOK_PERIOD: Duration = Duration::from_secs(15);
+const LOOK_JITTER: f64 = 0.2;
 const RETRY_INITIAL: Duration = Duration::from_secs(10);
-const RETRY_MAX: Duration = Duration::from_secs(1800);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Runs until it is dropped.
 pub(super) async fn run(membership: Membership, env: Env) {
@@ -23,8 +25,11 @@ pub(super) async fn run(membership: Membership, env: Env) {
             let rest = record.due().map(|due| Duration::try_from(due.duration_since(now)).unwrap_or_default());
             // Certificates count in seconds.
             let rest = rest.unwrap_or_default() + Duration::from_secs(1);
-            env.clock.sleep(rest.min(LOOK_PERIOD)).await;
-            continue;
+            env.clock.sleep(rest.min(env.random.jitter(LOOK_PERIOD, LOOK_JITTER))).await;
+            let outdated = has_other_roots(&membership, &env).await;
+            if !outdated.inspect_err(|error| tracing::debug!(%error, "the roots are not known anew")).unwrap_or(false) {
+                continue;
+            }
         }
         match renew(&membership, &env).await {
             Ok(()) => {
@@ -37,6 +42,14 @@ pub(super) async fn run(membership: Membership, env: Env) {
             }
         }
     }
+}
+
+async fn has_other_roots(membership: &Membership, env: &Env) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+    let (client, request) =
+        (membership.any_client().await?, http::Request::get("/quorate/v1/members").body(Vec::new())?);
+    let answer: serde_json::Value = env.clock.timeout(RENEW_LIMIT, client.request(request)).await??;
+    let own = crate::machine::hex(&Sha256::digest(membership.record().ca));
+    Ok(answer["roots"].as_str().is_some_and(|theirs| theirs != own))
 }
 
 async fn renew(membership: &Membership, env: &Env) -> Result<(), JoinError> {

@@ -18,7 +18,8 @@ use super::proto::events::{SubscribeRequest, events_client::EventsClient};
 use super::proto::{self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient};
 use super::{
     ANNOTATION_IMAGE, ANNOTATION_MESSAGE_FILE, Container, ContainerState, ExecOutput, Image, LABEL_CONTAINER_NAME,
-    LABEL_NODE, LABEL_POD_UID, PodObservation, RuntimeError, RuntimeStatus, RuntimeVersion, Sandbox, Streams, nanos,
+    LABEL_NODE, LABEL_POD_UID, PodObservation, RuntimeError, RuntimeStatus, RuntimeVersion, Sandbox, Streams, Usage,
+    nanos,
 };
 
 /// A call that should be quick.
@@ -314,6 +315,18 @@ impl CriRuntime {
             Some((name, stats.writable_layer?.used_bytes?.value))
         });
         Ok(sizes.collect())
+    }
+
+    pub async fn usage(&self) -> Result<BTreeMap<String, Usage>, RuntimeError> {
+        let request = proto::ListContainerStatsRequest { filter: Some(proto::ContainerStatsFilter::default()) };
+        let answer = self.call(CALL_LIMIT, self.runtime.clone().list_container_stats(request)).await?;
+        let all = answer.stats.into_iter().filter_map(|stats| {
+            let (cpu, memory_bytes) = (stats.cpu?, stats.memory?.working_set_bytes?.value);
+            let at = Timestamp::from_nanosecond(cpu.timestamp.into()).ok()?;
+            let cpu = Duration::from_nanos(cpu.usage_core_nano_seconds?.value);
+            Some((stats.attributes?.id, Usage { cpu, memory_bytes, at }))
+        });
+        Ok(all.collect())
     }
 
     /// Where images are kept, if the runtime tells.

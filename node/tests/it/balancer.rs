@@ -164,11 +164,7 @@ async fn what_one_cut_off_member_believes_takes_no_configured_member_away() {
 async fn a_member_that_is_not_ready_is_passed_over_until_it_is() {
     let scope = Scope::root("test");
     let member = FakeMember::start().await;
-    let config = Config {
-        listen: any(),
-        members: vec![member.address()],
-        probe: Probe::Ready(std::sync::Arc::new(member.trust())),
-    };
+    let config = Config { listen: any(), members: vec![member.address()], probe: Probe::ready(member.trust()) };
     let handle = balancer::start(config, &Env::real(), &scope).await.unwrap();
     for ready in [false, true, false] {
         member.set_ready(ready);

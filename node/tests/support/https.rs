@@ -45,7 +45,7 @@ impl Certificates {
 
     async fn connect(&self, address: SocketAddr) -> tokio_rustls::client::TlsStream<TcpStream> {
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(self.tls.ca_pem.as_bytes()).unwrap()).unwrap();
+        roots.add(CertificateDer::from_pem_slice(self.tls.ca_pem.borrow().as_bytes()).unwrap()).unwrap();
         let certificate = CertificateDer::from_pem_slice(self.client.0.as_bytes()).unwrap();
         let key = PrivateKeyDer::from_pem_slice(self.client.1.as_bytes()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
