@@ -396,6 +396,24 @@ pub(crate) enum PkiCommand {
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
+    /// Replace the certificate authorities while the cluster runs, in three steps.
+    ///
+    /// After each step copy the directory to every member, and restart the members one by one. Nodes follow by themselves.
+    Rotate {
+        step: RotationStep,
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum RotationStep {
+    /// Make new authorities and believe them; the old ones still sign.
+    Trust,
+    /// Sign with the new ones; the old ones are still believed.
+    Sign,
+    /// Believe the old ones no more.
+    Retire,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -146,6 +146,7 @@ impl Parts {
                 node_grace: quorate_controllers::DEFAULT_NODE_GRACE,
             };
             let part = scope.child("controllers");
+            quorate_apiserver::signers::start(&self.server, fence, &part);
             scope.spawn_lasting("controllers", quorate_controllers::run(config, self.env.clone(), part));
         }
     }

@@ -3,6 +3,7 @@
 //! Start at [`cli`] (what can be asked for), then [`control_plane`] (how a member is put together) and [`node_agent`]
 //! (how a node is). [`shutdown`] holds the order in which things end.
 
+mod admin_kubeconfig;
 mod audit_flags;
 mod backup_flags;
 mod cli;

@@ -6,7 +6,7 @@
 //! but its own views.
 
 mod api_services;
-mod client;
+pub(crate) mod client;
 pub(crate) mod controller_roles;
 mod definitions;
 mod endpoints;
@@ -17,6 +17,7 @@ mod rewrite;
 pub(crate) mod roles;
 mod service_cidr;
 pub mod token;
+mod trust;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -110,6 +111,7 @@ async fn open_gate(server: &Server) {
         clock.sleep(backoff.next_delay()).await;
     }
     server.definitions().wait_loaded().await;
+    server.aggregator().wait_loaded().await;
     server.set_start_check(OBJECTS_CHECK, None);
     server.authorizer().wait_ready().await;
     server.set_start_check(ROLES_CHECK, None);
@@ -160,6 +162,8 @@ async fn work(server: &Server, term: u64) {
         endpoints::keep(server, &client),
         Box::pin(definitions::keep(server, &client, &fence)),
         Box::pin(rewrite::run(server, &fence)),
+        Box::pin(trust::keep(server, &client)),
+        Box::pin(api_services::keep(server, &client)),
         ledger::check::keep(server, &fence),
         flow_control::keep(server, &client),
         service_cidr::keep(server, &client, &fence)

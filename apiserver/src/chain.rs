@@ -72,8 +72,9 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     let mut response = call.audit.close(&call, response).await;
     respond::negotiate_status(&mut response, accept.as_ref());
     finish(&mut response, &mut call);
-    let is_long = may_compress && compress::is_worth_it(&response);
-    if is_pretty {
+    let is_own = response.extensions().get::<crate::relay::Relayed>().is_none();
+    let is_long = may_compress && is_own && compress::is_worth_it(&response);
+    if is_pretty && is_own {
         response = pretty::indented(response);
     }
     if is_long {

@@ -10,6 +10,7 @@ use http::{HeaderValue, Response, StatusCode};
 use quorate_api::status::Status;
 use sha2::{Digest, Sha512};
 
+use crate::aggregate::discovery::Form;
 use crate::body::Body;
 use crate::call::Call;
 use crate::negotiate::{self, Encoding};
@@ -35,8 +36,11 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         (["api"], Some(encoding)) => return aggregated_answer(call, encoding, &aggregated::core(&registry)),
         (["apis"], Some(encoding)) => return aggregated_answer(call, encoding, &aggregated::groups(&registry)),
         (["api"], None) => Some(legacy::versions(&call.server.config().cluster.api_url)),
-        (["apis"], None) => Some(legacy::groups(&registry)),
+        (["apis"], None) => Some(groups(call)),
         (["api", version], _) => legacy::resources(&registry, "", version),
+        (["apis", name], _) if call.server.aggregator().remotes().iter().any(|api| api.group == *name) => {
+            shared_group(call, name)
+        }
         (["apis", group, ..], _) if legacy::group(&registry, group).is_none() => return Ok(respond::unknown_path()),
         (["apis", group, version], _)
             if !registry.rows().iter().any(|row| row.resource.group == *group)
@@ -56,10 +60,26 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     respond::object(StatusCode::OK, Encoding::accepted(accept).ok_or_else(negotiate::not_acceptable)?, &document)
 }
 
+fn groups(call: &Call) -> serde_json::Value {
+    let mut list = legacy::groups(&call.server.registry());
+    call.server.aggregator().list(&mut list["groups"], Form::Legacy);
+    list
+}
+
+/// A group of which other servers serve versions.
+fn shared_group(call: &Call, name: &str) -> Option<serde_json::Value> {
+    let mut group = groups(call)["groups"].as_array()?.iter().find(|group| group["name"] == name)?.clone();
+    (group["apiVersion"], group["kind"]) = ("v1".into(), "APIGroup".into());
+    Some(group)
+}
+
 fn aggregated_answer(call: &Call, encoding: Encoding, list: &aggregated::List<'_>) -> Result<Response<Body>, Status> {
     let [group, version, kind] = AGGREGATED;
-    let tag = hash(&serde_json::to_vec(list).map_err(Status::internal)?);
+    let mut tag = hash(&serde_json::to_vec(list).map_err(Status::internal)?);
     let mut document = serde_json::to_value(list).map_err(Status::internal)?;
+    if call.info.path.starts_with("/apis") && call.server.aggregator().list(&mut document["items"], Form::Aggregated) {
+        tag = hash(document.to_string().as_bytes());
+    }
     document["apiVersion"] = format!("{group}/{version}").into();
     document["kind"] = kind.into();
     let mut response = respond::object(StatusCode::OK, encoding, &document)?;

@@ -1,4 +1,4 @@
-//! What a cluster is made with and keeps for its life: its address ranges and its authority. The first leader records
+//! What a cluster is made with and keeps for its life: its address ranges and, until a rotation, its authority. The first leader records
 //! them; a member that is told otherwise finds it out here, before it serves anybody.
 
 use std::path::PathBuf;
@@ -68,7 +68,7 @@ fn check_as<'a>(
         differing("--cluster-cidr", "pods", settings.pod_network.cidr, pods)?;
         let recorded = read(storage, authority_key(), consistency).await?.map(|record| record.text);
         match (pki, recorded) {
-            (Some(pki), Some(recorded)) if pki.ca_hash() != recorded => {
+            (Some(pki), Some(recorded)) if !pki.trusts(&recorded) => {
                 Err(FoundingError::Authority { path: pki.dir().join("ca.crt"), told: pki.ca_hash(), recorded })
             }
             (None | Some(_), None | Some(_)) => Ok(()),
@@ -88,7 +88,7 @@ fn differing(
     }
 }
 
-/// Records what is not recorded yet; with `replace` the authority in any case.
+/// Records what is not recorded yet; and the authority if it succeeds the recorded one, or with `replace`.
 pub(crate) async fn record(
     storage: &Storage,
     settings: &Settings,
@@ -100,7 +100,9 @@ pub(crate) async fn record(
     let once = |key: &Bytes| vec![fence.compare(), Compare::Absent { key: key.clone() }];
     put(storage, services_key(), settings.service_cidr.to_string(), once(&services_key())).await?;
     let Some(pki) = pki else { return Ok(()) };
-    let compares = if replace { vec![fence.compare()] } else { once(&authority_key()) };
+    let recorded = read(storage, authority_key(), Consistency::Local).await.map_err(Status::internal)?;
+    let is_rotated = recorded.is_some_and(|recorded| recorded.text != pki.ca_hash() && pki.trusts(&recorded.text));
+    let compares = if replace || is_rotated { vec![fence.compare()] } else { once(&authority_key()) };
     put(storage, authority_key(), pki.ca_hash(), compares).await
 }
 

@@ -105,7 +105,10 @@ pub(crate) fn members(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method != http::Method::GET {
         return Err(crate::verb::not_allowed());
     }
-    Ok(respond::json(StatusCode::OK, &members_answer(&call.server.storage().store().status())))
+    let mut answer = members_answer(&call.server.storage().store().status());
+    // A node that has other roots asks for new certificates, and gets these with them.
+    answer["roots"] = call.server.pki().map(|pki| crate::pki::digest(pki.cluster().pem().as_bytes())).into();
+    Ok(respond::json(StatusCode::OK, &answer))
 }
 
 fn members_answer(status: &StoreStatus) -> Value {

@@ -47,6 +47,7 @@
 //! time-outs in `nodes.rs`, messages of clients in `nodes/websocket.rs`; retries beside each loop.
 
 pub mod admission;
+mod aggregate;
 pub mod attributes;
 pub mod audit;
 pub mod authenticate;
@@ -82,10 +83,12 @@ pub mod pod_cidr;
 mod present;
 mod pretty;
 pub mod registry;
+mod relay;
 pub mod respond;
 pub mod review;
 mod serve;
 pub mod server;
+pub mod signers;
 pub mod storage;
 mod subresource;
 pub mod table;

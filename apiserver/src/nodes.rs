@@ -1,7 +1,7 @@
 //! The API server as a client of its nodes: one connection for each log, exec, attach, port-forward or proxied request.
 //!
 //! HTTP/1.1 over TLS to port 10250: the server proves itself by the cluster's authority, we by a client certificate.
-//! Workloads, which only proxying reaches, are spoken to in the clear.
+//! Workloads, which only proxying reaches, are shown no certificate.
 //! A connection lives as long as the stream that it carries and ends with the server.
 
 mod channels;
@@ -56,6 +56,7 @@ const FAREWELL_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug)]
 pub(crate) struct Nodes {
     tls: Option<Tls>,
+    nameless: Arc<rustls::ClientConfig>,
     env: Env,
     scope: Scope,
     closing: CancellationToken,
@@ -78,13 +79,15 @@ pub(crate) enum Transport {
     Tls(Trust),
     /// To a workload.
     Plain,
+    /// To a workload, by TLS without any identity.
+    Encrypted,
 }
 
 impl Transport {
     fn answer_limit(self) -> Duration {
         match self {
             Self::Tls(_) => ANSWER_LIMIT,
-            Self::Plain => WORKLOAD_ANSWER_LIMIT,
+            Self::Plain | Self::Encrypted => WORKLOAD_ANSWER_LIMIT,
         }
     }
 }
@@ -102,7 +105,7 @@ pub(crate) enum Passage {
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) response: Response<Incoming>,
-    slot: Arc<OwnedSemaphorePermit>,
+    pub(crate) slot: Arc<OwnedSemaphorePermit>,
 }
 
 /// A connection, whatever it is made of.
@@ -119,7 +122,20 @@ impl Nodes {
         closing: CancellationToken,
     ) -> Result<Self, PkiError> {
         let tls = pki.map(Tls::new).transpose()?;
-        Ok(Self { tls, env, scope: scope.child("nodes"), closing, slots: Arc::new(Semaphore::new(STREAMS_MAX)) })
+        let nameless = Arc::new(crate::pki::tls::unverified_client()?);
+        Ok(Self {
+            tls,
+            nameless,
+            env,
+            scope: scope.child("nodes"),
+            closing,
+            slots: Arc::new(Semaphore::new(STREAMS_MAX)),
+        })
+    }
+
+    /// A place among the streams.
+    pub(crate) fn slot(&self) -> Result<Arc<OwnedSemaphorePermit>, NodeError> {
+        Arc::clone(&self.slots).try_acquire_owned().map(Arc::new).map_err(|_none_left| NodeError::Busy)
     }
 
     /// Sends one request over a connection of its own. Any answer is returned, refusals too.
@@ -133,8 +149,7 @@ impl Nodes {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_none_left| NodeError::Busy)?;
-        let slot = Arc::new(slot);
+        let slot = self.slot()?;
         let connecting = self.env.clock.timeout(CONNECT_LIMIT, self.connect(endpoint, transport));
         let stream = connecting.await.map_err(|_elapsed| endpoint.late("connecting", CONNECT_LIMIT))??;
         let (mut sender, connection) =
@@ -160,12 +175,12 @@ impl Nodes {
     async fn connect(&self, endpoint: &Endpoint, transport: Transport) -> Result<Box<dyn Wire>, NodeError> {
         let address = endpoint.address();
         let dial = |source| NodeError::Dial { address, source };
-        let trust = match transport {
-            Transport::Tls(trust) => trust,
+        let config = match transport {
+            Transport::Tls(trust) => self.tls.as_ref().ok_or(NodeError::NoCertificate)?.config(trust),
+            Transport::Encrypted => Arc::clone(&self.nameless),
             Transport::Plain => return Ok(Box::new(dial_tcp(address).await.map_err(dial)?)),
         };
-        let tls = self.tls.as_ref().ok_or(NodeError::NoCertificate)?;
-        let connector = TlsConnector::from(tls.config(trust));
+        let connector = TlsConnector::from(config);
         let stream = dial_tcp(address).await.map_err(dial)?;
         Ok(Box::new(connector.connect(endpoint.name(), stream).await.map_err(dial)?))
     }

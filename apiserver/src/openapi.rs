@@ -86,7 +86,9 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     let commit = &call.server.config().git_commit;
     let (dialect, path) = match call.info.path.as_str() {
         V2_PATH => (Dialect::V2, ""),
-        V3_ROOT => return Ok(respond::json(StatusCode::OK, &index(commit, &sections))),
+        V3_ROOT => {
+            return Ok(respond::json(StatusCode::OK, &call.server.aggregator().openapi_v3(index(commit, &sections))));
+        }
         other => match other.strip_prefix(V3_ROOT).and_then(|rest| rest.strip_prefix('/')) {
             Some(path) => (Dialect::V3, path),
             None => return Ok(respond::unknown_path()),
@@ -100,7 +102,7 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         let refusal = Response::builder().status(StatusCode::NOT_ACCEPTABLE).header(VARY, "Accept");
         return refusal.body(Body::empty()).map_err(Status::internal);
     };
-    let foreign: Vec<Foreign> = Vec::new();
+    let foreign = if dialect == Dialect::V2 { call.server.aggregator().openapi_v2() } else { Vec::new() };
     let own = fingerprint(commit, path, sections.values().flatten());
     let current = foreign.iter().fold(own, |sum, other| hash((sum + &other.tag).as_bytes()));
     let asked = if dialect == Dialect::V3 { call.query.get("hash") } else { "" };

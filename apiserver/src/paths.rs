@@ -75,6 +75,9 @@ fn index(call: &Call) -> Response<Body> {
             paths.extend([format!("/apis/{}", row.resource.group), format!("/apis/{}", row.api_version)]);
         }
     }
+    for api in call.server.aggregator().remotes() {
+        paths.extend([format!("/apis/{}", api.group), format!("/apis/{}/{}", api.group, api.version)]);
+    }
     for probe in ["healthz", "livez", "readyz"] {
         paths.extend(health::names(call, probe).into_iter().map(|check| format!("/{probe}/{check}")));
     }

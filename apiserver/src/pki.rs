@@ -6,10 +6,12 @@
 //! only the roots are files.
 
 pub mod authority;
+mod der;
 pub mod files;
 pub mod kubeconfig;
 pub(crate) mod possession;
 pub(crate) mod renew;
+pub mod rotate;
 pub mod tls;
 pub mod token_key;
 
@@ -61,6 +63,8 @@ pub enum PkiError {
     Mismatch { certificate: PathBuf, key: PathBuf },
     #[error("the authority {} expired on {at}: replace it, then restart the members", path.display())]
     Expired { path: PathBuf, at: jiff::Timestamp },
+    #[error("the next step of the rotation is `{next}`")]
+    OutOfOrder { next: String },
     #[error("the certificate request is not usable: {reason}")]
     Request { reason: String },
     #[error("a certificate could not be issued: {reason}")]
@@ -147,6 +151,11 @@ impl Pki {
     /// The hex digest by which a joining machine recognises the cluster's authority.
     pub fn ca_hash(&self) -> String {
         digest(self.cluster.certificate())
+    }
+
+    /// Whether the authority with this digest is believed: during a rotation two are.
+    pub fn trusts(&self, ca_hash: &str) -> bool {
+        self.cluster.trusted().iter().any(|root| digest(root) == ca_hash)
     }
 
     /// The API's serving certificate: the member's `addresses` (IPs or names) and every well-known name.

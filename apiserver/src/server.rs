@@ -12,6 +12,7 @@ use quorate_raft_store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::Admission;
+use crate::aggregate::Aggregator;
 use crate::audit::{self, Auditor};
 use crate::authenticate::Authenticator;
 use crate::authorize::Authorizer;
@@ -115,6 +116,7 @@ struct Shared {
     metrics: Metrics,
     nodes: Nodes,
     outbound: Outbound,
+    aggregator: Aggregator,
     fairness: Arc<Fairness>,
     openapi: Documents,
     encodings: Arc<Encodings>,
@@ -141,6 +143,7 @@ impl Server {
         let admission = Admission::new(storage.clone(), authorizer.clone(), env.clone(), &config.metrics)?;
         let auditor =
             config.audit.as_ref().map(|audit| Auditor::start(audit, &outbound, &env, &scope, &config.metrics));
+        let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref())?;
         let closing = scope.token().child_token();
         let requests = scope.part("requests");
         let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;
@@ -156,6 +159,7 @@ impl Server {
             metrics,
             nodes,
             outbound,
+            aggregator,
             fairness,
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
@@ -291,6 +295,10 @@ impl Server {
     /// The way to webhooks and aggregated servers.
     pub fn outbound(&self) -> &Outbound {
         &self.0.outbound
+    }
+
+    pub(crate) fn aggregator(&self) -> &Aggregator {
+        &self.0.aggregator
     }
 
     pub(crate) fn openapi(&self) -> &Documents {

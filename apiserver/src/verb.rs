@@ -31,6 +31,9 @@ use crate::{negotiate, paths, respond, review, subresource};
 
 /// Hands an authorized request to its verb.
 pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> {
+    if let Some(api) = call.server.aggregator().of_path(&call.info.path) {
+        return Box::pin(crate::aggregate::proxy::handle(call, &api)).await;
+    }
     if !call.info.is_resource {
         return paths::handle(call).await;
     }

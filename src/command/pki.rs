@@ -1,13 +1,41 @@
-//! `quorate pki create`.
+//! `quorate pki`.
+
+use std::path::Path;
 
 use anyhow::Context;
 use quorate_apiserver::pki::Pki;
+use quorate_apiserver::pki::rotate::{self, Step};
 use quorate_env::Env;
 
-use crate::cli::PkiCommand;
+use crate::cli::{PkiCommand, RotationStep};
 
 pub(crate) fn run(command: &PkiCommand) -> anyhow::Result<()> {
-    let PkiCommand::Create { dir } = command;
+    match command {
+        PkiCommand::Create { dir } => create(dir),
+        PkiCommand::Rotate { step, dir } => take_step(*step, dir),
+    }
+}
+
+fn take_step(step: RotationStep, dir: &Path) -> anyhow::Result<()> {
+    let (step, done, then) = match step {
+        RotationStep::Trust => (
+            Step::Trust,
+            "new authorities are believed beside the old ones",
+            "Then give clients the new ca.crt, and go on with `sign` when every node has been Ready for a minute.\n",
+        ),
+        RotationStep::Sign => (
+            Step::Sign,
+            "the new authorities sign",
+            "Then make kubeconfigs anew, and go on with `retire` when every node has been Ready for a minute.\n",
+        ),
+        RotationStep::Retire => (Step::Retire, "the old authorities are believed no more", ""),
+    };
+    rotate::rotate(dir, step, &Env::real()).context("the step was not taken")?;
+    let next = "Copy the directory to every member, and restart the members one by one.";
+    Ok(super::print(&format!("{}: {done}\n{next}\n{then}", dir.display()))?)
+}
+
+fn create(dir: &Path) -> anyhow::Result<()> {
     let pki = Pki::create(dir, &Env::real()).context("no certificate authorities were written")?;
     Ok(super::print(&format!(
         "{}: certificate authorities and keys; copy the directory to every member and keep it secret\n",

@@ -24,12 +24,11 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         }
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, membership, &metrics, &env).await?;
-        if let Some(path) = &flags.kubeconfig {
-            let server = format!("https://{}", flags.advertise.unwrap_or_else(|| places::from_here(flags.api.listen)));
-            command::kubeconfig::write(&control_plane.pki, &server, "--kubeconfig", path, &env)?;
-        }
+        let server = format!("https://{}", flags.advertise.unwrap_or_else(|| places::from_here(flags.api.listen)));
+        let kubeconfig = crate::admin_kubeconfig::write(&control_plane.pki, server, flags.kubeconfig.as_deref(), &env)?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
+            never = kubeconfig => match never {},
             refused = live(flags, &control_plane) => refused,
             failed = control_plane.failed() => Err(failed),
         };

@@ -26,16 +26,12 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
         let env = Env::real();
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, &metrics, &env).await?;
-        command::kubeconfig::write(
-            &control_plane.pki,
-            &format!("https://{}", places::from_here(flags.api.listen)),
-            "--kubeconfig",
-            &place.kubeconfig,
-            &env,
-        )?;
+        let server = format!("https://{}", places::from_here(flags.api.listen));
+        let kubeconfig = crate::admin_kubeconfig::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;
         let node = Scope::root("node");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
+            never = kubeconfig => match never {},
             failed = live(flags, &place, &control_plane, &env, &node) => failed,
             failed = control_plane.failed() => Err(failed),
         };

@@ -1,9 +1,23 @@
-//! The APIService of each version that the API server serves itself.
+//! The APIService of each version that the API server serves itself, and the condition `Available` of all.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use quorate_api::resource::table;
+use quorate_api::status::Status;
+use quorate_api::time::Time;
 use serde_json::{Value, json};
+
+use super::client::{Client, Place};
+use crate::aggregate::{AUTOMANAGED, ApiService, Availability};
+use crate::registry::display::items;
+use crate::server::Server;
+
+/// Of the group and of the version.
+const CUSTOM_PRIORITIES: (u32, u32) = (1000, 100);
+/// Between two rounds, so that a burst of changes is taken as one.
+const PAUSE: Duration = Duration::from_millis(50);
+const RETRY: Duration = Duration::from_secs(1);
 
 /// Upstream's priorities, by which the APIServices of extensions place themselves among the built-in groups.
 const GROUP_PRIORITIES: &[(&str, u32)] = &[
@@ -44,20 +58,77 @@ pub(super) fn all() -> Vec<Value> {
     for (group, priority) in GROUP_PRIORITIES {
         let rows = table().rows().iter().filter(|row| !row.legacy && row.group == *group);
         for version in rows.flat_map(|row| &row.versions).map(|version| &version.name).collect::<BTreeSet<_>>() {
-            all.push(json!({
-                "apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService",
-                "metadata": {
-                    "name": format!("{version}.{group}"),
-                    "labels": {"kube-aggregator.kubernetes.io/automanaged": "onstart"},
-                },
-                "spec": {
-                    "group": group, "version": version,
-                    "groupPriorityMinimum": priority, "versionPriority": version_priority(group, version),
-                },
-            }));
+            all.push(local(group, version, "onstart", (*priority, version_priority(group, version))));
         }
     }
     all
+}
+
+fn named(group: &str, version: &str) -> Value {
+    json!({"apiVersion": "apiregistration.k8s.io/v1", "kind": "APIService", "metadata": {"name": format!("{version}.{group}")}})
+}
+
+fn local(group: &str, version: &str, managed: &str, (of_group, of_version): (u32, u32)) -> Value {
+    let mut api = named(group, version);
+    api["metadata"]["labels"] = json!({AUTOMANAGED: managed});
+    api["spec"] =
+        json!({"group": group, "version": version, "groupPriorityMinimum": of_group, "versionPriority": of_version});
+    api
+}
+
+/// Runs until it is dropped.
+pub(super) async fn keep(server: &Server, client: &Client) {
+    server.aggregator().wait_loaded().await;
+    server.definitions().wait_loaded().await;
+    let mut definitions = server.definitions().changes();
+    loop {
+        if let Err(status) = round(server, client).await {
+            tracing::debug!(%status, "the APIServices are not all up to date");
+            server.env().clock.sleep(RETRY).await;
+            continue;
+        }
+        tokio::select! {
+            () = server.aggregator().changed() => {}
+            Ok(()) = definitions.changed() => {}
+        }
+        server.env().clock.sleep(PAUSE).await;
+    }
+}
+
+/// One that fails does not keep the others waiting.
+async fn round(server: &Server, client: &Client) -> Result<(), Status> {
+    let mut lacking: BTreeSet<(String, String)> =
+        server.registry().custom_rows().map(|row| (row.resource.group.clone(), row.version.clone())).collect();
+    let mut outcome = Ok(());
+    for api in server.aggregator().all() {
+        let is_served = lacking.remove(&(api.group.clone(), api.version.clone()));
+        if api.is_automatic && !is_served {
+            outcome = outcome.and(client.delete(&Place::of(&named(&api.group, &api.version))?).await);
+        } else if let Some(found) = api.found().filter(|found| *found != api.told) {
+            outcome = outcome.and(tell(server, client, &api, found).await);
+        }
+    }
+    for (group, version) in lacking {
+        let api = local(&group, &version, "true", CUSTOM_PRIORITIES);
+        outcome = outcome.and(client.create(&Place::of(&api)?, &api).await);
+    }
+    outcome
+}
+
+async fn tell(server: &Server, client: &Client, api: &ApiService, found: Availability) -> Result<(), Status> {
+    let place = Place::of(&named(&api.group, &api.version))?;
+    let Some(mut object) = client.get(&place).await? else { return Ok(()) };
+    let (before, mut conditions): (Vec<Value>, Vec<Value>) =
+        items(object["status"].get("conditions")).iter().cloned().partition(|own| own["type"] == "Available");
+    let since = match before.first().filter(|before| before["status"] == found.status) {
+        Some(before) => before["lastTransitionTime"].clone(),
+        None => json!(Time::from_timestamp(server.env().clock.wall())),
+    };
+    let Availability { status, reason, message } = found;
+    let available = json!({"type": "Available", "status": status, "reason": reason, "message": message, "lastTransitionTime": since});
+    conditions.insert(0, available);
+    object["status"]["conditions"] = conditions.into();
+    client.update_part(&place, "status", &object).await
 }
 
 #[cfg(test)]

@@ -13,14 +13,14 @@ use crate::inprocess::{API_SERVER_AGENT, InProcess};
 
 /// Where an object is served.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
-    pub(super) group: String,
+pub(crate) struct Place {
+    pub(crate) group: String,
     collection: String,
     name: String,
 }
 
 impl Place {
-    pub(super) fn of(object: &Value) -> Result<Self, Status> {
+    pub(crate) fn of(object: &Value) -> Result<Self, Status> {
         let text = |pointer: &str| object.pointer(pointer).and_then(Value::as_str).unwrap_or_default();
         let (api_version, kind) = (text("/apiVersion"), text("/kind"));
         let gvk = Gvk::from_type_fields(api_version, kind).map_err(Status::internal)?;
@@ -42,23 +42,23 @@ impl Place {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Client {
+pub(crate) struct Client {
     service: InProcess,
     manager: &'static str,
 }
 
 impl Client {
-    pub(super) fn new(service: InProcess) -> Self {
+    pub(crate) fn new(service: InProcess) -> Self {
         Self { service, manager: API_SERVER_AGENT }
     }
 
     /// The same client, whose changes belong to the field manager `name`.
-    pub(super) fn as_manager(&self, name: &'static str) -> Self {
+    pub(crate) fn as_manager(&self, name: &'static str) -> Self {
         Self { service: self.service.clone(), manager: name }
     }
 
     /// Server-side apply, with force. That the object is gone is as good.
-    pub(super) async fn apply_status(&self, place: &Place, object: &Value) -> Result<(), Status> {
+    pub(crate) async fn apply_status(&self, place: &Place, object: &Value) -> Result<(), Status> {
         let path = format!("{}/status?force=true&fieldManager={}", place.path(), self.manager);
         match self.send(Method::PATCH, &path, Some(object)).await {
             Err(status) if !status.is(Reason::NotFound) => Err(status),
@@ -66,7 +66,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn get(&self, place: &Place) -> Result<Option<Value>, Status> {
+    pub(crate) async fn get(&self, place: &Place) -> Result<Option<Value>, Status> {
         match self.send(Method::GET, &place.path(), None).await {
             Ok(object) => Ok(Some(object)),
             Err(status) if status.is(Reason::NotFound) => Ok(None),
@@ -75,18 +75,27 @@ impl Client {
     }
 
     /// That somebody else was quicker is as good.
-    pub(super) async fn create(&self, place: &Place, object: &Value) -> Result<(), Status> {
+    pub(crate) async fn create(&self, place: &Place, object: &Value) -> Result<(), Status> {
         match self.send(Method::POST, &place.collection, Some(object)).await {
             Err(status) if !status.is(Reason::AlreadyExists) => Err(status),
             _ => Ok(()),
         }
     }
 
-    pub(super) async fn update(&self, place: &Place, object: &Value) -> Result<(), Status> {
+    /// Asks by an object that is not stored.
+    pub(crate) async fn review(&self, question: &Value) -> Result<Value, Status> {
+        self.send(Method::POST, &Place::of(question)?.collection, Some(question)).await
+    }
+
+    pub(crate) async fn update(&self, place: &Place, object: &Value) -> Result<(), Status> {
         self.send(Method::PUT, &place.path(), Some(object)).await.map(drop)
     }
 
-    pub(super) async fn delete(&self, place: &Place) -> Result<(), Status> {
+    pub(crate) async fn update_part(&self, place: &Place, subresource: &str, object: &Value) -> Result<(), Status> {
+        self.send(Method::PUT, &format!("{}/{subresource}", place.path()), Some(object)).await.map(drop)
+    }
+
+    pub(crate) async fn delete(&self, place: &Place) -> Result<(), Status> {
         match self.send(Method::DELETE, &place.path(), None).await {
             Err(status) if !status.is(Reason::NotFound) => Err(status),
             _ => Ok(()),
@@ -94,7 +103,7 @@ impl Client {
     }
 
     /// Deletes the object that was read, and no other of its name.
-    pub(super) async fn delete_exactly(&self, place: &Place, object: &Value) -> Result<(), Status> {
+    pub(crate) async fn delete_exactly(&self, place: &Place, object: &Value) -> Result<(), Status> {
         let options = serde_json::json!({"preconditions": {"uid": object.pointer("/metadata/uid")}});
         match self.send(Method::DELETE, &place.path(), Some(&options)).await {
             Err(status) if !status.is(Reason::NotFound) => Err(status),
@@ -102,7 +111,7 @@ impl Client {
         }
     }
 
-    pub(super) async fn list(&self, path: &str) -> Result<Vec<Value>, Status> {
+    pub(crate) async fn list(&self, path: &str) -> Result<Vec<Value>, Status> {
         let mut list = self.send(Method::GET, path, None).await?;
         Ok(list.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
     }

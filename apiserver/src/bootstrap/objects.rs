@@ -78,7 +78,7 @@ fn dns_service(settings: &Settings) -> Value {
 }
 
 /// How extension API servers check who speaks to them.
-fn extension_authentication(pki: &Pki) -> Value {
+pub(super) fn extension_authentication(pki: &Pki) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
@@ -105,7 +105,7 @@ fn legacy_token_tracking(now: jiff::Timestamp) -> Value {
 }
 
 /// Where the cluster is and which authority it has, for those who are about to join.
-fn cluster_info(settings: &Settings, pki: &Pki) -> Value {
+pub(super) fn cluster_info(settings: &Settings, pki: &Pki) -> Value {
     use base64::Engine;
     let ca = base64::engine::general_purpose::STANDARD.encode(pki.cluster().pem());
     let kubeconfig = format!(

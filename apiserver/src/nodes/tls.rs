@@ -40,7 +40,7 @@ impl Configs {
         // For callers who asked for it.
         let anybody = Arc::new(Possession::new(&provider, Vec::new()));
         let mut roots = RootCertStore::empty();
-        roots.add(pki.cluster().certificate().clone()).map_err(|error| tls(error.to_string()))?;
+        roots.add_parsable_certificates(pki.cluster().trusted().iter().cloned());
         let mut verified = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| tls(error.to_string()))?

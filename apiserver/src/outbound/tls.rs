@@ -3,7 +3,6 @@
 //! The certificates of webhooks are made for Go's verifier, which takes more than rustls' does: a certificate that is
 //! itself in the bundle, and one that is marked as an authority although it serves.
 
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -27,6 +26,7 @@ use super::kubeconfig::Material;
 use super::{ConfigError, Fault, bytes_of};
 use crate::pki::possession::holds_the_key;
 use crate::pki::renew::Renewed;
+use crate::registry::certificates::x509::address_of;
 
 /// Where distributions keep their roots; `SSL_CERT_FILE` comes first.
 const MACHINE_BUNDLES: [&str; 4] = [
@@ -158,10 +158,6 @@ fn other_names(leaf: &X509Certificate<'_>, wanted: &ServerName<'_>) -> String {
     } else {
         format!("certificate is not valid for any names, but wanted to match {wanted}")
     }
-}
-
-fn address_of(bytes: &[u8]) -> Option<IpAddr> {
-    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 impl ServerCertVerifier for Verifier {

@@ -8,15 +8,17 @@ use jiff::Timestamp;
 use quorate_env::Env;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    SigningKey,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use sha2::{Digest, Sha256};
 
-use super::{PkiError, files};
+use super::{PkiError, der, files};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-pub(super) const LEAF_VALIDITY: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+pub const LEAF_VALIDITY: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const ROOT_VALIDITY: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 /// Certificates begin a little in the past, so that a client whose clock is behind accepts them.
 const BACKDATE: Duration = Duration::from_secs(5 * 60);
@@ -74,11 +76,25 @@ pub enum Name<'a> {
     Ip(&'a IpAddr),
 }
 
-/// A root certificate and its key.
+/// A certificate that somebody has asked for, and been granted.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Order {
+    /// In DER, as is `key`.
+    pub(crate) subject: Vec<u8>,
+    pub(crate) key: Vec<u8>,
+    pub(crate) names: Vec<SanType>,
+    pub(crate) usages: Vec<KeyUsagePurpose>,
+    pub(crate) extended_usages: Vec<ExtendedKeyUsagePurpose>,
+    pub(crate) life: Duration,
+}
+
+/// A root certificate and its key; during a rotation also the root before or after it.
 #[derive(Debug)]
 pub struct Authority {
     pem: String,
-    der: CertificateDer<'static>,
+    /// The one that signs is the first.
+    trusted: Vec<CertificateDer<'static>>,
+    not_after: Timestamp,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -98,30 +114,44 @@ impl Authority {
         let (certificate, key) = (dir.join(format!("{file}.crt")), dir.join(format!("{file}.key")));
         let malformed = |path: &Path, reason: String| PkiError::Malformed { path: path.to_owned(), reason };
         let pem = files::read(&certificate)?;
-        let der = CertificateDer::from_pem_slice(pem.as_bytes())
+        let mut trusted = CertificateDer::from_pem_slice(pem.as_bytes())
+            .and_then(|_first| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>())
             .map_err(|error| malformed(&certificate, format!("no certificate in PEM form ({error:?})")))?;
         let pair = KeyPair::from_pem(&files::read(&key)?)
             .map_err(|error| malformed(&key, format!("no private key in PEM form ({error})")))?;
-        let (public_key, not_after) = inspect(&der).map_err(|reason| malformed(&certificate, reason))?;
-        if public_key != pair.subject_public_key_info() {
+        let seen: Result<Vec<_>, _> = trusted.iter().map(|der| inspect(der)).collect();
+        let mut seen = seen.map_err(|reason| malformed(&certificate, reason))?.into_iter().enumerate();
+        let Some((own, (_, not_after))) = seen.find(|(_, (public, _))| *public == pair.subject_public_key_info())
+        else {
             return Err(PkiError::Mismatch { certificate, key });
-        }
+        };
+        trusted.swap(0, own);
         if not_after <= env.clock.wall() {
             return Err(PkiError::Expired { path: certificate, at: not_after });
         }
         let issuer =
-            Issuer::from_ca_cert_der(&der, pair).map_err(|error| malformed(&certificate, error.to_string()))?;
-        Ok(Self { pem, der, issuer })
+            Issuer::from_ca_cert_der(&trusted[0], pair).map_err(|error| malformed(&certificate, error.to_string()))?;
+        Ok(Self { pem: trusted.iter().map(|root| pem_of(root)).collect(), trusted, not_after, issuer })
     }
 
-    /// The root certificate, in PEM.
+    /// All roots that are believed, in PEM; the one that signs is the first.
     pub fn pem(&self) -> &str {
         &self.pem
     }
 
-    /// The root certificate, in DER.
+    /// The same in DER.
+    pub fn trusted(&self) -> &[CertificateDer<'static>] {
+        &self.trusted
+    }
+
+    /// When the root that signs ends, if two thirds of a root's life are over by `now`.
+    pub(super) fn ending(&self, now: Timestamp) -> Option<Timestamp> {
+        now.saturating_add(ROOT_VALIDITY / 3).is_ok_and(|later| later > self.not_after).then_some(self.not_after)
+    }
+
+    /// The root that signs, in DER.
     pub fn certificate(&self) -> &CertificateDer<'static> {
-        &self.der
+        &self.trusted[0]
     }
 
     /// A new key with a certificate for it.
@@ -177,6 +207,39 @@ impl Authority {
         let certificate = params.signed_by(&request.public_key, &self.issuer).map_err(issue_error)?;
         Ok(certificate.pem())
     }
+
+    /// The certificate of an order, in PEM. It is no authority, and does not outlive this one.
+    ///
+    /// rcgen cannot say every subject or key that people ask for. So it writes a draft for the authority's own key, in
+    /// which those two fields are replaced.
+    pub(crate) fn fill(&self, order: &Order, env: &Env) -> Result<String, PkiError> {
+        const SEQUENCE: u8 = 0x30;
+        const BIT_STRING: u8 = 0x03;
+        let left = Duration::try_from(self.not_after.duration_since(env.clock.wall())).unwrap_or_default();
+        let mut params = params(&Subject::new("draft"), order.life.min(left), env);
+        params.subject_alt_names.clone_from(&order.names);
+        params.key_usages.clone_from(&order.usages);
+        params.extended_key_usages.clone_from(&order.extended_usages);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_identifier_method = KeyIdMethod::PreSpecified(Sha256::digest(&order.key)[..20].to_vec());
+        params.use_authority_key_identifier_extension = true;
+        let draft = params.signed_by(self.issuer.key(), &self.issuer).map_err(issue_error)?;
+        let fields = der::elements(draft.der()).first().map(|signed| der::elements(signed)).unwrap_or_default();
+        let [version, serial, algorithm, issuer, validity, _subject, _key, extensions] = fields[..] else {
+            return Err(PkiError::Issue { reason: "its draft cannot be read".to_owned() });
+        };
+        let signed = der::element(
+            SEQUENCE,
+            &[version, serial, algorithm, issuer, validity, &order.subject, &order.key, extensions],
+        );
+        let signature = der::element(BIT_STRING, &[&[0], &self.issuer.key().sign(&signed).map_err(issue_error)?]);
+        Ok(pem_of(&der::element(SEQUENCE, &[&signed, algorithm, &signature])))
+    }
+}
+
+pub(super) fn pem_of(certificate: &[u8]) -> String {
+    let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    pem::encode_config(&pem::Pem::new("CERTIFICATE", certificate), lines)
 }
 
 /// The public key (as a whole SubjectPublicKeyInfo) and the end of validity of a certificate.

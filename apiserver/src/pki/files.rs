@@ -25,6 +25,13 @@ pub fn write_private(path: &Path, content: &[u8], env: &Env) -> Result<(), PkiEr
     })
 }
 
+/// Durable when this returns.
+pub(super) fn rename(from: &Path, to: &Path) -> Result<(), PkiError> {
+    fs::rename(from, to)
+        .and_then(|()| sync_parent(to))
+        .map_err(|source| PkiError::Write { path: to.to_owned(), source })
+}
+
 /// Makes `dir` with all `files` at once; refuses when it exists and is not empty.
 pub(super) fn create_dir_with(dir: &Path, files: &[(String, String)], env: &Env) -> Result<(), PkiError> {
     let write_error = |source| PkiError::Write { path: dir.to_owned(), source };

@@ -13,7 +13,7 @@ use rustls::{ClientConfig, DistinguishedName, ServerConfig};
 
 use super::possession::Possession;
 use super::renew::Renewed;
-use super::{Leaf, Pki, PkiError};
+use super::{Leaf, Pki, PkiError, Purpose, Subject};
 
 impl Pki {
     /// The listener's configuration, for HTTP/2 and HTTP/1.1, with a serving certificate for the member's `addresses`
@@ -21,14 +21,16 @@ impl Pki {
     pub fn server_config(self: &Arc<Self>, addresses: &[String], service_ip: IpAddr) -> Result<ServerConfig, PkiError> {
         let tls = |error: &dyn std::fmt::Display| PkiError::Tls { reason: error.to_string() };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let (_rest, root) =
-            x509_parser::parse_x509_certificate(self.cluster().certificate()).map_err(|error| tls(&error))?;
-        let issuer = DistinguishedName::from(root.subject().as_raw().to_vec());
+        let roots = self.cluster().trusted().iter().filter_map(|root| x509_parser::parse_x509_certificate(root).ok());
+        let issuers = roots.map(|(_, root)| DistinguishedName::from(root.subject().as_raw().to_vec())).collect();
         // Who issued a client's certificate is the authenticator's question: an expired or foreign one then gets a
         // readable answer, not a broken handshake.
-        let verifier = Arc::new(Possession::new(&provider, vec![issuer]));
+        let verifier = Arc::new(Possession::new(&provider, issuers));
         let (addresses, crypto) = (addresses.to_vec(), Arc::clone(&provider));
         let certificate = Renewed::new(self, "the API's serving certificate", move |pki| {
+            if let Some(at) = pki.cluster().ending(pki.now()) {
+                tracing::warn!(%at, "the cluster's authority expires: replace it with `quorate pki rotate`");
+            }
             pki.certified(&pki.server(&addresses, service_ip)?, &crypto)
         })?;
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -50,6 +52,16 @@ impl Pki {
             identity.map_err(|error| PkiError::Tls { reason: error.to_string() })
         })?;
         Ok(PeerTls::new(move || identity.get()))
+    }
+
+    /// What aggregated servers know the API server by.
+    pub(crate) fn front_proxy_client(self: &Arc<Self>) -> Result<Renewed<CertifiedKey>, PkiError> {
+        Renewed::new(self, "the certificate shown to aggregated servers", |pki| {
+            let leaf = pki.front_proxy().issue(&Subject::new("front-proxy-client"), Purpose::Client, &[], &pki.env)?;
+            let (certificate, key) = leaf.der()?;
+            CertifiedKey::from_der(vec![certificate], key, &rustls::crypto::ring::default_provider())
+                .map_err(|error| PkiError::Tls { reason: error.to_string() })
+        })
     }
 
     /// The leaf as rustls wants it. The authority comes along, so that a machine that joins can recognise it by its
@@ -76,8 +88,8 @@ pub fn any_client() -> Arc<dyn ClientCertVerifier> {
     Arc::new(Possession::new(&rustls::crypto::ring::default_provider(), Vec::new()))
 }
 
-/// For looking whether a member is well, by somebody who has no authority's certificate at hand: nothing secret is sent,
-/// and nothing but a "ready" believed.
+/// For those who have no authority's certificate at hand, and send nothing secret: to look whether a member is well, or to
+/// reach a workload.
 pub fn unverified_client() -> Result<ClientConfig, PkiError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = Arc::new(Possession::new(&provider, Vec::new()));

@@ -15,6 +15,7 @@ use super::naming::{own_name, subdomain};
 use super::rules::{At, Errors};
 use super::strategy::Strategy;
 use super::webhook_client;
+use crate::aggregate::Availability;
 
 const MAX_PRIORITIES: [(&str, i64); 2] = [("groupPriorityMinimum", 20_000), ("versionPriority", 1000)];
 
@@ -42,9 +43,10 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 
 fn prepare_create(api: &mut Object) {
     if api.get("/spec/service").is_none() {
+        let Availability { status, reason, message } = Availability::local();
         let available = json!({
-            "type": "Available", "status": "True", "lastTransitionTime": api.creation_timestamp(),
-            "reason": "Local", "message": "Local APIServices are always available",
+            "type": "Available", "status": status, "lastTransitionTime": api.creation_timestamp(),
+            "reason": reason, "message": message,
         });
         api.as_map_mut().insert("status".to_owned(), json!({"conditions": [available]}));
     }

@@ -1,9 +1,9 @@
 //! `proxy` of pods, services and nodes: a request is handed on, by HTTP/1.1, to what its path names.
 //!
-//! Names are `NAME`, `NAME:PORT` or `http:NAME:PORT`. Nodes are reached at their own server over TLS unless another
-//! port is named; everything else in the clear. TLS to workloads is refused, for nobody could say whom to trust.
+//! Names are `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`. Nodes are reached at their own server, as ourselves, unless another
+//! port is named. With `https` to anything else no certificate is shown or verified, for nobody could say whom to trust.
 
-mod headers;
+mod links;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -18,44 +18,38 @@ use serde_json::Value;
 
 use crate::body::{Body, RequestBody};
 use crate::call::Call;
-use crate::nodes::{Endpoint, NodeError, Passage, Transport, Trust};
+use crate::nodes::{Endpoint, NodeError, Transport, Trust};
+use crate::outbound::service::{Ready, port_name, ready, slices};
 use crate::registry::Row;
+use crate::relay;
 use crate::storage::{Home, stored_status};
-
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
+use links::Links;
 
 pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let id = Id::parse(&call.info.name, &row.resource.singular)?;
     let (endpoint, transport) = match call.info.resource.as_str() {
-        "pods" => (pod(&object(call, row, &id.name).await?, &id)?, Transport::Plain),
-        "services" => (service(call, row, &id).await?, Transport::Plain),
+        "pods" => (pod(&object(call, row, &id.name).await?, &id)?, id.transport),
+        "services" => (service(call, row, &id).await?, id.transport),
         _ => node(&object(call, row, &id.name).await?, &id)?,
     };
-    if let Some(root) = redirect(call)? {
+    let client = call.parts.extensions.remove::<OnUpgrade>();
+    if let Some(root) = redirect(call)?.filter(|_| client.is_none()) {
         return Ok(root);
     }
-    let client = call.parts.extensions.remove::<OnUpgrade>();
     let request = outgoing(call, &endpoint, client.is_some())?;
-    let nodes = call.server.nodes();
-    let answer = nodes.send(&endpoint, request, transport).await.map_err(unreachable_status)?;
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = answer.response.status();
-    if answer.response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
-        response.headers_mut().clone_from(answer.response.headers());
-        nodes.splice(client, answer, Passage::Plain);
-        return Ok(response);
+    let answer = call.server.nodes().send(&endpoint, request, transport).await.map_err(unreachable_status)?;
+    if let Some(client) = client.filter(|_| answer.response.status() == StatusCode::SWITCHING_PROTOCOLS) {
+        return Ok(relay::switched(&call.server, client, answer));
     }
-    headers::copy_answer(answer.response.headers(), response.headers_mut());
-    *response.body_mut() = Body::boxed(answer.response.into_body());
-    Ok(response)
+    let (path, rest) = (call.info.path.trim_end_matches('/'), call.info.rest.trim_end_matches('/'));
+    let prefix = path.strip_suffix(rest).unwrap_or(path).to_owned();
+    let response = relay::response(call, answer.response)?;
+    Links { prefix, host: endpoint.address().to_string() }.rewrite(response).await
 }
 
 fn unreachable_status(error: NodeError) -> Status {
     match error {
-        NodeError::Dial { .. } | NodeError::Late { .. } | NodeError::Broken { .. } => {
-            Status::service_unavailable(format!("error trying to reach service: {error}"))
-        }
+        NodeError::Dial { .. } | NodeError::Late { .. } | NodeError::Broken { .. } => relay::unreachable(error),
         other => other.into(),
     }
 }
@@ -65,6 +59,7 @@ fn unreachable_status(error: NodeError) -> Status {
 struct Id {
     name: String,
     port: String,
+    transport: Transport,
 }
 
 impl Id {
@@ -79,10 +74,8 @@ impl Id {
         if name.is_empty() {
             return Err(Status::bad_request(format!("invalid {what} request {text:?}")));
         }
-        if scheme == "https" {
-            return Err(Status::bad_request(format!("invalid {what} request {text:?}: https is not supported")));
-        }
-        Ok(Self { name: name.to_owned(), port: port.to_owned() })
+        let transport = if scheme == "https" { Transport::Encrypted } else { Transport::Plain };
+        Ok(Self { name: name.to_owned(), port: port.to_owned(), transport })
     }
 
     fn number(&self) -> Result<u16, Status> {
@@ -120,33 +113,33 @@ fn first_port(pod: &Object) -> Option<u16> {
     u16::try_from(port).ok()
 }
 
-/// The node's own server is spoken to as ourselves, over TLS; other ports of the node in the clear.
+/// The node's own server is spoken to as ourselves, over TLS; other ports of the node as a workload's.
 fn node(node: &Object, id: &Id) -> Result<(Endpoint, Transport), Status> {
     let own = Endpoint::of(node)?;
     let address = own.address();
     let port = if id.port.is_empty() { address.port() } else { id.number()? };
-    let transport = if port == address.port() { Transport::Tls(Trust::Verified) } else { Transport::Plain };
+    let transport = if port == address.port() { Transport::Tls(Trust::Verified) } else { id.transport };
     Ok((allowed(&address.ip().to_string(), port)?, transport))
 }
 
 /// One of the service's ready endpoints, by chance.
 async fn service(call: &Call, services: &Row, id: &Id) -> Result<Endpoint, Status> {
     let port = match id.port.parse() {
-        Ok(number) => port_name(&object(call, services, &id.name).await?, number)?,
+        Ok(number) => port_name(&object(call, services, &id.name).await?, number).ok_or_else(|| {
+            Status::service_unavailable(format!("no service port {number} found for service {:?}", id.name))
+        })?,
         Err(_a_name) => id.port.clone(),
     };
-    let registry = call.server.registry();
-    let row = registry.row("discovery.k8s.io/v1", "endpointslices").ok_or_else(Status::unknown_resource)?;
-    let (slices, _revision) = call.server.storage().all(&row.home, &call.info.namespace).await?;
-    let mut ready = Vec::new();
-    for stored in slices.iter().filter(|slice| slice.label(SERVICE_NAME) == Some(&id.name)) {
-        collect(&stored.object().map_err(stored_status)?, &port, &mut ready);
-    }
+    let slices = slices(call.server.storage(), &call.info.namespace, &id.name).await?;
+    let ready: Vec<Ready> = slices.iter().flat_map(|slice| ready(slice, &port)).collect();
     let chosen = call.server.env().random.below(ready.len().max(1) as u64);
     let (before, after) = ready.split_at(usize::try_from(chosen).unwrap_or_default());
-    for Ready { address, port, pod } in after.iter().chain(before) {
-        if is_of_pod(call, pod, address).await? {
-            return allowed(address, *port);
+    for Ready { address, pod } in after.iter().chain(before) {
+        let ip = address.ip().to_string();
+        if let Some(pod) = pod
+            && is_of_pod(call, pod, &ip).await?
+        {
+            return allowed(&ip, address.port());
         }
     }
     Err(Status::service_unavailable(format!("no endpoints available for service {:?}", id.name)))
@@ -161,41 +154,6 @@ async fn is_of_pod(call: &Call, pod: &str, address: &str) -> Result<bool, Status
     let pod = stored.object().map_err(stored_status)?;
     let ips = pod.get("/status/podIPs").and_then(Value::as_array);
     Ok(ips.is_some_and(|ips| ips.iter().any(|own| own.get("ip").and_then(Value::as_str) == Some(address))))
-}
-
-/// An endpoint that takes requests.
-#[derive(Debug, PartialEq, Eq)]
-struct Ready {
-    address: String,
-    port: u16,
-    /// Which it says that it is.
-    pod: String,
-}
-
-/// Endpoints name a service's ports, whatever their numbers there.
-fn port_name(service: &Object, number: i64) -> Result<String, Status> {
-    let mut ports = service.get("/spec/ports").and_then(Value::as_array).into_iter().flatten();
-    let found = ports.find(|port| port["port"] == number).ok_or_else(|| {
-        Status::service_unavailable(format!("no service port {number} found for service {:?}", service.name()))
-    })?;
-    Ok(found["name"].as_str().unwrap_or_default().to_owned())
-}
-
-fn collect(slice: &Object, port: &str, ready: &mut Vec<Ready>) {
-    let list = |key| slice.get(key).and_then(Value::as_array).into_iter().flatten();
-    let named = |own: &&Value| own.get("name").and_then(Value::as_str).unwrap_or_default() == port;
-    let number = list("/ports").find(named).and_then(|own| own.get("port")?.as_u64());
-    let Some(number) = number.and_then(|number| u16::try_from(number).ok()) else { return };
-    for endpoint in list("/endpoints") {
-        let is_ready = endpoint.pointer("/conditions/ready").and_then(Value::as_bool).unwrap_or(true);
-        let text = |pointer: &str| endpoint.pointer(pointer).and_then(Value::as_str);
-        let is_pod = text("/targetRef/kind") == Some("Pod") && text("/targetRef/namespace") == slice.namespace();
-        if let (true, true, Some(address), Some(pod)) =
-            (is_ready, is_pod, text("/addresses/0"), text("/targetRef/name"))
-        {
-            ready.push(Ready { address: address.to_owned(), port: number, pod: pod.to_owned() });
-        }
-    }
 }
 
 /// Relative links in what is proxied work only below a path that ends with a slash.
@@ -217,10 +175,8 @@ fn outgoing(call: &Call, endpoint: &Endpoint, upgrading: bool) -> Result<Request
     let bad = |error: &dyn std::fmt::Display| Status::bad_request(format!("the request cannot be handed on: {error}"));
     let rest = if call.info.rest.is_empty() { "/" } else { &call.info.rest };
     let query = call.parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    let mut request = Request::new(call.take_body());
-    *request.method_mut() = call.parts.method.clone();
+    let mut request = relay::request(call, upgrading);
     *request.uri_mut() = format!("{rest}{query}").parse().map_err(|error| bad(&error))?;
-    headers::copy_request(&call.parts.headers, request.headers_mut(), upgrading);
     let host = HeaderValue::from_str(&endpoint.address().to_string()).map_err(|error| bad(&error))?;
     request.headers_mut().insert(HOST, host);
     Ok(request)

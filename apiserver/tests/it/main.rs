@@ -2,6 +2,7 @@
 //! responses can be compared.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 
+mod aggregated;
 mod answers;
 mod arbitrary;
 mod audit;

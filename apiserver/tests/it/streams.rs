@@ -1,5 +1,7 @@
 //! Logs and upgraded streams, from a client on the network through the API server to a node's server.
 
+mod abuse;
+
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -73,6 +73,34 @@ impl World {
         world
     }
 
+    /// The same, bootstrapped and with certificate authorities.
+    pub(crate) async fn with_authority() -> Self {
+        let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
+        let (scope, home) = (Scope::root("test"), tempfile::tempdir().unwrap());
+        let pki = Some(quorate_apiserver::pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
+        let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
+        let world =
+            Self::of(Server::open(Config { pki, ..Config::default() }, store, env, scope.child("api")).unwrap());
+        quorate_apiserver::bootstrap::start(&world.server, &scope);
+        world.await_field("/version", "", |_| world.server.ready()).await;
+        world.namespace("a").await;
+        world
+    }
+
+    /// Reads `path` until a field of the answer is as wanted, and gives that field.
+    pub(crate) async fn await_field(&self, path: &str, pointer: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        let clock = &self.server.env().clock;
+        let deadline = clock.now() + std::time::Duration::from_secs(60);
+        loop {
+            let answer = self.get(path).await;
+            if is_wanted(&answer.field(pointer)) {
+                return answer.field(pointer);
+            }
+            assert!(clock.now() < deadline, "{pointer} of {}", answer.json());
+            clock.sleep(std::time::Duration::from_millis(20)).await;
+        }
+    }
+
     pub(crate) fn of(server: Server) -> Self {
         let admin = server.in_process(Identity::api_server(), None);
         Self { server, admin }

@@ -1,13 +1,18 @@
 //! Certificates and requests for them, as objects carry them.
 
+use std::net::IpAddr;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use p521::ecdsa::signature::hazmat::PrehashVerifier;
 use pem::Pem;
+use rcgen::SanType;
 use ring::{digest, signature};
 use thiserror::Error;
 use x509_parser::oid_registry as oid;
-use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate, X509CertificationRequest};
+use x509_parser::prelude::{
+    FromDer, GeneralName, ParsedExtension, SubjectPublicKeyInfo, X509Certificate, X509CertificationRequest,
+};
 use x509_parser::public_key::PublicKey;
 
 pub(crate) const CERTIFICATE: &str = "CERTIFICATE";
@@ -62,6 +67,11 @@ pub(crate) struct Request {
     pub(crate) organizations: Vec<String>,
     pub(crate) key: Vec<u8>,
     pub(crate) key_type: KeyType,
+    /// The subject and the key with its algorithm, as a certificate repeats them.
+    pub(crate) subject_der: Vec<u8>,
+    pub(crate) key_der: Vec<u8>,
+    /// Of the four sorts that signers know.
+    pub(crate) names: Vec<SanType>,
     /// Whether its maker holds the private key.
     pub(crate) signed: bool,
 }
@@ -82,10 +92,29 @@ impl Request {
             common_name: info.subject.iter_common_name().last().map(name_text).unwrap_or_default(),
             organizations: info.subject.iter_organization().map(name_text).collect(),
             key: info.subject_pki.subject_public_key.data.to_vec(),
+            subject_der: info.subject.as_raw().to_vec(),
+            key_der: info.subject_pki.raw.to_vec(),
+            names: request.requested_extensions().into_iter().flatten().flat_map(names).collect(),
             key_type: key_type(&info.subject_pki),
             signed: request.verify_signature().is_ok() || is_signed_otherwise(&request),
         })
     }
+}
+
+fn names(extension: &ParsedExtension<'_>) -> Vec<SanType> {
+    let ParsedExtension::SubjectAlternativeName(all) = extension else { return Vec::new() };
+    let known = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => name.try_into().ok().map(SanType::DnsName),
+        GeneralName::RFC822Name(name) => name.try_into().ok().map(SanType::Rfc822Name),
+        GeneralName::URI(name) => name.try_into().ok().map(SanType::URI),
+        GeneralName::IPAddress(bytes) => address_of(bytes).map(SanType::IpAddress),
+        _ => None,
+    };
+    all.general_names.iter().filter_map(known).collect()
+}
+
+pub(crate) fn address_of(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 /// Every string type is read, so that none can hide a name from admission that a signer would see.

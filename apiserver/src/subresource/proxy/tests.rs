@@ -8,6 +8,7 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::nodes::Nodes;
+use crate::relay::headers;
 
 fn object(value: Value) -> Object {
     Object::from_value(value).unwrap()
@@ -19,14 +20,14 @@ fn id(text: &str) -> Result<Id, String> {
 
 #[test]
 fn names_with_schemes_and_ports() {
-    let plain = |name: &str, port: &str| Ok(Id { name: name.into(), port: port.into() });
+    let plain = |name: &str, port: &str| Ok(Id { name: name.into(), port: port.into(), transport: Transport::Plain });
     assert_eq!(id("s"), plain("s", ""));
     assert_eq!(id("s:80"), plain("s", "80"));
     assert_eq!(id("http:s:web"), plain("s", "web"));
     assert_eq!(id(":s:"), plain("s", ""));
     assert_eq!(id("ftp:s:1"), Err("invalid service request \"ftp:s:1\"".into()));
     assert_eq!(id(":80"), Err("invalid service request \":80\"".into()));
-    assert_eq!(id("https:s:1"), Err("invalid service request \"https:s:1\": https is not supported".into()));
+    assert_eq!(id("https:s:1").unwrap().transport, Transport::Encrypted);
 }
 
 #[test]
@@ -55,9 +56,7 @@ fn pods_and_nodes_have_ports_of_their_own() {
 fn services_lead_to_ready_endpoints() {
     let ports = json!([{"name": "web", "port": 80}, {"name": "admin", "port": 81}]);
     let service = object(json!({"metadata": {"name": "s"}, "spec": {"ports": ports}}));
-    assert_eq!(port_name(&service, 81), Ok("admin".into()));
-    let refused = port_name(&service, 82).unwrap_err();
-    assert_eq!(refused.message, "no service port 82 found for service \"s\"");
+    assert_eq!((port_name(&service, 81), port_name(&service, 82)), (Some("admin".into()), None));
     let of = |namespace: &str| json!({"kind": "Pod", "namespace": namespace, "name": "p"});
     let slice = object(json!({
         "metadata": {"namespace": "d"},
@@ -70,10 +69,10 @@ fn services_lead_to_ready_endpoints() {
             {"addresses": ["10.0.0.5"]},
         ],
     }));
-    let mut ready = Vec::new();
-    collect(&slice, "web", &mut ready);
-    let wanted = ["10.0.0.1", "10.0.0.3"].map(|ip| Ready { address: ip.to_owned(), port: 9000, pod: "p".to_owned() });
-    assert_eq!(ready, wanted);
+    let wanted = [(1, Some("p")), (3, Some("p")), (4, None), (5, None)];
+    let wanted =
+        wanted.map(|(last, pod)| Ready { address: ([10, 0, 0, last], 9000).into(), pod: pod.map(str::to_owned) });
+    assert_eq!(ready(&slice, "web"), wanted);
 }
 
 #[test]
@@ -89,6 +88,7 @@ fn identities_and_hops_stay_behind() {
         ("accept", "a/b"),
         ("content-length", "5"),
         ("te", "trailers"),
+        ("sec-websocket-protocol", "base64url.bearer.authorization.k8s.io.eA"),
     ] {
         from.insert(name, value.parse().unwrap());
     }

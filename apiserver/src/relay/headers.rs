@@ -1,8 +1,8 @@
 //! Which headers pass a proxy.
 
 use http::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, TE, TRAILER,
-    TRANSFER_ENCODING, UPGRADE,
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL,
+    TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 
@@ -20,21 +20,29 @@ const HOP_BY_HOP: [HeaderName; 9] = [
 ];
 /// How this server knows its callers; what is proxied must not be able to act as them.
 const IDENTITY_PREFIXES: [&str; 2] = ["impersonate-", "x-remote-"];
+/// A browser, which can set no header, names its token as a protocol.
+const BEARER_PROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";
 
-pub(super) fn copy_request(from: &HeaderMap, to: &mut HeaderMap, upgrading: bool) {
+pub(crate) fn copy_request(from: &HeaderMap, to: &mut HeaderMap, upgrading: bool) {
     copy(from, to, |name| {
         let identity =
             *name == AUTHORIZATION || IDENTITY_PREFIXES.iter().any(|prefix| name.as_str().starts_with(prefix));
         // The body knows its own length.
-        !identity && *name != HOST && *name != CONTENT_LENGTH
+        !identity && *name != HOST && *name != CONTENT_LENGTH && *name != SEC_WEBSOCKET_PROTOCOL
     });
+    let lines = from.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|line| line.to_str().ok());
+    let protocols = lines.flat_map(|line| line.split(',')).map(str::trim);
+    let protocols: Vec<&str> = protocols.filter(|name| !name.starts_with(BEARER_PROTOCOL)).collect();
+    if let Some(line) = HeaderValue::from_str(&protocols.join(", ")).ok().filter(|line| !line.is_empty()) {
+        to.insert(SEC_WEBSOCKET_PROTOCOL, line);
+    }
     if upgrading && let Some(protocol) = from.get(UPGRADE) {
         to.insert(UPGRADE, protocol.clone());
         to.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     }
 }
 
-pub(super) fn copy_answer(from: &HeaderMap, to: &mut HeaderMap) {
+pub(crate) fn copy_answer(from: &HeaderMap, to: &mut HeaderMap) {
     copy(from, to, |_| true);
 }
 
