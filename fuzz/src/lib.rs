@@ -9,6 +9,7 @@
 
 pub mod codecs;
 pub mod texts;
+pub mod upgrade;
 pub mod writes;
 
 use quorate_api::name::Gvk;

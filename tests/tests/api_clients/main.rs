@@ -67,6 +67,15 @@ fn packaged() -> Vec<Suite> {
 fn compiled() -> Vec<Suite> {
     let mut tests = kubectl_tests("1.37");
     tests.push(("client-go".into(), Body::Script("client-go", || Ok(vec![peer::programs(&["client-go"])?]))));
+    tests.extend([
+        (
+            "sample-apiserver".into(),
+            Body::Script("sample-apiserver", || Ok(vec![addons()?, peer::programs(&["etcd"])?])),
+        ),
+        ("metrics-server".into(), Body::Script("metrics-server", || Ok(vec![addons()?]))),
+        ("kubelet".into(), Body::Script("kubelet", || Ok(vec![peer::programs(&["kubelet"])?]))),
+        ("rotation of the authorities".into(), Body::Script("rotation", || Ok(Vec::new()))),
+    ]);
     let roles = Body::Script("default-roles", || Ok(vec![peer::programs(&["kube-apiserver", "etcd"])?]));
     let parts =
         Body::Script("control-plane", || Ok(vec![peer::programs(&["kube-controller-manager", "kube-scheduler"])?]));
@@ -81,6 +90,11 @@ fn compiled() -> Vec<Suite> {
             ],
         },
     ]
+}
+
+fn addons() -> Result<PathBuf> {
+    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests/addons/build"));
+    Ok(quorate_tests::process::run(build)?.trim().into())
 }
 
 fn main() -> ExitCode {
@@ -116,7 +130,7 @@ fn test_suite(runner: &mut Runner, tools: &Tools, suite: &Suite, (members, size)
     for (name, body) in &suite.tests {
         let name = format!("{size}: {name}");
         if runner.wants(&name) {
-            let mut programs = vec![folder(&tools.kubectl)?];
+            let mut programs = vec![folder(&tools.kubectl)?, folder(&tools.quorate)?];
             if let Body::Script(_, fetch) = body {
                 programs.extend(fetch()?);
             }
