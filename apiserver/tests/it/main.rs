@@ -8,6 +8,7 @@ mod arbitrary;
 mod audit;
 mod bodies;
 mod certificates;
+mod custom;
 mod delete;
 mod early;
 mod encodings;

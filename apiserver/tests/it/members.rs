@@ -9,6 +9,7 @@ use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Disk, Network, SimulatedDisk, SimulatedNetwork, Store, Timers};
 use serde_json::json;
 
+use crate::custom;
 use crate::watch::Events;
 use crate::world::{CONFIG_MAPS, World};
 
@@ -194,4 +195,18 @@ async fn all_members_tell_one_order_and_go_on_with_each_others_pages() {
         token = page.field("/metadata/continue").as_str().unwrap_or_default().into();
     }
     assert_eq!(json!(items), worlds[0].get(CONFIG_MAPS).await.field("/items"));
+}
+
+#[tokio::test]
+async fn an_established_definition_is_served_by_every_member_at_once_and_after_a_restart() {
+    let mut group = Group::new().await;
+    let leader = group.leader().await;
+    let behind = NAMES.into_iter().find(|name| *name != leader).unwrap();
+    group.kill(behind).await;
+    custom::define(group.world(leader)).await;
+    for (name, (world, _)) in group.members.iter().filter(|(name, _)| **name != leader) {
+        world.post(custom::THINGS, &custom::thing(name, json!({}))).await.expect(201);
+    }
+    let (restarted, _scope) = group.open(behind).await;
+    assert_eq!(restarted.get(custom::THINGS).await.expect(200).field("/items/0/kind"), "Thing");
 }

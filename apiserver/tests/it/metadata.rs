@@ -71,3 +71,23 @@ async fn a_record_without_nulls_is_not_taken_to_change_its_immutable_fields() {
     let labelled = world.merge(&format!("{CLAIMS}/c"), &json!({"metadata": {"labels": {"a": "b"}}})).await.expect(200);
     assert_eq!(labelled.field("/spec"), created.field("/spec"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_record_of_an_older_level_is_read_as_of_today_and_then_rewritten() {
+    const SECRETS: &str = "/api/v1/namespaces/a/secrets";
+    let rooted = crate::identity::rooted_in(quorate_apiserver::bootstrap::Settings::default()).await;
+    let world = &rooted.world;
+    let created = world.post(SECRETS, &json!({"metadata": {"name": "s"}})).await.expect(201);
+    let mut old = Object::from_value(created.json()).unwrap();
+    old.remove("/type");
+    overwrite(world, "secrets", "s", encode(&old, &HeaderFields { schema_level: 1, fields: &[] })).await;
+    let (read, opaque) = (world.get(&format!("{SECRETS}/s")).await, format!("{SECRETS}?fieldSelector=type%3DOpaque"));
+    assert_eq!([read.field("/type"), world.get(&opaque).await.field("/items/0/type")], ["Opaque"; 2]);
+    let path = format!("{opaque}&watch=1&timeoutSeconds=60&resourceVersion={}", created.version());
+    let mut events = crate::watch::Events::at(world, &path, &[]).await;
+    assert_eq!(events.next().await, Some(json!({"type": "MODIFIED", "object": read.json()})));
+    assert_eq!(events.next().await.unwrap()["type"], "MODIFIED");
+    let home = world.server.registry().row("v1", "secrets").unwrap().home.clone();
+    let (stored, _) = world.server.storage().all(&home, "a").await.unwrap();
+    assert_eq!((stored[0].schema_level(), stored[0].field("type")), (2, Some("Opaque")));
+}

@@ -22,7 +22,11 @@ impl Events {
     }
 
     pub(crate) async fn with_headers(world: &World, query: &str, headers: &[(&str, &str)]) -> Self {
-        let response = world.open(&format!("{CONFIG_MAPS}?watch=1&{query}"), headers).await;
+        Self::at(world, &format!("{CONFIG_MAPS}?watch=1&{query}"), headers).await
+    }
+
+    pub(crate) async fn at(world: &World, path: &str, headers: &[(&str, &str)]) -> Self {
+        let response = world.open(path, headers).await;
         assert_eq!(response.status(), 200);
         Self { body: response.into_body(), buffer: Vec::new() }
     }
