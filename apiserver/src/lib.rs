@@ -89,6 +89,7 @@ pub mod review;
 mod serve;
 pub mod server;
 pub mod signers;
+mod socket;
 pub mod storage;
 mod subresource;
 pub mod table;

@@ -28,7 +28,9 @@ use crate::verb::{get, not_allowed, patch, update};
 pub(crate) async fn dispatch(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let subresource = row.subresource(&call.info.subresource).ok_or_else(Status::unknown_resource)?;
     let verb = call.info.action.verb().filter(|verb| subresource.verbs.contains(verb));
-    let verb = verb.ok_or_else(not_allowed)?;
+    // OPTIONS is no verb of the API, but what is behind a proxy may know it.
+    let is_passed_on = call.parts.method == http::Method::OPTIONS && call.info.subresource == "proxy";
+    let verb = verb.or(is_passed_on.then_some(Verb::Get)).ok_or_else(not_allowed)?;
     admit::connection(call, row).await?;
     if let Some(streamed) = stream::handle(call, row).await {
         return streamed;

@@ -7,7 +7,6 @@
 
 mod options;
 mod pace;
-mod socket;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +30,7 @@ use crate::fairness::Starting;
 use crate::present::{Chunk, typed};
 use crate::registry::Row;
 use crate::server::Server;
+use crate::socket;
 use crate::storage::{Borrowed, stored_status, too_old_version, watch_status};
 use crate::watch::{Framer, transition};
 use options::WatchOptions;
@@ -49,7 +49,7 @@ const SEATED_LIMIT: Duration = Duration::from_secs(5);
 const CHUNK_BYTES: usize = 12 << 10;
 /// A client that has no room for a chunk for so long is cut off: its watch ends, and it may resume from what it has
 /// read, as upstream's clients have to that stay behind.
-const STALL_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const STALL_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let options = WatchOptions::parse(&call.query)?;

@@ -325,6 +325,11 @@ async fn logs_stream_while_they_are_written() {
     client.read_until("first\n\r\n").await;
     drop(client);
     cluster.node.client_left().await;
+
+    let mut socket = cluster.connect().await.websocket(&path, "base64.binary.k8s.io").await;
+    assert_eq!([socket.next().await, socket.next().await], ["", "Zmlyc3QK"].map(Message::text));
+    drop(socket);
+    cluster.node.client_left().await;
     cluster.scope.cancel();
 }
 

@@ -15,6 +15,7 @@ use crate::call::Call;
 use crate::nodes::{Transport, Trust};
 use crate::query::Query;
 use crate::registry::Row;
+use crate::socket;
 
 pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let options = Options::parse(&call.query, &call.info.name)?;
@@ -35,7 +36,11 @@ pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         return Err(nodes.refusal(answer).await.into());
     }
     // The node is read only as fast as the client reads: the body is a window on the node's connection.
-    let mut response = Response::new(Body::boxed(answer.response.into_body()));
+    let log = Body::boxed(answer.response.into_body());
+    if let Some(client) = socket::wanted(call) {
+        return socket::serve_bytes(call, client, log);
+    }
+    let mut response = Response::new(log);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
     Ok(response)
 }

@@ -1,7 +1,9 @@
-//! A watch over a WebSocket, as browsers and the Java clients ask for it: a message for each event.
+//! A watch or a log over a WebSocket, as browsers and the Java clients ask for it: a message for each event or piece.
 
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use futures::{SinkExt, StreamExt};
 use http::header::{CONNECTION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use http::{HeaderMap, HeaderName, Response};
@@ -13,11 +15,11 @@ use quorate_env::Clock;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
-use super::STALL_LIMIT;
 use crate::body::{Body, BoxError};
 use crate::call::Call;
 use crate::negotiate::Encoding;
 use crate::nodes::websocket;
+use crate::verb::watch::STALL_LIMIT;
 
 /// Of the length before a frame of protobuf, which a message does without.
 const LENGTH_BYTES: usize = 4;
@@ -25,8 +27,15 @@ const LENGTH_BYTES: usize = 4;
 const MAX_MESSAGE_BYTES: usize = 64 << 10;
 const FAREWELL_LIMIT: Duration = Duration::from_secs(5);
 
+#[derive(Clone, Copy, Debug)]
+enum Messages {
+    Events(Encoding),
+    Binary,
+    Base64,
+}
+
 /// The client's connection, if it asks for a WebSocket.
-pub(super) fn wanted(call: &mut Call) -> Option<OnUpgrade> {
+pub(crate) fn wanted(call: &mut Call) -> Option<OnUpgrade> {
     let has = |name, word| words(&call.parts.headers, name).any(|own| own.eq_ignore_ascii_case(word));
     let is_wanted = has(UPGRADE, "websocket") && has(CONNECTION, "upgrade");
     is_wanted.then(|| call.parts.extensions.remove()).flatten()
@@ -37,7 +46,7 @@ fn words(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
 }
 
 /// Switches protocols and passes on `events`, which has a slice for each.
-pub(super) fn serve(
+pub(crate) fn serve(
     call: &Call,
     client: OnUpgrade,
     events: Body,
@@ -45,22 +54,50 @@ pub(super) fn serve(
 ) -> Result<Response<Body>, Status> {
     // A token among the subprotocols is not to be repeated.
     let protocol = words(&call.parts.headers, SEC_WEBSOCKET_PROTOCOL).find(|own| !own.starts_with("base64url.bearer."));
-    let protocol = protocol.unwrap_or_default();
+    switch(call, client, events, protocol.unwrap_or_default(), Messages::Events(encoding))
+}
+
+/// The same for bytes that may be cut anywhere.
+pub(crate) fn serve_bytes(call: &Call, client: OnUpgrade, bytes: Body) -> Result<Response<Body>, Status> {
+    let spoken = words(&call.parts.headers, SEC_WEBSOCKET_PROTOCOL).find_map(|protocol| match protocol {
+        "" | "binary.k8s.io" => Some((protocol, Messages::Binary)),
+        "base64.binary.k8s.io" => Some((protocol, Messages::Base64)),
+        _ => None,
+    });
+    let refused =
+        || Status::bad_request("requested protocol(s) are not supported: supports binary.k8s.io, base64.binary.k8s.io");
+    let (protocol, messages) = spoken.ok_or_else(refused)?;
+    switch(call, client, bytes, protocol, messages)
+}
+
+fn switch(
+    call: &Call,
+    client: OnUpgrade,
+    body: Body,
+    protocol: &str,
+    messages: Messages,
+) -> Result<Response<Body>, Status> {
     let mut response = websocket::accepted(&call.parts.headers, protocol)?;
     if protocol.is_empty() {
         response.headers_mut().remove(SEC_WEBSOCKET_PROTOCOL);
     }
     let clock = call.server.env().clock.clone();
-    call.server.requests().spawn_until_cancelled("watch socket", async move {
-        if let Err(error) = relay(client, events, encoding, &clock).await {
-            tracing::debug!(%error, "the socket of a watch broke");
+    call.server.requests().spawn_until_cancelled("socket", async move {
+        if let Err(error) = relay(client, body, messages, &clock).await {
+            tracing::debug!(%error, "the socket of a watch or a log broke");
         }
     });
     Ok(response)
 }
 
-async fn relay(client: OnUpgrade, mut events: Body, encoding: Encoding, clock: &Clock) -> Result<(), BoxError> {
+async fn relay(client: OnUpgrade, mut events: Body, messages: Messages, clock: &Clock) -> Result<(), BoxError> {
     let mut socket = websocket::open_bounded(TokioIo::new(client.await?), MAX_MESSAGE_BYTES).await;
+    // Readers of logs take an empty message for the sign that they are connected.
+    match messages {
+        Messages::Events(_) => {}
+        Messages::Binary => socket.send(Message::binary(Vec::<u8>::new())).await?,
+        Messages::Base64 => socket.send(Message::text("")).await?,
+    }
     loop {
         let frame = tokio::select! {
             frame = events.frame() => frame,
@@ -71,10 +108,11 @@ async fn relay(client: OnUpgrade, mut events: Body, encoding: Encoding, clock: &
         };
         let Some(frame) = frame else { break };
         let event = frame?.into_data().unwrap_or_default();
-        let message = match encoding {
-            Encoding::Json | Encoding::Yaml => Message::Text(event.try_into()?),
-            Encoding::Protobuf => Message::Binary(event.slice(LENGTH_BYTES..)),
-            Encoding::Cbor => Message::Binary(event),
+        let message = match messages {
+            Messages::Events(Encoding::Json | Encoding::Yaml) => Message::Text(event.try_into()?),
+            Messages::Events(Encoding::Protobuf) => Message::Binary(event.slice(LENGTH_BYTES..)),
+            Messages::Events(Encoding::Cbor) | Messages::Binary => Message::Binary(event),
+            Messages::Base64 => Message::text(STANDARD.encode(event)),
         };
         clock.timeout(STALL_LIMIT, socket.send(message)).await??;
     }
