@@ -124,15 +124,17 @@ pub struct RuntimeConfig {
     port_mappings: Vec<PortMapping>,
 }
 
+/// containerd writes the names with capitals, which plugins in Go do not notice.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct PortMapping {
-    #[serde(default)]
+    #[serde(default, alias = "HostPort")]
     host_port: i64,
+    #[serde(alias = "ContainerPort")]
     container_port: u16,
-    #[serde(default)]
+    #[serde(default, alias = "Protocol")]
     protocol: String,
-    #[serde(default, rename = "hostIP")]
+    #[serde(default, rename = "hostIP", alias = "HostIP")]
     host_ip: String,
 }
 
@@ -205,7 +207,7 @@ mod tests {
         let config: NetworkConfig = serde_json::from_value(json!({
             "cniVersion": "1.0.0", "name": "quorate", "type": "quorate-cni", "socket": "/run/x.sock",
             "runtimeConfig": {"portMappings": [
-                {"hostPort": 8080, "containerPort": 80, "protocol": "tcp", "hostIP": "127.0.0.1"},
+                {"HostPort": 8080, "ContainerPort": 80, "Protocol": "tcp", "HostIP": "127.0.0.1"},
                 {"hostPort": 53, "containerPort": 5353, "protocol": "UDP"},
                 {"hostPort": 0, "containerPort": 1},
                 {"hostPort": 9, "containerPort": 9, "hostIP": "::1"}]}

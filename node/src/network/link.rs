@@ -56,6 +56,11 @@ pub async fn connect(host: &rtnetlink::Handle, namespace: OwnedFd, link: &PodLin
     configure_host_end(host, link).await
 }
 
+/// Let the node's own packets from loopback addresses out to a pod, and its answers in. Only once the rules are in force.
+pub fn pass_loopback(host_name: &str) -> std::io::Result<()> {
+    std::fs::write(format!("/proc/sys/net/ipv4/conf/{host_name}/route_localnet"), "1")
+}
+
 fn veth(link: &PodLink, namespace: &OwnedFd) -> rtnetlink::packet_route::link::LinkMessage {
     let mut peer = LinkMessageBuilder::<LinkUnspec>::new()
         .name(link.pod_name.clone())

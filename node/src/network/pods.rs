@@ -49,6 +49,11 @@ impl PodNetwork {
         // On failure the address stays allocated: the runtime calls DEL, or ADD again and gets the same.
         link::connect(&self.netlink, namespace.into(), &link).await.map_err(|error| failed(chain(&error)))?;
         self.publish(&allocation.sandbox, allocation.address, &allocation.host_ports).await?;
+        if !allocation.host_ports.is_empty()
+            && let Err(error) = link::pass_loopback(&link.host_name)
+        {
+            tracing::warn!(pod = %allocation.pod, %error, "host ports cannot be reached on loopback");
+        }
         tracing::debug!(pod = %allocation.pod, address = %allocation.address, link = %link.host_name, "pod connected");
         Ok(Added {
             address: allocation.address,

@@ -133,11 +133,20 @@ fn hook_chains() -> Vec<(&'static str, &'static str, Vec<String>)> {
         format!("ct mark & {MASQUERADE_BIT:#x} == {MASQUERADE_BIT:#x} masquerade"),
         "ip saddr . ip daddr @hairpin masquerade".into(),
         "ip saddr @local_pods ip daddr != @pods ip daddr != 224.0.0.0/4 masquerade".into(),
+        "ip saddr 127.0.0.0/8 ip daddr @pods masquerade".into(),
     ];
+    let output = vec![
+        "jump services".into(),
+        format!("ip daddr 127.0.0.0/8 {HAS_PORTS} dnat ip to {FRONT} map @host_ports_at"),
+        format!("ip daddr 127.0.0.0/8 {HAS_PORTS} dnat ip to {NODE_FRONT} map @host_ports"),
+    ];
+    // For host ports the kernel lets loopback addresses pass a pod's interface; the pod itself must not use them there.
+    let guard = ["saddr", "daddr"].map(|end| format!("ip {end} 127.0.0.0/8 iifname \"qpod*\" drop")).to_vec();
     // The filters stand behind the translation: what still carries a service address there belongs to nobody.
     vec![
+        ("raw_prerouting", "type filter hook prerouting priority -300;", guard),
         ("nat_prerouting", "type nat hook prerouting priority -100;", vec!["jump services".into()]),
-        ("nat_output", "type nat hook output priority -100;", vec!["jump services".into()]),
+        ("nat_output", "type nat hook output priority -100;", output),
         ("nat_postrouting", "type nat hook postrouting priority 100;", postrouting),
         (
             "filter_prerouting",

@@ -86,6 +86,15 @@ fn host_ports_lead_to_the_pod_and_go_with_it() {
     assert_eq!(seen, Ok(("a".to_owned(), "172.31.0.1".to_owned())), "the rules are in force when ADD returns");
     assert_eq!(answer(&b.namespace, n1.address, 8088).0, "a");
     assert_eq!(answer(&a.namespace, n1.address, 8088).0, "a", "a pod reaches itself by its host port");
+    assert_eq!(answer(&n1.namespace, [127, 0, 0, 1], 8088).0, "a", "and its node by loopback");
+    serve(&n1.namespace, "node", 9099);
+    a.namespace.inside(|| std::fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1").unwrap());
+    a.namespace.ip(&["address", "flush", "dev", "lo"]);
+    assert_eq!(
+        ask_tcp(&a.namespace, [127, 0, 0, 1], 9099),
+        Err(std::io::ErrorKind::TimedOut),
+        "but no pod the node's loopback"
+    );
     n1.cni("DEL", "a", None, json!({})).unwrap();
     eventually("the host port is closed", || match ask_tcp(&room.switch, n1.address, 8088) {
         Err(std::io::ErrorKind::ConnectionRefused) => Ok(()),
