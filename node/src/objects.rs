@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
-use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::api::{Api, PostParams};
 use kube::runtime::reflector::Store;
 use kube::runtime::{WatchStreamExt, reflector, watcher};
@@ -14,8 +14,10 @@ use quorate_env::Scope;
 use tokio::sync::Notify;
 
 use self::followed::{Followed, Interest};
+pub use self::service::PlainService;
 
 pub mod followed;
+mod service;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectError {
@@ -40,7 +42,7 @@ pub struct Token {
 #[derive(Clone)]
 pub struct Objects {
     client: kube::Client,
-    services: Store<Service>,
+    services: Store<PlainService>,
     followed: Followed,
 }
 
@@ -53,7 +55,7 @@ impl std::fmt::Debug for Objects {
 impl Objects {
     pub fn start(client: kube::Client, scope: &Scope) -> Self {
         let (services, writer) = reflector::store();
-        let stream = watcher(Api::<Service>::all(client.clone()), watcher::Config::default()).default_backoff();
+        let stream = watcher(Api::<PlainService>::all(client.clone()), watcher::Config::default()).default_backoff();
         let reflect = reflector(writer, stream);
         scope.spawn_lasting_until_cancelled("services", async move {
             let mut reflect = std::pin::pin!(reflect);
@@ -65,6 +67,10 @@ impl Objects {
         });
         let followed = Followed::new(client.clone(), scope.child("followed"));
         Self { client, services, followed }
+    }
+
+    pub(crate) fn client(&self) -> kube::Client {
+        self.client.clone()
     }
 
     /// Wake `wake` whenever an object changes that the pod's volumes are filled from.
@@ -83,7 +89,7 @@ impl Objects {
     }
 
     /// The services whose addresses a pod of `namespace` finds in its environment: by name, the API's own first.
-    pub fn services(&self, namespace: &str) -> BTreeMap<String, Arc<Service>> {
+    pub fn services(&self, namespace: &str) -> BTreeMap<String, Arc<PlainService>> {
         let mut found = BTreeMap::new();
         for service in self.services.state() {
             let (Some(name), Some(place)) = (&service.metadata.name, &service.metadata.namespace) else { continue };

@@ -18,15 +18,21 @@ use crate::pod::fields::{Addresses, Allocatable, FieldError};
 use crate::pod::{PodKey, containers};
 
 mod atomic;
+mod certificate;
 mod content;
 mod host;
+mod key;
 mod mounts;
 mod subpath;
 mod tmpfs;
+mod trust_bundle;
 mod usage;
 
+pub use certificate::CertificateError;
 pub use content::{File, Payload};
+pub use key::KeyError;
 pub use mounts::{MountError, ReadError};
+pub use trust_bundle::TrustBundleError;
 pub(crate) use usage::disk_bytes;
 
 /// Permission bits of a volume's directory: any user of any container may use it.
@@ -44,8 +50,10 @@ pub enum VolumeError {
     HostPath { path: String, expected: &'static str },
     #[error("no plug-in for this kind of volume on this node")]
     Unsupported,
-    #[error("this node cannot project a {0}")]
-    Projection(&'static str),
+    #[error(transparent)]
+    TrustBundle(#[from] TrustBundleError),
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
     #[error("emptyDir.sizeLimit: Invalid value: {text:?}")]
     SizeLimit {
         text: String,
@@ -100,6 +108,7 @@ pub struct Volumes {
     env: Env,
     node: Allocatable,
     tokens: Arc<Mutex<BTreeMap<TokenKey, KeptToken>>>,
+    certificates: certificate::Certificates,
 }
 
 #[derive(Clone, Debug)]
@@ -113,7 +122,8 @@ type TokenKey = (String, String, String);
 
 impl Volumes {
     pub fn new(pods_dir: PathBuf, objects: Objects, env: Env, node: Allocatable) -> Self {
-        Self { pods_dir, objects, env, node, tokens: Arc::default() }
+        let certificates = certificate::Certificates::new(objects.client(), env.clone());
+        Self { pods_dir, objects, env, node, tokens: Arc::default(), certificates }
     }
 
     fn pod_dir(&self, uid: &str) -> PathBuf {
@@ -206,10 +216,15 @@ impl Volumes {
         .await
     }
 
-    /// When the first of the pod's tokens wants to be renewed.
+    /// When the first of the pod's tokens and certificates wants to be renewed.
     pub fn renew_at(&self, uid: &str) -> Option<Timestamp> {
         let tokens = self.tokens.lock();
-        tokens.iter().filter(|((pod, _, _), _)| pod == uid).map(|(_, kept)| kept.renew_at).min()
+        tokens
+            .iter()
+            .filter(|((pod, _, _), _)| pod == uid)
+            .map(|(_, kept)| kept.renew_at)
+            .chain(self.certificates.renew_at(uid))
+            .min()
     }
 
     /// Whether the pod has content that changes with API objects or with time.
@@ -220,6 +235,7 @@ impl Volumes {
     /// Unmount and remove all volumes of a pod; what was in an `emptyDir` is lost then.
     pub async fn tear_down(&self, uid: &str) -> Result<(), VolumeError> {
         self.tokens.lock().retain(|(pod, _, _), _| pod != uid);
+        self.certificates.forget(uid);
         // They lie over what is in the volumes.
         remove_tree(self.sub_path_dir(uid)).await?;
         remove_tree(self.pod_dir(uid).join("volumes")).await
@@ -228,6 +244,7 @@ impl Volumes {
     /// Unmount all volumes of a pod that is to come back. What is on disk stays; memory is given back.
     pub async fn unmount(&self, uid: &str) -> Result<(), VolumeError> {
         self.tokens.lock().retain(|(pod, _, _), _| pod != uid);
+        self.certificates.forget(uid);
         let directory = self.pod_dir(uid);
         blocking(move || tmpfs::unmount_below(&directory)).await
     }

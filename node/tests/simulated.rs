@@ -3,6 +3,8 @@
 
 #[path = "support/api.rs"]
 mod api;
+#[path = "support/certificates.rs"]
+mod certificates;
 #[path = "support/contract.rs"]
 mod contract;
 #[path = "support/https.rs"]

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use futures::StreamExt;
-use k8s_openapi::api::core::v1::{Endpoints, Node, Service};
+use k8s_openapi::api::core::v1::{Endpoints, Node};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::runtime::watcher;
 use kube::{Api, Client, Resource};
@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use super::catalog::{self, Change, ServiceKey, SliceSource};
 use super::routes::{NodeAddress, node_from};
+use crate::objects::PlainService;
 
 /// Events that wait for the owner task; a watch that is ahead waits.
 pub const FEED_CAPACITY: usize = 1024;
@@ -53,7 +54,7 @@ trait Watched: Resource<DynamicType = ()> + Clone + DeserializeOwned + Debug + S
     fn gone(namespace: String, name: String) -> Event;
 }
 
-impl Watched for Service {
+impl Watched for PlainService {
     type Projection = catalog::Service;
     const SOURCE: Source = Source::Services;
 
@@ -140,7 +141,7 @@ impl Watched for Node {
 /// Start all watches.
 pub fn start(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
     let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
-    spawn::<Service>("watch-services", client, env, scope, &sender);
+    spawn::<PlainService>("watch-services", client, env, scope, &sender);
     spawn::<EndpointSlice>("watch-endpoint-slices", client, env, scope, &sender);
     spawn::<Endpoints>("watch-endpoints", client, env, scope, &sender);
     spawn::<Node>("watch-nodes", client, env, scope, &sender);

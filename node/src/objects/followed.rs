@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::StreamExt;
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::certificates::v1::ClusterTrustBundle;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Volume};
 use kube::core::PartialObjectMeta;
 use kube::runtime::watcher::Event;
@@ -25,6 +26,8 @@ pub const FOLLOWED_MAX: usize = 1024;
 pub enum Kind {
     ConfigMap,
     Secret,
+    /// All of them as one, without namespace or name: they are few, and chosen by labels.
+    TrustBundles,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,10 +41,13 @@ pub struct Reference {
 pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     let namespace = pod.metadata.namespace.clone().unwrap_or_default();
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let mut sources = volumes.clone().filter_map(|volume| volume.projected.as_ref()?.sources.as_ref()).flatten();
+    let bundles = Reference { kind: Kind::TrustBundles, namespace: String::new(), name: String::new() };
     volumes
         .flat_map(names)
         .filter(|(_, name)| !name.is_empty())
         .map(|(kind, name)| Reference { kind, namespace: namespace.clone(), name })
+        .chain(sources.any(|source| source.cluster_trust_bundle.is_some()).then_some(bundles))
         .collect()
 }
 
@@ -142,6 +148,19 @@ impl Followed {
         match reference.kind {
             Kind::ConfigMap => scope.spawn_lasting_until_cancelled("watch", this.run::<ConfigMap>(reference)),
             Kind::Secret => scope.spawn_lasting_until_cancelled("watch", this.run::<Secret>(reference)),
+            Kind::TrustBundles => scope.spawn_lasting_until_cancelled("watch", this.run_for_bundles(reference)),
+        }
+    }
+
+    async fn run_for_bundles(self, reference: Reference) {
+        let api: Api<PartialObjectMeta<ClusterTrustBundle>> = Api::all(self.client.clone());
+        let mut events = std::pin::pin!(watcher(api, watcher::Config::default()).default_backoff());
+        while let Some(event) = events.next().await {
+            match event {
+                Ok(Event::Init | Event::InitApply(_)) => {}
+                Ok(Event::InitDone | Event::Apply(_) | Event::Delete(_)) => self.tell(&reference),
+                Err(error) => tracing::debug!(%error, "the watch of trust bundles was interrupted"),
+            }
         }
     }
 

@@ -5,13 +5,11 @@ mod file;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{
-    Container as ContainerSpec, EnvFromSource, EnvVarSource, FileKeySelector, Pod, Service,
-};
+use k8s_openapi::api::core::v1::{Container as ContainerSpec, EnvFromSource, EnvVarSource, FileKeySelector, Pod};
 
 use super::expansion::expand;
 use super::fields::{self, Addresses, Allocatable, FieldError};
-use crate::objects::{ObjectError, Objects};
+use crate::objects::{ObjectError, Objects, PlainService};
 use crate::volumes::{ReadError, Volumes};
 
 #[derive(Debug, thiserror::Error)]
@@ -198,7 +196,7 @@ fn required(
 }
 
 /// The variables by which pods find services without DNS.
-fn service_variables(services: &BTreeMap<String, Arc<Service>>, links: bool) -> Vec<(String, String)> {
+fn service_variables(services: &BTreeMap<String, Arc<PlainService>>, links: bool) -> Vec<(String, String)> {
     let mut out = Vec::new();
     for (name, service) in services {
         let is_api = name == "kubernetes" && service.metadata.namespace.as_deref() == Some("default");
@@ -241,12 +239,12 @@ mod tests {
 
     #[test]
     fn services_give_variables_in_the_known_form() {
-        let service: Service = serde_json::from_value(serde_json::json!({
+        let service: PlainService = serde_json::from_value(serde_json::json!({
             "metadata": {"name": "my-web", "namespace": "d"},
             "spec": {"clusterIP": "10.0.0.9", "ports": [{"name": "http", "port": 80}, {"name": "dns", "port": 53, "protocol": "UDP"}]}
         }))
         .unwrap();
-        let headless: Service = serde_json::from_value(serde_json::json!({
+        let headless: PlainService = serde_json::from_value(serde_json::json!({
             "metadata": {"name": "none", "namespace": "d"}, "spec": {"clusterIP": "None", "ports": [{"port": 1}]}
         }))
         .unwrap();

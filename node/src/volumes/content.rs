@@ -1,4 +1,4 @@
-//! What a content volume holds: gathered from config maps, secrets, the pod itself and tokens.
+//! What a content volume holds: gathered from config maps, secrets, the pod itself, tokens and certificates.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, DownwardAPIVolumeFile, KeyToPath, Pod, Secret, ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
 
-use super::{KeptToken, VolumeError, Volumes};
+use super::{KeptToken, VolumeError, Volumes, trust_bundle};
 use crate::objects::ObjectError;
 use crate::pod::PodKey;
 use crate::pod::fields::{self, Addresses};
@@ -17,8 +17,8 @@ const DEFAULT_MODE: i32 = 0o644;
 const DEFAULT_TOKEN_SECONDS: i64 = 3600;
 /// A token is renewed when this many hundredths of its life have passed, or when it is a day old.
 const RENEW_AT_PERCENT: i32 = 80;
-/// After a token could not be renewed.
-const RENEW_RETRY: SignedDuration = SignedDuration::from_secs(30);
+/// After a token or a certificate could not be renewed.
+pub(super) const RENEW_RETRY: SignedDuration = SignedDuration::from_secs(30);
 const RENEW_AT_MOST: SignedDuration = SignedDuration::from_hours(24);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +46,8 @@ impl Payload {
 struct Place<'a> {
     pod: &'a Pod,
     volume: &'a str,
+    /// Of the projection among the volume's sources.
+    index: usize,
     mode: i32,
     addresses: &'a Addresses,
 }
@@ -95,8 +97,8 @@ impl Volumes {
         } else if let Some(source) = &volume.projected {
             payload.secret = true;
             let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
-            for projection in source.sources.iter().flatten() {
-                let place = Place { pod, volume: &volume.name, mode, addresses };
+            for (index, projection) in source.sources.iter().flatten().enumerate() {
+                let place = Place { pod, volume: &volume.name, index, mode, addresses };
                 self.project(&place, projection, &mut payload).await?;
             }
         } else {
@@ -111,7 +113,7 @@ impl Volumes {
         projection: &VolumeProjection,
         payload: &mut Payload,
     ) -> Result<(), VolumeError> {
-        let Place { pod, volume, mode, addresses } = *place;
+        let Place { pod, volume, index, mode, addresses } = *place;
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         if let Some(source) = &projection.config_map {
             let found = self.objects.config_map(namespace, &source.name).await;
@@ -125,11 +127,21 @@ impl Volumes {
                 select("secret", secret_data(object), source.items.as_deref(), source.optional, mode, payload)?;
             }
         }
-        if projection.cluster_trust_bundle.is_some() {
-            return Err(VolumeError::Projection("clusterTrustBundle"));
+        if let Some(source) = &projection.cluster_trust_bundle {
+            payload.put(&source.path, trust_bundle::read(self.objects.client(), source).await?.into_bytes(), mode);
         }
-        if projection.pod_certificate.is_some() {
-            return Err(VolumeError::Projection("podCertificate"));
+        if let Some(source) = &projection.pod_certificate {
+            let slot = (PodKey::of(pod).uid, volume.to_owned(), index);
+            let issued = Box::pin(self.certificates.current(pod, slot, source)).await?;
+            for (path, text) in [
+                (&source.credential_bundle_path, issued.key.clone() + &issued.chain),
+                (&source.key_path, issued.key),
+                (&source.certificate_chain_path, issued.chain),
+            ] {
+                if let Some(path) = path {
+                    payload.put(path, text.into_bytes(), mode);
+                }
+            }
         }
         for item in projection.downward_api.iter().flat_map(|source| source.items.iter().flatten()) {
             self.downward(pod, item, mode, addresses, payload)?;

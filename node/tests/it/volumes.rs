@@ -78,20 +78,6 @@ async fn a_size_limit_that_cannot_be_read_is_not_taken_for_none() {
     assert!(!home.path().join("u/volumes/v").exists());
 }
 
-#[tokio::test]
-async fn what_cannot_be_projected_is_said() {
-    let (home, scope) = (tempfile::tempdir().unwrap(), Scope::root("test"));
-    let volumes = volumes(home.path(), &scope);
-    for (source, name) in [
-        (json!({"clusterTrustBundle": {"path": "p", "name": "b"}}), "clusterTrustBundle"),
-        (json!({"podCertificate": {"signerName": "s/s", "keyType": "ED25519"}}), "podCertificate"),
-    ] {
-        let pod = pod(&json!([{"name": "v", "projected": {"sources": [source]}}]), &json!([]));
-        let error = volumes.set_up(&pod, &Addresses::default()).await.unwrap_err().to_string();
-        assert!(error.contains(&format!("cannot project a {name}")), "{error}");
-    }
-}
-
 fn config_map(name: &str, value: &str) -> Value {
     json!({"metadata": {"name": name, "namespace": "d"}, "data": {"key": value}})
 }

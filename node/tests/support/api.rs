@@ -225,10 +225,12 @@ impl Api {
 }
 
 fn fits(object: &Value, query: &BTreeMap<String, String>) -> bool {
-    match query.get("fieldSelector").and_then(|selector| selector.strip_prefix("spec.nodeName=")) {
-        Some(node) => object["spec"]["nodeName"] == node,
-        None => true,
-    }
+    let mut terms = query.get("fieldSelector").into_iter().flat_map(|selector| selector.split(','));
+    terms.all(|term| match term.split_once('=') {
+        Some(("spec.nodeName", node)) => object["spec"]["nodeName"] == node,
+        Some(("metadata.name", name)) => object["metadata"]["name"] == name,
+        _ => true,
+    })
 }
 
 fn refuse(code: StatusCode, reason: &str, message: &str) -> Response {
