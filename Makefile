@@ -7,7 +7,7 @@ BUILT = $(TARGET)/release
 # Tests are compiled without optimisation, in a fifth of the time, on the same dependencies. Their clusters are of the programs in BUILT.
 TEST = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) test --release --workspace --config .cargo/quick.toml --target-dir $(TARGET)/quick
 
-.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers peer-servers peer-clients diff-api bench bench-api bench-store fuzz deny clean
+.PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers peer-servers peer-clients diff-api conformance bench bench-api bench-store fuzz deny clean
 
 help: ## What can be made
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -72,6 +72,11 @@ peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, etcd b
 
 diff-api: build ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
+
+conformance: export PATTERN = $(value FOCUS)
+conformance: root build ## Upstream's conformance tests, or those of FOCUS='PATTERN'; writes docs/conformance.md (needs Go; compiles them once)
+	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
+	tests/conformance/run -built $(BUILT) -document docs/conformance.md -focus "$$PATTERN" $(FLAGS)
 
 bench: root build ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
 	bench/run $(if $(PEER),--peer)

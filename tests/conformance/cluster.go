@@ -42,7 +42,12 @@ func (s share) runEach(ctx context.Context, serial bool, workers int) error {
 	turns, failures := make(chan struct{}, workers), make([]error, len(s.Tests))
 	var running sync.WaitGroup
 	for index, test := range s.Tests {
-		if test.isSerial() == serial && ctx.Err() == nil {
+		switch {
+		case test.isSerial() != serial || ctx.Err() != nil:
+		case test.Waits > 0 && !serial:
+			// It would keep a worker idle.
+			running.Go(func() { failures[index] = s.run(ctx, test) })
+		default:
 			turns <- struct{}{}
 			running.Go(func() {
 				failures[index] = s.run(ctx, test)

@@ -5,6 +5,7 @@ use anyhow::{Context, Result, ensure};
 use super::workload::{await_running, probe_on};
 use crate::cluster::Cluster;
 use crate::kubectl::text;
+use crate::process::run_words;
 
 pub fn fetch_by_name(cluster: &mut Cluster) -> Result<()> {
     cluster.kubectl.run(&["expose", "deployment", "nginx-deployment", "--name", "web", "--port", "80"])?;
@@ -21,6 +22,16 @@ pub fn fetch_by_name(cluster: &mut Cluster) -> Result<()> {
     fetch_across(cluster, text(&pods[0], "/metadata/name"), &other)?;
     let short = probe_on(cluster, "fetch-short", &other, &["fetch", "http://web/"])?;
     ensure!(short.contains("Welcome to nginx"), "the page by its short name is {short:?}");
+    fetch_from_members(cluster)
+}
+
+/// This process stands where the members are, and has no routes but theirs.
+fn fetch_from_members(cluster: &Cluster) -> Result<()> {
+    let (service, pods) = (cluster.kubectl.get(&["service", "web"])?, await_running(&cluster.kubectl, "app=nginx", 3)?);
+    for address in pods.iter().map(|pod| text(pod, "/status/podIP")).chain([text(&service, "/spec/clusterIP")]) {
+        let page = run_words(&["curl", "-sS", "--noproxy", "*", "--max-time", "10", address])?;
+        ensure!(page.contains("Welcome to nginx"), "the page of {address} is {page:?}");
+    }
     Ok(())
 }
 

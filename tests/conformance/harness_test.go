@@ -1,0 +1,51 @@
+package main
+
+import (
+	"errors"
+	"reflect"
+	"testing"
+	"time"
+)
+
+func expect(t *testing.T, got, wanted any) {
+	t.Helper()
+	if !reflect.DeepEqual(got, wanted) {
+		t.Errorf("got\n%v\nwanted\n%v", got, wanted)
+	}
+}
+
+func TestOnlyATestThatRanToItsEndHasPassed(t *testing.T) {
+	const one, none = "SUCCESS! -- 1 Passed | 0 Failed\n", "SUCCESS! -- 0 Passed | 0 Failed\n"
+	killed := errors.New("killed")
+	expect(t, judge(one, nil, time.Minute), result{Passed: true})
+	for _, row := range []struct {
+		output string
+		ending error
+		reason string
+	}{
+		{one, killed, "the suite ended without a verdict: killed"},
+		{none, nil, "the suite ended without a verdict: it did not run this one test"},
+		{"S [SKIPPED]\n  [SKIPPED] too few nodes\n  In [It]\n" + none, nil, "skipped itself: too few nodes"},
+		{"  [FAILED] in [It]\n• [FAILED]\n  [FAILED] a is\n   not b\n  In [It]\n", killed, "a is not b"},
+		{"• [TIMEDOUT]\n  [TIMEDOUT] late\n  In [It]\n At [By Step] waiting (Step Runtime", killed, "not done within 1m0s: waiting"},
+	} {
+		expect(t, judge(row.output, row.ending, time.Minute), result{Reason: row.reason})
+	}
+}
+
+func TestSerialTestsAreSharedOutByTheirLength(t *testing.T) {
+	plain := test{Name: "plain"}
+	serial := func(minutes time.Duration) test { return test{Name: "[Serial]", Waits: minutes * time.Minute} }
+	all := []test{serial(1), plain, serial(5), serial(2)}
+	expect(t, divide(all, 2), [][]test{{serial(5)}, {serial(2), serial(1)}, {plain}})
+	expect(t, divide(all, 0), [][]test{{serial(5), serial(2), serial(1), plain}})
+	expect(t, divide([]test{plain}, 2), [][]test{{plain}})
+}
+
+func TestTheReportAccountsForEveryTest(t *testing.T) {
+	all := []test{{Name: "[a] good"}, {Name: "[b] bad"}, {Name: "[b] early", Missing: "a part"}, {Name: "[b] other"}}
+	known := map[string]result{"[a] good": {Passed: true}, "[b] bad": {Reason: "why"}}
+	expect(t, report(all, known), "passed 1 of 4\n\n"+preface+
+		"\n| SIG | passed | failed | not run |\n|---|--:|--:|--:|\n| a | 1 | 0 | 0 |\n| b | 0 | 1 | 2 |\n"+
+		"\n## b\n- **failed**: bad: `why`\n- not run, for want of a part: early\n- not run, outside the focus: 1\n")
+}
