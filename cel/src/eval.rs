@@ -16,7 +16,7 @@ use crate::value::{Evaluated, Key};
 use crate::{Bindings, Error, Outcome, REQUEST_COST_MAX, Value, syntax};
 
 /// Of an expression together with the composed variables that it is waiting for.
-const DEPTH_MAX: usize = syntax::DEPTH_MAX + 50;
+const DEPTH_MAX: usize = 2 * syntax::DEPTH_MAX;
 
 pub(crate) fn run<'a>(root: &Node, bindings: &mut Bindings<'a>, depth: usize) -> Outcome<'a> {
     let mut machine =
@@ -194,9 +194,16 @@ impl<'a> Machine<'a, '_> {
     fn call(&mut self, call: &Call) -> Evaluated<'a> {
         let mut arguments = Vec::with_capacity(call.arguments.len());
         for argument in &call.arguments {
-            arguments.push(self.eval(argument)?);
+            // Upstream evaluates all arguments, and charges for the call, even if one has failed.
+            arguments.push(match self.eval(argument) {
+                Err(Error::Failed(why)) => self.meter.allocate(why.len()).map(|()| Value::Invalid(why.into()))?,
+                value => value?,
+            });
         }
-        self.dispatch(call, &arguments)
+        match arguments.iter().find(|argument| matches!(argument, Value::Invalid(_))) {
+            Some(failed) => self.meter.charge(1).map(|()| failed.clone()),
+            None => self.dispatch(call, &arguments),
+        }
     }
 
     fn dispatch(&mut self, call: &Call, arguments: &[Value<'a>]) -> Evaluated<'a> {

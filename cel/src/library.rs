@@ -135,9 +135,17 @@ impl Overload {
 
     /// For values that no overload of this name admits.
     pub(crate) fn refuse<'a>(&self, arguments: &[Value<'a>]) -> Evaluated<'a> {
+        let lacks_operator = match arguments.first() {
+            Some(Value::Null | Value::Map(_)) => true,
+            Some(Value::Bool(_)) => !self.name.contains(['<', '>']),
+            Some(Value::List(_)) => self.name != "_+_",
+            _ => false,
+        };
         match self.name.as_str() {
-            "contains" | "startsWith" | "endsWith" | "@in" => no_overload(),
-            "size" | "matches" => fail(format!("no such overload: {}", self.name)),
+            "contains" | "startsWith" | "endsWith" | "matches" | "@in" => no_overload(),
+            name if name == "size" || (name.starts_with('_') && lacks_operator) => {
+                fail(format!("no such overload: {name}"))
+            }
             operator if operator.contains('_') => no_overload(),
             name => {
                 let types: Vec<_> = arguments.iter().map(Value::type_name).collect();

@@ -14,6 +14,8 @@ pub const CONDITIONS_COST_MAX: u64 = 2_500_000;
 
 /// Generous, so that cost decides for all but the expressions that exploit it.
 const WORK_PER_COST: u64 = 16;
+/// Work beyond this is billed as cost where it outweighs it, so that the budget of a request bounds it, too.
+const WORK_UNBILLED: u64 = 4096;
 /// So one expression allocates 64 MB at most.
 const BYTES_ALLOCATED_PER_WORK: usize = 4;
 const BYTES_READ_PER_WORK: usize = 32;
@@ -45,7 +47,7 @@ pub(crate) struct Meter {
 
 impl Meter {
     pub(crate) fn spent(&self) -> u64 {
-        self.cost.max((self.work / WORK_PER_COST).min(CALL_COST_MAX + 1))
+        self.cost.max((self.work.saturating_sub(WORK_UNBILLED) / WORK_PER_COST).min(CALL_COST_MAX + 1))
     }
 
     pub(crate) fn charge(&mut self, cost: u64) -> Result<(), Error> {

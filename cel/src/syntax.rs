@@ -1,13 +1,12 @@
 //! From text to the `cel` crate's syntax tree, and from faults to the report that points at them.
 
 use cel::common::ast::{IdedExpr, SourceInfo};
-use cel::parser::pratt_parser::{Lexer, TokenKind};
 
 const CHARACTERS_MAX: usize = 100_000;
 /// Of the tree, which every later step walks by recursion.
-pub(crate) const DEPTH_MAX: usize = 250;
-/// Of brackets, each of which takes the parser through all its rules.
-const NESTING_MAX: u16 = 64;
+pub(crate) const DEPTH_MAX: usize = NESTING_MAX as usize;
+/// Half of upstream's: an unoptimised build then needs little more than half of a thread's stack.
+const NESTING_MAX: u16 = 125;
 const FAULTS_SHOWN_MAX: usize = 100;
 const LINE_SHOWN_BYTES_MAX: usize = 16_384;
 
@@ -20,16 +19,16 @@ pub(crate) struct Fault {
 
 /// Macros stay calls: the checker turns them into loops.
 pub(crate) fn parse(source: &str) -> Result<(IdedExpr, SourceInfo), Vec<Fault>> {
-    let whole = |message: String| Err(vec![Fault { at: None, message }]);
+    let whole = |message: String| vec![Fault { at: None, message }];
     let size = source.chars().count();
     if size > CHARACTERS_MAX {
-        return whole(format!("expression code point size exceeds limit: size: {size}, limit {CHARACTERS_MAX}"));
+        return Err(whole(format!("expression code point size exceeds limit: size: {size}, limit {CHARACTERS_MAX}")));
     }
-    if is_too_deep(source) {
-        return whole("max recursion depth exceeded".to_owned());
-    }
-    let parser = cel::Env::default().parser().enable_ident_escape_syntax(true).max_recursion_depth(NESTING_MAX * 2);
+    let parser = cel::Env::default().parser().enable_ident_escape_syntax(true).max_recursion_depth(NESTING_MAX);
     parser.parse_with_source_info(source).map_err(|failure| {
+        if failure.errors.iter().any(|error| error.msg.contains("Recursion limit")) {
+            return whole("max recursion depth exceeded".to_owned());
+        }
         let errors = failure.errors.into_iter().take(FAULTS_SHOWN_MAX);
         errors.map(|error| Fault { at: offset(source, error.pos), message: error.msg }).collect()
     })
@@ -38,64 +37,6 @@ pub(crate) fn parse(source: &str) -> Result<(IdedExpr, SourceInfo), Vec<Fault>> 
 fn offset(source: &str, (line, column): (isize, isize)) -> Option<usize> {
     let start: usize = source.split_inclusive('\n').take(usize::try_from(line - 1).ok()?).map(str::len).sum();
     Some(start + source[start..].chars().take(usize::try_from(column - 1).ok()?).map(char::len_utf8).sum::<usize>())
-}
-
-/// Between a pair of brackets.
-#[derive(Default)]
-struct Level {
-    /// Since the last comma or logical operator, whose operands lie side by side.
-    operators: usize,
-    /// Since the last operator.
-    suffixes: usize,
-    inner: usize,
-    deepest: usize,
-}
-
-/// Decided on the tokens, since `1 + 1 + …` and `a.b.c…` grow deep without any bracket that the parser would count.
-fn is_too_deep(source: &str) -> bool {
-    use TokenKind as Kind;
-    let (mut lexer, mut outer, mut level) = (Lexer::new(source), Vec::new(), Level::default());
-    for _ in 0..source.len() {
-        match lexer.lex().kind {
-            Kind::TokEnd => break,
-            // The parser recovers from this in its own way, so all that might be an operator counts.
-            Kind::TokError => return source.bytes().filter(u8::is_ascii_punctuation).count() > DEPTH_MAX,
-            Kind::TokLeftParen | Kind::TokLeftBracket | Kind::TokLeftBrace => outer.push(std::mem::take(&mut level)),
-            Kind::TokRightParen | Kind::TokRightBracket | Kind::TokRightBrace => {
-                let inner = level.deepest;
-                level = outer.pop().unwrap_or(level);
-                level.suffixes = level.suffixes.max(inner) + 1;
-            }
-            Kind::TokComma | Kind::TokLogicalAnd | Kind::TokLogicalOr => {
-                level = Level { deepest: level.deepest, ..Level::default() };
-            }
-            Kind::TokDot => level.suffixes += 1,
-            Kind::TokPlus
-            | Kind::TokMinus
-            | Kind::TokAsterisk
-            | Kind::TokSlash
-            | Kind::TokPercent
-            | Kind::TokIn
-            | Kind::TokEqualEqual
-            | Kind::TokExclamationEqual
-            | Kind::TokLess
-            | Kind::TokLessEqual
-            | Kind::TokGreater
-            | Kind::TokGreaterEqual
-            | Kind::TokColon
-            | Kind::TokExclamation => {
-                level.operators += 1;
-                level.suffixes = 0;
-            }
-            _ => {}
-        }
-        level.inner = level.inner.max(level.suffixes);
-        level.deepest = level.deepest.max(level.operators + level.inner);
-        if level.deepest > DEPTH_MAX || outer.len() > usize::from(NESTING_MAX) {
-            return true;
-        }
-    }
-    false
 }
 
 pub(crate) fn report(source: &str, mut faults: Vec<Fault>) -> String {

@@ -76,11 +76,11 @@ fn bombs_end_at_the_budget() {
 fn depth_is_refused_before_it_exhausts_the_stack() {
     let nested = |open: &str, core: &str, close: &str, times| [open.repeat(times), close.repeat(times)].join(core);
     for (open, core, close, allowed) in [
-        ("(", "1", ")", 60),
+        ("(", "1", ")", 120),
         ("[", "1", "]", 60),
-        ("[1].all(x,", "true", ")", 60),
-        ("", "1", "+1", 240),
-        ("", "{}", ".?a", 240),
+        ("[1].all(x,", "true", ")", 120),
+        ("", "1", "+1", 120),
+        ("", "{}", ".?a", 120),
         ("", "[1]", ".map(x,x)", 120),
         ("true?1:", "1", "", 120),
     ] {
@@ -88,6 +88,7 @@ fn depth_is_refused_before_it_exhausts_the_stack() {
         assert!(answer(allowed).starts_with("true, "), "{open}{close}: {}", answer(allowed));
         assert_eq!(answer(5000), "compilation failed: ERROR: <input>:-1:0: max recursion depth exceeded");
     }
+    assert!(alone(&nested("(", "1", &format!("{})", "+1".repeat(120)), 120)).starts_with("compilation failed"));
     assert!(alone(&nested("a&&a?1:", "1", "", 5000)).starts_with("compilation failed"));
     assert_eq!(alone(&format!("[1]{}.size() > 0", ".map(x, [[[x]]])".repeat(50))), "max recursion depth exceeded");
 }

@@ -43,7 +43,7 @@ func answer(root schema.Structural, value any, expression string) string {
 	if rule.Error != nil {
 		return selfType.ReplaceAllString(rule.Error.Detail, "selfType")
 	}
-	result, details, err := rule.Program.Eval(map[string]any{"self": rules.UnstructuredToVal(value, &root), "object": value})
+	result, details, err := rule.Program.Eval(map[string]any{"self": rules.UnstructuredToVal(value, model.WithTypeAndObjectMeta(&root)), "object": value})
 	if err != nil {
 		return err.Error()
 	}

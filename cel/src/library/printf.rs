@@ -101,7 +101,7 @@ impl Clause {
             let places = format!("{:0>2}", exponent.trim_start_matches('-'));
             let raised: String =
                 places.bytes().filter_map(|digit| "⁰¹²³⁴⁵⁶⁷⁸⁹".chars().nth((digit - b'0').into())).collect();
-            return format!("{digits}\u{202f}×\u{202f}10{}{raised}", if exponent.starts_with('-') { "⁻" } else { "" });
+            return format!("{digits}×10{}{raised}", if exponent.starts_with('-') { "⁻" } else { "" });
         }
         let mut text = format!("{number:.*}", self.precision);
         let mut end = text.find('.').unwrap_or(text.len());

@@ -6,7 +6,6 @@ use jiff::SignedDuration;
 use jiff::civil::{DateTime, date};
 use jiff::tz::{Offset, TimeZone};
 use quorate_api::duration::nanoseconds;
-use quorate_api::quote::quote;
 
 use super::convert::{SAME, unreadable};
 use super::{Context, Row};
@@ -30,7 +29,7 @@ pub(super) const ROWS: &[Row] = &[
     Row("timestamp", "(int) timestamp", Unit, |args, _| EPOCH.plus(SignedDuration::from_secs(args[0].int()))),
     Row("timestamp", "(string) timestamp", Unit, |args, _| match Moment::parse(args[0].text()) {
         Some(moment) => moment.plus(SignedDuration::ZERO),
-        None => fail(format!("invalid RFC 3339 timestamp {}", quote(args[0].text()))),
+        None => unreadable("google.protobuf.Timestamp"),
     }),
     Row("getFullYear getMonth getDayOfYear getDayOfMonth getDate getDayOfWeek", OF_MOMENT, Unit, part),
     Row(OF_CLOCK, OF_MOMENT, Unit, part),
