@@ -14,6 +14,7 @@ mod mountable_secrets;
 mod namespaces;
 mod node_restriction;
 mod pod_resize;
+pub(crate) mod policy;
 mod priority;
 mod reinvocation;
 mod request;
@@ -42,6 +43,7 @@ use crate::registry::core::pod_spec::profiles::adopt_app_armor;
 pub(crate) use crate::registry::core::pod_spec::template::MIRROR as MIRROR_ANNOTATION;
 use crate::storage::standing::Standing;
 use crate::storage::{Home, Storage, stored_status};
+use policy::Policies;
 use reinvocation::Reinvocation;
 use webhook::Webhooks;
 
@@ -55,12 +57,13 @@ pub(crate) use webhook::DEFAULT_BUDGET;
 /// Who has mutated, and who is due in a second round.
 #[derive(Debug, Default)]
 struct Turns {
+    policies: Reinvocation,
     webhooks: Reinvocation,
 }
 
 impl Turns {
     fn again(&self) -> bool {
-        self.webhooks.has_changed()
+        self.policies.has_changed() || self.webhooks.has_changed()
     }
 }
 
@@ -72,6 +75,7 @@ pub struct Admission {
     authorizer: Authorizer,
     env: Env,
     priority_classes: Standing,
+    policies: Policies,
     webhooks: Webhooks,
 }
 
@@ -82,7 +86,14 @@ impl Admission {
         env: Env,
         metrics: &prometheus::Registry,
     ) -> Result<Self, MetricsError> {
-        Ok(Self { storage, authorizer, env, priority_classes: priority::classes(), webhooks: Webhooks::new(metrics)? })
+        Ok(Self {
+            storage,
+            authorizer,
+            env,
+            priority_classes: priority::classes(),
+            policies: Policies::new(metrics)?,
+            webhooks: Webhooks::new(metrics)?,
+        })
     }
 
     /// Both phases, where nothing happens between them. Tells what [`Admission::mutate`] does.
@@ -127,6 +138,9 @@ impl Admission {
         if exemption::is_exempt(request) {
             return Ok(());
         }
+        if let Some(object) = object.as_deref_mut() {
+            self.policies.mutate(request, object, &mut turns.policies).await?;
+        }
         self.webhooks.mutate(request, object, &mut turns.webhooks).await
     }
 
@@ -143,6 +157,7 @@ impl Admission {
                 exemption::announce(request);
                 return Ok(());
             }
+            self.policies.validate(request, object).await?;
             self.webhooks.validate(request, object).await
         })
     }

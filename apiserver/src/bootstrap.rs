@@ -18,6 +18,7 @@ pub(crate) mod roles;
 mod service_cidr;
 pub mod token;
 mod trust;
+mod type_checks;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -164,6 +165,7 @@ async fn work(server: &Server, term: u64) {
         Box::pin(rewrite::run(server, &fence)),
         Box::pin(trust::keep(server, &client)),
         Box::pin(api_services::keep(server, &client)),
+        Box::pin(type_checks::keep(server, &client)),
         ledger::check::keep(server, &fence),
         flow_control::keep(server, &client),
         service_cidr::keep(server, &client, &fence)

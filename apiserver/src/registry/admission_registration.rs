@@ -1,4 +1,4 @@
-//! The kinds of the admission registration group. CEL expressions are stored as given; they are not compiled.
+//! The kinds of the admission registration group.
 
 pub(crate) mod binding;
 mod json_path;
@@ -8,8 +8,11 @@ pub(crate) mod webhook;
 
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
+use quorate_cel::{CompileError, Program};
 
 use super::rules::{At, Errors};
+use crate::admission::expressions;
+use crate::admission::policy::language::{Language, Refusal, Role};
 
 const FAILURE_POLICIES: &[&str] = &["Fail", "Ignore"];
 const MATCH_POLICIES: &[&str] = &["Equivalent", "Exact"];
@@ -35,4 +38,25 @@ fn need_words(at: &At<'_>, detail: &str, errors: &mut Errors) -> bool {
         errors.required(at, detail);
     }
     !blank
+}
+
+/// For the expressions of a webhook, or of the spec of a policy.
+fn language(owner: &At<'_>, has_variables: bool) -> Language {
+    let base = expressions::environment().for_new_expressions();
+    Language::new(if has_variables { base.composition() } else { base }, owner.field("paramKind").is_set())
+}
+
+/// `source` is the text at `at`, which upstream trims in some places. A blank one is [`need_words`]' to report.
+fn compiles(at: &At<'_>, source: &str, role: Role, language: &Language, errors: &mut Errors) {
+    if !source.trim().is_empty() {
+        report(at, source, language.compile(role, source), errors);
+    }
+}
+
+fn report(at: &At<'_>, source: &str, compiled: Result<Program, Refusal>, errors: &mut Errors) {
+    match compiled {
+        Ok(_) => {}
+        Err(Refusal::Faulty(why @ CompileError::Instantiation(_))) => errors.internal(at, &why),
+        Err(why) => errors.invalid_value(at, source, why.to_string()),
+    }
 }

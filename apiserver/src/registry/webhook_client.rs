@@ -1,6 +1,7 @@
 //! How a webhook is reached and spoken to; admission and conversion share it.
 
 use quorate_api::quote::quote;
+use quorate_api::url::Url;
 use quorate_api::validate as names;
 use serde_json::Value;
 
@@ -81,60 +82,6 @@ fn url(at: &At<'_>, errors: &mut Errors) {
             errors.invalid_value(at, part, format!("{what} are not permitted in the URL"));
         }
     }
-}
-
-/// The parts of an RFC 3986 reference, as written. A browser's parser would repair what must be refused here.
-pub(super) struct Url<'a> {
-    pub(super) scheme: &'a str,
-    pub(super) host: &'a str,
-    user: Option<&'a str>,
-    query: &'a str,
-    fragment: &'a str,
-}
-
-impl<'a> Url<'a> {
-    pub(super) fn parse(text: &'a str) -> Result<Self, String> {
-        let (text, fragment) = text.split_once('#').unwrap_or((text, ""));
-        if text.bytes().any(|byte| byte.is_ascii_control()) {
-            return Err("net/url: invalid control character in URL".to_owned());
-        }
-        let (text, query) = text.split_once('?').unwrap_or((text, ""));
-        let is_scheme = |word: &str| {
-            word.starts_with(|first: char| first.is_ascii_alphabetic())
-                && word.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-.".contains(letter))
-        };
-        let (scheme, rest) = match text.split_once(':').filter(|(word, _)| !word.contains('/')) {
-            None => ("", text),
-            Some(("", _)) => return Err("missing protocol scheme".to_owned()),
-            Some(parts) if is_scheme(parts.0) => parts,
-            Some(_) => return Err("first path segment in URL cannot contain colon".to_owned()),
-        };
-        let authority = rest.strip_prefix("//").and_then(|rest| rest.split('/').next()).unwrap_or_default();
-        let (user, host) = authority.rsplit_once('@').map_or((None, authority), |(user, host)| (Some(user), host));
-        match host_fault(host).or_else(|| escape_fault(rest)).or_else(|| escape_fault(fragment)) {
-            Some(fault) => Err(fault),
-            None => Ok(Self { scheme, host, user, query, fragment }),
-        }
-    }
-}
-
-fn host_fault(host: &str) -> Option<String> {
-    let port = match (host.starts_with('['), host.rsplit_once(']')) {
-        (true, None) => return Some("missing ']' in host".to_owned()),
-        (true, Some((_, port))) => port,
-        (false, _) => host.find(':').map_or("", |colon| &host[colon..]),
-    };
-    if !port.is_empty() && !port.strip_prefix(':').is_some_and(|port| port.bytes().all(|byte| byte.is_ascii_digit())) {
-        return Some(format!("invalid port {} after host", quote(port)));
-    }
-    let letter = host.matches([' ', '\\', '^', '`', '{', '|', '}']).next()?;
-    Some(format!("invalid character {} in host name", quote(letter)))
-}
-
-fn escape_fault(text: &str) -> Option<String> {
-    let mut escapes = text.match_indices('%').map(|(start, _)| text[start..].chars().take(3).collect::<String>());
-    let bad = escapes.find(|escape| escape.chars().filter(char::is_ascii_hexdigit).count() != 2)?;
-    Some(format!("invalid URL escape {}", quote(&bad)))
 }
 
 /// The versions of the review that the webhook understands; `when_empty` is the detail if it names none.

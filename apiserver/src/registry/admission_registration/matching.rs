@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use quorate_api::validate as names;
 use serde_json::{Value, json};
 
-use super::{MATCH_POLICIES, need_words};
+use super::{MATCH_POLICIES, Role, compiles, language, need_words};
 use crate::registry::defaulting::{default_value, each};
 use crate::registry::lists::{contains, marked, name_of, texts};
 use crate::registry::rules::{At, Errors};
@@ -97,7 +97,9 @@ pub(super) fn conditions(owner: &At<'_>, errors: &mut Errors) {
         errors.too_many(&list, MAX_CONDITIONS);
     }
     for (condition, again) in marked(&list, name_of) {
-        need_words(&condition.field("expression"), "", errors);
+        let expression = condition.field("expression");
+        need_words(&expression, "", errors);
+        compiles(&expression, expression.text().trim(), Role::Condition, &language(owner, false), errors);
         let name = condition.field("name");
         if errors.need(&name) {
             label_name(&name, errors);

@@ -14,7 +14,10 @@ use super::super::lists::marked;
 use super::super::naming::{in_one, kind_name};
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Generation, Strategy};
-use super::{FAILURE_POLICIES, REINVOCATIONS, created, json_path, matching, need_words};
+use super::{
+    FAILURE_POLICIES, Language, REINVOCATIONS, Role, compiles, created, json_path, language, matching, need_words,
+    report,
+};
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
 const MAX_ANNOTATIONS: usize = 20;
@@ -105,8 +108,9 @@ fn api_version(at: &At<'_>, errors: &mut Errors) {
     }
 }
 
-fn conditions_and_variables(spec: &At<'_>, errors: &mut Errors) {
+fn conditions_and_variables(spec: &At<'_>, errors: &mut Errors) -> Language {
     matching::conditions(spec, errors);
+    let mut language = language(spec, !spec.field("variables").is_empty());
     for variable in spec.field("variables").items() {
         let name = variable.field("name");
         let usable =
@@ -114,14 +118,18 @@ fn conditions_and_variables(spec: &At<'_>, errors: &mut Errors) {
         if need_words(&name, "name is not specified", errors) && !usable {
             errors.invalid(&name, "must be a valid CEL identifier");
         }
-        need_words(&variable.field("expression"), NO_EXPRESSION, errors);
+        let source = variable.field("expression");
+        if need_words(&source, NO_EXPRESSION, errors) {
+            report(&source, source.text(), language.declare(name.text(), source.text()), errors);
+        }
     }
+    language
 }
 
 fn validating(policy: &Object) -> Errors {
     let spec = At::top(policy, "spec");
     let mut errors = scope(&spec);
-    conditions_and_variables(&spec, &mut errors);
+    let language = conditions_and_variables(&spec, &mut errors);
     let (rules, annotations) = (spec.field("validations"), spec.field("auditAnnotations"));
     if rules.is_empty() && annotations.is_empty() {
         for list in [&rules, &annotations] {
@@ -130,6 +138,11 @@ fn validating(policy: &Object) -> Errors {
     }
     for rule in rules.items() {
         need_words(&rule.field("expression"), NO_EXPRESSION, &mut errors);
+        for (at, role) in
+            [(rule.field("expression"), Role::Condition), (rule.field("messageExpression"), Role::Message)]
+        {
+            compiles(&at, at.text(), role, &language, &mut errors);
+        }
         let message = rule.field("message");
         for text in [&rule.field("messageExpression"), &message] {
             if text.is_set() && text.text().trim().is_empty() {
@@ -141,11 +154,11 @@ fn validating(policy: &Object) -> Errors {
         }
         errors.if_set_one_of(&rule.field("reason"), REASONS);
     }
-    audit_annotations(&annotations, policy.name(), &mut errors);
+    audit_annotations(&annotations, policy.name(), &language, &mut errors);
     errors
 }
 
-fn audit_annotations(list: &At<'_>, policy: &str, errors: &mut Errors) {
+fn audit_annotations(list: &At<'_>, policy: &str, language: &Language, errors: &mut Errors) {
     if list.len() > MAX_ANNOTATIONS {
         let detail = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
         errors.invalid_as(list, "[]admissionregistration.AuditAnnotation", detail);
@@ -161,6 +174,8 @@ fn audit_annotations(list: &At<'_>, policy: &str, errors: &mut Errors) {
         need_words(&value, "valueExpression is not specified", errors);
         if value.text().trim().len() > MAX_ANNOTATION_EXPRESSION {
             errors.required(&value, &format!("must not exceed {MAX_ANNOTATION_EXPRESSION} bytes in length"));
+        } else {
+            compiles(&value, value.text().trim(), Role::Annotation, language, errors);
         }
         if again {
             errors.duplicate(&key);
@@ -187,26 +202,28 @@ fn mutating(policy: &Object) -> Errors {
     let spec = At::top(policy, "spec");
     let mut errors = scope(&spec);
     matching::no_deletions(&spec.field("matchConstraints"), &mut errors);
-    conditions_and_variables(&spec, &mut errors);
+    let language = conditions_and_variables(&spec, &mut errors);
     let mutations = spec.field("mutations");
     if mutations.is_empty() {
         errors.required(&mutations, "mutations must contain at least one item");
     }
-    mutations.items().for_each(|item| mutation(&item, &mut errors));
+    mutations.items().for_each(|item| mutation(&item, &language, &mut errors));
     errors.need_one_of(&spec.field("reinvocationPolicy"), REINVOCATIONS);
     errors
 }
 
-fn mutation(mutation: &At<'_>, errors: &mut Errors) {
+fn mutation(mutation: &At<'_>, language: &Language, errors: &mut Errors) {
     let kind = mutation.field("patchType");
-    let (own, other) = match kind.text() {
-        "JSONPatch" => (mutation.field("jsonPatch"), "applyConfiguration"),
-        "ApplyConfiguration" => (mutation.field("applyConfiguration"), "jsonPatch"),
+    let (own, other, role) = match kind.text() {
+        "JSONPatch" => (mutation.field("jsonPatch"), "applyConfiguration", Role::JsonPatch),
+        "ApplyConfiguration" => (mutation.field("applyConfiguration"), "jsonPatch", Role::ApplyConfiguration),
         _ => return errors.need_one_of(&kind, &["ApplyConfiguration", "JSONPatch"]),
     };
     let when = format!("be specified when patchType is {}", kind.text());
     if own.is_set() {
-        need_words(&own.field("expression"), "", errors);
+        let source = own.field("expression");
+        need_words(&source, "", errors);
+        compiles(&source, source.text().trim(), role, language, errors);
     } else {
         errors.required(&own, &format!("must {when}"));
     }

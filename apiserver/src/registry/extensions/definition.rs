@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
+use quorate_api::url::Url;
 use quorate_api::validate as names;
 
 use super::versions::Versions;
@@ -13,7 +14,7 @@ use crate::registry::display::text_at;
 use crate::registry::lists::{name_of, texts};
 use crate::registry::naming::{in_one, kind_name, own_name};
 use crate::registry::rules::{At, Errors};
-use crate::registry::webhook_client::{self, Url};
+use crate::registry::webhook_client;
 
 const APPROVAL: &str = "api-approved.kubernetes.io";
 

@@ -1,0 +1,109 @@
+//! What puts a policy in force: for which requests, with which parameters, to what effect.
+
+use quorate_api::object::Object;
+use quorate_api::selector::LabelSelector;
+use quorate_api::status::Status;
+use quorate_raft_store::Consistency;
+
+use super::{items, spec};
+use crate::admission::AdmissionRequest;
+use crate::admission::matching::Criteria;
+use crate::registry::Row;
+use crate::registry::display::field;
+use crate::server::Server;
+use crate::storage::stored_status;
+use crate::{lift, present};
+
+#[derive(Debug)]
+pub(super) struct Binding {
+    pub(super) name: String,
+    pub(super) policy: String,
+    pub(super) criteria: Criteria,
+    pub(super) actions: Vec<Action>,
+    reference: Option<Reference>,
+}
+
+/// What a failed validation leads to.
+#[derive(Clone, Copy, Debug, serde::Serialize)]
+pub(super) enum Action {
+    Deny,
+    Warn,
+    Audit,
+}
+
+#[derive(Debug)]
+struct Reference {
+    /// Empty for that of the request.
+    namespace: String,
+    /// Empty where the selector chooses.
+    name: String,
+    selector: Result<LabelSelector, String>,
+    must_find: bool,
+}
+
+impl Binding {
+    pub(super) fn read(binding: &Object) -> Self {
+        let spec = spec(binding);
+        let actions = items(&spec["validationActions"]).iter().map(|action| match action.as_str() {
+            Some("Warn") => Action::Warn,
+            Some("Audit") => Action::Audit,
+            _ => Action::Deny,
+        });
+        Self {
+            name: binding.name().to_owned(),
+            policy: field(spec, "policyName").to_owned(),
+            criteria: Criteria::of_policy(&spec["matchResources"]),
+            actions: actions.collect(),
+            reference: spec.get("paramRef").map(|reference| Reference {
+                namespace: field(reference, "namespace").to_owned(),
+                name: field(reference, "name").to_owned(),
+                selector: LabelSelector::from_json(reference.get("selector")).map_err(|error| error.to_string()),
+                must_find: reference["parameterNotFoundAction"] == "Deny",
+            }),
+        }
+    }
+
+    /// One entry for each time that the policy is to run. `source` is the policy's kind of parameters.
+    pub(super) async fn parameters(
+        &self,
+        request: &AdmissionRequest<'_>,
+        source: Option<&Row>,
+    ) -> Result<Vec<Option<Object>>, String> {
+        let Some((reference, row)) = self.reference.as_ref().zip(source) else { return Ok(vec![None]) };
+        let namespace = match (row.namespaced(), reference.namespace.as_str(), request.told_namespace()) {
+            (true, "", "") => {
+                Err("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources")
+            }
+            (true, "", namespace) | (true, namespace, _) | (false, namespace @ "", _) => Ok(namespace),
+            (false, ..) => Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`"),
+        }?;
+        let found = reference.find(&request.call.server, row, namespace).await.map_err(|status| status.message)?;
+        if found.is_empty() && reference.must_find {
+            return Err("no params found for policy binding with `Deny` parameterNotFoundAction".to_owned());
+        }
+        Ok(found.into_iter().map(Some).collect())
+    }
+}
+
+impl Reference {
+    async fn find(&self, server: &Server, row: &Row, namespace: &str) -> Result<Vec<Object>, Status> {
+        let (storage, mut records) = (server.storage(), Vec::new());
+        if self.name.is_empty() {
+            let selector = self.selector.as_ref().map_err(Status::internal)?;
+            (records, _) = storage.all(&row.home, namespace).await?;
+            records.retain(|record| selector.matches(record));
+        } else if let Some(record) = storage.get(&row.home, namespace, &self.name, Consistency::Local).await? {
+            records.push(record);
+        } else {
+            // It may have just been created through another member.
+            records.extend(storage.get(&row.home, namespace, &self.name, Consistency::Linearizable).await?);
+        }
+        let mut objects = Vec::new();
+        for record in records {
+            let mut object = lift::one(server, row, record).await?.object().map_err(stored_status)?;
+            present::to_served(row, &mut object);
+            objects.push(object);
+        }
+        Ok(objects)
+    }
+}

@@ -1,0 +1,61 @@
+//! Writes `status.typeChecking` for each generation of each ValidatingAdmissionPolicy.
+
+use std::sync::Arc;
+
+use quorate_api::object::Object;
+use quorate_api::status::Status;
+use quorate_env::Backoff;
+use quorate_raft_store::WatchRange;
+use serde_json::json;
+
+use super::client::{Client, Place};
+use super::{RETRY_FIRST, RETRY_MAX};
+use crate::admission::policy::type_check;
+use crate::server::Server;
+use crate::storage::{Home, read_status, stored_status};
+
+pub(super) async fn keep(server: &Server, client: &Client) {
+    let client = client.as_manager("validatingadmissionpolicy-status");
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, server.env().random.clone());
+    loop {
+        match check_and_wait(server, &client).await {
+            Ok(()) => backoff.reset(),
+            Err(status) => {
+                tracing::warn!(%status, "the types of admission policies are checked again");
+                server.env().clock.sleep(backoff.next_delay()).await;
+            }
+        }
+    }
+}
+
+/// Returns when a policy has changed.
+async fn check_and_wait(server: &Server, client: &Client) -> Result<(), Status> {
+    let home = Home::new("admissionregistration.k8s.io", "validatingadmissionpolicies");
+    let (policies, revision) = server.storage().all(&home, "").await?;
+    let mut outcome = Ok(());
+    for policy in policies {
+        let policy = policy.object().map_err(stored_status)?;
+        if policy.get("/status/observedGeneration") != policy.get("/metadata/generation") {
+            outcome = outcome.and(check(server, client, policy).await);
+        }
+    }
+    outcome?;
+    let (start, end) = home.range("");
+    server.storage().watch(WatchRange { start, end }, revision)?.next().await.map(drop).map_err(read_status)
+}
+
+async fn check(server: &Server, client: &Client, policy: Object) -> Result<(), Status> {
+    server.learn_definitions().await?;
+    let registry = Arc::clone(&server.registry());
+    let mut checked = json!({
+        "apiVersion": policy.api_version(),
+        "kind": "ValidatingAdmissionPolicy",
+        "metadata": {"name": policy.name(), "uid": policy.uid()},
+        "status": {"observedGeneration": policy.get("/metadata/generation"), "typeChecking": {}},
+    });
+    let warnings = quorate_env::blocking(move || type_check::warnings(&policy, &registry)).await;
+    if !warnings.is_empty() {
+        checked["status"]["typeChecking"]["expressionWarnings"] = warnings.into();
+    }
+    client.apply_status(&Place::of(&checked)?, &checked).await
+}
