@@ -1,6 +1,6 @@
 //! Fuzz targets for everything that reads what a stranger wrote.
 //!
-//! Knows the api crate alone; the server around it is tried by `apiserver/tests/it/arbitrary.rs`.
+//! Knows the pure crates alone; the server around it is tried by `apiserver/tests/it/arbitrary.rs`.
 //!
 //! Start at [`Input`]. Flow: the fuzzer's bytes → choices → an object drawn from a schema, or a text of a grammar's words →
 //! damage → the parser → its laws.
@@ -8,6 +8,7 @@
 //! Invariants: each target names its own; none may panic or overflow. Bounds: time and memory of one input, in `fuzz/run`.
 
 pub mod codecs;
+pub mod expressions;
 pub mod texts;
 pub mod upgrade;
 pub mod writes;
