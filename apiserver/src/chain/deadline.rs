@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_api::quote::quote;
+use quorate_api::duration::nanoseconds;
 use quorate_api::status::Status;
 
 use crate::query::Query;
@@ -29,36 +29,8 @@ pub(super) fn of(query: &Query, most: Duration) -> Result<Duration, Status> {
 
 /// Go's syntax of durations: `30s`, `1m30s`, `.5h`, `0`; less than nothing is nothing. The error is in Go's words.
 fn duration(text: &str) -> Result<Duration, String> {
-    let shown = quote(text);
-    let invalid = || format!("invalid duration {shown}");
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if rest == "0" {
-        return Ok(Duration::ZERO);
-    }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let is_number = |letter: char| letter.is_ascii_digit() || letter == '.';
-    let mut total = Duration::ZERO;
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|letter| !is_number(letter)).unwrap_or(rest.len()));
-        let number: f64 = number.parse().map_err(|_not_a_number| invalid())?;
-        let (unit, after) = after.split_at(after.find(is_number).unwrap_or(after.len()));
-        let seconds = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 1e-3,
-            "us" | "µs" | "μs" => 1e-6,
-            "ns" => 1e-9,
-            "" => return Err(format!("missing unit in duration {shown}")),
-            other => return Err(format!("unknown unit {} in duration {shown}", quote(other))),
-        };
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_too_long| invalid())?;
-        total = total.checked_add(part).ok_or_else(invalid)?;
-        rest = after;
-    }
-    Ok(if text.starts_with('-') { Duration::ZERO } else { total })
+    let nanos = nanoseconds(text).map_err(|why| why.trim_start_matches("time: ").to_owned())?;
+    Ok(Duration::from_nanos(nanos.max(0).unsigned_abs()))
 }
 
 #[cfg(test)]

@@ -8,7 +8,9 @@ use super::super::numerals;
 pub(super) fn check(schedule: &str) -> Result<(), String> {
     let schedule = without_zone(schedule)?;
     if let Some(span) = schedule.strip_prefix("@every ") {
-        return numerals::duration(span).map_err(|why| format!("failed to parse duration {schedule}: {why}"));
+        return quorate_api::duration::nanoseconds(span)
+            .map(drop)
+            .map_err(|why| format!("failed to parse duration {schedule}: {why}"));
     }
     let fields: Vec<&str> = schedule.split_whitespace().collect();
     match schedule.strip_prefix('@') {
