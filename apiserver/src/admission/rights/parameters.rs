@@ -3,7 +3,6 @@
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::name::Gvk;
 use quorate_api::object::Object;
-use quorate_api::resource::table;
 use quorate_api::status::Status;
 use serde_json::Value;
 
@@ -27,7 +26,7 @@ pub(super) async fn validate(
         return Ok(None);
     }
     let (path, refusal) = match (new.get(KIND), new.get(REFERENCE)) {
-        (Some(kind), _) => ("spec.paramKind", policy(admission, request.identity, kind).await),
+        (Some(kind), _) => ("spec.paramKind", policy(admission, request, kind).await),
         (_, Some(reference)) => ("spec.paramRef", binding(admission, request, text_at(new, POLICY), reference).await?),
         _ => return Ok(None),
     };
@@ -35,16 +34,26 @@ pub(super) async fn validate(
 }
 
 /// Group and resource of a `paramKind`; `*` for what is not known, which only the widest right covers.
-fn resolve(kind: Option<&Value>) -> (String, &'static str) {
+fn resolve(request: &AdmissionRequest<'_>, kind: Option<&Value>) -> (String, String) {
     match kind.and_then(|kind| Gvk::from_type_fields(field(kind, "apiVersion"), field(kind, "kind")).ok()) {
-        Some(gvk) => (gvk.group.clone(), table().by_kind(&gvk).map_or("*", |row| row.plural.as_str())),
-        None => ("*".to_owned(), "*"),
+        Some(gvk) => (
+            gvk.group.clone(),
+            request
+                .call
+                .server
+                .registry()
+                .by_kind(&gvk.api_version(), &gvk.kind)
+                .map_or("*", |row| row.resource.plural.as_str())
+                .to_owned(),
+        ),
+        None => ("*".to_owned(), "*".to_owned()),
     }
 }
 
-async fn policy(admission: &Admission, who: &Identity, kind: &Value) -> Option<String> {
-    let (group, resource) = resolve(Some(kind));
-    let question = Attributes { namespace: "*", name: "*", ..Attributes::resource(who, "get", &group, resource) };
+async fn policy(admission: &Admission, request: &AdmissionRequest<'_>, kind: &Value) -> Option<String> {
+    let who = request.identity;
+    let (group, resource) = resolve(request, Some(kind));
+    let question = Attributes { namespace: "*", name: "*", ..Attributes::resource(who, "get", &group, &resource) };
     (admission.authorizer.authorize(&question).await != Decision::Allow).then(|| {
         format!(
             "user {} must have \"get\" permission on all objects of the referenced paramKind (kind={}, apiVersion={})",
@@ -65,10 +74,10 @@ async fn binding(
     let home = Home::new(&bindings.group, &bindings.plural.replace("policybindings", "policies"));
     let policy = object(&admission.storage, &home, "", policy_name).await?;
     let kind = policy.as_ref().and_then(|policy| policy.get(KIND));
-    let (group, resource) = resolve(kind);
+    let (group, resource) = resolve(request, kind);
     let (namespace, name) = (field(reference, "namespace"), field(reference, "name"));
     let verb = if name.is_empty() { "list" } else { "get" };
-    let question = Attributes { namespace, name, ..Attributes::resource(request.identity, verb, &group, resource) };
+    let question = Attributes { namespace, name, ..Attributes::resource(request.identity, verb, &group, &resource) };
     if admission.authorizer.authorize(&question).await == Decision::Allow {
         return Ok(None);
     }
