@@ -137,6 +137,7 @@ impl ControlPlane {
         }
         let config = server::Config {
             legacy_apis: flags.legacy_apis,
+            checks_policy_types: !is_without(&flags.without, Part::Controllers),
             pki: Some(Arc::clone(&pki)),
             replace_authority: flags.replace_pki,
             cluster: cluster.clone(),

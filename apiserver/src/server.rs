@@ -43,6 +43,8 @@ use crate::verb::watch::Pace;
 pub struct Config {
     /// Serve the group-versions that Kubernetes removed, for old manifests.
     pub legacy_apis: bool,
+    /// Write `status.typeChecking`. Upstream that is a controller's work, so it is off where controllers are.
+    pub checks_policy_types: bool,
     /// The cluster's roots of trust. Without them nobody can prove an identity: whoever comes by the network is
     /// anonymous, and no tokens are issued.
     pub pki: Option<Arc<Pki>>,
@@ -71,6 +73,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             legacy_apis: true,
+            checks_policy_types: true,
             pki: None,
             replace_authority: false,
             cluster: Settings::default(),

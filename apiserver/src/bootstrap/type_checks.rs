@@ -12,9 +12,12 @@ use super::client::{Client, Place};
 use super::{RETRY_FIRST, RETRY_MAX};
 use crate::admission::policy::type_check;
 use crate::server::Server;
-use crate::storage::{Home, read_status, stored_status};
+use crate::storage::{Home, stored_status, unavailable};
 
 pub(super) async fn keep(server: &Server, client: &Client) {
+    if !server.config().checks_policy_types {
+        return;
+    }
     let client = client.as_manager("validatingadmissionpolicy-status");
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, server.env().random.clone());
     loop {
@@ -41,7 +44,7 @@ async fn check_and_wait(server: &Server, client: &Client) -> Result<(), Status> 
     }
     outcome?;
     let (start, end) = home.range("");
-    server.storage().watch(WatchRange { start, end }, revision)?.next().await.map(drop).map_err(read_status)
+    server.storage().watch(WatchRange { start, end }, revision)?.next().await.map(drop).map_err(|end| unavailable(&end))
 }
 
 async fn check(server: &Server, client: &Client, policy: Object) -> Result<(), Status> {

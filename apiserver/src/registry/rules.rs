@@ -193,6 +193,10 @@ impl Errors {
         }
     }
 
+    pub(crate) fn internal(&mut self, at: &At<'_>, why: &dyn std::error::Error) {
+        self.push(FieldError::internal(&at.path, why.to_string()));
+    }
+
     pub(crate) fn forbidden(&mut self, at: &At<'_>, detail: impl AsRef<str>) {
         self.push(FieldError::forbidden(&at.path, detail.as_ref()));
     }

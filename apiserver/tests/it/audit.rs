@@ -16,7 +16,7 @@ apiVersion: audit.k8s.io/v1
 kind: Policy
 omitManagedFields: true
 rules: [{level: RequestResponse, resources: [{resources: [configmaps]}]}]";
-const BLOCKING: Delivery = Delivery {
+pub(crate) const BLOCKING: Delivery = Delivery {
     mode: Mode::Blocking,
     buffer: 100,
     batch: 2,

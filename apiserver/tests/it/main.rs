@@ -27,6 +27,7 @@ mod metadata;
 mod outbound;
 mod owners;
 mod pods;
+mod policies;
 mod reads;
 mod remote;
 mod requests;

@@ -31,6 +31,8 @@ const HEADERS: [&str; 9] = [
 pub(super) const UNTIL_DELETED: &str = "until=deleted";
 /// Another: the request is repeated while it is answered with 404, as that for a new custom resource is at first.
 const UNTIL_FOUND: &str = "until=found";
+/// And while it succeeds, as one does that a new policy is about to refuse.
+const UNTIL_REFUSED: &str = "until=refused";
 
 /// A server, as each of the [`Who`] sees it.
 pub(super) struct Clients {
@@ -104,7 +106,8 @@ impl Clients {
         };
         loop {
             let answer = self.exchange(case, &chosen.fill(&case.path), body.clone()).await?;
-            if answer["status"] != 404 || !case.path.contains(UNTIL_FOUND) {
+            let is_early = |code: u16, mark: &str| answer["status"] == code && case.path.contains(mark);
+            if !is_early(404, UNTIL_FOUND) && !is_early(201, UNTIL_REFUSED) {
                 return Ok(answer);
             }
         }

@@ -12,6 +12,7 @@ use crate::registry::Row;
 use crate::registry::display::field;
 use crate::server::Server;
 use crate::storage::stored_status;
+use crate::verb::selection::LabelsOf;
 use crate::{lift, present};
 
 #[derive(Debug)]
@@ -91,7 +92,7 @@ impl Reference {
         if self.name.is_empty() {
             let selector = self.selector.as_ref().map_err(Status::internal)?;
             (records, _) = storage.all(&row.home, namespace).await?;
-            records.retain(|record| selector.matches(record));
+            records.retain(|record| selector.matches(&LabelsOf(record)));
         } else if let Some(record) = storage.get(&row.home, namespace, &self.name, Consistency::Local).await? {
             records.push(record);
         } else {

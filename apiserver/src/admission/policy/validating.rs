@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_api::object::Object;
 use quorate_api::status::{Reason, Status};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 
 use super::binding::Action;
 use super::language::{Evaluation, Expression, Failure, Language, Role};
@@ -126,12 +126,22 @@ async fn judge(used: &Use<'_>, shown: &Shown<'_>, namespace: Option<&Object>) ->
     Ok(verdict)
 }
 
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Audited {
+    message: String,
+    policy: String,
+    binding: String,
+    expression_index: usize,
+    validation_actions: Vec<Action>,
+}
+
 /// What the verdicts on one request come to.
 struct Effects<'a> {
     request: &'a AdmissionRequest<'a>,
     metrics: &'a Metrics,
     denial: Option<(Reason, Denial)>,
-    audited: Vec<Json>,
+    audited: Vec<Audited>,
     annotations: BTreeMap<String, Vec<String>>,
 }
 
@@ -208,10 +218,13 @@ impl Effects<'_> {
                 "warn"
             }
             Action::Audit => {
-                self.audited.push(json!({
-                    "message": message, "policy": policy, "binding": binding,
-                    "expressionIndex": objection.index, "validationActions": used.binding.actions,
-                }));
+                self.audited.push(Audited {
+                    message,
+                    policy: policy.clone(),
+                    binding: binding.clone(),
+                    expression_index: objection.index,
+                    validation_actions: used.binding.actions.clone(),
+                });
                 self.audited.truncate(AUDITED_MAX);
                 "audit"
             }
@@ -226,7 +239,7 @@ impl Effects<'_> {
         if !self.audited.is_empty() {
             audit.annotate(
                 "validation.policy.admission.k8s.io/validation_failure",
-                &Json::from(self.audited).to_string(),
+                &serde_json::to_string(&self.audited).map_err(Status::internal)?,
             );
         }
         let Some((reason, denial)) = self.denial else { return Ok(()) };

@@ -1,0 +1,96 @@
+//! Admission policies. `tests/scripts/policies.yaml` holds many more answers against kube-apiserver's.
+
+use std::time::Duration;
+
+use quorate_apiserver::audit::{self, Log, Policy};
+use quorate_apiserver::{Config, bootstrap};
+use quorate_env::Scope;
+use serde_json::{Value, json};
+
+use crate::audit::BLOCKING;
+use crate::world::World;
+
+const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
+
+/// The policy `p` about new ConfigMaps, and its binding `b`.
+async fn install(world: &World, kind: &str, mut policy: Value, mut binding: Value) {
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]});
+    policy["matchConstraints"] = json!({"resourceRules": [rule]});
+    binding["policyName"] = "p".into();
+    for (plural, name, spec) in [("policies", "p", policy), ("policybindings", "b", binding)] {
+        world
+            .post(&format!("{GROUP}/{kind}admission{plural}"), &json!({"metadata": {"name": name}, "spec": spec}))
+            .await
+            .expect(201);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_denial_goes_by_parameters_is_audited_and_ends_with_its_binding() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let policy = Policy::parse(b"apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata}]").unwrap();
+    let log = Some((Log { path: path.clone(), ..Log::default() }, BLOCKING));
+    let world =
+        World::with(Config { audit: Some(audit::Config { policy, log, webhook: None }), ..Config::default() }).await;
+    world.config_map("limit", &json!({"most": "1"})).await.expect(201);
+    let policy = json!({
+        "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
+        "variables": [{"name": "keys", "expression": "size(object.data)"}],
+        "validations": [{"expression": "variables.keys <= int(params.data.most)", "messageExpression": "'%d keys'.format([variables.keys])"}],
+        "auditAnnotations": [{"key": "where", "valueExpression": "namespaceObject.metadata.name"}],
+    });
+    let reference = json!({"name": "limit", "parameterNotFoundAction": "Deny"});
+    install(&world, "validating", policy, json!({"validationActions": ["Deny", "Audit"], "paramRef": reference})).await;
+
+    world.config_map("small", &json!({"a": ""})).await.expect(201);
+    let two = json!({"a": "", "b": ""});
+    assert_eq!(
+        world.config_map("c", &two).await.expect(422).message(),
+        "configmaps \"c\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: 2 keys"
+    );
+    let event: Value = std::fs::read_to_string(path).unwrap().lines().last().unwrap().parse().unwrap();
+    assert_eq!(event["annotations"]["p/where"], "a");
+    assert_eq!(
+        event["annotations"]["validation.policy.admission.k8s.io/validation_failure"],
+        r#"[{"message":"2 keys","policy":"p","binding":"b","expressionIndex":0,"validationActions":["Deny","Audit"]}]"#
+    );
+    world.delete(&format!("{GROUP}/validatingadmissionpolicybindings/b"), &json!({})).await.expect(200);
+    world.config_map("c", &two).await.expect(201);
+}
+
+#[tokio::test(start_paused = true)]
+async fn mutations_build_on_each_other_twice_and_within_a_size() {
+    let world = World::new().await;
+    let double = json!({"expression": "Object{data: {'a': object.data.a + object.data.a}}"});
+    let copy = json!({"expression": "[JSONPatch{op: 'copy', from: '/data/a', path: '/data/b'}]"});
+    let mutations = json!([{"patchType": "ApplyConfiguration", "applyConfiguration": double}, {"patchType": "JSONPatch", "jsonPatch": copy}]);
+    install(&world, "mutating", json!({"reinvocationPolicy": "IfNeeded", "mutations": mutations}), json!({})).await;
+    let made = world.config_map("c", &json!({"a": "x", "c": "y"})).await.expect(201);
+    assert_eq!(made.field("/data"), json!({"a": "xxxx", "b": "xxxx", "c": "y"}));
+    assert_eq!(
+        world.config_map("d", &json!({"a": "x".repeat(800_000)})).await.expect(403).message(),
+        "policy 'p' with binding 'b' denied request: the mutated object is larger than 3145728 bytes"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_warns_of_what_the_kind_does_not_have() {
+    let (world, scope) = (World::new().await, Scope::root("test"));
+    let policy = json!({"validations": [{"expression": "object.metadata.name != ''"}, {"expression": "object.x > 1"}]});
+    install(&world, "validating", policy, json!({"validationActions": ["Warn"]})).await;
+    bootstrap::start(&world.server, &scope);
+    let (clock, path) = (&world.server.env().clock, format!("{GROUP}/validatingadmissionpolicies/p"));
+    let checked = async {
+        while world.get(&path).await.json()["status"]["observedGeneration"] != 1 {
+            clock.sleep(Duration::from_secs(1)).await;
+        }
+    };
+    clock.timeout(Duration::from_mins(1), checked).await.unwrap();
+    let warning = "/v1, Kind=ConfigMap: ERROR: <input>:1:7: undefined field 'x'\n | object.x > 1\n | ......^\n";
+    assert_eq!(
+        world.get(&path).await.field("/status/typeChecking"),
+        json!({"expressionWarnings": [{"fieldRef": "spec.validations[1].expression", "warning": warning}]})
+    );
+    scope.close(Duration::from_secs(5)).await;
+}
