@@ -264,7 +264,7 @@ impl Arguments<'_> {
                 old if self.size(2) <= old => first,
                 old => first.div_ceil(old).saturating_mul(self.size(2)),
             },
-            ("split", _) => self.number(2).unwrap_or(first),
+            ("split", _) => self.nodes.get(2).and_then(Node::constant).map_or(first, |most| most.int().cast_unsigned()),
             ("join", _) => {
                 sum(&[first.saturating_mul(self.item_size()), first.saturating_sub(1).saturating_mul(second)])
             }

@@ -10,7 +10,7 @@ const NESTING_MAX: u16 = 125;
 const FAULTS_SHOWN_MAX: usize = 100;
 const LINE_SHOWN_BYTES_MAX: usize = 16_384;
 
-#[derive(Debug, PartialEq)]
+#[derive(Debug)]
 pub(crate) struct Fault {
     /// In bytes from the start of the text.
     pub(crate) at: Option<usize>,
@@ -43,7 +43,6 @@ pub(crate) fn report(source: &str, mut faults: Vec<Fault>) -> String {
     let hidden = faults.len().saturating_sub(FAULTS_SHOWN_MAX);
     faults.truncate(FAULTS_SHOWN_MAX);
     faults.sort_by_key(|fault| fault.at);
-    faults.dedup();
     let mut lines: Vec<_> = faults.iter().map(|fault| pointed(source, fault)).collect();
     lines.extend((hidden > 0).then(|| format!("{hidden} more errors were truncated")));
     lines.join("\n")

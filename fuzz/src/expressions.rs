@@ -22,13 +22,13 @@ pub fn cel(input: &mut Input<'_>) {
     let words: Vec<_> = WORDS.split(' ').collect();
     let pieces =
         |case: &'static str| case.as_bytes().chunk_by(|a, b| a.is_ascii_alphanumeric() && b.is_ascii_alphanumeric());
-    let mut source: Vec<Vec<u8>> = pieces(input.pick(&cases)).map(Vec::from).collect();
+    let mut source: Vec<Vec<u8>> = pieces(cases[input.below(cases.len())]).map(Vec::from).collect();
     for _ in 0..input.below(4) {
         let at = input.below(source.len());
         source[at] = match input.below(4) {
             0 => input.phrase(&words),
             1 => {
-                let other: Vec<_> = pieces(input.pick(&cases)).collect();
+                let other: Vec<_> = pieces(cases[input.below(cases.len())]).collect();
                 input.pick(&other).to_vec()
             }
             _ => input.pick(&words).as_bytes().to_vec(),

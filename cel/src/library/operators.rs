@@ -115,6 +115,7 @@ fn is_zero(value: &Value<'_>) -> bool {
     match value {
         Value::Null | Value::Bool(false) | Value::Duration(0) => true,
         Value::String(_) | Value::Bytes(_) | Value::List(_) | Value::Map(_) => value.size() == 0,
+        Value::Timestamp(moment) => moment.utc == jiff::civil::date(1, 1, 1).at(0, 0, 0, 0),
         _ => real(value) == Some(0.0),
     }
 }
