@@ -3,6 +3,7 @@
 mod applies;
 mod audited;
 mod creates;
+mod definitions;
 mod etcd;
 mod get;
 mod guarded;
@@ -53,6 +54,8 @@ enum Command {
     Guarded(guarded::Flags),
     /// What audit takes from the rate of creates.
     Audited(audited::Flags),
+    /// CustomResourceDefinitions applied, served, used and published.
+    Definitions(definitions::Flags),
     /// Creates seen by many watchers.
     Watches(watches::Flags),
     /// LISTs of many pods, which are created first where they are missing.
@@ -118,6 +121,7 @@ async fn measure(command: Command) -> Result<Report> {
         Command::Applies(flags) => applies::run(&flags).await,
         Command::Guarded(flags) => guarded::run(&flags).await,
         Command::Audited(flags) => audited::run(&flags).await,
+        Command::Definitions(flags) => definitions::run(&flags).await,
         Command::Watches(flags) => watches::run(&flags).await,
         Command::Get(flags) => get::run(&flags).await,
         Command::Start(flags) => start::run(&flags).await,
