@@ -5,6 +5,7 @@
 
 pub(crate) mod catalog;
 pub(crate) mod checks;
+mod columns;
 pub(crate) mod conversion;
 mod definition;
 pub(crate) mod lifecycle;
@@ -17,9 +18,11 @@ mod version;
 use std::sync::{Arc, OnceLock};
 
 use quorate_api::structural::Structural;
+use quorate_validation::Validator;
 use serde_json::Value;
 
-use checks::Checks;
+use crate::openapi::Pieces;
+use columns::Columns;
 pub(crate) use definition::Definition;
 pub(crate) use version::{ScalePaths, VersionSpec, preference};
 
@@ -28,12 +31,20 @@ pub(crate) use version::{ScalePaths, VersionSpec, preference};
 pub(crate) struct Custom {
     pub(crate) definition: Arc<Definition>,
     pub(crate) spec: Arc<VersionSpec>,
-    checks: OnceLock<Checks>,
+    pub(crate) pieces: Pieces,
+    validator: OnceLock<Validator>,
+    columns: OnceLock<Columns>,
 }
 
 impl Custom {
     fn new(definition: &Arc<Definition>, spec: &Arc<VersionSpec>) -> Self {
-        Self { definition: Arc::clone(definition), spec: Arc::clone(spec), checks: OnceLock::new() }
+        Self {
+            definition: Arc::clone(definition),
+            spec: Arc::clone(spec),
+            pieces: Pieces::default(),
+            validator: OnceLock::new(),
+            columns: OnceLock::new(),
+        }
     }
 
     pub(crate) fn schema(&self) -> &Structural {
@@ -50,7 +61,7 @@ impl Custom {
         (&self.definition.uid, self.definition.generation)
     }
 
-    pub(crate) fn checks(&self) -> &Checks {
-        self.checks.get_or_init(|| Checks::compile(self))
+    pub(crate) fn columns(&self) -> &Columns {
+        self.columns.get_or_init(|| Columns::of(&self.spec.columns))
     }
 }

@@ -2,12 +2,15 @@
 //! as JSON and as protobuf. The paths tell kubectl what the server validates, the schemas are behind `kubectl explain`.
 //!
 //! Flow: registry rows → `routes` (what can be asked where) → `paths` and `schemas` in a [`Dialect`] → `gnostic`.
+//! Custom resources have their schemas from `custom`, and are set into the rest by `pieces`.
 
+mod custom;
 mod descriptions;
 mod foreign;
 mod gnostic;
 mod parameters;
 mod paths;
+mod pieces;
 mod routes;
 mod schemas;
 #[cfg(test)]
@@ -30,8 +33,10 @@ use crate::call::Call;
 use crate::discovery::hash;
 use crate::negotiate::{JSON, accept};
 use crate::registry::{Registry, Row};
-use crate::respond;
+use crate::{present, respond};
 pub(crate) use foreign::Foreign;
+use pieces::Frame;
+pub(crate) use pieces::Pieces;
 
 const V2_PATH: &str = "/openapi/v2";
 const V3_ROOT: &str = "/openapi/v3";
@@ -58,6 +63,13 @@ impl Dialect {
         accept::alternatives(accept).iter().find_map(offer).map(|(_, answered)| *answered)
     }
 
+    fn place_of_schemas(self) -> &'static [&'static str] {
+        match self {
+            Self::V2 => &["definitions"],
+            Self::V3 => &["components", "schemas"],
+        }
+    }
+
     fn reference(self, name: &str) -> Value {
         match self {
             Self::V2 => json!({"$ref": format!("#/definitions/{name}")}),
@@ -77,6 +89,9 @@ fn sections(registry: &Registry) -> Sections {
         let parent = if group.is_empty() { "api".to_owned() } else { format!("apis/{group}") };
         sections.entry(format!("{parent}/{}", row.version)).or_default().push(Arc::clone(row));
         sections.entry(parent).or_default();
+    }
+    for row in registry.custom_rows() {
+        sections.entry(format!("apis/{}", row.api_version)).or_default().push(Arc::clone(row));
     }
     sections
 }
@@ -111,15 +126,8 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         moved.headers_mut().insert(LOCATION, hashed_url(path, &current).parse().map_err(Status::internal)?);
         return respond::tagged(&http::HeaderMap::new(), &current, moved);
     }
-    let make = move || {
-        let mut document = document(dialect, &sections);
-        for other in &foreign {
-            other.merge_into(&mut document);
-        }
-        if media_type == JSON { document.to_string().into_bytes() } else { gnostic::encode(dialect, &document) }
-    };
-    let body = call.server.openapi().get(&current, media_type, make).await;
-    let mut response = respond::bytes(StatusCode::OK, media_type, body);
+    let slices = call.server.openapi().get(dialect, media_type, sections, foreign).await;
+    let mut response = present::typed(Body::slices(slices), media_type);
     if !asked.is_empty() {
         let expires = (call.now() + HASHED_LIFETIME).strftime("%a, %d %b %Y %T GMT").to_string();
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
@@ -142,14 +150,20 @@ fn index(commit: &str, sections: &Sections) -> Value {
 /// Changes whenever the document would, without making it: it depends on the rows, and on the build that its schemas were
 /// compiled into.
 fn fingerprint<'a>(commit: &str, path: &str, rows: impl Iterator<Item = &'a Arc<Row>>) -> String {
-    let rows: Vec<_> = rows.map(|row| (&row.api_version, &row.resource.plural, &row.resource.subresources)).collect();
+    let facts = |row: &'a Arc<Row>| {
+        let (of, definition) = (&row.resource, row.custom.as_ref().map(|custom| custom.identity()));
+        (&row.api_version, &of.plural, &of.list_kind, &of.subresources, definition)
+    };
+    let rows: Vec<_> = rows.map(facts).collect();
     hash(format!("{} {commit} {path} {rows:?}", env!("CARGO_PKG_VERSION")).as_bytes())
 }
 
-fn document(dialect: Dialect, sections: &Sections) -> Value {
+/// Of built-in sections, with the schemas of these `names` beside those that they need.
+fn document(dialect: Dialect, sections: &Sections, mut names: Vec<String>) -> Value {
     let routes: Vec<routes::Route> = sections.iter().flat_map(|(path, rows)| routes::of(path, rows)).collect();
     let rows: Vec<&Row> = sections.values().flatten().map(|row| &**row).collect();
-    let schemas = schemas::of(dialect, &routes, &rows);
+    names.extend(routes.iter().flat_map(|route| route.body.iter().chain(&route.answer)).cloned());
+    let schemas = schemas::of(dialect, &names, &rows);
     let bearer = json!({"BearerToken": {
         "type": "apiKey", "name": "authorization", "in": "header", "description": "A token, after the word Bearer.",
     }});
@@ -167,29 +181,43 @@ fn document(dialect: Dialect, sections: &Sections) -> Value {
     document
 }
 
-/// Documents as they are sent, by fingerprint and media type. Each costs tens of milliseconds and megabytes to make, so
-/// one is made at a time, beside the threads that answer requests.
+/// The built-in parts of documents, by their content and media type, each with the tags of what is foreign in it: at
+/// most two for each built-in section, and a few more. One costs tens of milliseconds and megabytes to make, so one is
+/// made at a time, beside the threads that answer requests.
 #[derive(Debug, Default)]
-pub(crate) struct Documents(Arc<Mutex<BTreeMap<(String, &'static str), Bytes>>>);
+pub(crate) struct Documents(Arc<Mutex<Frames>>);
+
+type Frames = BTreeMap<String, (Vec<String>, Frame)>;
 
 impl Documents {
-    /// More are not kept: there are fewer than half as many sections.
-    const MAX: usize = 256;
-
     async fn get(
         &self,
-        fingerprint: &str,
+        dialect: Dialect,
         media_type: &'static str,
-        make: impl FnOnce() -> Vec<u8> + Send + 'static,
-    ) -> Bytes {
-        let key = (fingerprint.to_owned(), media_type);
+        mut sections: Sections,
+        foreign: Vec<Foreign>,
+    ) -> Vec<Bytes> {
+        let mut custom_rows = Vec::new();
+        sections.retain(|_, rows| {
+            let was_empty = rows.is_empty();
+            custom_rows.extend(rows.extract_if(.., |row| row.custom.is_some()));
+            was_empty || !rows.is_empty()
+        });
+        let borrowed = if dialect == Dialect::V3 { custom::borrowed(&custom_rows) } else { Vec::new() };
+        let key = format!("{media_type} {:?} {borrowed:?}", sections.keys());
+        let tags: Vec<String> = foreign.iter().map(|other| other.tag.clone()).collect();
         let mut known = Arc::clone(&self.0).lock_owned().await;
-        if let Some(made) = known.get(&key) {
-            return made.clone();
-        }
-        if known.len() >= Self::MAX {
-            known.clear();
-        }
-        quorate_env::blocking(move || known.entry(key).or_insert(make().into_boxed_slice().into()).clone()).await
+        known.retain(|own, (merged, _)| *own != key || *merged == tags);
+        quorate_env::blocking(move || {
+            let (_, frame) = known.entry(key).or_insert_with(|| {
+                let mut document = document(dialect, &sections, borrowed);
+                for other in &foreign {
+                    other.merge_into(&mut document);
+                }
+                (tags, Frame::new(dialect, media_type, document))
+            });
+            frame.clone().around(&custom_rows)
+        })
+        .await
     }
 }

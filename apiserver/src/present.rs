@@ -46,7 +46,7 @@ impl Presenter {
                 Ok(())
             }
             Form::Table(version) => {
-                table::write_head(out, version, &list_meta(stored), Some(self.row.strategy.columns));
+                table::write_head(out, version, &list_meta(stored), Some(self.row.columns()));
                 self.write_row(stored, version, None, out)?;
                 out.extend(table::TAIL);
                 Ok(())

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::negotiate::MetaVersion;
 use crate::present::push_json;
 use crate::query::Query;
+use crate::registry::Row;
 use crate::registry::strategy::Column;
 
 /// What a row carries beside its cells.
@@ -39,31 +40,35 @@ impl Include {
 pub(crate) const TAIL: &[u8] = b"]}";
 
 /// The table up to its first row. Only the first event of a watch repeats the columns.
-pub(crate) fn write_head(out: &mut Vec<u8>, version: MetaVersion, metadata: &str, columns: Option<&[Column]>) {
+pub(crate) fn write_head(out: &mut Vec<u8>, version: MetaVersion, metadata: &str, columns: Option<Vec<Value>>) {
     out.extend(b"{\"kind\":\"Table\",\"apiVersion\":\"");
     out.extend(version.api_version().as_bytes());
     out.extend(b"\",\"metadata\":");
     out.extend(metadata.as_bytes());
     out.extend(b",\"columnDefinitions\":");
-    match columns {
-        Some(columns) => {
-            let definitions: Vec<Value> = columns
-                .iter()
-                .map(|column| {
-                    json!({
-                        "name": column.name,
-                        "type": column.kind,
-                        "format": column.format,
-                        "description": column.description,
-                        "priority": column.priority,
-                    })
-                })
-                .collect();
-            push_json(out, &definitions);
-        }
-        None => out.extend(b"null"),
-    }
+    push_json(out, &columns);
     out.extend(b",\"rows\":[");
+}
+
+pub(crate) fn definitions(columns: &[Column]) -> Vec<Value> {
+    let definition = |Column { name, kind, format, description, priority }: &Column| json!({"name": name, "type": kind, "format": format, "description": description, "priority": priority});
+    columns.iter().map(definition).collect()
+}
+
+impl Row {
+    pub(crate) fn columns(&self) -> Vec<Value> {
+        match &self.custom {
+            Some(custom) => custom.columns().definitions.clone(),
+            None => definitions(self.strategy.columns),
+        }
+    }
+
+    pub(crate) fn cells(&self, object: &Object, now: Timestamp) -> Vec<Value> {
+        match &self.custom {
+            Some(custom) => custom.columns().cells(object, now),
+            None => (self.strategy.cells)(object, now),
+        }
+    }
 }
 
 /// The `Age` cell: time since creation as printers abbreviate it.

@@ -115,7 +115,7 @@ impl Framer {
     }
 
     fn write_table_head(&self, version: MetaVersion, revision: Revision, out: &mut Vec<u8>) {
-        let columns = (!self.has_begun).then_some(self.presenter.row.strategy.columns);
+        let columns = (!self.has_begun).then(|| self.presenter.row.columns());
         table::write_head(out, version, &format!("{{\"resourceVersion\":\"{revision}\"}}"), columns);
     }
 
@@ -139,7 +139,7 @@ impl Framer {
                 Form::Object => push_json(out, object.as_map()),
                 Form::Partial(version) => push_json(out, &partial(version)),
                 Form::Table(version) => {
-                    let cells = (row.strategy.cells)(&object, *now);
+                    let cells = row.cells(&object, *now);
                     let shown = match include {
                         Include::Object => object.into_value(),
                         Include::None if !initial_end => Value::Null,

@@ -37,9 +37,8 @@ mod value;
 
 pub use library::authorizer::{Decision, Question};
 pub use meter::{CALL_COST_MAX, CONDITIONS_COST_MAX, Error, REQUEST_COST_MAX};
-pub use pattern::regex;
+pub use pattern::Pattern;
 pub use program::{Bindings, CompileError, Environment, Outcome, Program, Variables};
-pub use regex::Regex;
 pub use shape::Shape;
 pub use types::Type;
 pub use value::Value;

@@ -20,17 +20,12 @@ const STATE_STEPS_PER_WORK: usize = 16;
 /// How much more than a letter a class such as `\pL` takes to compile.
 const UNICODE_CLASS_WEIGHT: usize = 64;
 
-/// The error is in Go's words.
-pub fn regex(pattern: &str) -> Result<Regex, String> {
-    Pattern::parse(pattern)?.build()
-}
-
 /// Checked at once, compiled when first used: most rules of most definitions never run.
 #[derive(Debug)]
-pub(crate) struct Pattern {
+pub struct Pattern {
     translated: String,
     /// With repetitions written out.
-    states: usize,
+    pub states: usize,
     compiled: OnceLock<Result<Regex, String>>,
 }
 
@@ -39,7 +34,8 @@ fn refusal(what: &str, part: &str) -> String {
 }
 
 impl Pattern {
-    pub(crate) fn parse(pattern: &str) -> Result<Self, String> {
+    /// The error is in Go's words.
+    pub fn parse(pattern: &str) -> Result<Self, String> {
         if pattern.len() > TEXT_BYTES_MAX {
             return Err(refusal("expression too large", pattern));
         }
@@ -69,7 +65,12 @@ impl Pattern {
         })
     }
 
-    fn weight(&self) -> usize {
+    pub fn regex(&self) -> Result<&Regex, String> {
+        self.compiled.get_or_init(|| self.build()).as_ref().map_err(String::clone)
+    }
+
+    /// What it takes to compile and to keep, counted in letters.
+    pub fn weight(&self) -> usize {
         let is_wide = self.translated.contains("\\p") || self.translated.contains("\\P");
         self.states * if is_wide { UNICODE_CLASS_WEIGHT } else { 1 }
     }
@@ -79,7 +80,7 @@ impl Pattern {
         // Every time, so that the cost does not depend on who came first.
         meter.work(self.weight().saturating_sub(REPEATS_MAX))?;
         meter.work(self.states.saturating_mul(text.len()) / STATE_STEPS_PER_WORK)?;
-        self.compiled.get_or_init(|| self.build()).as_ref().map_err(|why| Error::Failed(why.clone()))
+        self.regex().map_err(Error::Failed)
     }
 }
 

@@ -9,6 +9,7 @@
 
 pub mod codecs;
 pub mod expressions;
+pub mod schemas;
 pub mod texts;
 pub mod upgrade;
 pub mod writes;

@@ -27,10 +27,14 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     BTreeMap::from([
         ("quorate-env", BTreeSet::new()),
         ("quorate-api", BTreeSet::new()),
+        ("quorate-validation", BTreeSet::from(["quorate-api", "quorate-cel"])),
         ("quorate-lab", BTreeSet::from(["quorate-env"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-cel", BTreeSet::from(["quorate-api"])),
-        ("quorate-apiserver", BTreeSet::from(["quorate-api", "quorate-cel", "quorate-env", "quorate-raft-store"])),
+        (
+            "quorate-apiserver",
+            BTreeSet::from(["quorate-api", "quorate-cel", "quorate-validation", "quorate-env", "quorate-raft-store"]),
+        ),
         ("quorate-scheduler", BTreeSet::from(leaf)),
         ("quorate-controllers", BTreeSet::from(leaf)),
         ("quorate-node", BTreeSet::from(leaf)),

@@ -1,28 +1,101 @@
-//! What a definition demands of the values of its objects.
+//! What a definition demands of the values of its objects. The usual object is judged on the spot; what takes long is
+//! done beside the threads that answer requests, a few at a time.
 
 use std::sync::Arc;
 
-use quorate_api::field::FieldError;
+use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
+use quorate_validation::{Validator, Write, printed};
+use serde_json::Value;
+use tokio::sync::Semaphore;
 
-use super::Custom;
+use super::{Custom, ScalePaths};
 use crate::call::Call;
 
-#[derive(Debug)]
-pub(crate) struct Checks;
+/// Few enough to leave the store its share of the threads for blocking work.
+const MAX_LONG_VALIDATIONS: usize = 8;
 
-impl Checks {
-    pub(super) fn compile(_custom: &Custom) -> Self {
-        Self
-    }
+/// Runs a validation whose length a user decides.
+pub(crate) async fn aside<T: Send + 'static>(validation: impl FnOnce() -> T + Send + 'static) -> T {
+    static TURNS: Semaphore = Semaphore::const_new(MAX_LONG_VALIDATIONS);
+    let turn = TURNS.acquire().await;
+    quorate_env::blocking(move || {
+        let _until_done = turn;
+        validation()
+    })
+    .await
 }
 
 pub(crate) async fn validate(
-    _custom: &Arc<Custom>,
-    _call: &Call,
-    _new: &Object,
-    _old: Option<&Object>,
-    _only_status: bool,
+    custom: &Arc<Custom>,
+    call: &Call,
+    new: &Object,
+    old: Option<&Object>,
+    only_status: bool,
 ) -> Vec<FieldError> {
-    Vec::new()
+    let (new, old) = (new.to_value(), old.map(Object::to_value));
+    let of_scale = custom.spec.scale.as_ref().map(|paths| scale(paths, &new, only_status));
+    let write = Write { new: &new, old: old.as_ref(), only_status };
+    let mut findings = match custom.validator.get().and_then(|ready| ready.validate_briefly(custom.schema(), write)) {
+        Some(findings) => findings,
+        None => {
+            let custom = Arc::clone(custom);
+            aside(move || {
+                let validator = custom.validator.get_or_init(|| Validator::new(&custom.source(), custom.schema()));
+                validator.validate(custom.schema(), Write { new: &new, old: old.as_ref(), only_status })
+            })
+            .await
+        }
+    };
+    for warning in &findings.warnings {
+        call.warnings.add(warning.to_string());
+    }
+    findings.errors.extend(of_scale.into_iter().flatten());
+    findings.errors
+}
+
+/// What the scale subresource shows must fit into a Scale.
+fn scale(paths: &ScalePaths, object: &Value, only_status: bool) -> Vec<FieldError> {
+    let replicas = |path: &String| {
+        let (count, why) = match nested(object, path, "int64").map(|found| found.and_then(Value::as_i64).unwrap_or(0)) {
+            Err(why) => (0, why),
+            Ok(count @ ..0) => (count, "should be a non-negative integer".to_owned()),
+            Ok(count) if count > i64::from(i32::MAX) => {
+                (count, format!("should be less than or equal to {}", i32::MAX))
+            }
+            Ok(_) => return None,
+        };
+        Some(FieldError::invalid(&FieldPath::new(path), count, why))
+    };
+    let selector = Some(&paths.label_selector_path).filter(|path| !path.is_empty());
+    let selector = selector
+        .and_then(|path| Some(FieldError::invalid(&FieldPath::new(path), "", nested(object, path, "string").err()?)));
+    let wanted = replicas(&paths.spec_replicas_path).filter(|_| !only_status);
+    [wanted, replicas(&paths.status_replicas_path), selector].into_iter().flatten().collect()
+}
+
+/// The value at a path like `.spec.size`, which must have this type of Go.
+fn nested<'a>(mut value: &'a Value, path: &str, wanted: &str) -> Result<Option<&'a Value>, String> {
+    let go_type = |value: &Value| match value {
+        Value::Null => "<nil>",
+        Value::Bool(_) => "bool",
+        Value::Number(number) if number.is_i64() => "int64",
+        Value::Number(_) => "float64",
+        Value::String(_) => "string",
+        Value::Array(_) => "[]interface {}",
+        Value::Object(_) => "map[string]interface {}",
+    };
+    let mismatch = |path: &str, value: &Value, wanted: &str| {
+        format!("{path} accessor error: {} is of the type {}, expected {wanted}", printed(value), go_type(value))
+    };
+    let mut reached = 0;
+    for name in path.split('.').skip(1) {
+        reached += 1 + name.len();
+        value = match value.get(name) {
+            Some(below) => below,
+            None if value.is_object() || value.is_null() => return Ok(None),
+            None => return Err(mismatch(&path[..reached], value, "map[string]interface{}")),
+        };
+    }
+    if go_type(value) == wanted { Ok(Some(value)) } else { Err(mismatch(path, value, wanted)) }
 }

@@ -98,6 +98,7 @@ static TYPES: LazyLock<BTreeMap<String, Register>> = LazyLock::new(|| {
         k8s_openapi::apimachinery::pkg::apis::meta::v1::Status,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::DeleteOptions,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::Patch,
+        k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroup,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIGroupList,
         k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList,

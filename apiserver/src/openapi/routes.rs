@@ -6,9 +6,9 @@ use quorate_api::name::Gvk;
 use quorate_api::resource::{Subresource, Verb};
 use quorate_api::schema;
 
-use super::parameters;
 use super::schemas::{META, VERSION_INFO};
-use crate::negotiate::{JSON, MEDIA_TYPES, PATCH_TYPES, STREAM_TYPES};
+use super::{custom, parameters};
+use crate::negotiate::{APPLY_YAML, JSON, JSON_PATCH, MEDIA_TYPES, MERGE_PATCH, PATCH_TYPES, STREAM_TYPES, YAML};
 use crate::registry::Row;
 
 const ANY: &str = "*/*";
@@ -101,8 +101,7 @@ pub(super) fn of(section: &str, rows: &[Arc<Row>]) -> Vec<Route> {
             &MEDIA_TYPES,
         )];
     };
-    let tag = format!("{}_{}", group_tag(&first.resource.group), first.version);
-    let title: String = tag.split('_').map(capital).collect();
+    let (tag, title) = tag_and_title(first);
     let mut routes =
         vec![own(&format!("get{title}APIResources"), &tag, Some(&format!("{META}APIResourceList")), &MEDIA_TYPES)];
     for row in rows {
@@ -111,6 +110,36 @@ pub(super) fn of(section: &str, rows: &[Arc<Row>]) -> Vec<Route> {
         routes.extend(row.resource.subresources.iter().flat_map(|part| place.subresource(part)));
     }
     routes
+}
+
+/// As upstream lists them, which is less than it serves. kubectl chooses its sort of patch by them.
+pub(super) fn of_custom(row: &Row) -> Vec<Route> {
+    let (section, (tag, title)) = (format!("apis/{}", row.api_version), tag_and_title(row));
+    let place = Place { section: &section, tag: &tag, title: &title, row, in_namespace: row.namespaced() };
+    let verbs = row.resource.verbs.iter().filter(|verb| **verb != Verb::Watch);
+    let mut routes: Vec<Route> = verbs.flat_map(|verb| place.verb(*verb)).collect();
+    for part in &row.resource.subresources {
+        let (below, suffix) = (format!("/{{name}}/{}", part.name), capital(&part.name));
+        routes.extend(part.verbs.iter().map(|verb| place.route(*verb, &below, &suffix, row.gvk(), &part.message)));
+    }
+    for route in &mut routes {
+        (route.consumes, route.produces) = (vec![JSON, YAML], vec![JSON, YAML]);
+        match route.action {
+            Some(("get", _)) => route.query.push("resourceVersion"),
+            Some(("list", _)) => route.answer = Some(custom::list_name(row)),
+            Some(("patch", _)) => (route.consumes, route.codes) = (vec![JSON_PATCH, MERGE_PATCH, APPLY_YAML], &[]),
+            Some(("deletecollection", _)) => (route.query, route.body) = (parameters::of_verb(Verb::List), None),
+            _ => {}
+        }
+    }
+    routes
+}
+
+/// `apps_v1` and `AppsV1`.
+fn tag_and_title(row: &Row) -> (String, String) {
+    let tag = format!("{}_{}", group_tag(&row.resource.group), row.version);
+    let title = tag.split('_').map(capital).collect();
+    (tag, title)
 }
 
 /// `rbacAuthorization` of `rbac.authorization.k8s.io`.

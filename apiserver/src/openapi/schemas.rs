@@ -6,17 +6,16 @@ use serde_json::{Map, Value, json};
 
 use super::Dialect;
 use super::descriptions::Descriptions;
-use super::routes::Route;
 use crate::registry::Row;
 
 pub(super) const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.";
 pub(super) const VERSION_INFO: &str = "io.k8s.apimachinery.pkg.version.Info";
-const KINDS: &str = "x-kubernetes-group-version-kind";
+pub(super) const KINDS: &str = "x-kubernetes-group-version-kind";
 
-/// What the routes refer to, and what that refers to.
-pub(super) fn of(dialect: Dialect, routes: &[Route], rows: &[&Row]) -> Map<String, Value> {
+/// Those of these names, and what they refer to.
+pub(super) fn of(dialect: Dialect, names: &[String], rows: &[&Row]) -> Map<String, Value> {
     let mut schemas = Schemas { dialect, rows, made: Map::new() };
-    for name in routes.iter().flat_map(|route| route.body.iter().chain(&route.answer)) {
+    for name in names {
         match schema::named(name) {
             Some(of) => schemas.message(of),
             None if name == VERSION_INFO => schemas.define(name, version_info()),
@@ -203,7 +202,7 @@ fn mark_merging(field: &Field, property: &mut Value) {
 }
 
 /// In v3 nothing counts that stands beside a reference.
-fn wrap_reference(property: &mut Map<String, Value>) {
+pub(super) fn wrap_reference(property: &mut Map<String, Value>) {
     if property.len() > 1
         && let Some(reference) = property.remove("$ref")
     {

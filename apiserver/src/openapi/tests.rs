@@ -9,7 +9,7 @@ fn all() -> Sections {
 }
 
 fn v3(path: &str) -> Value {
-    document(Dialect::V3, &all().into_iter().filter(|(name, _)| name == path).collect())
+    document(Dialect::V3, &all().into_iter().filter(|(name, _)| name == path).collect(), Vec::new())
 }
 
 /// Every text under a member of this name, anywhere.
@@ -21,7 +21,7 @@ fn texts<'a>(value: &'a Value, name: &str) -> Vec<&'a str> {
 
 #[test]
 fn references_lead_somewhere_and_operations_have_names_of_their_own() {
-    for document in [document(Dialect::V2, &all()), v3("api/v1"), v3("apis/extensions/v1beta1")] {
+    for document in [document(Dialect::V2, &all(), Vec::new()), v3("api/v1"), v3("apis/extensions/v1beta1")] {
         let references = texts(&document, "$ref");
         assert!(references.len() > 100);
         let dangling: Vec<_> = references.iter().filter(|target| document.pointer(&target[1..]).is_none()).collect();
@@ -35,7 +35,7 @@ fn references_lead_somewhere_and_operations_have_names_of_their_own() {
 #[test]
 fn every_kind_is_marked_and_described() {
     let sections = all();
-    let document = document(Dialect::V2, &sections);
+    let document = document(Dialect::V2, &sections, Vec::new());
     for row in sections.values().flatten() {
         let schema = &document["definitions"][&row.message];
         let kinds = schema["x-kubernetes-group-version-kind"].as_array();
@@ -74,8 +74,11 @@ fn the_protobuf_form_has_the_numbers_of_openapi_v2() {
 #[tokio::test]
 async fn a_document_is_made_once_and_named_by_its_build() {
     let documents = Documents::default();
-    assert_eq!(documents.get("f", JSON, || b"made".to_vec()).await, "made");
-    assert_eq!(documents.get("f", JSON, || b"made again".to_vec()).await, "made");
+    let sections = Sections::from([("version".to_owned(), Vec::new())]);
+    let get = || documents.get(Dialect::V3, JSON, sections.clone(), Vec::new());
+    let (first, second) = (get().await, get().await);
+    assert_eq!(first[0].as_ptr(), second[0].as_ptr());
+    assert_eq!(serde_json::from_slice::<Value>(&first.concat()).unwrap(), v3("version"));
     assert_eq!(index("c1", &all()), index("c1", &all()));
     assert_ne!(index("c1", &all()), index("c2", &all()), "another build may have other schemas");
 }

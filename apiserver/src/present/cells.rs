@@ -38,7 +38,7 @@ impl Presenter {
     fn cells_at(&self, object: &Object, second: i64) -> Result<Vec<u8>, Status> {
         let now = Timestamp::from_second(second).map_err(Status::internal)?;
         let mut out = b"{\"cells\":".to_vec();
-        push_json(&mut out, &(self.row.strategy.cells)(object, now));
+        push_json(&mut out, &self.row.cells(object, now));
         if let Some(condition) = (self.row.strategy.row_condition)(object) {
             out.extend(b",\"conditions\":");
             push_json(&mut out, &[condition]);

@@ -102,7 +102,7 @@ impl Presenter {
     fn json_head(&self, metadata: &Value) -> Vec<u8> {
         if let Form::Table(version) = self.output.form {
             let mut head = Vec::new();
-            table::write_head(&mut head, version, &metadata.to_string(), Some(self.row.strategy.columns));
+            table::write_head(&mut head, version, &metadata.to_string(), Some(self.row.columns()));
             return head;
         }
         let (api_version, kind) = self.list_type();

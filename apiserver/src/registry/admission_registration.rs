@@ -1,7 +1,6 @@
 //! The kinds of the admission registration group.
 
 pub(crate) mod binding;
-mod json_path;
 mod matching;
 pub(crate) mod policy;
 pub(crate) mod webhook;

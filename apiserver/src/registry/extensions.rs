@@ -1,7 +1,6 @@
-//! CustomResourceDefinition, as an object. Its CEL rules are not compiled, nor its defaults held against its schema.
+//! CustomResourceDefinition, as an object.
 
 mod definition;
-mod field_path;
 mod merging;
 mod schema;
 mod structural;
@@ -41,6 +40,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
         let known: BTreeSet<String> = old.into_iter().flat_map(schema::warnings).collect();
         schema::warnings(new).into_iter().filter(|warning| !known.contains(warning)).collect()
     },
+    compiles: true,
     subresources_have_tables: false,
     columns: &[
         NAME,

@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
-use ipnet::IpNet;
 use quorate_api::field::FieldPath;
 use quorate_api::validate as names;
+use quorate_validation::address::{is_mapped, unpadded};
+pub(crate) use quorate_validation::address::{sloppy_cidr, sloppy_ip};
 
 use super::rules::{At, Errors};
 
@@ -15,35 +16,6 @@ type Messages = Vec<String>;
 
 fn unless(fine: bool, message: &str) -> Messages {
     if fine { Vec::new() } else { vec![message.to_owned()] }
-}
-
-/// An address as the oldest fields read it: numbers may have leading zeros, and an IPv4-mapped address is IPv4.
-pub(crate) fn sloppy_ip(text: &str) -> Option<IpAddr> {
-    unpadded(text).parse::<IpAddr>().ok().map(|address| address.to_canonical())
-}
-
-/// Likewise a range. Bits beyond the prefix are kept.
-pub(crate) fn sloppy_cidr(text: &str) -> Option<IpNet> {
-    const MAPPED_PREFIX: u8 = 96;
-    let range = unpadded(text).parse::<IpNet>().ok()?;
-    match range.prefix_len().checked_sub(MAPPED_PREFIX) {
-        Some(prefix) if is_mapped(range.addr()) => IpNet::new(range.addr().to_canonical(), prefix).ok(),
-        _ => Some(range),
-    }
-}
-
-fn unpadded(text: &str) -> String {
-    let numbers = text.split_inclusive(['.', ':', '/']).map(|mut number| {
-        while number.starts_with('0') && number.as_bytes().get(1).is_some_and(u8::is_ascii_hexdigit) {
-            number = &number[1..];
-        }
-        number
-    });
-    numbers.collect()
-}
-
-fn is_mapped(address: IpAddr) -> bool {
-    address != address.to_canonical()
 }
 
 /// An unambiguous address, in any spelling (upstream's `IsValidIPForLegacyField`).

@@ -91,6 +91,8 @@ pub struct Strategy {
     pub validate_name: fn(name: &str, prefix: bool) -> Vec<String>,
     /// Whether an update is held to that rule for its generateName, too, as upstream does for half of the kinds.
     pub rechecks_prefix: bool,
+    /// Whether validation compiles what a user wrote, and so is kept off the threads that answer requests.
+    pub compiles: bool,
     pub warnings: fn(new: &Object, old: Option<&Object>) -> Vec<String>,
     /// What every user of a kind on its way out is told, whatever the verb.
     pub deprecated: Option<&'static str>,
@@ -174,6 +176,7 @@ impl Strategy {
         validate_update: |_, _| Vec::new(),
         validate_name: quorate_api::validate::name_is_dns_subdomain,
         rechecks_prefix: false,
+        compiles: false,
         warnings: |_, _| Vec::new(),
         deprecated: None,
         prepare_status: |_, _| {},
@@ -209,4 +212,19 @@ impl Strategy {
 
 fn default_cells(object: &Object, now: Timestamp) -> Vec<Value> {
     vec![Value::from(object.name()), crate::table::age(object, now)]
+}
+
+impl Strategy {
+    /// Of a create, or of an update of the main resource.
+    pub(crate) async fn validate(&'static self, new: &Object, old: Option<&Object>) -> Vec<FieldError> {
+        let judge = move |new: &Object, old: Option<&Object>| match old {
+            Some(old) => (self.validate_update)(new, old),
+            None => (self.validate_create)(new),
+        };
+        if !self.compiles {
+            return judge(new, old);
+        }
+        let (new, old) = (new.clone(), old.cloned());
+        Box::pin(crate::custom::checks::aside(move || judge(&new, old.as_ref()))).await
+    }
 }

@@ -240,7 +240,7 @@ impl Shown {
             Form::Table(version) => {
                 let mut out = Vec::new();
                 let metadata = json!({"resourceVersion": scale["metadata"]["resourceVersion"]});
-                table::write_head(&mut out, version, &metadata.to_string(), Some(COLUMNS));
+                table::write_head(&mut out, version, &metadata.to_string(), Some(table::definitions(COLUMNS)));
                 let shown = match self.include {
                     Include::None => Value::Null,
                     Include::Metadata => partial(&scale, version),

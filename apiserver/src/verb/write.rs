@@ -212,7 +212,7 @@ impl<'a> Writer<'a> {
         metadata::set_first_generation(&mut object, strategy.generation);
         let mut object = self.canonical(object)?;
         let mut errors = validate::metadata_create(&object, self.row.resource.scope, strategy.validate_name);
-        errors.extend((strategy.validate_create)(&object));
+        errors.extend(strategy.validate(&object, None).await);
         match &self.row.custom {
             Some(custom) => errors.extend(Box::pin(checks::validate(custom, self.call, &object, None, false)).await),
             None => declared::validate(&object, None, &mut errors),
@@ -397,7 +397,7 @@ impl<'a> Writer<'a> {
             errors.extend(validate::invalid_each(&path, prefix, (strategy.validate_name)(prefix, true)));
         }
         match part {
-            Part::Main => errors.extend((strategy.validate_update)(&new, old)),
+            Part::Main => errors.extend(strategy.validate(&new, Some(old)).await),
             Part::Status => errors.extend((strategy.validate_status)(&new, old)),
             Part::Through(door) => errors.extend((door.validate)(&new, old)),
         }

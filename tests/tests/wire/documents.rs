@@ -1,9 +1,11 @@
 //! Discovery and OpenAPI: equal to upstream's in everything but the wording of descriptions.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_api::codec::protobuf::{Reader, WireValue};
+use quorate_tests::await_until::await_until;
 use serde_json::{Value, json};
 
 use crate::encodings::seen;
@@ -60,6 +62,35 @@ pub(crate) fn openapi(pair: &Pair) -> Result<()> {
         found.extend(pair.compare(&path, |side| side.json(&path).map(structure))?);
     }
     none(&found)
+}
+
+/// It leaves its definition, so it comes last.
+pub(crate) fn custom(pair: &Pair) -> Result<()> {
+    const V3: &str = "/openapi/v3/apis/my-shop.test/v1";
+    let definition = quorate_tests::tools::repository().join("tests/operators/published.yaml");
+    none(&pair.compare("published", |side| {
+        side.kubectl.run(&["create", "-f", &definition.to_string_lossy()])?;
+        let [v2, mut v3] = await_until("the documents", Duration::from_secs(60), || {
+            let both = [side.json("/openapi/v2")?, side.json(V3)?];
+            Ok(both.iter().all(|it| it["paths"]["/apis/my-shop.test/v1/wares"].is_object()).then_some(both))
+        })?;
+        // Upstream's are made without what it knows of built-in kinds.
+        let schemas = v3["components"]["schemas"].as_object_mut().context("no schemas")?;
+        schemas
+            .iter_mut()
+            .filter(|(name, _)| name.starts_with("io.k8s."))
+            .for_each(|(_, schema)| *schema = json!(true));
+        let mut numbered = BTreeSet::new();
+        for (version, path, schemas) in [("v2", "/openapi/v2", ".9."), ("v3", V3, ".5.1.")] {
+            let (accept, mut all) =
+                (format!("application/com.github.proto-openapi.spec.{version}@v1.0+protobuf"), BTreeSet::new());
+            words("", side.get(path, &accept)?.body(), &mut all)?;
+            numbered.extend(all.into_iter().filter(|word| word.starts_with(schemas)));
+        }
+        let numbered: Value = numbered.into_iter().map(|word| (word, true)).collect();
+        let v3 = structure(v3);
+        Ok(json!({"v2": structure(v2), "v3": [v3["paths"], v3["components"]["schemas"]], "protobuf": numbered}))
+    })?)
 }
 
 /// Without descriptions, and with the parameters that upstream's v2 has in one place where they are used.

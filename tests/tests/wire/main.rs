@@ -17,7 +17,7 @@ use pair::Pair;
 
 type Test = fn(&Pair) -> Result<()>;
 
-const BESIDE_THE_PEER: [(&str, Test); 8] = [
+const BESIDE_THE_PEER: [(&str, Test); 9] = [
     ("what kube-apiserver holds is encoded as it encodes it", encodings::same_bytes),
     ("answers are negotiated alike", encodings::negotiation),
     ("bodies are read alike", encodings::bodies),
@@ -26,6 +26,7 @@ const BESIDE_THE_PEER: [(&str, Test); 8] = [
     ("OpenAPI as protobuf", documents::openapi_protobuf),
     ("ETags and hashed URLs", documents::caching),
     ("kubectl explain", documents::explain),
+    ("OpenAPI of custom resources", documents::custom),
 ];
 
 fn main() -> ExitCode {

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
 use quorate_api::validate as names;
+use quorate_validation::json_path::JsonPath;
 use serde_json::Value;
 
 use super::super::conditions;
@@ -15,7 +16,7 @@ use super::super::naming::{in_one, kind_name};
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Generation, Strategy};
 use super::{
-    FAILURE_POLICIES, Language, REINVOCATIONS, Role, compiles, created, json_path, language, matching, need_words,
+    FAILURE_POLICIES, Language, REINVOCATIONS, Role, compiles, created, language, matching, need_words,
     report,
 };
 
@@ -190,7 +191,7 @@ fn validate_status(policy: &Object) -> Vec<FieldError> {
         errors.need(&warning.field("warning"));
         let place = warning.field("fieldRef");
         need_words(&place, "", &mut errors);
-        if let Err(why) = json_path::check(place.text().trim()) {
+        if let Err(why) = JsonPath::parse(place.text().trim()) {
             errors.invalid_value(&place, place.text().trim(), format!("invalid JSONPath: {why}"));
         }
     }

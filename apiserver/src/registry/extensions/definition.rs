@@ -21,6 +21,9 @@ const APPROVAL: &str = "api-approved.kubernetes.io";
 pub(super) fn validate(new: &Object, old: Option<&Object>) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let (spec, status) = (At::top(new, "spec"), At::top(new, "status"));
+    if let Some(why) = new.get("/spec/versions").and_then(quorate_validation::definition::excess) {
+        return vec![FieldError::forbidden(spec.field("versions").path(), why)];
+    }
     if old.is_none() {
         let expected = format!("{}.{}", text_at(new, "/spec/names/plural"), text_at(new, "/spec/group"));
         let check = |name: &str, prefix| {
@@ -30,7 +33,9 @@ pub(super) fn validate(new: &Object, old: Option<&Object>) -> Vec<FieldError> {
         };
         own_name(new, check, &mut errors);
     }
-    validate_spec(new, &mut errors);
+    if old.is_none_or(|old| old.get("/spec") != spec.value()) {
+        validate_spec(new, &mut errors);
+    }
     conversion(&spec, old, &mut errors);
     if let Some(old) = old {
         let before = At::top(old, "spec");

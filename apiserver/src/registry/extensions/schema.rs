@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use quorate_api::object::Object;
 use quorate_api::quote::quote;
+use quorate_validation::field_path::{self, Notation};
+use quorate_validation::{definition, format};
 use serde_json::Value;
 
-use super::field_path::{self, Notation};
 use super::{merging, structural};
 use crate::registry::rules::{At, Errors};
 
@@ -22,9 +23,6 @@ pub(super) const UNSUPPORTED: [&str; 6] =
 
 const TYPES: &[&str] = &["array", "boolean", "integer", "number", "object", "string"];
 const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
-/// Without dashes, which do not count in their names.
-const STRING_FORMATS: &str = "bsonobjectid byte cidr creditcard date datetime duration email hexcolor hostname ipv4 \
-    ipv6 isbn isbn10 isbn13 k8slongname k8sshortname mac password rgbcolor ssn uri uuid uuid3 uuid4 uuid5";
 /// What the root may have beside a status subresource, as the message names it.
 const BESIDE_STATUS: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
     MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties ExternalDocs Example \
@@ -75,11 +73,7 @@ pub(super) fn warnings(definition: &Object) -> Vec<String> {
     let (mut all, mut sets) = (Vec::new(), BTreeSet::new());
     for node in roots(definition).flat_map(nodes) {
         let format = node.field("format").text();
-        let known = match (node.field("type").text(), format) {
-            (_, "") | ("integer", "int32" | "int64") | ("number", "float" | "double") => true,
-            ("" | "string", _) => STRING_FORMATS.split(' ').any(|known| known == format.replace('-', "")),
-            _ => false,
-        };
+        let known = format.is_empty() || format::is_known(node.field("type").text(), format);
         all.extend((!known).then(|| format!("unrecognized format {}", quote(format))));
         if let ("set", of @ ("array" | "object")) =
             (node.field(LIST_TYPE).text(), node.field("items").field("type").text())
@@ -102,10 +96,13 @@ pub(super) fn validate(root: &At<'_>, has_status: bool, errors: &mut Errors) {
         errors.forbidden(&root.field("nullable"), "nullable cannot be true at the root");
     }
     let unreadable = structural::unreadable(root);
-    if unreadable.is_none() {
-        errors.extend(structural::validate(root));
-    }
-    node(root, Place { root: true, in_metadata: false, no_default: None }, errors);
+    let of_structure = unreadable.is_none().then(|| structural::validate(root));
+    let mut of_nodes = Errors::default();
+    node(root, Place { root: true, in_metadata: false, no_default: None }, &mut of_nodes);
+    let of_nodes = of_nodes.into_vec();
+    let sound = root.value().filter(|_| of_structure.as_ref().is_some_and(Vec::is_empty));
+    let compiled = sound.map(|schema| definition::check(schema, root.path(), &of_nodes));
+    errors.extend([of_structure, Some(of_nodes), compiled].into_iter().flatten().flatten());
     if let Some(why) = unreadable.filter(|_| errors.len() == before) {
         errors.invalid_value(root, "", why);
     }
@@ -205,7 +202,8 @@ fn rule(rule: &At<'_>, owner: &At<'_>, errors: &mut Errors) {
         errors.required(&computed, &format!("messageExpression {BLANK}"));
     }
     errors.if_set_one_of(&rule.field("reason"), REASONS);
-    let astray = field_path::resolve(owner, path.text(), Notation::DotsAndBrackets).is_err();
+    let astray =
+        field_path::resolve(owner.value().unwrap_or(&Value::Null), path.text(), Notation::DotsAndBrackets).is_err();
     for (wrong, why) in [(blank(&path), BLANK), (broken(path.text()), LINES), (astray, "must be a valid path")] {
         if wrong {
             errors.invalid(&path, why);

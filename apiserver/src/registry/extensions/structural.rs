@@ -1,8 +1,7 @@
 //! Structural schemas: the shape of every field can be read without `allOf`, `anyOf`, `oneOf` and `not`.
 
 use quorate_api::field::FieldError;
-use regex_syntax::ast::ErrorKind;
-use regex_syntax::ast::parse::Parser;
+use quorate_validation::pattern::PatternCheck;
 use serde_json::json;
 
 use super::schema::{
@@ -39,6 +38,10 @@ pub(super) fn validate(root: &At<'_>) -> Vec<FieldError> {
     at_root(root, &mut errors);
     for clause in clauses(root) {
         declared_outside(&clause, root, &mut errors);
+    }
+    let mut check = PatternCheck::default();
+    for pattern in nodes(root.clone()).map(|node| node.field("pattern")).filter(At::is_set) {
+        errors.invalid_each(&pattern, check.fault(pattern.text()));
     }
     let mut errors = errors.into_vec();
     errors.sort_by_cached_key(ToString::to_string);
@@ -101,7 +104,6 @@ fn shape(node: &At<'_>, place: &str, errors: &mut Errors) {
     } else if kind.is_empty() && !either.truth() && !preserve.truth() {
         errors.required(&kind, &format!("must not be empty {place}"));
     }
-    pattern(&node.field("pattern"), errors);
     // The usual spelling of "integer or string" may name types, in these two places.
     let exempt: Vec<At<'_>> = [node.field("anyOf"), node.field("allOf").index(0).field("anyOf")]
         .iter()
@@ -133,7 +135,6 @@ fn clause(node: &At<'_>, exempt: &[At<'_>], errors: &mut Errors) {
     if named.key("metadata").is_set() {
         errors.forbidden(&named.key("metadata"), "must not be specified in a nested context");
     }
-    pattern(&node.field("pattern"), errors);
     for inner in named.entries().map(|(_, property)| property).chain([node.field("items")]).chain(clauses(node)) {
         clause(&inner, exempt, errors);
     }
@@ -153,32 +154,4 @@ fn declared_outside(clause: &At<'_>, outside: &At<'_>, errors: &mut Errors) {
     for (name, property) in clause.field("properties").entries() {
         declared_outside(&property, &outside.field("properties").key(name), errors);
     }
-}
-
-/// Patterns are RE2's, which allows some things that this parser does not. Only what both refuse is refused.
-fn pattern(at: &At<'_>, errors: &mut Errors) {
-    let text = at.text();
-    let Err(error) = Parser::new().parse(text) else { return };
-    let (start, end) = (error.span().start.offset, error.span().end.offset);
-    let (spot, rest) = (&text[start..end], &text[start..]);
-    let (what, shown) = match error.kind() {
-        ErrorKind::GroupUnclosed => ("missing closing )", text),
-        ErrorKind::GroupUnopened => ("unexpected )", text),
-        ErrorKind::ClassUnclosed if !rest.contains(']') => ("missing closing ]", rest),
-        ErrorKind::ClassRangeInvalid => ("invalid character class range", spot),
-        ErrorKind::RepetitionMissing if rest.starts_with(['*', '+', '?']) => {
-            ("missing argument to repetition operator", &rest[..1])
-        }
-        ErrorKind::RepetitionCountInvalid => ("invalid repeat count", spot),
-        ErrorKind::EscapeUnexpectedEof if rest == "\\" => ("trailing backslash at end of expression", ""),
-        ErrorKind::UnsupportedLookAround if spot.contains('<') => ("invalid named capture", rest),
-        ErrorKind::UnsupportedLookAround => ("invalid or unsupported Perl syntax", spot),
-        // With more digits it is a character in octal.
-        ErrorKind::UnsupportedBackreference if spot != "\\0" && !text[end..].starts_with(char::is_numeric) => {
-            ("invalid escape sequence", spot)
-        }
-        _ => return,
-    };
-    errors
-        .invalid(at, format!("must be a valid regular expression, but isn't: error parsing regexp: {what}: `{shown}`"));
 }

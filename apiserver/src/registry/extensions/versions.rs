@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use quorate_api::field::FieldError;
 use quorate_api::validate as names;
+use quorate_validation::field_path::{self, Notation};
 use serde_json::{Map, Value};
 
-use super::field_path::{self, Notation};
 use super::{schema, structural};
 use crate::registry::defaulting::remove;
-use crate::registry::display::items;
+use crate::registry::display::{field, items};
 use crate::registry::lists::{name_of, repeated};
 use crate::registry::naming::in_one;
 use crate::registry::rules::{At, Errors};
@@ -155,14 +155,14 @@ fn selectable_fields(list: &At<'_>, root: &At<'_>, errors: &mut Errors) {
         with formats are allowed.";
     let mut seen = BTreeSet::new();
     for path in list.items().map(|item| item.field("jsonPath")) {
-        match field_path::resolve(root, path.text(), Notation::Dots) {
+        match field_path::resolve(root.value().unwrap_or(&Value::Null), path.text(), Notation::Dots) {
             _ if path.is_empty() => errors.required(&path, ""),
             Err(why) => errors.invalid(&path, format!("is an invalid path: {why}")),
-            Ok(target) => {
+            Ok((target, _)) => {
                 if path.text().split('.').nth(1) == Some("metadata") {
                     errors.invalid(&path, "must not point to fields in metadata");
                 }
-                if !matches!(target.field("type").text(), "string" | "boolean" | "integer") {
+                if !matches!(field(target, "type"), "string" | "boolean" | "integer") {
                     errors.invalid(&path, NOT_SCALAR);
                 }
                 if !seen.insert(path.text()) {

@@ -1,16 +1,17 @@
 //! Paths to the fields that a schema describes: `.spec.size`, `.labels['a.b']`.
 
-use crate::registry::rules::At;
+use quorate_api::field::FieldPath;
+use serde_json::Value;
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Notation {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notation {
     Dots,
     DotsAndBrackets,
 }
 
-/// The schema of the field at `path`, or why there is none.
-pub(super) fn resolve<'a>(schema: &At<'a>, mut path: &str, notation: Notation) -> Result<At<'a>, String> {
-    let mut node = schema.clone();
+/// The schema of the field at `path` and the path as messages spell it, or why there is no such field.
+pub fn resolve<'a>(mut node: &'a Value, mut path: &str, notation: Notation) -> Result<(&'a Value, FieldPath), String> {
+    let mut spelled = FieldPath::root();
     while !path.is_empty() {
         let (name, rest) = match token(path) {
             (".", "") => return Err("unexpected end of JSON path".to_owned()),
@@ -21,14 +22,17 @@ pub(super) fn resolve<'a>(schema: &At<'a>, mut path: &str, notation: Notation) -
             }
             (other, _) => return Err(format!("expected [ or . but got: {other}")),
         };
-        let named = node.field("properties");
-        node = if named.is_set() { named.key(&name.replace("\\'", "'")) } else { node.field("additionalProperties") };
-        if !node.is_set() {
+        let name = name.replace("\\'", "'");
+        (node, spelled) = match node.get("properties") {
+            Some(named) => (&named[&name], spelled.child(&name)),
+            None => (&node["additionalProperties"], spelled.key(&name)),
+        };
+        if node.is_null() {
             return Err("does not refer to a valid field".to_owned());
         }
         path = rest;
     }
-    Ok(node)
+    Ok((node, spelled))
 }
 
 /// A delimiter, or the name before the next one; and the rest.
