@@ -16,8 +16,7 @@ use super::super::naming::{in_one, kind_name};
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Generation, Strategy};
 use super::{
-    FAILURE_POLICIES, Language, REINVOCATIONS, Role, compiles, created, language, matching, need_words,
-    report,
+    FAILURE_POLICIES, Language, REINVOCATIONS, Role, compiles, created, language, matching, need_words, report,
 };
 
 const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge"];
