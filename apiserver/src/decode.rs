@@ -26,15 +26,19 @@ pub(crate) fn object(call: &Call, body: &[u8], expected: &Gvk, validation: Field
     let value = value(call, body, expected, validation)?;
     let mut object = Object::from_value(value).map_err(|error| unfit(expected, &error))?;
     object.set_gvk(expected);
-    call.audit.sent_object(&object);
-    call.stages.pass(Stage::Decoded);
+    note(call, &object);
     Ok(object)
+}
+
+fn note(call: &Call, decoded: &Object) {
+    call.audit.sent_object(call, decoded);
+    call.stages.pass(Stage::Decoded);
 }
 
 /// As [`object`], of a built-in or a custom kind.
 pub(crate) fn of_row(call: &Call, body: &[u8], row: &Row, validation: FieldValidation) -> Result<Object, Status> {
     let Some(of) = &row.custom else { return object(call, body, &row.gvk(), validation) };
-    custom::object(call, body, row, of, validation).inspect(|_| call.stages.pass(Stage::Decoded))
+    custom::object(call, body, row, of, validation).inspect(|decoded| note(call, decoded))
 }
 
 /// Reads an object of whichever of `kinds` the body names by its apiVersion; the first if it names none of them.

@@ -167,17 +167,23 @@ impl Connection {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let mut chain = chain.iter().map(|certificate| certificate.clone().into_owned());
         let peer = Peer { address: Some(self.address), certificate: chain.next(), intermediates: chain.collect() };
-        let server = self.server.clone();
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        let stream = cork::Corked::new(stream, is_http2);
+        let (server, socket) = (self.server.clone(), stream.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {
-            let server = server.clone();
+            let (server, socket) = (server.clone(), socket.clone());
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(Arc::clone(seen));
             seen.request.store(true, Ordering::Relaxed);
-            answer(server, request).boxed()
+            let hand_over = move |mut response: Response<Body>| {
+                if let Some(upgraded) = response.extensions_mut().remove() {
+                    socket.keep(upgraded);
+                }
+                response
+            };
+            answer(server, request).map(|answered| answered.map(hand_over)).boxed()
         });
         let builder = builder(&self.server.env().clock);
-        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        let stream = cork::Corked::new(stream, is_http2);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
         let mut connection = std::pin::pin!(connection);
         let ended = tokio::select! {

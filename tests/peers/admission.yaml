@@ -36,13 +36,13 @@ steps:
 - name: pod
   do: POST /api/v1/~/pods
   body: {metadata: {name: p}, spec: &pod {containers: [{name: c, image: i}]}}
-  answers: {m: {patch: [{op: add, path: /spec/initContainers, value: [{name: side, image: car, unknown: 1}]}]}}
+  answers: {m: {patch: [{op: add, path: /spec/initContainers, value: [{image: car, name: side, unknown: 1}]}]}}
 - {name: status, do: PATCH /api/v1/~/pods/p/status, type: merge, body: {status: {message: m}}}
 - {name: exec, do: "POST /api/v1/~/pods/p/exec?command=ls&command=-l&stdout=1", answers: &no {v: {allowed: false}}}
 - {name: mutated exec, do: "POST /api/v1/~/pods/p/exec?command=ls&stdout=1", answers: {m: {patch: [{op: add, path: /container, value: other}]}}}
 - {name: attach, do: "GET /api/v1/~/pods/p/attach?stdin=true&container=c", answers: *no}
 - {name: port-forward, do: "POST /api/v1/~/pods/p/portforward?ports=1,2", answers: *no}
-- {name: proxy, do: "GET /api/v1/~/services/s:80/proxy/x/y/", answers: *no}
+- {name: proxy, do: "GET /api/v1/~/services/s:80/proxy/%78/y/", answers: *no}
 - {name: old binding, do: POST /api/v1/~/bindings, body: &binding {metadata: {name: p}, target: {name: n1}}, answers: *no}
 - {name: binding, do: POST /api/v1/~/pods/p/binding, body: *binding, answers: {m: {patch: [{op: add, path: /target/name, value: n2}]}}}
 - {name: bound, do: GET /api/v1/~/pods/p}
@@ -134,4 +134,11 @@ steps:
 - {name: broken condition, validating: {v: {matchConditions: [*broken]}}}
 
 # What differs, and a regular expression for its lines in the report.
-known: {}
+known:
+  A PUT without uid, resourceVersion or creationTimestamp has them before it is mutated: '^update \.reviews\./m.*metadata\.\w+: theirs "absent"'
+  A Scale or Binding is shown without managedFields: '(scale|binding) \.reviews.*managedFields: .* ours "absent"'
+  A TokenRequest is validated before it has a name, uid and time: '^token \.reviews\./v.*metadata\.\w+: .* ours "absent"'
+  A reason that Kubernetes does not define is only in the message: 'reason: theirs "because"'
+  What is wrong with an answer's JSON is said in other words: '^no (JSON|list of steps) .*message:'
+  Audited DeleteOptions have the apiVersion that was sent: '__internal'
+  An audited body has defaults only if it is of a stored kind and version: '^token .*requestObject\.spec\.expirationSeconds:'

@@ -77,10 +77,10 @@ impl<'a> Shown<'a> {
         let mut new = Object::from_value(typed.map_err(Status::internal)?.value).map_err(Status::internal)?;
         new.set_gvk(&self.kind);
         canonicalize(&mut new, &self.kind)?;
-        self.keep_managers_readable(&mut new);
         if self.object.as_deref() == Some(&new) {
             return Ok(None);
         }
+        self.keep_managers_readable(&mut new);
         if self.request.own_kind().is_some() {
             return Ok(Some(new));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Response;
+use http::{Response, StatusCode};
 use http_body::Body as _;
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -111,10 +111,10 @@ impl Trail {
     }
 
     /// The object in the request's body.
-    pub(crate) fn sent_object(&self, object: &Object) {
+    pub(crate) fn sent_object(&self, call: &Call, object: &Object) {
         self.note(|state| state.event.refer_to(object));
         if self.level() >= Level::Request {
-            let mut value = object.to_value();
+            let mut value = defaulted(call, object.clone()).into_value();
             if self.ruling().omits_managers {
                 drop_managers(&mut value);
             }
@@ -164,6 +164,10 @@ impl Trail {
         if self.level() == Level::RequestResponse {
             response = response::copied(self, call, response);
         }
+        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+            // The connection takes it from here.
+            response.extensions_mut().insert(self.clone());
+        }
         if is_stream {
             record.settled(record.emit(Stage::ResponseStarted)).await;
         } else if response.body().size_hint().exact().is_some() {
@@ -172,6 +176,20 @@ impl Trail {
         }
         response.map(|body| body.holding(self.clone()))
     }
+}
+
+/// Rules that read audit logs count on defaults, which upstream fills in as it decodes.
+fn defaulted(call: &Call, mut object: Object) -> Object {
+    let registry = call.server.registry();
+    if let Some(row) = registry.by_kind(object.api_version(), object.kind()).filter(|row| row.serves_stored_form()) {
+        (row.strategy.default)(&mut object);
+    }
+    if let Some(schema) = quorate_api::schema::for_version_kind(object.api_version(), object.kind())
+        && let Err(error) = object.canonicalize(schema)
+    {
+        tracing::debug!(%error, "an audited object has no canonical form");
+    }
+    object
 }
 
 impl Record {

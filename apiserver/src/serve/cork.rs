@@ -12,6 +12,8 @@ use std::task::{Context, Poll, ready};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::audit::Trail;
+
 /// What rustls takes at once.
 const MAX_HELD_BYTES: usize = 64 << 10;
 
@@ -26,6 +28,8 @@ struct Inner<S> {
     written: usize,
     /// Met at the end of a turn, for the connection's next read.
     failure: Option<io::Error>,
+    /// Of the request that has taken the connection over, and ends with it.
+    upgraded: Option<Trail>,
 }
 
 impl<S> Clone for Corked<S> {
@@ -37,7 +41,11 @@ impl<S> Clone for Corked<S> {
 impl<S: AsyncWrite + Unpin> Corked<S> {
     /// Unless it `holds`, all is passed on at once: a connection of HTTP/1.1 may be upgraded and outlive its task.
     pub(super) fn new(stream: S, holds: bool) -> Self {
-        Self(Arc::new(Mutex::new(Inner { stream, holds, held: Vec::new(), written: 0, failure: None })))
+        Self(Arc::new(Mutex::new(Inner { stream, holds, held: Vec::new(), written: 0, failure: None, upgraded: None })))
+    }
+
+    pub(super) fn keep(&self, upgraded: Trail) {
+        self.0.lock().upgraded.replace(upgraded);
     }
 
     /// Runs what writes to this stream, and sends what it has written after each of its turns.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use serde_json::Value;
@@ -12,6 +12,7 @@ use crate::call::Call;
 use crate::query::Query;
 use crate::registry::Row;
 
+const ESCAPED_IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 const STREAMS: [&str; 4] = ["stdin", "stdout", "stderr", "tty"];
 
 /// A binding, an eviction, a request for a token.
@@ -36,9 +37,11 @@ pub(super) async fn connection(call: &mut Call, row: &Row) -> Result<(), Status>
     }
     if call.info.subresource == "proxy" {
         let path = options.get("/path").and_then(Value::as_str).unwrap_or_default();
-        path.trim_start_matches('/').clone_into(&mut call.info.rest);
+        call.info.rest = format!("/{}", utf8_percent_encode(path.trim_start_matches('/'), ESCAPED_IN_PATH));
     } else {
-        call.query = query(&options)?;
+        let query = query(&options)?;
+        call.parts.uri = format!("{}?{query}", call.parts.uri.path()).parse().map_err(Status::internal)?;
+        call.query = Query::parse(&query);
     }
     Ok(())
 }
@@ -47,11 +50,7 @@ fn options(call: &Call) -> Object {
     let (query, info) = (&call.query, &call.info);
     let mut fields: Vec<(&str, Value)> = Vec::new();
     match info.subresource.as_str() {
-        "proxy" => {
-            let slash = if info.path.ends_with('/') { "/" } else { "" };
-            let rest = info.rest.trim_matches('/');
-            fields.push(("path", if rest.is_empty() { slash.into() } else { format!("/{rest}{slash}").into() }));
-        }
+        "proxy" => fields.push(("path", percent_decode_str(&info.rest).decode_utf8_lossy().into())),
         "portforward" => {
             let ports = query.all("ports").flat_map(|ports| ports.split(','));
             let ports: Vec<u16> = ports.filter_map(|port| port.parse().ok()).collect();
@@ -71,7 +70,7 @@ fn options(call: &Call) -> Object {
     options
 }
 
-fn query(options: &Object) -> Result<Query, Status> {
+fn query(options: &Object) -> Result<String, Status> {
     let mut text = String::new();
     for name in STREAMS.into_iter().chain(["container", "command", "ports"]) {
         let Some(given) = options.as_map().get(name).filter(|given| !given.is_null()) else { continue };
@@ -80,5 +79,6 @@ fn query(options: &Object) -> Result<Query, Status> {
             write!(text, "{name}={}&", utf8_percent_encode(&value, NON_ALPHANUMERIC)).map_err(Status::internal)?;
         }
     }
-    Ok(Query::parse(text.trim_end_matches('&')))
+    text.pop();
+    Ok(text)
 }

@@ -409,7 +409,7 @@ impl<'a> Writer<'a> {
         }
         self.call.server.admission().validate_fields(&request, self.call.attributes().verb, &new, &mut errors).await?;
         if !errors.is_empty() {
-            return Err(Status::invalid(&self.row.group_kind(), self.name, &errors));
+            return Err(Status::invalid(&self.row.group_kind(), new.name(), &errors));
         }
         self.warn(match part {
             Part::Status => (strategy.status_warnings)(&new),
