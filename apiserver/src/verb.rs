@@ -42,7 +42,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         "" => call.info.action.verb().is_some_and(|verb| row.allows(verb)),
         name => row.subresource(name).is_some(),
     };
-    if let Some(warning) = row.deprecation().filter(|_| is_route) {
+    if let Some(warning) = row.deprecation().filter(|_| is_route || row.custom.is_some()) {
         call.warnings.add(warning);
         call.audit.annotate("k8s.io/deprecated", "true");
     }

@@ -76,7 +76,7 @@
    body: [{op: add, path: /spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/color/default, value: blue},
      {op: add, path: /spec/versions/2/selectableFields, value: [{jsonPath: .spec.color}]}, {op: add, path: /spec/versions/2/served, value: true},
      {op: add, path: /spec/versions/0/storage, value: false}, {op: add, path: /spec/versions/2/storage, value: true}]}
-- {name: selected by a later default, do: "GET /apis/life.example.com/v3/things?fieldSelector=spec.color%3Dblue&until=found"}
+- {name: selected by a later default, do: "GET /apis/life.example.com/v3/things?until=found&fieldSelector=spec.color%3Dblue"}
 - {name: stored anew, do: "PATCH /apis/life.example.com/v1/~/things/b", type: merge,
    body: {}}
 - {name: only once, do: "PATCH /apis/life.example.com/v1/~/things/b", type: merge,

@@ -76,14 +76,21 @@
   where:
     - {case: '^(admissionregistration|apiextensions|resource)/', at: '^cause', theirs: 'compilation failed|must evaluate to'}
 
-- what: A CustomResourceDefinition is validated and stored, but never established, and it is deleted like any other object. Its defaults are not checked against its schema.
-  why: Custom resources are not served yet, and its status must not say that they are.
+- what: A CustomResourceDefinition gets its names and is established in one write, and goes in one where it has no objects.
+  why: No member has to be waited for (docs/decisions/0017). Watchers miss the reasons `Installing` and `InstanceDeletionInProgress`.
   where:
-    - {case: '^apiextensions/', at: '/status/(acceptedNames|conditions)|/managedFields/kube-apiserver,|/cells/7$|^/revisionMoved$'}
-    - {case: '^apiextensions/', at: '^cause', theirs: '^spec\.(scope|names\.kind): .*immutable|^\S+\.caBundle: |^\S+\.default(\.\w+)?: (Invalid|Required value <)'}
-    - {case: '^apiextensions/', at: '/managedFields/', theirs: 'f:acceptedNames'}
-    - {case: '^apiextensions/.*: update with the seed', theirs: '^409 '}
-    - {case: '^apiextensions/\S+ \S+: (delete|remove the finalizers|watch all of it|.* after the deletion)'}
+    - {case: '^apiextensions/\S+ \S+: watch all of it'}
+
+- what: A custom object is stored with the defaults of the stored version, and with `2` for `2.0`.
+  why: So it can be sent as it is stored. kube-apiserver adds those defaults at each read, and stores them at the next update.
+  where:
+    - {case: '^custom/widgets old: (update nothing|watch all of it)', at: '^/revisionMoved$|^events$'}
+    - {case: '^custom/.*"replicas":2\.0', theirs: 'accessor error'}
+
+- what: A forced apply to the scale of a custom object works, and a patch that empties `apiVersion` is invalid.
+  why: kube-apiserver answers both with an internal error.
+  where:
+    - {case: '^custom/.*: (scale: apply by force|update apiVersion = "")', theirs: '^500 '}
 
 - what: Every StorageClass that is annotated as the default is shown as `(default)`.
   why: A row is made from its object alone. kube-apiserver marks only the newest such class, and only in lists.

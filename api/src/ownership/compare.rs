@@ -79,7 +79,8 @@ fn walk(old: Option<&Value>, new: Option<&Value>, shape: Shape<'_>) -> (Fate, Di
             // Null takes the form of whatever it is compared with.
             let is_map = |value: Option<&Value>| value.is_none_or(|value| value.is_object() || value.is_null());
             if !is_map(old) || !is_map(new) {
-                return (leaf(old, new), Difference::default());
+                // What was an object, or has become one, loses or gains all its parts.
+                return (leaf(old, new), maps(entries(old), entries(new), shape).unwrap_or_default());
             }
             maps(entries(old), entries(new), shape)
         }

@@ -180,7 +180,7 @@ pub fn finalizer_name(name: &str, path: &FieldPath) -> Vec<FieldError> {
     invalid_each(path, name, label_key(name))
 }
 
-/// Some groups take any finalizer. So do events, unless they come through `events.k8s.io`, whose strategy sees to it.
+/// Some groups and all custom resources take any finalizer. So do events, unless they come through `events.k8s.io`, whose strategy sees to it.
 fn finalizers_by_kind(object: &Object) -> Vec<FieldError> {
     const EXEMPT: [&str; 6] = [
         "admissionregistration.k8s.io",
@@ -190,7 +190,12 @@ fn finalizers_by_kind(object: &Object) -> Vec<FieldError> {
         "node.k8s.io",
         "policy",
     ];
-    let is_exempt = object.gvk().is_ok_and(|gvk| EXEMPT.contains(&&*gvk.group) || gvk.kind == "Event");
+    if object.finalizers().is_empty() {
+        return Vec::new();
+    }
+    let is_exempt = object.gvk().is_ok_and(|gvk| {
+        EXEMPT.contains(&&*gvk.group) || gvk.kind == "Event" || crate::resource::table().by_kind(&gvk).is_none()
+    });
     if is_exempt { Vec::new() } else { unqualified_finalizers(object) }
 }
 

@@ -27,6 +27,8 @@ pub(crate) struct Definition {
     pub(crate) name: String,
     pub(super) uid: String,
     pub(super) generation: i64,
+    /// A watch from before it would go on from objects that were read by another schema.
+    pub(crate) since: Revision,
     pub(super) group: String,
     pub(super) is_namespaced: bool,
     /// Served or not, the preferred first.
@@ -121,7 +123,7 @@ impl Entry {
                 (Arc::clone(old), rows.clone())
             }
             _ => {
-                let definition = Arc::new(Definition::new(metadata, spec, &names.kind)?);
+                let definition = Arc::new(Definition::new(metadata, spec, &names.kind, stored.revision)?);
                 // Whoever may write the status must not choose where objects are kept.
                 let names = Names { plural: entry.wanted.plural.clone(), ..names.clone() };
                 let rows = super::rows::of(&definition, &names);
@@ -135,7 +137,7 @@ impl Entry {
 }
 
 impl Definition {
-    fn new(metadata: Metadata, spec: Spec<'_>, kind: &str) -> io::Result<Self> {
+    fn new(metadata: Metadata, spec: Spec<'_>, kind: &str, since: Revision) -> io::Result<Self> {
         let versions =
             spec.versions.into_iter().map(|written| VersionSpec::new(written, &spec.group, kind).map(Arc::new));
         let mut versions = versions.collect::<io::Result<Vec<_>>>()?;
@@ -145,6 +147,7 @@ impl Definition {
             name: metadata.name,
             uid: metadata.uid,
             generation: metadata.generation,
+            since,
             group: spec.group,
             is_namespaced: spec.scope == "Namespaced",
             stored: stored.ok_or_else(|| io::Error::other("no version is the stored one"))?,

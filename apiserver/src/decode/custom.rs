@@ -2,6 +2,7 @@
 
 use quorate_api::codec::{Decoded, FieldValidation, yaml};
 use quorate_api::field::{FieldError, FieldPath};
+use quorate_api::name::GroupKind;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use serde_json::Value;
@@ -32,6 +33,7 @@ pub(super) fn object(
         let why = format!("Object 'Kind' is missing in '{}'", String::from_utf8_lossy(body));
         return Err(unrecognized(&expected, &why, body));
     }
+    check_type_fields(&value).map_err(|why| unfit(&row.resource.gvk(""), &why))?;
     check_version(row, &value)?;
     let (object, unknown) = custom.read(value).map_err(|why| unfit(&expected, &why))?;
     check_kind(row, &object)?;
@@ -40,6 +42,18 @@ pub(super) fn object(
     }
     findings.extend(unknown);
     tell(call, findings, validation).map(|()| object).map_err(|error| unfit(&expected, &error))
+}
+
+/// The error is why an object cannot be read as one of any kind.
+pub(crate) fn check_type_fields(object: &Value) -> Result<(), String> {
+    TypeFields::of(object)?;
+    if field(object, "kind").is_empty() {
+        return Err(format!("Object 'Kind' is missing in '{object}'"));
+    }
+    match object.get("apiVersion") {
+        Some(Value::Null) => Err(".apiVersion accessor error: <nil> is of the type <nil>, expected string".to_owned()),
+        _ => Ok(()),
+    }
 }
 
 fn check_version(row: &Row, object: &Value) -> Result<(), Status> {
@@ -62,7 +76,6 @@ pub(crate) fn check_kind(row: &Row, object: &Object) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }
-    let mut kind = row.group_kind();
-    object.kind().clone_into(&mut kind.kind);
+    let kind = GroupKind::new(object.api_version().split_once('/').map_or("", |(group, _)| group), object.kind());
     Err(Status::invalid(&kind, object.name(), &errors))
 }

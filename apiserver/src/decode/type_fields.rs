@@ -20,7 +20,6 @@ pub(super) struct TypeFields {
 impl TypeFields {
     /// The error is why the body is nobody's.
     pub(super) fn read(body: &[u8], encoding: Encoding) -> Result<Self, String> {
-        let fault = |error: &dyn fmt::Display| format!("couldn't get version/kind; json parse error: {error}");
         let found = match encoding {
             Encoding::Json | Encoding::Protobuf => match serde_json::from_slice::<Found>(body) {
                 Ok(found) => found,
@@ -44,6 +43,11 @@ impl TypeFields {
         found.fields().map_err(|why| fault(&why))
     }
 
+    /// Those of what is parsed already.
+    pub(super) fn of(value: &Value) -> Result<Self, String> {
+        Found::in_value(value).fields().map_err(|why| fault(&why))
+    }
+
     /// The kind that the body is of, by what it says and else by what is `expected`.
     pub(super) fn kind(self, expected: &Gvk) -> Result<Gvk, String> {
         let version = GroupVersion::parse(&self.api_version).map_err(|error| error.to_string())?;
@@ -51,6 +55,10 @@ impl TypeFields {
         let kind = if self.kind.is_empty() { &expected.kind } else { &self.kind };
         Ok(version.with_kind(kind.as_str()))
     }
+}
+
+fn fault(error: &dyn fmt::Display) -> String {
+    format!("couldn't get version/kind; json parse error: {error}")
 }
 
 /// What stands where an object's type fields are looked for.

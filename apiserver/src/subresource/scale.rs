@@ -66,7 +66,10 @@ fn lacking(row: &Row, object: &Object) -> Option<String> {
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>, verb: Verb) -> Result<Response<Body>, Status> {
     // What cannot be answered is refused before it is done.
     let shown = Shown {
-        output: Output::negotiate(&call.parts.headers, true)?,
+        output: match row.custom {
+            Some(_) => Output::of_custom(&call.parts.headers)?,
+            None => Output::negotiate(&call.parts.headers, true)?,
+        },
         include: Include::parse(&call.query)?,
         now: call.now(),
     };
@@ -229,6 +232,7 @@ const COLUMNS: &[Column] = &[
     integer("Available", "How many replicas there are."),
     AGE,
 ];
+const CUSTOM_COLUMNS: &[Column] = &[NAME, COLUMNS[1], COLUMNS[2], Column { kind: "date", ..AGE }];
 
 impl Shown {
     fn respond(self, row: &Row, stored: &Stored) -> Result<Response<Body>, Status> {
@@ -238,9 +242,10 @@ impl Shown {
             Form::Object => scale.to_string().into_bytes(),
             Form::Partial(version) => partial(&scale, version).to_string().into_bytes(),
             Form::Table(version) => {
+                let columns = if row.custom.is_some() { CUSTOM_COLUMNS } else { COLUMNS };
                 let mut out = Vec::new();
                 let metadata = json!({"resourceVersion": scale["metadata"]["resourceVersion"]});
-                table::write_head(&mut out, version, &metadata.to_string(), Some(table::definitions(COLUMNS)));
+                table::write_head(&mut out, version, &metadata.to_string(), Some(table::definitions(columns)));
                 let shown = match self.include {
                     Include::None => Value::Null,
                     Include::Metadata => partial(&scale, version),

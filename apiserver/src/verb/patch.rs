@@ -156,9 +156,7 @@ impl Patch {
         let value = self.change.apply(current).map_err(|error| refused(&error))?;
         let value =
             codec::json::check(value, None, FieldValidation::Ignore).map_err(|error| unfit(error.to_string()))?.value;
-        if value["kind"].as_str().is_none_or(str::is_empty) {
-            return Err(unfit(format!("Object 'Kind' is missing in '{value}'")));
-        }
+        decode::custom::check_type_fields(&value).map_err(unfit)?;
         let (object, unknown) = custom.read(value).map_err(unfit)?;
         self.tell(unknown, current, call).map(|()| object)
     }

@@ -62,7 +62,10 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let store = call.server.storage().store();
     let state = match options.revision {
         Some(revision) if revision > Revision(0) && !options.initial => {
-            Ok(Walk::new(store, Arc::clone(&selection), Some(revision), options.consistency()))
+            match row.custom.as_ref().map(|custom| custom.definition.since) {
+                Some(since) if revision < since => Err(too_old_version(revision, since)),
+                _ => Ok(Walk::new(store, Arc::clone(&selection), Some(revision), options.consistency())),
+            }
         }
         _ => match read::reach(&call.server, options.consistency()).await {
             Ok(()) => Ok(Walk::newest(&call.server, Arc::clone(&selection), options.consistency()).await?),

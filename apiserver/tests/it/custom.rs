@@ -106,6 +106,9 @@ async fn objects_are_pruned_defaulted_and_scaled_by_their_definition() {
     let last = world.merge(&format!("{THINGS}/t/status"), &json!({"spec": null, "status": {"size": 2}})).await;
     assert_eq!(["/spec/size", "/status/size", "/metadata/generation"].map(|at| last.field(at)), [3, 2, 2]);
 
+    let held = world.merge(&format!("{THINGS}/t"), &json!({"metadata": {"finalizers": ["bare"]}})).await.expect(200);
+    assert_eq!(held.headers.get_all("warning").iter().count(), 1);
+
     let cbor = [("content-type", "application/cbor"), ("accept", "application/cbor")];
     let body = quorate_api::codec::cbor::encode(&thing("c", json!({"color": "red"})));
     world.call(http::Method::POST, THINGS, &cbor, body).await.expect(201);
@@ -133,6 +136,8 @@ async fn a_later_schema_ends_watches_and_holds_for_what_is_stored() {
     redefine(&world, &[(&format!("{FIELDS}/color/default"), json!("blue")), selectable]).await;
     world.post(THINGS, &thing("b", json!({}))).await.expect(201);
     assert_eq!(events.next().await, None);
+    let mut resumed = Events::at(&world, &format!("{THINGS}?watch=1&resourceVersion={revision}"), &[]).await;
+    assert_eq!(resumed.next().await.unwrap()["object"]["reason"], "Expired", "its client must list anew");
 
     let blue = format!("{THINGS}?fieldSelector=spec.color%3Dblue");
     let first = world.get(&format!("{blue}&limit=2")).await;

@@ -107,7 +107,8 @@ impl Clients {
         loop {
             let answer = self.exchange(case, &chosen.fill(&case.path), body.clone()).await?;
             let is_early = |code: u16, mark: &str| answer["status"] == code && case.path.contains(mark);
-            if !is_early(404, UNTIL_FOUND) && !is_early(201, UNTIL_REFUSED) {
+            // kube-apiserver answers 429 while it fills the cache of a new resource.
+            if !is_early(404, UNTIL_FOUND) && !is_early(429, UNTIL_FOUND) && !is_early(201, UNTIL_REFUSED) {
                 return Ok(answer);
             }
         }

@@ -91,7 +91,7 @@ fn script(subject: &str, seed: &Seed, cases: Vec<Case>, kinds: &[Kind]) -> Resul
     let before = needs.iter().flat_map(|needed| needed.creation(true)).map(fixture);
     let after = needs.iter().rev().flat_map(Target::removal).map(fixture);
     let target = Target::new(&seed.object, kinds)?;
-    let served = target.schema.is_none().then(|| Case::get("served", &target.collection).query("until=found"));
+    let served = target.schema.is_none().then(|| Case::get("served", &target.selection()).query("until=found"));
     let cases = before.chain(served.map(fixture)).chain(cases).chain(after).map(Case::by_tester).collect();
     Ok(Script::new(subject, seed.object["metadata"]["name"].as_str().unwrap_or_default(), cases))
 }
