@@ -1,7 +1,7 @@
 //! Schemas of custom resources, valid or not, with objects that fit them more or less.
 
 use quorate_api::field::FieldPath;
-use quorate_api::structural::Structural;
+use quorate_api::structural::{Malformed, Structural};
 use quorate_validation::json_path::JsonPath;
 use quorate_validation::{Validator, Write, definition};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ const PATTERN: [&str; 11] = ["a", "(", ")", "[", "]", "*", "{9}", "|", "\\", "\\
 const RULE: [&str; 9] = ["self", "oldSelf", ".a", " == ", " < 1", ".size()", ".all(x, x", ")", "[0]"];
 const PATH: [&str; 14] = [".a", ".", "*", "[", "]", "[?(@", ")]", "==", "'", "-1", "0", ":", ",", "\\"];
 
-/// Pruning twice is pruning once; without rules, an update is never judged more strictly than a create.
+/// To prune or default twice is to do it once; without rules, an update is never judged more strictly than a create.
 pub fn schema(input: &mut Input<'_>) {
     let source = json!({"type": "object", "properties": {"a": node(input, 3)}});
     definition::check(&source, &FieldPath::root(), &[]);
@@ -27,6 +27,11 @@ pub fn schema(input: &mut Input<'_>) {
     let [mut new, old] = [(); 2].map(|()| json!({"a": value(input, 3)}));
     schema.prune(&mut new, true);
     assert_eq!(schema.prune(&mut new, true), Vec::<String>::new());
+    schema.drop_nulls(&mut new);
+    schema.coerce_embedded(&mut new, false, Malformed::Drop).expect("what is stored stays readable");
+    schema.fill_defaults(&mut new).expect("they are small");
+    let defaulted = new.clone();
+    assert_eq!((schema.fill_defaults(&mut new), &new), (Ok(()), &defaulted));
     let validator = Validator::new(&source, &schema);
     let [created, updated] =
         [None, Some(&old)].map(|old| validator.validate(&schema, Write { new: &new, old, only_status: false }));
