@@ -26,6 +26,7 @@ const NO_EXPRESSION: &str = "expression is not specified";
 const CEL_KEYWORDS: &str = "as break const continue else false for function if import in let loop namespace null package return true var void while";
 
 pub(crate) static VALIDATING: Strategy = Strategy {
+    compiles: true,
     rechecks_prefix: true,
     allow_unconditional_update: false,
     prepare_status: keep_metadata,

@@ -19,6 +19,7 @@ const MAX_TIMEOUT_SECONDS: i64 = 30;
 const SIDE_EFFECTS: &[&str] = &["None", "NoneOnDryRun"];
 
 pub(crate) static VALIDATING: Strategy = Strategy {
+    compiles: true,
     rechecks_prefix: true,
     allow_unconditional_update: false,
     default: |configuration| default(configuration, false),

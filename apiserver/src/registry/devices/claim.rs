@@ -22,6 +22,7 @@ const NO_REQUEST: &str =
     "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    compiles: true,
     rechecks_prefix: true,
     default: |claim| {
         default_requests(claim, "/spec/devices");
@@ -44,6 +45,7 @@ pub(crate) static STRATEGY: Strategy = Strategy {
 };
 
 pub(crate) static TEMPLATE: Strategy = Strategy {
+    compiles: true,
     rechecks_prefix: true,
     default: |template| default_requests(template, "/spec/spec/devices"),
     validate_create: |template| validate_template(template).into_vec(),

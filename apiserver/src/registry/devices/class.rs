@@ -32,6 +32,7 @@ static SELECTOR_ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
 const MAX_DRIVER_DATA: usize = 10 * 1024;
 
 pub(crate) static STRATEGY: Strategy = Strategy {
+    compiles: true,
     validate_create: validate,
     validate_update: |new, _| validate(new),
     // The rule for the name is declared.
