@@ -71,11 +71,6 @@
   where:
     - {case: '^apps/daemonsets ', at: '/metadata/annotations$', theirs: '^\(nothing\)$', ours: '^\{"deprecated.daemonset.template.generation":"\d+"\}$'}
 
-- what: CEL expressions are not compiled, so a faulty one is accepted.
-  why: Nothing evaluates them yet, in admission policies, webhooks, device selectors or CustomResourceDefinitions.
-  where:
-    - {case: '^(admissionregistration|apiextensions|resource)/', at: '^cause', theirs: 'compilation failed|must evaluate to'}
-
 - what: A CustomResourceDefinition gets its names and is established in one write, and goes in one where it has no objects.
   why: No member has to be waited for (docs/decisions/0017). Watchers miss the reasons `Installing` and `InstanceDeletionInProgress`.
   where:
