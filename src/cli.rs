@@ -146,6 +146,11 @@ pub(crate) struct ApiFlags {
     /// Seal only these resources, such as secrets or widgets.example.com [default: all that is stored].
     #[arg(long, value_name = "RESOURCE", value_delimiter = ',', requires = "seal_key_file", conflicts_with = "unseal")]
     pub seal_resources: Vec<String>,
+    /// All flags of the command with their values.
+    #[arg(skip)]
+    pub told: std::collections::BTreeMap<String, String>,
+    #[command(flatten)]
+    pub access: crate::access_flags::AccessFlags,
     #[command(flatten)]
     pub etcd: crate::etcd_api::EtcdFlags,
     #[command(flatten)]
@@ -302,6 +307,15 @@ pub(crate) struct Kubeconfig {
     /// The cluster's PKI directory [default: the data directory's].
     #[arg(long, value_name = "DIR")]
     pub pki_dir: Option<PathBuf>,
+    /// Whom its certificate names [default: the administrator].
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub user: Option<String>,
+    /// A group of that user; may be repeated. system:masters passes every authorizer: for repairs only.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "user")]
+    pub group: Vec<String>,
+    /// How long the certificate is valid; it cannot be taken back before.
+    #[arg(long, value_name = "TIME", default_value = "8760h", value_parser = crate::flags::duration)]
+    pub ttl: std::time::Duration,
     /// The API server to point at.
     #[arg(long, value_name = "URL", default_value = "https://127.0.0.1:6443")]
     pub server: String,

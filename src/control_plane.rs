@@ -140,6 +140,8 @@ impl ControlPlane {
             checks_policy_types: !is_without(&flags.without, Part::Controllers),
             pki: Some(Arc::clone(&pki)),
             replace_authority: flags.replace_pki,
+            access: flags.access.settings()?,
+            flags: flags.told.clone(),
             cluster: cluster.clone(),
             metrics: metrics.clone(),
             git_commit: version::COMMIT.to_owned(),

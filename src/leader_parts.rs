@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_apiserver::authenticate::legacy;
 use quorate_apiserver::pki::Pki;
 use quorate_apiserver::server::Server;
 use quorate_apiserver::{Fence, Identity};
@@ -138,9 +139,11 @@ impl Parts {
         }
         if let Some(metrics) = self.controllers.clone() {
             let (server, own_fence) = (self.server.clone(), fence.clone());
+            let signer = server.clone();
             let config = quorate_controllers::Config {
                 client: client(&self.server, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
                 client_for: Arc::new(move |name| client(&server, Identity::controller(name), &own_fence)),
+                sign_token: Arc::new(move |of| legacy::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
                 metrics,
                 cluster_ca_pem: self.cluster_ca_pem.clone(),
                 node_grace: quorate_controllers::DEFAULT_NODE_GRACE,

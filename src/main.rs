@@ -3,6 +3,7 @@
 //! Start at [`cli`] (what can be asked for), then [`control_plane`] (how a member is put together) and [`node_agent`]
 //! (how a node is). [`shutdown`] holds the order in which things end.
 
+mod access_flags;
 mod admin_kubeconfig;
 mod audit_flags;
 mod backup_flags;
@@ -13,6 +14,7 @@ mod control_plane;
 mod endpoints;
 mod etcd_api;
 mod flags;
+mod flagz;
 mod leader_parts;
 mod logging;
 mod memory;
@@ -29,10 +31,9 @@ mod version;
 
 use std::process::ExitCode;
 
-use clap::Parser;
 use quorate_env::answer;
 
-use crate::cli::{Cli, Command};
+use crate::cli::Command;
 use crate::config_file::Expanded;
 
 #[global_allocator]
@@ -55,7 +56,7 @@ fn main() -> ExitCode {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     match config_file::expand(std::env::args_os().collect(), variables) {
-        Ok(Expanded { arguments, notes }) => finish(run(Cli::parse_from(arguments).command, &notes)),
+        Ok(Expanded { arguments, notes }) => finish(run(flagz::parse(arguments).command, &notes)),
         Err(error) => finish(Err(error.into())),
     }
 }

@@ -188,7 +188,7 @@ async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Stat
     service_cidr::ensure(server, client).await?;
     let mut all = policy::objects();
     all.extend(api_services::all());
-    all.extend(objects::all(settings, pki, server.env().clock.wall()));
+    all.extend(objects::all(server));
     ensure(client, all).await?;
     flow_control::restore(client).await?;
     let put = Op::Put { key: mark(), value: Bytes::from_static(b"1"), ttl: None };

@@ -9,6 +9,7 @@ use http_body_util::BodyExt;
 use jiff::Timestamp;
 use quorate_api::name::GroupResource;
 use quorate_api::resource::Verb;
+use quorate_api::selector::FieldSelector;
 use quorate_api::status::Status;
 use quorate_api::validate;
 
@@ -20,7 +21,7 @@ use crate::chain::stages::Stages;
 use crate::custom::replay::Conversions;
 use crate::fairness::Class;
 use crate::fence::Fence;
-use crate::identity::Identity;
+use crate::identity::{Identity, Peer};
 use crate::query::Query;
 use crate::route::RequestInfo;
 use crate::server::Server;
@@ -110,6 +111,13 @@ impl Call {
         }
     }
 
+    /// The parts of this process tell of their own failures.
+    pub(crate) fn log_refusal(&self, code: u16, reason: &str) {
+        if let Some(peer) = self.parts.extensions.get::<Peer>() {
+            self.server.refusals().log(peer.address, code, reason, self.now());
+        }
+    }
+
     pub fn group_resource(&self) -> GroupResource {
         GroupResource::new(&self.info.group, &self.info.resource)
     }
@@ -181,7 +189,10 @@ fn only_name(field_selector: &str) -> &str {
     let value = field_selector.split(',').find_map(|term| term.trim().strip_prefix("metadata.name="));
     let name = value.map(|value| value.strip_prefix('=').unwrap_or(value).trim()).unwrap_or_default();
     let is_path_segment = !matches!(name, "." | "..") && !name.contains(['/', '%', '\\']);
-    if is_path_segment { name } else { "" }
+    // The list's own parser must agree, or a right to one name would open all.
+    let is_selected =
+        || FieldSelector::parse(field_selector).is_ok_and(|own| own.exact_value("metadata.name") == Some(name));
+    if is_path_segment && is_selected() { name } else { "" }
 }
 
 #[cfg(test)]
@@ -207,7 +218,9 @@ mod tests {
     fn a_selector_of_one_name_names_it() {
         for (selector, name) in [
             ("metadata.name=a", "a"),
-            ("spec.nodeName=n1, metadata.name==a.b", "a.b"),
+            ("spec.nodeName=n1,metadata.name==a.b", "a.b"),
+            (r"type!=x\,metadata.name=a", ""),
+            ("metadata.name= a", ""),
             ("metadata.name!=a", ""),
             ("metadata.namespace=a", ""),
             ("metadata.name=..", ""),

@@ -10,7 +10,6 @@ pub(crate) mod observe;
 pub(crate) mod stages;
 
 use std::panic::AssertUnwindSafe;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -21,9 +20,8 @@ use quorate_api::resource::Verb;
 use quorate_api::status::Status;
 use tracing::Instrument;
 
-use crate::attributes::Decision;
 use crate::authenticate::impersonate::impersonate;
-use crate::authorize::message;
+use crate::authorize::{Detail, Opinion, message};
 use crate::backup::SNAPSHOT_PATH;
 use crate::body::{Body, RequestBody, Unread};
 use crate::call::Call;
@@ -32,7 +30,6 @@ use crate::fence::Fence;
 use crate::identity::Identity;
 use crate::query::Query;
 use crate::route::{Action, PathMethod, RequestInfo};
-use crate::serve::Seen;
 use crate::server::Server;
 use crate::{compress, pretty, respond, verb};
 use observe::Observation;
@@ -68,6 +65,9 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     let span = observation.span();
     let guarded = AssertUnwindSafe(within_deadline(&mut call)).catch_unwind().instrument(span);
     let result = guarded.await.unwrap_or_else(|panic| Err(panicked(panic.as_ref(), &call)));
+    if let Some(status) = result.as_ref().err().filter(|status| status.code == 403) {
+        call.log_refusal(403, &status.message);
+    }
     let response = result.unwrap_or_else(|status| respond::status(&status));
     let mut response = call.audit.close(&call, response).await;
     respond::negotiate_status(&mut response, accept.as_ref());
@@ -116,19 +116,15 @@ async fn authenticated(call: &mut Call, deadline: Duration) -> Result<Response<B
         call.identity = trusted.identity.clone();
         call.fence.clone_from(&trusted.fence);
     } else {
-        let found = call.server.authenticator().authenticate(&call.parts).await?;
-        if let (Some(_), Some(seen)) = (&found, call.parts.extensions.get::<Arc<Seen>>()) {
-            seen.note_credentials();
-        }
-        call.identity = found.unwrap_or_else(Identity::anonymous);
+        let server = call.server.clone();
+        call.identity = server.authenticator().authenticate(call).await?;
     }
     call.stages.pass(Stage::Authenticated);
     call.audit.open(call).await?;
     gate::can_judge(call).await?;
-    let authorizer = call.server.authorizer();
-    if let Some(assumed) = impersonate(&call.parts.headers, &call.identity, authorizer).await? {
+    if let Some((assumed, mode)) = impersonate(call).await? {
         tracing::debug!(by = call.identity.user, as_user = assumed.user, "impersonation");
-        call.audit.impersonates(call, &assumed);
+        call.audit.impersonates(call, &assumed, mode.constraint());
         call.identity = assumed;
     }
     seated(call, deadline).await
@@ -161,13 +157,37 @@ async fn seated(call: &mut Call, deadline: Duration) -> Result<Response<Body>, S
 
 async fn authorized(call: &mut Call) -> Result<Response<Body>, Status> {
     let attributes = call.attributes();
-    if let Decision::Deny { reason } = call.server.authorizer().authorize(&attributes).await {
-        call.audit.authorized(false, &reason);
-        return Err(message::forbidden(&attributes, &reason));
+    let (clock, metrics) = (&call.server.env().clock, call.server.access_metrics());
+    let detail = if call.audit.is_on() { Detail::Explained } else { Detail::Bare };
+    let began = clock.now();
+    let verdict = call.server.authorizer().judge(&attributes, detail).await;
+    let (time, is_allowed) = (clock.now() - began, verdict.opinion == Opinion::Allow);
+    match (verdict.opinion, verdict.error()) {
+        (Opinion::Allow, _) => metrics.allowed.took(time),
+        (Opinion::Deny, None) => metrics.denied.took(time),
+        (Opinion::None, None) => metrics.no_opinion.took(time),
+        (_, Some(error)) => {
+            metrics.undecided.took(time);
+            return Ok(undecided(call, &error));
+        }
     }
-    call.audit.authorized(true, "");
+    call.audit.authorized(is_allowed, &verdict.reason);
+    if !is_allowed {
+        return Err(message::forbidden(&attributes, &verdict.reason));
+    }
     call.stages.pass(Stage::Authorized);
     verb::dispatch(call).await
+}
+
+/// No 403: a webhook that could not be asked might have allowed it, and the client may try again.
+fn undecided(call: &Call, error: &str) -> Response<Body> {
+    call.audit.annotate("authorization.k8s.io/reason", "internal error");
+    call.log_refusal(500, error);
+    let target = call.parts.uri.path_and_query().map_or("", |target| target.as_str());
+    respond::text(
+        StatusCode::INTERNAL_SERVER_ERROR,
+        message::escaped(&format!("Internal Server Error: {target:?}: {error}\n")),
+    )
 }
 
 /// Requests that change nothing.

@@ -14,6 +14,8 @@ pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 pub const BOOTSTRAPPERS: &str = "system:bootstrappers";
 /// The API server's own identity, for what it does on nobody's behalf.
 pub const API_SERVER: &str = "system:apiserver";
+/// The API server as nodes see it: it may use their API, and no more.
+pub const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
 
 const NODE_PREFIX: &str = "system:node:";
 const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";

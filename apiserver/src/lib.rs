@@ -46,6 +46,7 @@
 //! `serve.rs`; chunks in flight of one response `body::STREAM_CHUNKS`; lists in `verb/list.rs`; streams to nodes and their
 //! time-outs in `nodes.rs`, messages of clients in `nodes/websocket.rs`; retries beside each loop.
 
+pub mod access;
 pub mod admission;
 mod aggregate;
 pub mod attributes;
@@ -96,6 +97,7 @@ pub mod table;
 mod verb;
 pub mod warnings;
 mod watch;
+mod zpages;
 
 pub use fence::Fence;
 pub use identity::Identity;

@@ -80,6 +80,13 @@ impl Outbound {
         self.client(Target::url(url, Believed::of_pem(ca_pem)?))
     }
 
+    /// As [`Outbound::url`], with a bearer token.
+    pub(crate) fn url_bearing(&self, url: &str, ca_pem: &[u8], token: Option<&str>) -> Result<Client, ConfigError> {
+        let header = token.and_then(|token| format!("Bearer {token}").parse().ok());
+        let token = header.map_or(Token::None, Token::Fixed);
+        self.client(Target { token, ..Target::url(url, Believed::of_pem(ca_pem)?) })
+    }
+
     /// A client of the current context of a kubeconfig file.
     pub fn kubeconfig(&self, file: &Path) -> Result<Client, ConfigError> {
         self.client(kubeconfig::read(file)?)

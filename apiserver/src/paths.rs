@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use http::{Response, StatusCode};
 use quorate_api::level::{self, MAJOR, MINOR};
 use quorate_api::status::Status;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::authenticate::jwt::ISSUER;
+use crate::authenticate::keys::PublicKey;
 use crate::body::Body;
 use crate::call::Call;
 use crate::server::Server;
-use crate::{backup, discovery, health, join, membership, openapi, respond};
+use crate::{backup, discovery, health, join, membership, openapi, respond, zpages};
 
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -27,6 +27,8 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
             Err(crate::verb::not_allowed())
         }
         "version" => Ok(version(call)),
+        "statusz" if path == "/statusz" => zpages::status(call),
+        "flagz" if path == "/flagz" => zpages::flags(call),
         "metrics" if path == "/metrics/slis" => {
             Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, health::indicators(call)))
         }
@@ -48,10 +50,11 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
 
 /// The paths that lead on from here.
 fn index(call: &Call) -> Response<Body> {
-    const OWN: [&str; 13] = [
+    const OWN: [&str; 15] = [
         "/api",
         "/apis",
         "/apis/",
+        "/flagz",
         "/healthz",
         "/livez",
         "/metrics",
@@ -59,6 +62,7 @@ fn index(call: &Call) -> Response<Body> {
         "/openapi/v3",
         "/openapi/v3/",
         "/readyz",
+        "/statusz",
         "/version",
         join::MEMBERS_PATH,
         join::STATUS_PATH,
@@ -116,20 +120,23 @@ fn go_architecture() -> &'static str {
 
 /// How those who get a service-account token can check it for themselves.
 fn issuer(call: &Call) -> Result<Response<Body>, Status> {
-    call.server.pki().ok_or_else(Status::unknown_resource)?;
+    let accounts = call.server.authenticator().accounts().ok_or_else(Status::unknown_resource)?;
+    let algorithms: BTreeSet<&str> = accounts.keys.iter().map(PublicKey::algorithm).collect();
+    let config = call.server.config();
+    let settings = &config.access.service_accounts;
     let document = json!({
-        "issuer": ISSUER,
-        "jwks_uri": format!("{}/openid/v1/jwks", call.server.config().cluster.api_url),
+        "issuer": settings.issuer,
+        "jwks_uri": settings.jwks_uri.clone().unwrap_or_else(|| format!("{}/openid/v1/jwks", config.cluster.api_url)),
         "response_types_supported": ["id_token"],
         "subject_types_supported": ["public"],
-        "id_token_signing_alg_values_supported": ["ES256"],
+        "id_token_signing_alg_values_supported": algorithms,
     });
     Ok(cached(respond::json(StatusCode::OK, &document)))
 }
 
 fn token_keys(call: &Call) -> Result<Response<Body>, Status> {
-    let pki = call.server.pki().ok_or_else(Status::unknown_resource)?;
-    let keys = pki.tokens().jwks().to_string();
+    let accounts = call.server.authenticator().accounts().ok_or_else(Status::unknown_resource)?;
+    let keys = json!({"keys": accounts.keys.iter().map(PublicKey::jwk).collect::<Value>()}).to_string();
     Ok(cached(respond::bytes(StatusCode::OK, "application/jwk-set+json", keys)))
 }
 

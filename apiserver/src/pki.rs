@@ -14,6 +14,7 @@ pub(crate) mod renew;
 pub mod rotate;
 pub mod tls;
 pub mod token_key;
+mod user;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -55,6 +56,8 @@ pub enum PkiError {
     Missing { path: PathBuf },
     #[error("{} cannot be read", path.display())]
     Read { path: PathBuf, source: std::io::Error },
+    #[error("{} is open to every user of this machine (mode {mode:o}): chmod 600 it", path.display())]
+    Exposed { path: PathBuf, mode: u32 },
     #[error("{} cannot be written", path.display())]
     Write { path: PathBuf, source: std::io::Error },
     #[error("{} is not usable: {reason}", path.display())]
@@ -190,7 +193,7 @@ impl Pki {
 
     /// How the API server presents itself to nodes (logs, exec).
     pub fn kubelet_client(&self) -> Result<Leaf, PkiError> {
-        self.client("kube-apiserver-kubelet-client", Some(identity::CLUSTER_ADMINS))
+        self.client(identity::KUBELET_CLIENT, None)
     }
 
     pub fn node_client(&self, node: &str) -> Result<Leaf, PkiError> {

@@ -33,7 +33,7 @@ mod conditions;
 pub(crate) mod declared;
 pub(crate) mod defaulting;
 pub(crate) mod display;
-mod formats;
+pub(crate) mod formats;
 pub(crate) mod gated;
 mod int_or_percent;
 pub(crate) mod keep;

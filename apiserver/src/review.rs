@@ -9,11 +9,8 @@ use std::collections::BTreeMap;
 use http::{Response, StatusCode};
 use quorate_api::object::Object;
 use quorate_api::status::Status;
-use quorate_env::Env;
 use serde_json::{Map, Value, json};
 
-use crate::authenticate::Authenticator;
-use crate::authorize::Authorizer;
 use crate::body::Body;
 use crate::call::Call;
 use crate::decode;
@@ -67,10 +64,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Row, question: Question) -> Re
     place(&mut review, &call.info.namespace)?;
     note_managers(call, row, &mut review)?;
     let review = Writer::of_path(call, row, true).canonical(review)?;
-    let server = &call.server;
-    let reviewer =
-        Reviewer { authenticator: server.authenticator(), authorizer: server.authorizer(), env: server.env() };
-    let answer = reviewer.answer(question, &call.identity, review).await?;
+    let answer = answer(call, question, review).await?;
     encoded(StatusCode::CREATED, output.encoding, answer.into_value().to_string().into_bytes())
 }
 
@@ -104,35 +98,25 @@ fn note_managers(call: &Call, row: &Row, review: &mut Object) -> Result<(), Stat
     Ok(())
 }
 
-/// What questions are answered from.
-#[derive(Clone, Copy, Debug)]
-pub struct Reviewer<'a> {
-    pub authenticator: &'a Authenticator,
-    pub authorizer: &'a Authorizer,
-    pub env: &'a Env,
-}
-
-impl Reviewer<'_> {
-    /// Answers a review asked by `identity`.
-    pub async fn answer(&self, question: Question, identity: &Identity, mut review: Object) -> Result<Object, Status> {
-        let status = match question {
-            Question::Token => token::answer(self.authenticator, &review).await?,
-            Question::Access | Question::LocalAccess | Question::SelfAccess => {
-                access::answer(self.authorizer, &review, question, identity).await?
-            }
-            Question::SelfRules => {
-                let status = rules::answer(self.authorizer, &review, identity)?;
-                review.as_map_mut().insert("spec".to_owned(), json!({}));
-                status
-            }
-            Question::Myself => {
-                review.set_creation_timestamp(Some(quorate_api::time::Time::from_timestamp(self.env.clock.wall())));
-                json!({"userInfo": user_info(identity)})
-            }
-        };
-        review.as_map_mut().insert("status".to_owned(), status);
-        Ok(review)
-    }
+async fn answer(call: &Call, question: Question, mut review: Object) -> Result<Object, Status> {
+    let (authorizer, identity) = (call.server.authorizer(), &call.identity);
+    let status = match question {
+        Question::Token => token::answer(&call.server, &review).await?,
+        Question::Access | Question::LocalAccess | Question::SelfAccess => {
+            access::answer(authorizer, &review, question, identity).await?
+        }
+        Question::SelfRules => {
+            let status = rules::answer(authorizer, &review, identity)?;
+            review.as_map_mut().insert("spec".to_owned(), json!({}));
+            status
+        }
+        Question::Myself => {
+            review.set_creation_timestamp(Some(quorate_api::time::Time::from_timestamp(call.now())));
+            json!({"userInfo": user_info(identity)})
+        }
+    };
+    review.as_map_mut().insert("status".to_owned(), status);
+    Ok(review)
 }
 
 /// An identity as reviews show it, empty parts left out.

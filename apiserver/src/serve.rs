@@ -194,6 +194,9 @@ impl Connection {
             }
         };
         if let Err(error) = ended {
+            if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
+                self.server.refusals().log(Some(self.address), 400, &error.to_string(), self.server.env().clock.wall());
+            }
             tracing::debug!(address = %self.address, %error, "connection ended");
         }
     }

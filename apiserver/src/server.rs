@@ -1,5 +1,6 @@
 //! The API server as a value: what its parts share, and how callers reach it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,6 +12,8 @@ use quorate_env::{Env, Scope};
 use quorate_raft_store::Store;
 use tokio_util::sync::CancellationToken;
 
+use crate::access::refusals::Refusals;
+use crate::access::{self, Access, AccessError, Kit};
 use crate::admission::Admission;
 use crate::aggregate::Aggregator;
 use crate::audit::{self, Auditor};
@@ -50,6 +53,9 @@ pub struct Config {
     pub pki: Option<Arc<Pki>>,
     /// Whether the authority of `pki` takes the place of the one that the cluster was made with.
     pub replace_authority: bool,
+    pub access: Access,
+    /// What the process was told, for `/flagz`.
+    pub flags: BTreeMap<String, String>,
     /// The cluster's addresses and names.
     pub cluster: Settings,
     /// Where the process's metrics are registered; `/metrics` shows all of it.
@@ -76,6 +82,8 @@ impl Default for Config {
             checks_policy_types: true,
             pki: None,
             replace_authority: false,
+            access: Access::default(),
+            flags: BTreeMap::new(),
             cluster: Settings::default(),
             metrics: prometheus::Registry::new(),
             git_commit: String::new(),
@@ -93,6 +101,8 @@ impl Default for Config {
 pub enum OpenError {
     #[error(transparent)]
     Audit(#[from] audit::StartError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
     #[error(transparent)]
     Metrics(#[from] MetricsError),
     #[error(transparent)]
@@ -112,6 +122,9 @@ struct Shared {
     storage: Storage,
     namespaces: Namespaces,
     definitions: Definitions,
+    started: jiff::Timestamp,
+    access_metrics: Arc<access::metrics::Metrics>,
+    refusals: Refusals,
     authenticator: Authenticator,
     authorizer: Authorizer,
     admission: Admission,
@@ -140,8 +153,10 @@ impl Server {
         let namespaces = Namespaces::start(source);
         let registry = Registry::built_in(quorate_api::resource::table(), config.legacy_apis);
         let definitions = Definitions::start(source, registry);
-        let authenticator = Authenticator::new(config.pki.as_ref(), &storage, &env)?;
-        let authorizer = Authorizer::start(source);
+        let access_metrics = Arc::new(access::metrics::Metrics::register(&config.metrics)?);
+        let kit = Kit { env: env.clone(), outbound: outbound.clone(), metrics: Arc::clone(&access_metrics) };
+        let authenticator = Authenticator::start(&config, source, &kit)?;
+        let authorizer = Authorizer::start(&config.access, source, &kit)?;
         let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
         let admission = Admission::new(storage.clone(), authorizer.clone(), env.clone(), &config.metrics)?;
         let auditor =
@@ -156,6 +171,9 @@ impl Server {
             namespaces,
             definitions,
             authenticator,
+            started: env.clock.wall(),
+            access_metrics,
+            refusals: Refusals::default(),
             authorizer,
             admission,
             auditor: auditor.transpose()?,
@@ -276,6 +294,18 @@ impl Server {
 
     pub(crate) fn authenticator(&self) -> &Authenticator {
         &self.0.authenticator
+    }
+
+    pub(crate) fn started(&self) -> jiff::Timestamp {
+        self.0.started
+    }
+
+    pub(crate) fn access_metrics(&self) -> &access::metrics::Metrics {
+        &self.0.access_metrics
+    }
+
+    pub(crate) fn refusals(&self) -> &Refusals {
+        &self.0.refusals
     }
 
     pub(crate) fn authorizer(&self) -> &Authorizer {

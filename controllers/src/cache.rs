@@ -11,9 +11,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::projection::{
-    ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, IpAddress, Lease, Namespace, Node,
-    PersistentVolume, PersistentVolumeClaim, Pod, PodDisruptionBudget, Projected, ReplicaSet, ReplicationController,
-    Secret, Service, ServiceAccount, ServiceCidr, StatefulSet, VolumeAttributesClass,
+    ClusterRole, ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, IpAddress, Lease,
+    Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, PodDisruptionBudget, Projected, ReplicaSet,
+    ReplicationController, Secret, Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret,
+    VolumeAttributesClass,
 };
 use crate::resource::Kind;
 
@@ -283,6 +284,8 @@ cached! {
     ServiceAccount => service_accounts,
     ConfigMap => config_maps,
     Secret => secrets in TOKENS,
+    TokenSecret => token_secrets,
+    ClusterRole => cluster_roles,
     PodDisruptionBudget => budgets,
 }
 

@@ -35,6 +35,7 @@ pub mod podgc;
 pub mod protection;
 pub mod replicaset;
 pub mod revisions;
+pub mod roles;
 pub mod rootca;
 pub mod serviceaccount;
 pub mod servicecidr;
@@ -43,6 +44,7 @@ pub mod statefulset;
 pub mod tainteviction;
 pub mod templates;
 pub mod tokencleaner;
+pub mod tokens;
 
 /// All that work from the shared cache alone; the garbage collector brings watches of its own.
 pub fn all(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
@@ -64,6 +66,8 @@ pub fn all(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(disruption::controller()),
         Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT)),
         Box::new(tokencleaner::controller()),
+        Box::new(tokens::Tokens::new(config)),
+        Box::new(roles::controller()),
         Box::new(protection::claims()),
         Box::new(protection::volumes()),
         Box::new(protection::attributes_classes()),

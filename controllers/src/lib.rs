@@ -57,6 +57,7 @@ pub struct Config {
     /// Acts as `system:kube-controller-manager`: lists and watches for all controllers.
     pub client: kube::Client,
     pub client_for: ClientFor,
+    pub sign_token: controller::tokens::Sign,
     pub metrics: Metrics,
     /// The certificate authority that pods are to trust, for every namespace.
     pub cluster_ca_pem: String,

@@ -47,6 +47,7 @@ fn selector(kind: Kind) -> Option<(&'static str, &'static str)> {
     match kind {
         Kind::ConfigMap => Some((BY_NAME, CONFIG_MAP_NAME)),
         Kind::Secret => Some((BY_TYPE, SECRET_TYPE)),
+        Kind::TokenSecret => Some((BY_TYPE, crate::controller::tokens::SECRET_TYPE)),
         _ => None,
     }
 }

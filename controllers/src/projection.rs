@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference,
 use quorate_api::name::ObjectKey;
 use serde::Deserialize;
 
+mod access;
 mod cluster;
 mod network;
 mod ordered;
@@ -16,6 +17,7 @@ mod pod;
 mod storage;
 mod workload;
 
+pub use access::{ClusterRole, Named, TokenData, TokenSecret};
 pub use cluster::{
     ConfigMap, Lease, LeaseSpec, Namespace, NamespaceSpec, NamespaceStatus, Node, NodeSpec, NodeStatus, Secret,
     SecretData, ServiceAccount, Taint,

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 /// The kinds that controllers read from the shared cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
+    ClusterRole,
     ConfigMap,
     ControllerRevision,
     DaemonSet,
@@ -26,6 +27,8 @@ pub enum Kind {
     ServiceAccount,
     ServiceCidr,
     StatefulSet,
+    /// The Secrets that hold tokens of service accounts.
+    TokenSecret,
     VolumeAttributesClass,
 }
 
@@ -44,6 +47,9 @@ pub struct ResourceType {
 impl Kind {
     pub fn resource(self) -> ResourceType {
         match self {
+            Self::ClusterRole => {
+                ResourceType { namespaced: false, ..typed("rbac.authorization.k8s.io", "clusterroles", "ClusterRole") }
+            }
             Self::ConfigMap => core("configmaps", "ConfigMap", true),
             Self::ControllerRevision => typed("apps", "controllerrevisions", "ControllerRevision"),
             Self::DaemonSet => typed("apps", "daemonsets", "DaemonSet"),
@@ -62,7 +68,7 @@ impl Kind {
             Self::PodDisruptionBudget => typed("policy", "poddisruptionbudgets", "PodDisruptionBudget"),
             Self::ReplicaSet => typed("apps", "replicasets", "ReplicaSet"),
             Self::ReplicationController => core("replicationcontrollers", "ReplicationController", true),
-            Self::Secret => core("secrets", "Secret", true),
+            Self::Secret | Self::TokenSecret => core("secrets", "Secret", true),
             Self::Service => core("services", "Service", true),
             Self::ServiceAccount => core("serviceaccounts", "ServiceAccount", true),
             Self::ServiceCidr => {

@@ -33,8 +33,14 @@ impl Cluster {
             Arc::new(move |_: &str| client.clone())
         };
         let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
-        let config =
-            Config { client, client_for, metrics, cluster_ca_pem: "PEM".to_owned(), node_grace: DEFAULT_NODE_GRACE };
+        let config = Config {
+            client,
+            client_for,
+            sign_token: Arc::new(|_| Ok("TOKEN".to_owned())),
+            metrics,
+            cluster_ca_pem: "PEM".to_owned(),
+            node_grace: DEFAULT_NODE_GRACE,
+        };
         scope.spawn("controllers", run(config, env, scope.child("controllers")));
         Self { fake, scope }
     }

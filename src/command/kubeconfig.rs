@@ -1,9 +1,10 @@
-//! `quorate kubeconfig`: an administrator's kubeconfig from the PKI directory.
+//! `quorate kubeconfig`: a kubeconfig for the administrator or any other user, from the PKI directory.
 
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use quorate_apiserver::pki::{Pki, kubeconfig, write_private};
+use quorate_apiserver::identity::CLUSTER_ADMINS;
+use quorate_apiserver::pki::{Leaf, Pki, kubeconfig, write_private};
 use quorate_env::Env;
 use serde_json::Value;
 
@@ -15,6 +16,7 @@ const USER: &str = "kubernetes-admin";
 
 pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     let env = Env::real();
+    anyhow::ensure!(!flags.ttl.is_zero(), "--ttl must be more than 0, such as 8h");
     if let Some(path) = &flags.out {
         check("--out", path, Path::new(""))?;
     }
@@ -24,9 +26,14 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     };
     let pki = Pki::open(&dir, &env)
         .context("the kubeconfig is made from a member's PKI directory, which --pki-dir names (DATA-DIR/pki)")?;
+    let (user, groups) = match &flags.user {
+        Some(user) => (user.as_str(), flags.group.clone()),
+        None => (USER, vec![CLUSTER_ADMINS.to_owned()]),
+    };
+    let text = render(&pki, &flags.server, user, &pki.cluster().issue_user(user, &groups, flags.ttl, &env)?);
     match &flags.out {
-        Some(path) => write(&pki, &flags.server, "--out", path, &env),
-        None => Ok(super::print(&render(&pki, &flags.server)?)?),
+        Some(path) => save(&text, "--out", path, &env),
+        None => Ok(super::print(&text)?),
     }
 }
 
@@ -59,15 +66,19 @@ fn others_in(text: &str) -> Option<String> {
     (!others.is_empty()).then(|| format!("cluster {}", others.join(", ")))
 }
 
-fn render(pki: &Pki, server: &str) -> anyhow::Result<String> {
+fn render(pki: &Pki, server: &str, user: &str, leaf: &Leaf) -> String {
     let server = if server.contains("://") { server.to_owned() } else { format!("https://{server}") };
-    Ok(kubeconfig(CLUSTER, &server, pki.cluster().pem(), USER, &pki.admin()?))
+    kubeconfig(CLUSTER, &server, pki.cluster().pem(), user, leaf)
 }
 
 /// Writes the administrator's kubeconfig for `server`, readable by its owner only.
 /// `flag` is what named `path`.
 pub(crate) fn write(pki: &Pki, server: &str, flag: &str, path: &Path, env: &Env) -> anyhow::Result<()> {
-    write_private(path, render(pki, server)?.as_bytes(), env).with_context(|| {
+    save(&render(pki, server, USER, &pki.admin()?), flag, path, env)
+}
+
+fn save(text: &str, flag: &str, path: &Path, env: &Env) -> anyhow::Result<()> {
+    write_private(path, text.as_bytes(), env).with_context(|| {
         let path = path.display();
         format!("{flag} {path}: the kubeconfig is not written; name another file")
     })

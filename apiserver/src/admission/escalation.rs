@@ -1,5 +1,6 @@
 //! Writes of roles and bindings: nobody grants what they do not hold.
 
+use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use serde::Deserialize;
@@ -8,7 +9,7 @@ use serde_json::Value;
 use super::{AdmissionRequest, Operation};
 use crate::attributes::{Attributes, Decision};
 use crate::authorize::index::{Binding, GROUP, Kind, Role, RoleKind, RoleRef};
-use crate::authorize::rule::Rule;
+use crate::authorize::rule::{Rule, everything};
 use crate::authorize::{Authorizer, escalation};
 use crate::identity::MASTERS;
 
@@ -76,10 +77,15 @@ async fn binding(request: &AdmissionRequest<'_>, object: &Object, authorizer: &A
     if authorizer.authorize(&bind_question(request, &binding.role_ref)).await == Decision::Allow {
         return Ok(());
     }
-    let verdict = authorizer.with_roles(|roles| {
-        escalation::confirm_reference(roles, request.identity, request.namespace, &binding.role_ref)
-    });
-    verdict.map_err(|why| super::forbidden(request, Some(object), &why))
+    authorizer.with_roles(|roles| {
+        let role = &binding.role_ref;
+        // Upstream names the role as if it were a binding.
+        let absent =
+            |_dangling| Status::not_found(&GroupResource::new(GROUP, &request.row.resource.plural), &role.name);
+        let rules: Vec<&Rule> = roles.role_rules(role, request.namespace).map_err(absent)?.iter().collect();
+        let verdict = escalation::confirm(roles, request.identity, request.namespace, &rules);
+        verdict.map_err(|why| super::forbidden(request, Some(object), &why))
+    })
 }
 
 /// Whether nothing differs but what the garbage collector needs to let an object go.
@@ -111,14 +117,6 @@ fn bind_question<'a>(request: &AdmissionRequest<'a>, role: &'a RoleRef) -> Attri
         name: &role.name,
         ..Attributes::resource(request.identity, "bind", GROUP, resource)
     }
-}
-
-fn everything() -> [Rule; 2] {
-    let all = || vec!["*".to_owned()];
-    [
-        Rule { api_groups: all(), resources: all(), verbs: all(), ..Rule::default() },
-        Rule { non_resource_urls: all(), verbs: all(), ..Rule::default() },
-    ]
 }
 
 fn read<T: for<'de> Deserialize<'de>>(object: &Object) -> Result<T, Status> {

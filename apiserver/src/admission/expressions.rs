@@ -8,7 +8,8 @@ use serde_json::{Value as Json, json};
 
 use super::AdmissionRequest;
 use super::shown::Shown;
-use crate::attributes::{Attributes, Decision};
+use crate::attributes::Attributes;
+use crate::authorize::{Detail, Opinion};
 use crate::identity::Identity;
 
 pub(crate) const OUT_OF_BUDGET: &str =
@@ -118,10 +119,8 @@ async fn decide(request: &AdmissionRequest<'_>, question: &Question) -> quorate_
         path: question.path.as_deref().unwrap_or_default(),
         is_resource: question.path.is_none(),
     };
-    match request.call.server.authorizer().authorize(&attributes).await {
-        Decision::Allow => quorate_cel::Decision { allowed: true, reason: String::new(), error: None },
-        Decision::Deny { reason } => quorate_cel::Decision { allowed: false, reason, error: None },
-    }
+    let verdict = request.call.server.authorizer().judge(&attributes, Detail::Explained).await;
+    quorate_cel::Decision { allowed: verdict.opinion == Opinion::Allow, error: verdict.error(), reason: verdict.reason }
 }
 
 /// `matchConditions`; one that does not compile fails whenever it is asked.

@@ -98,11 +98,16 @@ impl Trail {
     }
 
     /// Before `assumed` takes the place of the call's identity.
-    pub(crate) fn impersonates(&self, call: &Call, assumed: &Identity) {
+    pub(crate) fn impersonates(&self, call: &Call, assumed: &Identity, constraint: Option<&str>) {
         if let Some(record) = self.0.as_ref().filter(|_| breaks_glass(assumed) && !self.is_on()) {
             record.rule(call, assumed, Stage::ResponseComplete);
         }
         self.note(|state| state.event.person("impersonatedUser", assumed));
+        if let Some(verb) = constraint {
+            self.note(|state| {
+                state.event.value("authenticationMetadata", &serde_json::json!({"impersonationConstraint": verb}))
+            });
+        }
     }
 
     pub(crate) fn authorized(&self, allowed: bool, reason: &str) {

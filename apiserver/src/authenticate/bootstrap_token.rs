@@ -3,11 +3,11 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_api::object::Object;
+use quorate_api::status::Status;
 use quorate_env::Env;
 use quorate_raft_store::Consistency;
 use sha2::{Digest, Sha256};
 
-use super::AuthenticateError;
 use crate::identity::{BOOTSTRAPPERS, Identity};
 use crate::storage::{Home, Storage, stored_status};
 
@@ -40,13 +40,13 @@ impl BootstrapTokens {
         Self { storage, env, home: Home::new("", "secrets") }
     }
 
-    pub async fn identify(&self, id: &str, secret: &str) -> Result<Identity, AuthenticateError> {
+    /// Why a token is nobody's is not told: it would say which ids exist.
+    pub async fn identify(&self, id: &str, secret: &str) -> Result<Option<Identity>, Status> {
         let name = format!("{SECRET_PREFIX}{id}");
-        let found = self.storage.get(&self.home, NAMESPACE, &name, Consistency::Linearizable).await;
-        let refused = |why| AuthenticateError::BootstrapToken { id: id.to_owned(), why };
-        let Some(stored) = found.map_err(AuthenticateError::Store)? else { return Err(refused("there is none")) };
-        let object = stored.object().map_err(|error| AuthenticateError::Store(stored_status(error)))?;
-        judge(&object, id, secret, self.env.clock.wall()).map_err(refused)
+        let found = self.storage.get(&self.home, NAMESPACE, &name, Consistency::Linearizable).await?;
+        let Some(stored) = found else { return Ok(None) };
+        let judged = judge(&stored.object().map_err(stored_status)?, id, secret, self.env.clock.wall());
+        Ok(judged.inspect_err(|why| tracing::debug!(id, why, "the bootstrap token is not accepted")).ok())
     }
 }
 
@@ -79,7 +79,12 @@ fn judge(object: &Object, id: &str, secret: &str, now: jiff::Timestamp) -> Resul
     }
     let extra = field("auth-extra-groups").unwrap_or_default();
     let mut groups = vec![BOOTSTRAPPERS];
-    groups.extend(extra.split(',').filter(|group| group.starts_with("system:bootstrappers:")).take(MAX_GROUPS));
+    groups.extend(extra.split(',').filter(|_| !extra.is_empty()));
+    if groups.len() > MAX_GROUPS + 1 || !groups[1..].iter().all(|group| group.starts_with("system:bootstrappers:")) {
+        return Err("its groups are too many, or not those of bootstrappers");
+    }
+    groups.sort_unstable();
+    groups.dedup();
     Ok(Identity::new(&format!("system:bootstrap:{id}"), &groups).authenticated())
 }
 
@@ -101,7 +106,7 @@ mod tests {
                 "token-id": encoded(ID), "token-secret": encoded(SECRET),
                 "expiration": encoded("2026-06-02T00:00:00Z"),
                 "usage-bootstrap-authentication": encoded("true"),
-                "auth-extra-groups": encoded("system:bootstrappers:x,system:masters"),
+                "auth-extra-groups": encoded("system:bootstrappers:x"),
             },
         });
         change(&mut value);
@@ -129,6 +134,8 @@ mod tests {
             judged(&secret(|value| value["data"]["usage-bootstrap-authentication"] = json!("")), SECRET, now).is_err()
         );
         assert!(judged(&secret(|value| value["data"]["token-id"] = json!("")), SECRET, now).is_err());
+        let masters = json!(STANDARD.encode("system:bootstrappers:x,system:masters"));
+        assert!(judged(&secret(|value| value["data"]["auth-extra-groups"] = masters), SECRET, now).is_err());
         for text in ["abcdef", "abcdef.0123", "ABCDEF.0123456789abcdef", "abcdef.0123456789abcdef.more"] {
             assert_eq!(parse(text), None, "{text}");
         }

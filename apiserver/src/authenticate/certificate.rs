@@ -1,6 +1,7 @@
 //! Client certificates: the common name is the user, the organizations are its groups.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,18 +10,30 @@ use parking_lot::RwLock;
 use rustls::RootCertStore;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
+use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use sha2::{Digest, Sha256};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA, Oid};
 
+use crate::access::reload::{self, Reloaded};
+use crate::access::{AccessError, Document, Kit};
+use crate::follow::Source;
 use crate::identity::Identity;
-use crate::pki::{Authority, PkiError, hex};
+use crate::pki::authority::pem_of;
+use crate::pki::possession::first_version;
+use crate::pki::{Authority, hex};
+use crate::registry::certificates::x509::name_text;
 
 /// Certificates whose chain was checked are remembered, so that a check costs one look-up a request.
 const MAX_REMEMBERED: usize = 4096;
-const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+const WITH_SHA1: [Oid<'static>; 2] = [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA];
+/// The attribute of a subject that Kubernetes has for uids.
+const UID: &str = "1.3.6.1.4.1.57683.2";
+pub(super) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CertificateError {
+pub(super) enum CertificateError {
     #[error("the client certificate is not accepted: {0}")]
     Refused(String),
     #[error("the client certificate names no user")]
@@ -28,8 +41,11 @@ pub enum CertificateError {
 }
 
 #[derive(Debug)]
-pub struct Certificates {
-    verifier: Arc<dyn ClientCertVerifier>,
+pub(super) struct Certificates {
+    /// The authorities.
+    pub(super) pem: String,
+    /// Absent where there is no authority.
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     remembered: RwLock<BTreeMap<Box<[u8]>, Remembered>>,
 }
 
@@ -41,19 +57,72 @@ struct Remembered {
 }
 
 impl Certificates {
-    pub fn new(authority: &Authority) -> Result<Self, PkiError> {
-        let tls = |reason: String| PkiError::Tls { reason };
-        let mut roots = RootCertStore::empty();
-        roots.add(authority.certificate().clone()).map_err(|error| tls(error.to_string()))?;
+    /// Those of the cluster's `own` authority, and of the authorities in `file`.
+    pub(super) fn start(
+        own: Option<&Authority>,
+        file: Option<&Path>,
+        source: Source<'_>,
+        kit: &Kit,
+    ) -> Result<Reloaded<Self>, AccessError> {
+        let own = own.map(|own| own.pem().to_owned()).unwrap_or_default();
+        let reloads = &kit.metrics.authority_reloads;
+        let Some(file) = file else {
+            return reload::start(&Document::Given(own), source, reloads, |own, _| Self::new(own));
+        };
+        reload::start(&Document::File(file.to_owned()), source, reloads, move |more, _| {
+            Self::new(more)?.verifier.ok_or("no certificate in PEM form")?;
+            Self::new(&format!("{own}\n{more}"))
+        })
+    }
+
+    fn new(text: &str) -> Result<Self, String> {
+        // Written anew, for it is published, and a file may hold a key beside its certificate.
+        let (mut roots, mut pem) = (RootCertStore::empty(), String::new());
+        for root in CertificateDer::pem_slice_iter(text.as_bytes()) {
+            let root = root.map_err(|why| format!("{why:?}"))?;
+            pem += &pem_of(&root);
+            roots.add(root).map_err(|why| why.to_string())?;
+        }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-            .build()
-            .map_err(|error| tls(error.to_string()))?;
-        Ok(Self { verifier, remembered: RwLock::default() })
+        let built =
+            (!roots.is_empty()).then(|| WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build());
+        Ok(Self { pem, verifier: built.transpose().map_err(|why| why.to_string())?, remembered: RwLock::default() })
+    }
+
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        second: i64,
+    ) -> Result<(), String> {
+        let Some(plain) = first_version(leaf) else {
+            let verifier = self.verifier.as_ref().ok_or("no authority is known")?;
+            let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(second).unwrap_or(0)));
+            return verifier.verify_client_cert(leaf, intermediates, now).map(drop).map_err(|why| why.to_string());
+        };
+        let is_current = |own: &X509Certificate<'_>| {
+            (own.validity().not_before.timestamp()..=own.validity().not_after.timestamp()).contains(&second)
+        };
+        if !is_current(&plain) || WITH_SHA1.contains(&plain.signature_algorithm.algorithm) {
+            return Err("it has expired, is not valid yet, or is signed with SHA-1".to_owned());
+        }
+        let has_signed = |root: CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(&root).is_ok_and(|(_rest, root)| {
+                is_current(&root)
+                    && root.subject() == plain.issuer()
+                    && plain.verify_signature(Some(root.public_key())).is_ok()
+            })
+        };
+        let is_signed = CertificateDer::pem_slice_iter(self.pem.as_bytes()).flatten().any(has_signed);
+        if is_signed {
+            Ok(())
+        } else {
+            Err("it has no extensions, and no known authority has signed it itself".to_owned())
+        }
     }
 
     /// Whom the certificate names, if it leads to the authority, by `intermediates` if need be.
-    pub fn identify(
+    pub(super) fn identify(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -65,10 +134,7 @@ impl Certificates {
         {
             return Ok(known.identity.clone());
         }
-        let since_epoch = Duration::from_secs(u64::try_from(second).unwrap_or(0));
-        self.verifier
-            .verify_client_cert(certificate, intermediates, UnixTime::since_unix_epoch(since_epoch))
-            .map_err(|error| CertificateError::Refused(error.to_string()))?;
+        self.verify(certificate, intermediates, second).map_err(CertificateError::Refused)?;
         let mut read = read(certificate)?;
         // It is remembered for as long as the whole chain is valid.
         for intermediate in intermediates {
@@ -93,12 +159,19 @@ fn read(der: &CertificateDer<'_>) -> Result<Remembered, CertificateError> {
     let (_rest, certificate) =
         x509_parser::parse_x509_certificate(der).map_err(|error| CertificateError::Refused(error.to_string()))?;
     let subject = certificate.subject();
-    let user = subject.iter_common_name().next().and_then(|name| name.as_str().ok()).unwrap_or_default();
+    // The last of several, as every approver of requests that is written in Go reads it.
+    let user = subject.iter_common_name().last().map(name_text).unwrap_or_default();
     if user.is_empty() {
         return Err(CertificateError::Nameless);
     }
-    let groups: Vec<&str> = subject.iter_organization().filter_map(|name| name.as_str().ok()).collect();
-    let mut identity = Identity::new(user, &groups).authenticated();
+    let groups = subject.iter_organization().map(name_text).collect();
+    let mut identity = Identity { user, groups, ..Identity::default() };
+    let uids = subject.iter_attributes().filter(|attribute| attribute.attr_type().to_id_string() == UID);
+    match uids.map(|uid| uid.as_str().unwrap_or_default()).collect::<Vec<_>>()[..] {
+        [] => {}
+        [uid] if !uid.is_empty() => uid.clone_into(&mut identity.uid),
+        _ => return Err(CertificateError::Refused("it has several uids, or an empty one".to_owned())),
+    }
     identity.extra.insert(CREDENTIAL_ID.to_owned(), vec![format!("X509SHA256={}", hex(&Sha256::digest(der)))]);
     let validity = certificate.validity();
     Ok(Remembered { identity, not_before: validity.not_before.timestamp(), not_after: validity.not_after.timestamp() })
@@ -107,7 +180,6 @@ fn read(der: &CertificateDer<'_>) -> Result<Remembered, CertificateError> {
 #[cfg(test)]
 mod tests {
     use quorate_env::Env;
-    use rustls_pki_types::pem::PemObject;
 
     use super::*;
     use crate::identity::{CLUSTER_ADMINS, NODES};
@@ -127,11 +199,11 @@ mod tests {
     #[tokio::test]
     async fn subject_becomes_user_and_groups() {
         let (_home, pki) = pki();
-        let known = Certificates::new(pki.cluster()).unwrap();
+        let known = Certificates::new(pki.cluster().pem()).unwrap();
         let now = "2026-06-01T12:00:00Z".parse().unwrap();
         let admin = known.identify(&der(&pki.admin().unwrap()), &[], now).unwrap();
         assert_eq!(admin.user, "kubernetes-admin");
-        assert_eq!(admin.groups, [CLUSTER_ADMINS, "system:authenticated"]);
+        assert_eq!(admin.groups, [CLUSTER_ADMINS]);
         assert!(admin.extra[CREDENTIAL_ID][0].starts_with("X509SHA256="));
         let node = known.identify(&der(&pki.node_client("n1").unwrap()), &[], now).unwrap();
         assert_eq!((node.node_name(), node.groups[0].as_str()), (Some("n1"), NODES));
@@ -141,7 +213,7 @@ mod tests {
     async fn foreign_expired_and_server_certificates_are_refused() {
         let (_ours, ours) = pki();
         let (_theirs, theirs) = pki();
-        let known = Certificates::new(ours.cluster()).unwrap();
+        let known = Certificates::new(ours.cluster().pem()).unwrap();
         let now: Timestamp = "2026-06-01T12:00:00Z".parse().unwrap();
         let refused =
             |leaf: &Leaf, now| matches!(known.identify(&der(leaf), &[], now), Err(CertificateError::Refused(_)));

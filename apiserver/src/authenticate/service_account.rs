@@ -1,111 +1,173 @@
-//! Service-account tokens are good while the account, and the pod or node they were made for, live.
+//! Service-account tokens are good while the account, and the pod, secret or node they were made for, live.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::path::Path;
 
-use jiff::Timestamp;
-use parking_lot::RwLock;
+use quorate_api::status::Status;
 use quorate_api::time::Time;
-use quorate_env::Env;
 use quorate_raft_store::Consistency;
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
+use serde_json::Value;
 
-use super::AuthenticateError;
-use super::jwt::{self, Claims, Reference, TokenError};
+use super::jws::Jws;
+use super::jwt::{self, Bound, Reference};
+use super::keys::{PublicKey, SigningKey};
+use super::{Proof, Refusal, common, legacy};
+use crate::access::{AccessError, ServiceAccounts};
+use crate::authorize::rule::quoted_list;
 use crate::identity::Identity;
-use crate::pki::Pki;
-use crate::storage::{Home, Storage, stored_status};
+use crate::pki::{Pki, files};
+use crate::server::Server;
+use crate::storage::{Home, stored_status};
 
-/// Tokens whose signature was checked are remembered; a check costs more than all the rest of a small request.
-const MAX_REMEMBERED: usize = 8192;
-/// A deleted object's tokens are good for a little longer, so that a pod can end in order.
-const GRACE: Duration = Duration::from_secs(60);
+/// Clocks may differ by so much; and for so long a deleted object's tokens are good, so that a pod can end in order.
+const LEEWAY_SECONDS: i64 = 60;
 const EXTRA: &str = "authentication.kubernetes.io/";
 
-type TokenDigest = [u8; 32];
-
 #[derive(Debug)]
-pub struct ServiceAccountTokens {
-    pki: Arc<Pki>,
-    storage: Storage,
-    env: Env,
-    remembered: RwLock<BTreeMap<TokenDigest, Arc<Claims>>>,
+pub(crate) struct ServiceAccountTokens {
+    pub(crate) signing: SigningKey,
+    /// All whose tokens are accepted.
+    pub(crate) keys: Vec<PublicKey>,
+    issuers: Vec<String>,
 }
 
 impl ServiceAccountTokens {
-    pub fn new(pki: Arc<Pki>, storage: Storage, env: Env) -> Self {
-        Self { pki, storage, env, remembered: RwLock::default() }
+    pub(super) fn open(pki: &Pki, settings: &ServiceAccounts) -> Result<Self, AccessError> {
+        let read = |path: &Path| files::read(path).map_err(|why| AccessError::in_file(path, why));
+        let signing = match &settings.signing_key_file {
+            Some(path) => SigningKey::from_pem(&read(path)?).map_err(|why| AccessError::in_file(path, why))?,
+            None => pki.tokens().clone(),
+        };
+        let mut keys = vec![signing.public.clone()];
+        for path in &settings.key_files {
+            keys.extend(PublicKey::all_in(&read(path)?).map_err(|why| AccessError::in_file(path, why))?);
+        }
+        keys.sort_by(|one, other| one.id.cmp(&other.id));
+        keys.dedup_by(|one, other| one.id == other.id);
+        Ok(Self { signing, keys, issuers: settings.issuers() })
     }
 
-    pub async fn identify(
-        &self,
-        token: &str,
-        audiences: &[String],
-    ) -> Result<(Identity, Vec<String>), AuthenticateError> {
-        let claims = self.verified(token)?;
-        let granted = jwt::check(&claims, audiences, self.env.clock.wall())?;
-        let bound = &claims.kubernetes;
-        self.alive("serviceaccounts", &bound.namespace, &bound.serviceaccount).await?;
-        if let Some(secret) = &bound.secret {
-            self.alive("secrets", &bound.namespace, secret).await?;
-        }
-        if let Some(pod) = &bound.pod {
-            self.alive("pods", &bound.namespace, pod).await?;
-        } else if let Some(node) = &bound.node {
-            self.alive("nodes", "", node).await?;
-        }
-        Ok((identity(&claims), granted))
+    pub(super) fn issues_as(&self, issuer: &str) -> bool {
+        issuer == legacy::ISSUER || self.issuers.iter().any(|own| own == issuer)
     }
 
-    fn verified(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
-        let digest: TokenDigest = Sha256::digest(token).into();
-        if let Some(claims) = self.remembered.read().get(&digest) {
-            return Ok(claims.clone());
+    pub(super) async fn identify(&self, server: &Server, token: &Jws<'_>, wanted: &[String]) -> Result<Proof, Refusal> {
+        if !self.keys.iter().any(|key| key.is_named_by(token)) {
+            return Err(Refusal::because("invalid signature, no keys found"));
         }
-        let claims = Arc::new(jwt::verify(self.pki.tokens(), token)?);
-        let mut remembered = self.remembered.write();
-        if remembered.len() >= MAX_REMEMBERED {
-            remembered.clear();
+        if !self.keys.iter().any(|key| key.has_signed(token)) {
+            return Err(Refusal::because("invalid signature"));
         }
-        remembered.insert(digest, claims.clone());
-        Ok(claims)
-    }
-
-    /// Whether the very object (by uid) still exists. This member may be behind, so only the leader's word is final.
-    async fn alive(&self, plural: &str, namespace: &str, reference: &Reference) -> Result<(), AuthenticateError> {
-        let home = Home::new("", plural);
-        for consistency in [Consistency::Local, Consistency::Linearizable] {
-            let found = self.storage.get(&home, namespace, &reference.name, consistency).await;
-            let stored = found.map_err(AuthenticateError::Store)?;
-            let known = stored.map(|stored| stored.metadata_as::<Known>()).transpose();
-            let known = known.map_err(|error| AuthenticateError::Store(stored_status(error)))?;
-            if known.is_some_and(|known| known.is_alive(&reference.uid, self.env.clock.wall())) {
-                return Ok(());
-            }
+        let named = token.audiences();
+        let found = if named.is_empty() { server.authenticator().audiences() } else { &named };
+        let audiences = common(found, wanted);
+        if audiences.is_empty() {
+            let (found, wanted) = (quoted_list(found), quoted_list(wanted));
+            return Err(Refusal::because(format!(
+                "token audiences {found} is invalid for the target audiences {wanted}"
+            )));
         }
-        let what = format!("{plural} {}/{}", namespace, reference.name);
-        Err(TokenError::Revoked { what }.into())
+        // This member may be behind, so only the leader's word refuses.
+        let proof = match judge(server, token, Consistency::Local).await {
+            Err(Refusal::Invalid(_)) => judge(server, token, Consistency::Linearizable).await,
+            outcome => outcome,
+        };
+        Ok(Proof { audiences, ..proof? })
     }
 }
 
-/// What decides of an object's metadata.
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Known {
-    uid: String,
-    deletion_timestamp: Option<Time>,
+async fn judge(server: &Server, token: &Jws<'_>, consistency: Consistency) -> Result<Proof, Refusal> {
+    if token.issuer() == legacy::ISSUER {
+        return legacy::judge(server, token, consistency).await;
+    }
+    let now = server.env().clock.wall().as_second();
+    let bound = in_force(token, now).map_err(Refusal::because)?;
+    let (namespace, account) = (bound.namespace.as_str(), &bound.serviceaccount);
+    let Reference { name, uid } = account;
+    match life(server, "serviceaccounts", namespace, account, consistency).await? {
+        Life::Alive => Ok(()),
+        Life::Gone => Err(format!("serviceaccounts {name:?} not found")),
+        Life::Deleted => Err(format!("service account {namespace}/{name} has been deleted")),
+        Life::Replaced(by) => Err(format!("service account UID ({by}) does not match claim ({uid})")),
+    }
+    .map_err(Refusal::because)?;
+    // A pod's token names its node, and does not depend on it.
+    let node = bound.node.as_ref().filter(|_| bound.pod.is_none());
+    for (kind, namespace, object) in
+        [("secret", namespace, bound.secret.as_ref()), ("pod", namespace, bound.pod.as_ref()), ("node", "", node)]
+    {
+        let Some(object) = object else { continue };
+        require_alive(kind, object, life(server, &format!("{kind}s"), namespace, object, consistency).await?)?;
+    }
+    let mut proof = Proof { identity: identity(&bound, token.text("jti")), ..Proof::default() };
+    if let Some(overdue) = bound.warnafter.map(|due| now.saturating_sub(due)).filter(|seconds| *seconds > 0) {
+        let note = format!("subject: {}, seconds after warning threshold: {overdue}", proof.identity.user);
+        proof.annotations.push(("authentication.k8s.io/stale-token", note));
+        server.access_metrics().stale_tokens.inc();
+    }
+    Ok(proof)
 }
 
-impl Known {
-    fn is_alive(&self, uid: &str, now: Timestamp) -> bool {
-        self.uid == uid && self.deletion_timestamp.is_none_or(|deleted| deleted.timestamp() + GRACE >= now)
+/// What the token is bound to, if its time has come and is not over.
+fn in_force(token: &Jws<'_>, now: i64) -> Result<Bound, &'static str> {
+    let time = |claim: &str| token.claims.get(claim).and_then(Value::as_i64);
+    if time("nbf") > Some(now + LEEWAY_SECONDS) {
+        return Err("service account token is not valid yet");
+    }
+    if time("exp") < Some(now - LEEWAY_SECONDS) {
+        return Err("service account token has expired");
+    }
+    if time("iat") > Some(now + LEEWAY_SECONDS) {
+        return Err("service account token is issued in the future");
+    }
+    let bound = token.claims.get(jwt::PRIVATE).and_then(|claims| Bound::deserialize(claims).ok());
+    bound.ok_or("service account token claims could not be validated")
+}
+
+fn require_alive(kind: &str, Reference { uid, .. }: &Reference, life: Life) -> Result<(), Refusal> {
+    match life {
+        Life::Alive => Ok(()),
+        Life::Gone | Life::Deleted => Err(Refusal::because("service account token has been invalidated")),
+        Life::Replaced(by) => {
+            Err(Refusal::because(format!("{kind} UID ({by}) does not match service account {kind} ref claim ({uid})")))
+        }
     }
 }
 
-fn identity(claims: &Claims) -> Identity {
-    let bound = &claims.kubernetes;
+enum Life {
+    Alive,
+    Gone,
+    /// For longer than the leeway.
+    Deleted,
+    /// By an object of its name with this uid.
+    Replaced(String),
+}
+
+async fn life(
+    server: &Server,
+    plural: &str,
+    namespace: &str,
+    object: &Reference,
+    consistency: Consistency,
+) -> Result<Life, Status> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "camelCase")]
+    struct Metadata {
+        uid: String,
+        deletion_timestamp: Option<Time>,
+    }
+    let found = server.storage().get(&Home::new("", plural), namespace, &object.name, consistency).await?;
+    let Some(stored) = found else { return Ok(Life::Gone) };
+    let Metadata { uid, deletion_timestamp } = stored.metadata_as().map_err(stored_status)?;
+    let long_ago = server.env().clock.wall().as_second() - LEEWAY_SECONDS;
+    Ok(match deletion_timestamp {
+        _ if uid != object.uid => Life::Replaced(uid),
+        Some(deleted) if deleted.timestamp().as_second() < long_ago => Life::Deleted,
+        _ => Life::Alive,
+    })
+}
+
+fn identity(bound: &Bound, id: &str) -> Identity {
     let account = &bound.serviceaccount;
     let mut identity = Identity::service_account(&bound.namespace, &account.name);
     identity.uid.clone_from(&account.uid);
@@ -114,7 +176,9 @@ fn identity(claims: &Claims) -> Identity {
             identity.extra.insert(format!("{EXTRA}{key}"), vec![value.to_owned()]);
         }
     };
-    extra("credential-id", &format!("JTI={}", claims.jti));
+    if !id.is_empty() {
+        extra("credential-id", &format!("JTI={id}"));
+    }
     if let Some(pod) = &bound.pod {
         extra("pod-name", &pod.name);
         extra("pod-uid", &pod.uid);
@@ -124,23 +188,4 @@ fn identity(claims: &Claims) -> Identity {
         extra("node-uid", &node.uid);
     }
     identity
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn life_is_by_uid_and_ends_after_the_grace() {
-        let known = |deleted: Option<&str>| {
-            serde_json::from_value::<Known>(json!({"uid": "u", "deletionTimestamp": deleted})).unwrap()
-        };
-        let now = "2026-06-01T12:00:00Z".parse().unwrap();
-        assert!(known(None).is_alive("u", now));
-        assert!(!known(None).is_alive("v", now));
-        assert!(known(Some("2026-06-01T11:59:30Z")).is_alive("u", now));
-        assert!(!known(Some("2026-06-01T11:58:30Z")).is_alive("u", now));
-    }
 }

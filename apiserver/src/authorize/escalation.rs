@@ -1,6 +1,6 @@
 //! Nobody may grant what they do not hold, unless they hold the right to do just that.
 
-use super::index::{RoleIndex, RoleRef};
+use super::index::RoleIndex;
 use super::rule::{Rule, missing, quoted_list};
 use crate::identity::Identity;
 
@@ -34,23 +34,12 @@ pub fn confirm(roles: &RoleIndex, identity: &Identity, namespace: &str, wanted: 
     Err(text)
 }
 
-/// As [`confirm`], for the rules behind a role reference.
-pub fn confirm_reference(
-    roles: &RoleIndex,
-    identity: &Identity,
-    namespace: &str,
-    reference: &RoleRef,
-) -> Result<(), String> {
-    let rules = roles.role_rules(reference, namespace)?;
-    confirm(roles, identity, namespace, &rules)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::authorize::index::{Kind, RoleKind};
+    use crate::authorize::index::Kind;
 
     #[test]
     fn the_refusal_lists_what_is_missing() {
@@ -61,10 +50,10 @@ mod tests {
             json!({"roleRef": {"kind": "ClusterRole", "name": "r"}, "subjects": [{"kind": "User", "name": "ann"}]});
         roles.set(Kind::RoleBinding, "a", "b", Some(binding.to_string().as_bytes()));
         let ann = Identity::new("ann", &["team"]).authenticated();
-        let reference = RoleRef { kind: RoleKind::ClusterRole, name: "r".into() };
-        assert_eq!(confirm_reference(&roles, &ann, "a", &reference), Ok(()));
+        let rule: Rule = serde_json::from_value(role["rules"][0].clone()).unwrap();
+        assert_eq!(confirm(&roles, &ann, "a", &[&rule]), Ok(()));
         assert_eq!(
-            confirm_reference(&roles, &ann, "b", &reference).unwrap_err(),
+            confirm(&roles, &ann, "b", &[&rule]).unwrap_err(),
             "user \"ann\" (groups=[\"team\" \"system:authenticated\"]) is attempting to grant RBAC permissions not \
              currently held:\n{APIGroups:[\"\"], Resources:[\"pods\"], Verbs:[\"get\"]}"
         );

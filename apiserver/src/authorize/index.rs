@@ -1,18 +1,16 @@
 //! All roles and bindings, indexed by subject: the state that RBAC decisions are made on.
+//!
+//! A decision looks at each role that the caller holds in the namespace or everywhere, once, and at no other binding.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_api::selector::LabelSelector;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::rule::Rule;
 use crate::attributes::Attributes;
 use crate::identity::Identity;
 
 pub(crate) const GROUP: &str = "rbac.authorization.k8s.io";
-/// Aggregated roles may aggregate aggregated roles; deeper nests are cut here.
-const MAX_AGGREGATION_DEPTH: usize = 8;
 
 /// Whether and why a role's or binding's state is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,25 +33,11 @@ impl Kind {
     }
 }
 
-/// What a role grants, and where else its rules come from.
+/// What a role grants. A controller writes the rules of those that aggregate others.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Role {
-    pub metadata: Metadata,
     pub rules: Option<Vec<Rule>>,
-    pub aggregation_rule: Option<AggregationRule>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Metadata {
-    pub labels: Option<BTreeMap<String, String>>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub struct AggregationRule {
-    pub cluster_role_selectors: Option<Vec<Value>>,
 }
 
 /// To whom a role is given.
@@ -64,7 +48,7 @@ pub struct Binding {
     pub role_ref: RoleRef,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RoleRef {
     pub kind: RoleKind,
@@ -72,7 +56,7 @@ pub struct RoleRef {
 }
 
 /// The kinds of roles that there are; a reference to anything else leads nowhere.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub enum RoleKind {
     ClusterRole,
     Role,
@@ -109,31 +93,25 @@ enum Holder {
 /// The namespace is empty for cluster-wide objects.
 type Key = (String, String);
 
-struct ClusterRole {
-    labels: BTreeMap<String, String>,
-    rules: Vec<Rule>,
-    aggregates: Option<Vec<LabelSelector>>,
-}
+/// What one user or group is given: by namespace and role, the names of the bindings.
+type Given = BTreeMap<String, BTreeMap<RoleRef, BTreeSet<String>>>;
 
 /// See the module.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct RoleIndex {
-    cluster_roles: BTreeMap<String, ClusterRole>,
+    cluster_roles: BTreeMap<String, Vec<Rule>>,
     roles: BTreeMap<Key, Vec<Rule>>,
     bindings: BTreeMap<Key, Binding>,
-    /// Which bindings name a user, and which a group.
-    by_user: BTreeMap<String, BTreeSet<Key>>,
-    by_group: BTreeMap<String, BTreeSet<Key>>,
+    by_user: BTreeMap<String, Given>,
+    by_group: BTreeMap<String, Given>,
 }
 
-impl std::fmt::Debug for RoleIndex {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RoleIndex")
-            .field("cluster_roles", &self.cluster_roles.len())
-            .field("roles", &self.roles.len())
-            .field("bindings", &self.bindings.len())
-            .finish_non_exhaustive()
-    }
+/// A role that somebody holds.
+struct Grant<'a> {
+    /// Empty for everywhere.
+    scope: &'a str,
+    role: &'a RoleRef,
+    bindings: &'a BTreeSet<String>,
 }
 
 /// Rules that were found, and references that led nowhere.
@@ -153,7 +131,7 @@ impl RoleIndex {
         match kind {
             Kind::ClusterRole => {
                 match object.and_then(|json| serde_json::from_slice::<Role>(json).map_err(unread).ok()) {
-                    Some(role) => drop(self.cluster_roles.insert(name.to_owned(), cluster_role(role))),
+                    Some(role) => drop(self.cluster_roles.insert(name.to_owned(), role.rules.unwrap_or_default())),
                     None => drop(self.cluster_roles.remove(name)),
                 }
             }
@@ -174,24 +152,32 @@ impl RoleIndex {
         if let Some(old) = self.bindings.remove(&key) {
             for holder in holders(&old, &key.0) {
                 let (held, name) = self.held(holder);
-                if let Some(keys) = held.get_mut(&name) {
-                    keys.remove(&key);
-                    if keys.is_empty() {
-                        held.remove(&name);
-                    }
+                let given = held.entry(name.clone()).or_default();
+                let roles = given.entry(key.0.clone()).or_default();
+                let bindings = roles.entry(old.role_ref.clone()).or_default();
+                bindings.remove(&key.1);
+                if bindings.is_empty() {
+                    roles.remove(&old.role_ref);
+                }
+                if roles.is_empty() {
+                    given.remove(&key.0);
+                }
+                if given.is_empty() {
+                    held.remove(&name);
                 }
             }
         }
         if let Some(binding) = binding {
             for holder in holders(&binding, &key.0) {
                 let (held, name) = self.held(holder);
-                held.entry(name).or_default().insert(key.clone());
+                let roles = held.entry(name).or_default().entry(key.0.clone()).or_default();
+                roles.entry(binding.role_ref.clone()).or_default().insert(key.1.clone());
             }
             self.bindings.insert(key, binding);
         }
     }
 
-    fn held(&mut self, holder: Holder) -> (&mut BTreeMap<String, BTreeSet<Key>>, String) {
+    fn held(&mut self, holder: Holder) -> (&mut BTreeMap<String, Given>, String) {
         match holder {
             Holder::User(name) => (&mut self.by_user, name),
             Holder::Group(name) => (&mut self.by_group, name),
@@ -202,8 +188,8 @@ impl RoleIndex {
     pub fn allows(&self, attributes: &Attributes<'_>) -> Result<(), Vec<String>> {
         let mut dangling = Vec::new();
         let namespace = if attributes.is_resource { attributes.namespace } else { "" };
-        for (key, binding) in self.bindings_of(attributes.identity, namespace) {
-            match self.role_rules(&binding.role_ref, &key.0) {
+        for grant in self.grants(attributes.identity, namespace) {
+            match self.role_rules(grant.role, grant.scope) {
                 Ok(rules) if rules.iter().any(|rule| rule.allows(attributes)) => return Ok(()),
                 Ok(_) => {}
                 Err(error) => dangling.push(error),
@@ -215,12 +201,11 @@ impl RoleIndex {
     /// Which binding allows a request, as access reviews tell it. Cluster-wide bindings are named first.
     pub(crate) fn reason_to_allow(&self, attributes: &Attributes<'_>) -> Option<String> {
         let who = attributes.identity;
-        let grants = |(key, binding): &(&Key, &Binding)| {
-            let rules = self.role_rules(&binding.role_ref, &key.0);
-            rules.is_ok_and(|rules| rules.iter().any(|rule| rule.allows(attributes)))
-        };
-        let ((scope, name), binding) =
-            self.bindings_of(who, attributes.namespace).filter(grants).min_by_key(|(key, _)| *key)?;
+        let Grant { scope, bindings, .. } = self.grants(who, attributes.namespace).find(|grant| {
+            self.role_rules(grant.role, grant.scope).is_ok_and(|rules| rules.iter().any(|rule| rule.allows(attributes)))
+        })?;
+        let name = bindings.first()?;
+        let binding = self.bindings.get(&(scope.to_owned(), name.clone()))?;
         let subject = binding.subjects.iter().flatten().find_map(|Subject { kind, name, namespace }| {
             let home = namespace.as_deref().unwrap_or(scope);
             match kind {
@@ -244,8 +229,9 @@ impl RoleIndex {
     /// Everything `identity` holds in `namespace`, cluster-wide grants included.
     pub fn rules_for(&self, identity: &Identity, namespace: &str) -> Resolved<'_> {
         let mut resolved = Resolved::default();
-        for (key, binding) in self.bindings_of(identity, namespace) {
-            match self.role_rules(&binding.role_ref, &key.0) {
+        let mut seen = BTreeSet::new();
+        for grant in self.grants(identity, namespace).filter(|grant| seen.insert(grant.role)) {
+            match self.role_rules(grant.role, grant.scope) {
                 Ok(rules) => resolved.rules.extend(rules),
                 Err(error) => resolved.dangling.push(error),
             }
@@ -254,61 +240,29 @@ impl RoleIndex {
     }
 
     /// The rules behind a reference made in `namespace` (empty: by a cluster-wide binding).
-    pub fn role_rules(&self, reference: &RoleRef, namespace: &str) -> Result<Vec<&Rule>, String> {
+    pub fn role_rules(&self, reference: &RoleRef, namespace: &str) -> Result<&[Rule], String> {
         let name = &reference.name;
-        match reference.kind {
-            RoleKind::ClusterRole => {
-                let Some((name, _)) = self.cluster_roles.get_key_value(name) else {
-                    return Err(format!("clusterrole.rbac.authorization.k8s.io {name:?} not found"));
-                };
-                let mut rules = Vec::new();
-                self.collect(name, &mut BTreeSet::new(), &mut rules, 0);
-                Ok(rules)
-            }
-            RoleKind::Role => match self.roles.get(&(namespace.to_owned(), name.clone())) {
-                Some(rules) => Ok(rules.iter().collect()),
-                None => Err(format!("role.rbac.authorization.k8s.io {name:?} not found")),
-            },
-            RoleKind::Unknown => Err(format!("the reference to {name:?} is to no kind of role")),
-        }
-    }
-
-    /// Adds the rules of a cluster role and of all it aggregates, each role once.
-    fn collect<'a>(&'a self, name: &'a str, seen: &mut BTreeSet<&'a str>, rules: &mut Vec<&'a Rule>, depth: usize) {
-        if depth > MAX_AGGREGATION_DEPTH || !seen.insert(name) {
-            return;
-        }
-        let Some(role) = self.cluster_roles.get(name) else { return };
-        let Some(selectors) = &role.aggregates else {
-            rules.extend(&role.rules);
-            return;
+        let (kind, rules) = match reference.kind {
+            RoleKind::ClusterRole => ("clusterrole", self.cluster_roles.get(name)),
+            RoleKind::Role => ("role", self.roles.get(&(namespace.to_owned(), name.clone()))),
+            RoleKind::Unknown => return Err(format!("the reference to {name:?} is to no kind of role")),
         };
-        for (other, candidate) in &self.cluster_roles {
-            if selectors.iter().any(|selector| selector.matches(&candidate.labels)) {
-                self.collect(other, seen, rules, depth + 1);
-            }
-        }
+        rules.map(Vec::as_slice).ok_or_else(|| format!("{kind}.{GROUP} {name:?} not found"))
     }
 
-    fn bindings_of<'a>(
-        &'a self,
-        identity: &'a Identity,
-        namespace: &'a str,
-    ) -> impl Iterator<Item = (&'a Key, &'a Binding)> + 'a {
-        let of_groups = identity.groups.iter().filter_map(|group| self.by_group.get(group));
-        let all = self.by_user.get(&identity.user).into_iter().chain(of_groups);
-        all.flatten()
-            .filter(move |(scope, _)| scope.is_empty() || scope == namespace)
-            .filter_map(|key| self.bindings.get_key_value(key))
+    /// The cluster-wide ones first.
+    fn grants<'a>(&'a self, identity: &'a Identity, namespace: &'a str) -> impl Iterator<Item = Grant<'a>> {
+        let scopes = [""].into_iter().chain(Some(namespace).filter(|namespace| !namespace.is_empty()));
+        scopes.flat_map(move |scope| {
+            let of_groups = identity.groups.iter().filter_map(move |group| self.by_group.get(group));
+            let all = self.by_user.get(&identity.user).into_iter().chain(of_groups);
+            all.filter_map(move |given| given.get(scope)).flatten().map(move |(role, bindings)| Grant {
+                scope,
+                role,
+                bindings,
+            })
+        })
     }
-}
-
-fn cluster_role(role: Role) -> ClusterRole {
-    let aggregates = role.aggregation_rule.map(|rule| {
-        let selectors = rule.cluster_role_selectors.unwrap_or_default();
-        selectors.iter().filter_map(|selector| LabelSelector::from_json(Some(selector)).ok()).collect()
-    });
-    ClusterRole { labels: role.metadata.labels.unwrap_or_default(), rules: role.rules.unwrap_or_default(), aggregates }
 }
 
 fn holders(binding: &Binding, namespace: &str) -> Vec<Holder> {
@@ -328,16 +282,12 @@ fn holders(binding: &Binding, namespace: &str) -> Vec<Holder> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
     fn set(index: &mut RoleIndex, kind: Kind, namespace: &str, name: &str, object: &Value) {
         index.set(kind, namespace, name, Some(object.to_string().as_bytes()));
-    }
-
-    fn role(labels: &Value, rules: &Value) -> Value {
-        json!({"metadata": {"labels": labels}, "rules": rules})
     }
 
     fn binding(kind: &str, role: &str, subject_kind: &str, subject: &str) -> Value {
@@ -348,14 +298,8 @@ mod tests {
         let mut index = RoleIndex::default();
         let pods = json!([{"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}]);
         let secrets = json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]}]);
-        set(&mut index, Kind::ClusterRole, "", "pods", &role(&json!({"to-view": "true"}), &pods));
-        set(&mut index, Kind::ClusterRole, "", "secrets", &role(&json!({"to-edit": "true"}), &secrets));
-        let aggregated = |selector: &str, labels: &Value| {
-            json!({"metadata": {"labels": labels}, "rules": null,
-                "aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {selector: "true"}}]}})
-        };
-        set(&mut index, Kind::ClusterRole, "", "view", &aggregated("to-view", &json!({"to-edit": "true"})));
-        set(&mut index, Kind::ClusterRole, "", "edit", &aggregated("to-edit", &json!(null)));
+        set(&mut index, Kind::ClusterRole, "", "pods", &json!({"rules": pods}));
+        set(&mut index, Kind::ClusterRole, "", "edit", &json!({"rules": [pods[0], secrets[0]]}));
         set(&mut index, Kind::ClusterRoleBinding, "", "all", &binding("ClusterRole", "pods", "Group", "team"));
         set(&mut index, Kind::RoleBinding, "a", "edit", &binding("ClusterRole", "edit", "ServiceAccount", "robot"));
         set(&mut index, Kind::RoleBinding, "a", "none", &binding("Role", "absent", "User", "ann"));
@@ -391,8 +335,8 @@ mod tests {
     fn changes_take_effect_at_once() {
         let mut index = index();
         let robot = Identity::service_account("a", "robot");
-        index.set(Kind::ClusterRole, "", "secrets", None);
-        assert!(ask(&index, &robot, "secrets", "a").is_err(), "the aggregated role is gone");
+        set(&mut index, Kind::RoleBinding, "a", "twin", &binding("ClusterRole", "edit", "ServiceAccount", "robot"));
+        index.set(Kind::RoleBinding, "a", "twin", None);
         assert!(ask(&index, &robot, "pods", "a").is_ok());
         index.set(Kind::RoleBinding, "a", "edit", None);
         assert!(ask(&index, &robot, "pods", "a").is_err());
@@ -400,15 +344,12 @@ mod tests {
     }
 
     #[test]
-    fn roles_that_aggregate_each_other_end() {
+    fn a_decision_passes_over_no_other_bindings() {
         let mut index = index();
-        let aggregated = |selector: &str, label: &str| {
-            json!({"metadata": {"labels": {label: "true"}},
-                "aggregationRule": {"clusterRoleSelectors": [{"matchLabels": {selector: "true"}}]}})
-        };
-        set(&mut index, Kind::ClusterRole, "", "x", &aggregated("to-x", "to-y"));
-        set(&mut index, Kind::ClusterRole, "", "y", &aggregated("to-y", "to-x"));
-        let rules = index.role_rules(&RoleRef { kind: RoleKind::ClusterRole, name: "x".into() }, "").unwrap();
-        assert!(rules.is_empty());
+        for number in (0..100).map(|number| number.to_string()) {
+            set(&mut index, Kind::RoleBinding, &number, "b", &binding("ClusterRole", "edit", "Group", "team"));
+            set(&mut index, Kind::ClusterRoleBinding, "", &number, &binding("ClusterRole", "pods", "Group", "team"));
+        }
+        assert_eq!(index.grants(&Identity::new("bob", &["team"]), "7").count(), 2);
     }
 }

@@ -7,11 +7,16 @@ use crate::attributes::Attributes;
 
 /// The 403 for what was asked, with the authorizers' reason where they gave one.
 pub fn forbidden(attributes: &Attributes<'_>, reason: &str) -> Status {
-    let mut why = describe(attributes);
+    let mut why = escaped(&describe(attributes));
     if !reason.is_empty() {
         why = format!("{why}: {reason}");
     }
     Status::forbidden(&GroupResource::new(attributes.group, attributes.resource), attributes.name, why)
+}
+
+/// What a client has sent may be shown by a browser.
+pub(crate) fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
 
 fn describe(attributes: &Attributes<'_>) -> String {
@@ -29,10 +34,11 @@ fn describe(attributes: &Attributes<'_>) -> String {
     format!("User {user:?} cannot {verb} resource {resource:?} in API group {group:?} {place}")
 }
 
-/// Several errors as one text: alone as it is, else in brackets.
+/// Several errors as one text: each once, alone as it is, else in brackets.
 pub(crate) fn aggregate(errors: &[String]) -> String {
-    match errors {
-        [one] => one.clone(),
+    let mut seen = std::collections::BTreeSet::new();
+    match &errors.iter().map(String::as_str).filter(|error| seen.insert(*error)).collect::<Vec<_>>()[..] {
+        [one] => (*one).to_owned(),
         all => format!("[{}]", all.join(", ")),
     }
 }

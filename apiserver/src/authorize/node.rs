@@ -1,10 +1,12 @@
 //! What a node may do: its own Node, Lease and pods, and whatever those pods refer to.
+//!
+//! What depends on the content of a write is left to the admission plugin NodeRestriction.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
 
 use parking_lot::RwLock;
-use quorate_api::resource::Verb;
+use quorate_api::selector::FieldSelector;
 use quorate_raft_store::WatchRange;
 
 use super::rule::Rule;
@@ -14,14 +16,17 @@ use crate::follow::{Follower, Source, View};
 use crate::storage::{Home, Stored};
 
 pub(crate) mod references;
+mod ties;
 
 pub(crate) use references::Reference;
-
-const LEASES: &str = "kube-node-lease";
+use ties::{Holder, TYING, Ties};
 
 /// Which node each pod is bound to, and what the pods of each node refer to.
 #[derive(Default)]
-pub struct NodeGraph(RwLock<Graph>);
+pub struct NodeGraph {
+    pods: RwLock<Graph>,
+    ties: [Arc<Ties>; TYING.len()],
+}
 
 #[derive(Default)]
 pub(crate) struct Graph {
@@ -40,20 +45,15 @@ struct Bound {
 
 impl std::fmt::Debug for NodeGraph {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeGraph").field("pods", &self.0.read().pods.len()).finish_non_exhaustive()
+        f.debug_struct("NodeGraph").field("pods", &self.pods.read().pods.len()).finish_non_exhaustive()
     }
-}
-
-pub(super) fn follow(source: Source<'_>, graph: Arc<NodeGraph>) -> Follower {
-    let (start, end) = Home::new("", "pods").range("");
-    Follower::start("pods of nodes", source, WatchRange { start, end }, graph)
 }
 
 impl View for NodeGraph {
     type State = Graph;
 
     fn state(&self) -> &RwLock<Graph> {
-        &self.0
+        &self.pods
     }
 
     fn put(&self, graph: &mut Graph, stored: &Stored) {
@@ -114,13 +114,47 @@ impl Graph {
 }
 
 impl NodeGraph {
+    pub(super) fn follow(self: &Arc<Self>, source: Source<'_>) -> Arc<[Follower]> {
+        let range = |group, plural| {
+            let (start, end) = Home::new(group, plural).range("");
+            WatchRange { start, end }
+        };
+        let ties = TYING.into_iter().zip(&self.ties).map(|((group, plural), ties)| {
+            Follower::start(&format!("{plural} of nodes"), source, range(group, plural), Arc::clone(ties))
+        });
+        ties.chain([Follower::start("pods of nodes", source, range("", "pods"), Arc::clone(self))]).collect()
+    }
+
+    /// Whether the object that is asked about has to do with the node.
+    fn relates(&self, node: &str, asked: &Attributes<'_>) -> bool {
+        let Attributes { group, resource, namespace, name, .. } = *asked;
+        let reference = match resource {
+            "pods" => return self.is_bound(node, namespace, name),
+            "secrets" => Some(Reference::Secret(name.into())),
+            "configmaps" => Some(Reference::ConfigMap(name.into())),
+            "persistentvolumeclaims" => Some(Reference::Claim(name.into())),
+            "resourceclaims" => Some(Reference::Devices(name.into())),
+            "serviceaccounts" => Some(Reference::ServiceAccount(name.into())),
+            _ => None,
+        };
+        if reference.is_some_and(|reference| self.refers(node, namespace, reference)) {
+            return true;
+        }
+        let is_asker = |holder: &Holder| match holder {
+            Holder::Node(own) => own == node,
+            Holder::Claim { namespace, name } => self.refers(node, namespace, Reference::Claim(name.as_str().into())),
+        };
+        let key = Home::new(group, resource).object(namespace, name);
+        self.ties.iter().any(|ties| ties.opens(&key, is_asker))
+    }
+
     fn refers(&self, node: &str, namespace: &str, reference: Reference) -> bool {
-        let graph = self.0.read();
+        let graph = self.pods.read();
         graph.nodes.get(node).is_some_and(|counts| counts.contains_key(&(namespace.into(), reference)))
     }
 
     fn is_bound(&self, node: &str, namespace: &str, pod: &str) -> bool {
-        self.0.read().pods.get(format!("{namespace}/{pod}").as_str()).is_some_and(|bound| *bound.node == *node)
+        self.pods.read().pods.get(format!("{namespace}/{pod}").as_str()).is_some_and(|bound| *bound.node == *node)
     }
 }
 
@@ -131,155 +165,135 @@ fn pod_key(key: &[u8]) -> Option<&str> {
 /// What any node may do before it is narrowed to the node's own objects.
 static RULES: LazyLock<Vec<Rule>> = LazyLock::new(|| roles::NODE.iter().map(roles::RuleRow::rule).collect());
 
+/// When a node may do what it asks.
+enum When {
+    Always,
+    /// The object has to do with the node.
+    Related,
+    /// With the reason, if there is one to tell.
+    Never(&'static str),
+}
+
 /// Allows, or says why not (empty: it is not for this authorizer to say).
-pub(super) fn decide(node: &str, attributes: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
-    if !attributes.is_resource {
-        return Err(String::new());
-    }
-    match (attributes.group, attributes.resource) {
-        ("", "secrets") => read_referenced(node, attributes, graph, Reference::Secret),
-        ("", "configmaps") => read_referenced(node, attributes, graph, Reference::ConfigMap),
-        ("", "persistentvolumeclaims") => claims(node, attributes, graph),
-        ("", "serviceaccounts") => service_accounts(node, attributes, graph),
-        ("", "pods") => pods(node, attributes, graph),
-        ("", "nodes") => nodes(node, attributes),
-        ("coordination.k8s.io", "leases") => leases(node, attributes),
-        ("storage.k8s.io", "csinodes") => named_like_the_node(node, attributes, "CSINode"),
-        ("certificates.k8s.io", "podcertificaterequests") => pod_certificates(node, attributes),
-        _ => by_rules(attributes),
-    }
-}
-
-/// Admission judges what a node creates. The graph has no requests, so a node reads its own by list and watch only.
-fn pod_certificates(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
-    match Verb::parse(attributes.verb) {
-        _ if !attributes.subresource.is_empty() => {
-            refuse("nodes may not access the status subresource of PodCertificateRequests")
-        }
-        Some(Verb::Create) => Ok(()),
-        Some(Verb::Get) => unrelated(node),
-        Some(Verb::List | Verb::Watch) if selects_node(attributes.field_selector, node) => Ok(()),
-        Some(Verb::List | Verb::Watch) => {
-            refuse("can only list/watch podcertificaterequests with nodeName field selector")
-        }
-        _ => Err(format!("nodes may not {} podcertificaterequests", attributes.verb)),
-    }
-}
-
-fn by_rules(attributes: &Attributes<'_>) -> Result<(), String> {
-    if RULES.iter().any(|rule| rule.allows(attributes)) { Ok(()) } else { Err(String::new()) }
-}
-
-fn refuse(why: &str) -> Result<(), String> {
-    Err(why.to_owned())
-}
-
-fn unrelated(node: &str) -> Result<(), String> {
-    Err(format!("no relationship found between node '{node}' and this object"))
-}
-
-fn read_referenced(
-    node: &str,
-    attributes: &Attributes<'_>,
-    graph: &NodeGraph,
-    reference: fn(Box<str>) -> Reference,
-) -> Result<(), String> {
-    match Verb::parse(attributes.verb) {
-        Some(Verb::Get | Verb::List | Verb::Watch) => {}
-        _ => return refuse("can only read resources of this type"),
-    }
-    if !attributes.subresource.is_empty() {
-        return refuse("cannot read subresource");
-    }
-    if attributes.namespace.is_empty() {
-        return refuse("can only read namespaced object of this type");
-    }
-    if attributes.name.is_empty() {
-        return refuse("No Object name found");
-    }
-    if graph.refers(node, attributes.namespace, reference(attributes.name.into())) { Ok(()) } else { unrelated(node) }
-}
-
-fn claims(node: &str, attributes: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
-    let allowed = match (attributes.subresource, Verb::parse(attributes.verb)) {
-        ("", verb) => verb == Some(Verb::Get),
-        ("status", verb) => matches!(verb, Some(Verb::Get | Verb::Update | Verb::Patch)),
-        _ => false,
+pub(super) fn decide(node: &str, asked: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
+    let when = match (asked.group, asked.resource) {
+        ("", "secrets" | "configmaps") => mounted(asked),
+        ("", "persistentvolumeclaims") if asked.subresource == "status" => match asked.verb {
+            "update" | "patch" => When::Related,
+            _ => When::Never("can only get/update/patch this type"),
+        },
+        ("", "persistentvolumeclaims" | "persistentvolumes")
+        | ("resource.k8s.io", "resourceclaims")
+        | ("storage.k8s.io", "volumeattachments") => match (asked.verb, asked.subresource) {
+            ("get", "") => When::Related,
+            ("get", _) => When::Never("cannot get subresource"),
+            _ => When::Never("can only get individual resources of this type"),
+        },
+        ("", "serviceaccounts") => service_accounts(asked),
+        ("", "pods") => pods(node, asked),
+        ("coordination.k8s.io", "leases") => leases(node, asked),
+        ("storage.k8s.io", "csinodes") => csi_nodes(node, asked),
+        ("resource.k8s.io", "resourceslices") => resource_slices(node, asked),
+        ("certificates.k8s.io", "podcertificaterequests") => pod_certificates(node, asked)?,
+        // By these, unlike upstream's, nodes read each other: routes lead from node to node.
+        _ if RULES.iter().any(|rule| rule.allows(asked)) => When::Always,
+        _ => When::Never(""),
     };
-    if !allowed {
-        return refuse("can only get individual resources of this type");
+    match when {
+        When::Always => Ok(()),
+        When::Related if asked.name.is_empty() => Err("No Object name found".to_owned()),
+        When::Related if graph.relates(node, asked) => Ok(()),
+        When::Related => Err(format!("no relationship found between node '{node}' and this object")),
+        When::Never(why) => Err(why.to_owned()),
     }
-    let related = graph.refers(node, attributes.namespace, Reference::Claim(attributes.name.into()));
-    if related { Ok(()) } else { unrelated(node) }
 }
 
-fn service_accounts(node: &str, attributes: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
-    match (attributes.subresource, Verb::parse(attributes.verb)) {
-        ("token", Some(Verb::Create)) if attributes.name.is_empty() => {
-            return refuse("can only create tokens for individual service accounts");
+fn mounted(asked: &Attributes<'_>) -> When {
+    match (matches!(asked.verb, "get" | "list" | "watch"), asked.subresource, asked.namespace) {
+        (false, ..) => When::Never("can only read resources of this type"),
+        (true, "", "") => When::Never("can only read namespaced object of this type"),
+        (true, "", _) => When::Related,
+        (true, ..) => When::Never("cannot read subresource"),
+    }
+}
+
+fn service_accounts(asked: &Attributes<'_>) -> When {
+    match (asked.verb, asked.subresource, asked.name.is_empty()) {
+        ("get", "", _) => mounted(asked),
+        ("create", "token", false) => When::Related,
+        ("create", _, false) => When::Never("can only create token subresource of serviceaccount"),
+        _ => When::Never("can only create tokens for individual service accounts"),
+    }
+}
+
+fn pods(node: &str, asked: &Attributes<'_>) -> When {
+    match (asked.verb, asked.subresource) {
+        ("create" | "delete", "") | ("update" | "patch", "status") | ("create", "eviction") => When::Always,
+        ("list" | "watch", "") if selects(node, asked) => When::Always,
+        ("list" | "watch", "") if asked.name.is_empty() => {
+            When::Never("can only list/watch pods with spec.nodeName field selector")
         }
-        ("token", Some(Verb::Create)) | ("", Some(Verb::Get)) => {}
-        _ => return refuse("can only read individual service accounts and create tokens for them"),
-    }
-    let related = graph.refers(node, attributes.namespace, Reference::ServiceAccount(attributes.name.into()));
-    if related { Ok(()) } else { unrelated(node) }
-}
-
-fn pods(node: &str, attributes: &Attributes<'_>, graph: &NodeGraph) -> Result<(), String> {
-    let own = || {
-        if graph.is_bound(node, attributes.namespace, attributes.name) { Ok(()) } else { unrelated(node) }
-    };
-    match (attributes.subresource, Verb::parse(attributes.verb)) {
-        // The admission plugin lets a node create mirror pods bound to itself only.
-        ("", Some(Verb::Create)) => Ok(()),
-        ("", Some(Verb::List | Verb::Watch)) if selects_node(attributes.field_selector, node) => Ok(()),
-        ("", Some(Verb::List | Verb::Watch)) => refuse("can only list/watch pods with spec.nodeName field selector"),
-        ("", Some(Verb::Get | Verb::Delete))
-        | ("status", Some(Verb::Get | Verb::Update | Verb::Patch))
-        | ("eviction", Some(Verb::Create)) => own(),
-        _ => refuse("can only read, delete or evict its own pods, and update their status"),
+        ("get" | "list" | "watch", "") => When::Related,
+        _ => When::Never(""),
     }
 }
 
-fn selects_node(field_selector: &str, node: &str) -> bool {
-    field_selector.split(',').any(|term| {
-        term.split_once('=').is_some_and(|(label, value)| {
-            label.trim() == "spec.nodeName" && value.trim_start_matches('=').trim() == node
-        })
+fn leases(node: &str, asked: &Attributes<'_>) -> When {
+    if !is_about_one(asked) {
+        When::Never("can only get, create, update, patch, or delete a node lease")
+    } else if asked.namespace != "kube-node-lease" {
+        When::Never(r#"can only access leases in the "kube-node-lease" system namespace"#)
+    } else {
+        namesake(node, asked, "can only access node lease with the same name as the requesting node")
+    }
+}
+
+fn csi_nodes(node: &str, asked: &Attributes<'_>) -> When {
+    match asked.subresource {
+        "" if is_about_one(asked) => {
+            namesake(node, asked, "can only access CSINode with the same name as the requesting node")
+        }
+        "" => When::Never("can only get, create, update, patch, or delete a CSINode"),
+        "status" => When::Never("CSINode status access requires CSIVolumeHealth feature"),
+        _ => When::Never("cannot authorize CSINode subresources"),
+    }
+}
+
+fn resource_slices(node: &str, asked: &Attributes<'_>) -> When {
+    match asked.verb {
+        _ if !asked.subresource.is_empty() => When::Never("cannot authorize ResourceSlice subresources"),
+        "create" => When::Always,
+        _ if is_about_one(asked) => When::Related,
+        "list" | "watch" | "deletecollection" if selects(node, asked) => When::Always,
+        _ => When::Never("can only list/watch/deletecollection resourceslices with nodeName field selector"),
+    }
+}
+
+fn pod_certificates(node: &str, asked: &Attributes<'_>) -> Result<When, String> {
+    Ok(match asked.verb {
+        _ if !asked.subresource.is_empty() => {
+            When::Never("nodes may not access the status subresource of PodCertificateRequests")
+        }
+        "create" => When::Always,
+        "get" => When::Related,
+        "list" | "watch" if selects(node, asked) => When::Always,
+        "list" | "watch" => When::Never("can only list/watch podcertificaterequests with nodeName field selector"),
+        verb => return Err(format!("nodes may not {verb} podcertificaterequests")),
     })
 }
 
-/// Nodes read each other (routes lead from node to node), but write only themselves.
-fn nodes(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
-    match (attributes.subresource, Verb::parse(attributes.verb)) {
-        ("", Some(Verb::Get | Verb::List | Verb::Watch | Verb::Create)) => Ok(()),
-        ("" | "status", Some(Verb::Update | Verb::Patch | Verb::Get)) if attributes.name == node => Ok(()),
-        ("" | "status", Some(Verb::Update | Verb::Patch)) => {
-            Err(format!("node '{node}' cannot modify '{}', only its own Node object", attributes.name))
-        }
-        _ => refuse("can only read nodes, and create and modify its own Node object"),
-    }
+fn is_about_one(asked: &Attributes<'_>) -> bool {
+    matches!(asked.verb, "get" | "create" | "update" | "patch" | "delete")
 }
 
-fn leases(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
-    let verb = Verb::parse(attributes.verb);
-    if !matches!(verb, Some(Verb::Get | Verb::Create | Verb::Update | Verb::Patch | Verb::Delete)) {
-        return refuse("can only get, create, update, patch, or delete a node lease");
-    }
-    if attributes.namespace != LEASES {
-        return Err(format!("can only access leases in the {LEASES:?} system namespace"));
-    }
-    if verb != Some(Verb::Create) && attributes.name != node {
-        return refuse("can only access node lease with the same name as the requesting node");
-    }
-    Ok(())
+/// The name of what is created is in the body, where admission sees it.
+fn namesake(node: &str, asked: &Attributes<'_>, otherwise: &'static str) -> When {
+    if asked.verb == "create" || asked.name == node { When::Always } else { When::Never(otherwise) }
 }
 
-fn named_like_the_node(node: &str, attributes: &Attributes<'_>, kind: &str) -> Result<(), String> {
-    if Verb::parse(attributes.verb) != Some(Verb::Create) && attributes.name != node {
-        return Err(format!("can only access {kind} with the same name as the requesting node"));
-    }
-    by_rules(attributes)
+/// By the parser that the list itself uses: any other could be made to see a term that selects nothing.
+fn selects(node: &str, asked: &Attributes<'_>) -> bool {
+    FieldSelector::parse(asked.field_selector).is_ok_and(|selector| selector.exact_value("spec.nodeName") == Some(node))
 }
 
 #[cfg(test)]

@@ -24,6 +24,14 @@ pub struct Rule {
     pub verbs: Vec<String>,
 }
 
+pub(crate) fn everything() -> [Rule; 2] {
+    let all = || vec!["*".to_owned()];
+    [
+        Rule { api_groups: all(), resources: all(), verbs: all(), ..Rule::default() },
+        Rule { non_resource_urls: all(), verbs: all(), ..Rule::default() },
+    ]
+}
+
 fn has(list: &[String], wanted: &str) -> bool {
     list.iter().any(|item| item == ALL || item == wanted)
 }

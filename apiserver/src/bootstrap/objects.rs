@@ -4,25 +4,25 @@ use serde_json::{Value, json};
 
 use super::Settings;
 use crate::pki::Pki;
+use crate::server::Server;
 
 pub(super) const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const HTTPS_PORT: u16 = 443;
-/// What a front proxy's certificate has to be called, and the headers in which it names the user.
-const FRONT_PROXY_NAMES: &str = r#"["front-proxy-client"]"#;
 
 pub(super) fn namespaces() -> Vec<Value> {
     NAMESPACES.iter().map(|name| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})).collect()
 }
 
 /// In namespaces that exist by then.
-pub(super) fn all(settings: &Settings, pki: Option<&Pki>, now: jiff::Timestamp) -> Vec<Value> {
+pub(super) fn all(server: &Server) -> Vec<Value> {
+    let settings = &server.config().cluster;
     let mut all = priority_classes();
     all.push(kubernetes_service(settings));
     all.push(dns_service(settings));
-    if let Some(pki) = pki {
-        all.push(extension_authentication(pki));
+    if let Some(pki) = server.pki() {
+        all.push(extension_authentication(server));
         all.push(cluster_info(settings, pki));
-        all.push(legacy_token_tracking(now));
+        all.push(legacy_token_tracking(server.env().clock.wall()));
     }
     all
 }
@@ -78,24 +78,26 @@ fn dns_service(settings: &Settings) -> Value {
 }
 
 /// How extension API servers check who speaks to them.
-pub(super) fn extension_authentication(pki: &Pki) -> Value {
+pub(super) fn extension_authentication(server: &Server) -> Value {
+    let ([clients, proxies], front) = (server.authenticator().authorities(), &server.config().access.front_proxy);
+    let list = |names: &[String]| json!(names).to_string();
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "extension-apiserver-authentication", "namespace": "kube-system"},
         "data": {
-            "client-ca-file": pki.cluster().pem(),
-            "requestheader-allowed-names": FRONT_PROXY_NAMES,
-            "requestheader-client-ca-file": pki.front_proxy().pem(),
-            "requestheader-extra-headers-prefix": r#"["X-Remote-Extra-"]"#,
-            "requestheader-group-headers": r#"["X-Remote-Group"]"#,
-            "requestheader-uid-headers": r#"["X-Remote-Uid"]"#,
-            "requestheader-username-headers": r#"["X-Remote-User"]"#,
+            "client-ca-file": clients,
+            "requestheader-allowed-names": list(&front.allowed_names),
+            "requestheader-client-ca-file": proxies,
+            "requestheader-extra-headers-prefix": list(&front.extra_prefixes),
+            "requestheader-group-headers": list(&front.group_headers),
+            "requestheader-uid-headers": list(&front.uid_headers),
+            "requestheader-username-headers": list(&front.username_headers),
         },
     })
 }
 
 /// The day since which no token of a Secret has been used unnoticed; kube-controller-manager's cleaner of such tokens fails
-/// without it. None is accepted here, so there is no use to note.
+/// without it.
 fn legacy_token_tracking(now: jiff::Timestamp) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",

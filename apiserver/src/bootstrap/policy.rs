@@ -7,7 +7,9 @@ use super::roles::{EVENTS, RoleRow, RuleRow, SYSTEM_ROLES, USER_ROLES, named, on
 use crate::authenticate::bootstrap_token::NODE_GROUP;
 use crate::authorize::index::GROUP;
 use crate::authorize::rule::Rule;
-use crate::identity::{AUTHENTICATED, CLUSTER_ADMINS, MASTERS, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED};
+use crate::identity::{
+    AUTHENTICATED, CLUSTER_ADMINS, KUBELET_CLIENT, MASTERS, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED,
+};
 
 const API_VERSION: &str = "rbac.authorization.k8s.io/v1";
 /// Whoever sets this to something else keeps their own version of a default role.
@@ -35,6 +37,8 @@ fn grants() -> Vec<(&'static str, &'static str, Vec<Value>)> {
         ("system:kube-dns", "system:kube-dns", vec![account("kube-dns")]),
         ("system:kube-scheduler", "system:kube-scheduler", scheduler()),
         ("system:volume-scheduler", "system:volume-scheduler", scheduler()),
+        ("quorate:kubelet-client", "system:kubelet-api-admin", vec![user(KUBELET_CLIENT)]),
+        ("quorate:token-controller", "quorate:token-controller", vec![account("token-controller")]),
         ("quorate:node-joiner", "quorate:node-joiner", vec![group(NODE_GROUP), group(NODES)]),
         ("quorate:member-reader", "quorate:member-reader", vec![group(NODES)]),
         // The Node authorizer takes this role's place; the binding without subjects is what upgrades expect to find.
@@ -129,7 +133,8 @@ const LOCAL: &[LocalRow] = &[
         name: "kubeadm:bootstrap-signer-clusterinfo",
         rules: &[named("get", "core", "configmaps", "cluster-info")],
         binding: "kubeadm:bootstrap-signer-clusterinfo",
-        subjects: || vec![user("system:anonymous")],
+        // Not to everybody, as kubeadm has it: no object is read without credentials.
+        subjects: || vec![group(AUTHENTICATED)],
     },
 ];
 

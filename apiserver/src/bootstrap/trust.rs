@@ -15,7 +15,8 @@ const PERIOD: Duration = Duration::from_secs(60);
 pub(super) async fn keep(server: &Server, client: &Client) {
     let Some(pki) = server.pki() else { return };
     loop {
-        for wanted in [objects::extension_authentication(pki), objects::cluster_info(&server.config().cluster, pki)] {
+        for wanted in [objects::extension_authentication(server), objects::cluster_info(&server.config().cluster, pki)]
+        {
             if let Err(status) = ensure(client, &wanted).await {
                 tracing::warn!(%status, "the cluster's roots are not published");
             }

@@ -28,7 +28,7 @@ pub(super) fn of(query: &Query, most: Duration) -> Result<Duration, Status> {
 }
 
 /// Go's syntax of durations: `30s`, `1m30s`, `.5h`, `0`; less than nothing is nothing. The error is in Go's words.
-fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let nanos = nanoseconds(text).map_err(|why| why.trim_start_matches("time: ").to_owned())?;
     Ok(Duration::from_nanos(nanos.max(0).unsigned_abs()))
 }

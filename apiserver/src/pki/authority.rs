@@ -237,7 +237,7 @@ impl Authority {
     }
 }
 
-pub(super) fn pem_of(certificate: &[u8]) -> String {
+pub(crate) fn pem_of(certificate: &[u8]) -> String {
     let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     pem::encode_config(&pem::Pem::new("CERTIFICATE", certificate), lines)
 }

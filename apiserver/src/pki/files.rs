@@ -81,9 +81,14 @@ fn sibling(path: &Path, env: &Env) -> PathBuf {
     path.with_file_name(name)
 }
 
-pub(super) fn read(path: &Path) -> Result<String, PkiError> {
-    fs::read_to_string(path).map_err(|source| match source.kind() {
+/// Refuses a file that everybody may change, and a private key that everybody may read.
+pub(crate) fn read(path: &Path) -> Result<String, PkiError> {
+    let unread = |source: std::io::Error| match source.kind() {
         ErrorKind::NotFound => PkiError::Missing { path: path.to_owned() },
         _ => PkiError::Read { path: path.to_owned(), source },
-    })
+    };
+    let text = fs::read_to_string(path).map_err(unread)?;
+    let mode = fs::metadata(path).map_err(unread)?.permissions().mode() & 0o777;
+    let forbidden = if text.contains("PRIVATE KEY") { 0o006 } else { 0o002 };
+    if mode & forbidden == 0 { Ok(text) } else { Err(PkiError::Exposed { path: path.to_owned(), mode }) }
 }

@@ -6,6 +6,7 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use x509_parser::prelude::{X509Certificate, X509Version};
 
 /// For either side of a connection.
 #[derive(Debug)]
@@ -19,6 +20,14 @@ impl Possession {
     pub(crate) fn new(provider: &CryptoProvider, issuers: Vec<DistinguishedName>) -> Self {
         Self { issuers, algorithms: provider.signature_verification_algorithms }
     }
+}
+
+/// A certificate without extensions, which rustls does not read. `openssl x509 -req` makes these before version 3.2, and
+/// that is how most guides make a user.
+pub(crate) fn first_version(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (rest, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+    (rest.is_empty() && certificate.version() == X509Version::V1 && certificate.extensions().is_empty())
+        .then_some(certificate)
 }
 
 /// The part that both of rustls' traits ask for.
@@ -39,7 +48,11 @@ macro_rules! holds_the_key {
             certificate: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+            let Some(plain) = $crate::pki::possession::first_version(certificate) else {
+                return rustls::crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms);
+            };
+            let key = plain.public_key().raw.into();
+            rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -9,7 +9,7 @@ use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{ClientConfig, DistinguishedName, ServerConfig};
+use rustls::{ClientConfig, ServerConfig};
 
 use super::possession::Possession;
 use super::renew::Renewed;
@@ -21,11 +21,9 @@ impl Pki {
     pub fn server_config(self: &Arc<Self>, addresses: &[String], service_ip: IpAddr) -> Result<ServerConfig, PkiError> {
         let tls = |error: &dyn std::fmt::Display| PkiError::Tls { reason: error.to_string() };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let roots = self.cluster().trusted().iter().filter_map(|root| x509_parser::parse_x509_certificate(root).ok());
-        let issuers = roots.map(|(_, root)| DistinguishedName::from(root.subject().as_raw().to_vec())).collect();
         // Who issued a client's certificate is the authenticator's question: an expired or foreign one then gets a
-        // readable answer, not a broken handshake.
-        let verifier = Arc::new(Possession::new(&provider, issuers));
+        // readable answer, not a broken handshake. No issuer is named to clients: there are several, and they change.
+        let verifier = any_client();
         let (addresses, crypto) = (addresses.to_vec(), Arc::clone(&provider));
         let certificate = Renewed::new(self, "the API's serving certificate", move |pki| {
             if let Some(at) = pki.cluster().ending(pki.now()) {

@@ -2,15 +2,15 @@
 
 use quorate_api::name::GroupKind;
 use quorate_api::object::Object;
-use quorate_api::selector::{FieldSelector, LabelSelector};
+use quorate_api::selector::{FieldSelector, LabelSelector, escape_value};
 use quorate_api::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Extra, Question};
-use crate::attributes::{Attributes, Decision};
-use crate::authorize::Authorizer;
-use crate::identity::{Identity, MASTERS};
+use crate::attributes::Attributes;
+use crate::authorize::{Authorizer, Detail, Opinion, Verdict};
+use crate::identity::Identity;
 use crate::registry::access_review;
 
 const GROUP: &str = "authorization.k8s.io";
@@ -76,10 +76,17 @@ pub(super) async fn answer(
     }
     let spec: Spec = super::spec(review)?;
     let subject = if question == Question::SelfAccess { asker.clone() } else { named(&spec) };
-    let mut status = decide(authorizer, &subject, &spec).await;
-    let ignored: Vec<String> = spec.resource_attributes.iter().flat_map(ignored_selectors).flatten().collect();
-    if !ignored.is_empty() {
-        status["evaluationError"] = json!(ignored.join("; "));
+    let verdict = decide(authorizer, &subject, &spec).await;
+    let mut status = json!({"allowed": verdict.opinion == Opinion::Allow});
+    if verdict.opinion == Opinion::Deny {
+        status["denied"] = true.into();
+    }
+    let ignored = spec.resource_attributes.iter().flat_map(ignored_selectors).flatten();
+    let errors: Vec<String> = verdict.error().into_iter().chain(ignored).collect();
+    for (field, text) in [("reason", verdict.reason), ("evaluationError", errors.join("; "))] {
+        if !text.is_empty() {
+            status[field] = text.into();
+        }
     }
     Ok(status)
 }
@@ -117,11 +124,14 @@ fn named(spec: &Spec) -> Identity {
     }
 }
 
-async fn decide(authorizer: &Authorizer, identity: &Identity, spec: &Spec) -> Value {
-    let field_selector = spec.resource_attributes.as_ref().map(field_selector).unwrap_or_default();
+async fn decide(authorizer: &Authorizer, identity: &Identity, spec: &Spec) -> Verdict {
+    let about = spec.resource_attributes.as_ref();
+    let field_selector = as_in_a_query(about.and_then(|asked| asked.field_selector.as_ref()), field_term);
+    let label_selector = as_in_a_query(about.and_then(|asked| asked.label_selector.as_ref()), label_term);
     let attributes = match (&spec.resource_attributes, &spec.non_resource_attributes) {
         (Some(asked), _) => Attributes {
-            version: &asked.version,
+            version: if asked.version.is_empty() { "*" } else { &asked.version },
+            label_selector: &label_selector,
             subresource: &asked.subresource,
             namespace: &asked.namespace,
             name: &asked.name,
@@ -131,26 +141,33 @@ async fn decide(authorizer: &Authorizer, identity: &Identity, spec: &Spec) -> Va
         (None, Some(asked)) => Attributes::path(identity, &asked.verb, &asked.path),
         (None, None) => Attributes::path(identity, "", ""),
     };
-    match authorizer.authorize(&attributes).await {
-        Decision::Allow => match authorizer.with_roles(|roles| roles.reason_to_allow(&attributes)) {
-            Some(reason) if !identity.in_group(MASTERS) => json!({"allowed": true, "reason": reason}),
-            _ => json!({"allowed": true}),
-        },
-        Decision::Deny { reason } if reason.is_empty() => json!({"allowed": false}),
-        Decision::Deny { reason } => json!({"allowed": false, "reason": reason}),
-    }
+    authorizer.judge(&attributes, Detail::Explained).await
 }
 
-/// The selector as a query carries it.
-fn field_selector(asked: &ResourceAttributes) -> String {
-    let Some(selector) = &asked.field_selector else { return String::new() };
+fn as_in_a_query(selector: Option<&Selector>, spell: fn(&Requirement) -> Option<String>) -> String {
+    let Some(selector) = selector else { return String::new() };
     if !selector.raw_selector.is_empty() {
         return selector.raw_selector.clone();
     }
-    let terms = selector.requirements.iter().flatten().filter(|term| term.operator == "In");
-    let one = |term: &Requirement| match term.values.as_deref() {
-        Some([value]) => Some(format!("{}={value}", term.key)),
+    selector.requirements.iter().flatten().filter_map(spell).collect::<Vec<_>>().join(",")
+}
+
+fn field_term(Requirement { key, operator, values }: &Requirement) -> Option<String> {
+    match (operator.as_str(), values.as_deref()?) {
+        // Such a key would be read as more than one term.
+        _ if key.contains([',', '=', '!', '\\']) => None,
+        ("In", [value]) => Some(format!("{key}={}", escape_value(value))),
+        ("NotIn", [value]) => Some(format!("{key}!={}", escape_value(value))),
         _ => None,
-    };
-    terms.filter_map(one).collect::<Vec<_>>().join(",")
+    }
+}
+
+/// Validation has seen to it that keys and values need no escaping.
+fn label_term(Requirement { key, operator, values }: &Requirement) -> Option<String> {
+    match operator.as_str() {
+        "In" | "NotIn" => Some(format!("{key} {} ({})", operator.to_lowercase(), values.as_ref()?.join(","))),
+        "Exists" => Some(key.clone()),
+        "DoesNotExist" => Some(format!("!{key}")),
+        _ => None,
+    }
 }

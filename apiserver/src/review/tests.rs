@@ -1,6 +1,7 @@
 use quorate_api::resource::table;
 
 use super::*;
+use crate::authorize::Authorizer;
 use crate::authorize::index::Kind;
 use crate::registry::Registry;
 

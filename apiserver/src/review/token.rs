@@ -5,8 +5,8 @@ use quorate_api::status::Status;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::authenticate::jwt::{ISSUER, TokenError};
-use crate::authenticate::{AuthenticateError, Authenticator};
+use crate::authorize::message::aggregate;
+use crate::server::Server;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -15,23 +15,18 @@ struct Spec {
     audiences: Option<Vec<String>>,
 }
 
-pub(super) async fn answer(authenticator: &Authenticator, review: &Object) -> Result<Value, Status> {
+pub(super) async fn answer(server: &Server, review: &Object) -> Result<Value, Status> {
     let spec: Spec = super::spec(review)?;
     let token = spec.token.unwrap_or_default();
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));
     }
-    let audiences = spec.audiences.filter(|all| !all.is_empty()).unwrap_or_else(|| vec![ISSUER.to_owned()]);
-    match authenticator.identify_token(&token, &audiences).await {
-        Ok((identity, granted)) => {
-            Ok(json!({"authenticated": true, "audiences": granted, "user": super::user_info(&identity)}))
+    let authenticator = server.authenticator();
+    let wanted = spec.audiences.as_deref().filter(|all| !all.is_empty()).unwrap_or(authenticator.audiences());
+    Ok(match authenticator.check(server, &token, wanted).await {
+        Ok(proof) => {
+            json!({"authenticated": true, "audiences": proof.audiences, "user": super::user_info(&proof.identity)})
         }
-        // That the store could not be asked says nothing of the token.
-        Err(error @ (AuthenticateError::Store(_) | AuthenticateError::Token(TokenError::Unavailable(_)))) => {
-            Err(error.status())
-        }
-        // Nobody knows it: there is no more to tell.
-        Err(AuthenticateError::Unknown) => Ok(json!({"error": "invalid bearer token", "user": {}})),
-        Err(error) => Ok(json!({"error": format!("[invalid bearer token, {error}]"), "user": {}})),
-    }
+        Err(refusal) => json!({"error": aggregate(&refusal.reasons()?), "user": {}}),
+    })
 }

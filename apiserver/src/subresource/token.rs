@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::scale::OneVersion;
+use crate::access::ServiceAccounts;
 use crate::admission::TOKEN_SECONDS;
-use crate::authenticate::jwt::{self, Audiences, Bound, Claims, ISSUER, Reference};
+use crate::authenticate::jwt::{self, Bound, Reference};
 use crate::body::Body;
 use crate::call::Call;
 use crate::negotiate::Output;
@@ -28,6 +29,7 @@ use crate::registry::defaulting::{default_value, ensure};
 use crate::registry::rules::{At, Errors};
 use crate::storage::{Home, Storage, stored_status};
 use crate::verb::options::WriteOptions;
+use crate::warnings::Warnings;
 use crate::{decode, respond};
 
 const KIND: &str = "TokenRequest";
@@ -52,10 +54,21 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     super::check_namespace(call, &request)?;
     let mut request = with_manager(call, request)?;
     super::admit::posted(call, row, &mut request, options.dry_run).await?;
-    let pki =
-        call.server.pki().ok_or_else(|| Status::service_unavailable("this server has no key to sign tokens with"))?;
-    let issuer = Issuer { key: pki.tokens(), storage: call.server.storage(), env: call.server.env() };
+    let server = &call.server;
+    let accounts = server.authenticator().accounts();
+    let issuer = Issuer {
+        key: &accounts
+            .ok_or_else(|| Status::service_unavailable("this server has no key to sign tokens with"))?
+            .signing,
+        settings: &server.config().access.service_accounts,
+        audiences: server.authenticator().audiences(),
+        id: server.env().random.uuid().to_string(),
+        warnings: &call.warnings,
+        storage: server.storage(),
+        env: server.env(),
+    };
     let answer = issuer.create(&call.info.namespace, &call.info.name, request).await?;
+    call.audit.annotate("authentication.kubernetes.io/issued-credential-id", &format!("JTI={}", issuer.id));
     respond::object(StatusCode::CREATED, output.encoding, &answer.into_value())
 }
 
@@ -79,6 +92,12 @@ fn with_manager(call: &Call, mut request: Object) -> Result<Object, Status> {
 #[derive(Debug)]
 pub(crate) struct Issuer<'a> {
     key: &'a TokenKey,
+    settings: &'a ServiceAccounts,
+    /// Of this API.
+    audiences: &'a [String],
+    /// Of the token.
+    id: String,
+    warnings: &'a Warnings,
     storage: &'a Storage,
     env: &'a Env,
 }
@@ -133,7 +152,7 @@ impl Issuer<'_> {
                 format!("the UID in the token request ({uid}) does not match the UID of the service account ({found})");
             return Err(Status::conflict(&GroupResource::new(GROUP, KIND), name, why));
         }
-        let audiences = wanted.spec.audiences.filter(|all| !all.is_empty()).unwrap_or_else(|| vec![ISSUER.to_owned()]);
+        let audiences = wanted.spec.audiences.filter(|all| !all.is_empty()).unwrap_or_else(|| self.audiences.to_vec());
         let seconds = wanted.spec.expiration_seconds.unwrap_or(DEFAULT_SECONDS);
         validate(&request, seconds, &audiences)?;
         let mut bound =
@@ -142,8 +161,8 @@ impl Issuer<'_> {
             self.bind(&mut bound, wish, name).await?;
         }
         let now = self.env.clock.wall();
-        let claims = self.claims(bound, audiences.clone(), seconds, now);
-        let token = jwt::sign(self.key, &claims).map_err(Status::internal)?;
+        let seconds = self.shortened(seconds);
+        let token = self.key.sign(&self.claims(bound, &audiences, seconds, now)).map_err(Status::internal)?;
         let mut answer = request;
         answer.set_name(name);
         answer.set("/metadata/uid", found).map_err(Status::internal)?;
@@ -153,24 +172,25 @@ impl Issuer<'_> {
         Ok(answer)
     }
 
-    fn claims(&self, mut bound: Bound, audiences: Vec<String>, seconds: i64, now: Timestamp) -> Claims {
+    fn shortened(&self, seconds: i64) -> i64 {
+        let most = self.settings.max_lifetime.and_then(|most| i64::try_from(most.as_secs()).ok());
+        let Some(most) = most.filter(|most| *most < seconds) else { return seconds };
+        self.warnings.add(format!("requested expiration of {seconds} seconds shortened to {most} seconds"));
+        most
+    }
+
+    fn claims(&self, mut bound: Bound, audiences: &[String], seconds: i64, now: Timestamp) -> Value {
         let now = now.as_second();
         let mut exp = now.saturating_add(seconds);
-        let for_pods = seconds == TOKEN_SECONDS && audiences.iter().all(|audience| audience == ISSUER);
-        if for_pods && bound.pod.is_some() {
+        let for_pods = seconds == TOKEN_SECONDS && audiences.iter().all(|audience| self.audiences.contains(audience));
+        if self.settings.extend && for_pods && bound.pod.is_some() {
             bound.warnafter = Some(exp);
             exp = now + EXTENDED_SECONDS;
         }
-        Claims {
-            sub: jwt::subject(&bound.namespace, &bound.serviceaccount.name),
-            aud: Audiences::Many(audiences),
-            exp,
-            iat: now,
-            iss: ISSUER.to_owned(),
-            jti: self.env.random.uuid().to_string(),
-            kubernetes: bound,
-            nbf: now,
-        }
+        json!({
+            "iss": self.settings.issuer, "sub": jwt::subject(&bound.namespace, &bound.serviceaccount.name),
+            "aud": audiences, "exp": exp, "iat": now, "nbf": now, "jti": self.id, (jwt::PRIVATE): bound,
+        })
     }
 
     async fn bind(&self, bound: &mut Bound, wish: &BoundObjectRef, account: &str) -> Result<(), Status> {

@@ -304,6 +304,8 @@ async fn a_token_lives_as_long_as_its_account() {
     let refused = cluster.bearing(&damaged, Method::POST, whoami, &review).await.expect(401);
     assert_eq!((refused.field("/reason"), refused.message()), (json!("Unauthorized"), "Unauthorized".to_owned()));
     cluster.world.delete(&format!("{ACCOUNTS}/robot"), &Value::Null).await.expect(200);
+    // For so long a good token is remembered.
+    tokio::time::advance(Duration::from_secs(2)).await;
     cluster.bearing(&token, Method::POST, whoami, &review).await.expect(401);
     cluster.world.post(ACCOUNTS, &json!({"metadata": {"name": "robot"}})).await.expect(201);
     cluster.bearing(&token, Method::POST, whoami, &review).await.expect(401);

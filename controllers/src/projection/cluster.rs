@@ -78,6 +78,7 @@ pub struct NamespaceStatus {
 #[serde(rename_all = "camelCase", default)]
 pub struct ServiceAccount {
     pub metadata: ObjectMeta,
+    pub secrets: Vec<super::Named>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

@@ -211,6 +211,7 @@ fn discovery(core: bool) -> Value {
     use crate::resource::Kind;
     let mut rows: Vec<(String, String, String, bool)> = Kind::ALL
         .iter()
+        .filter(|kind| **kind != Kind::TokenSecret)
         .map(|kind| kind.resource())
         .map(|own| (own.group.to_string(), own.plural.to_string(), own.kind.to_string(), own.namespaced))
         .collect();

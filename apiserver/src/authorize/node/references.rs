@@ -10,6 +10,8 @@ pub(crate) enum Reference {
     Secret(Box<str>),
     ConfigMap(Box<str>),
     Claim(Box<str>),
+    /// A ResourceClaim.
+    Devices(Box<str>),
     ServiceAccount(Box<str>),
 }
 
@@ -53,6 +55,10 @@ impl Pod {
         found.extend(
             spec.image_pull_secrets.into_iter().flatten().filter_map(|secret| named(secret.name, Reference::Secret)),
         );
+        let claims = spec.resource_claims.into_iter().chain(self.status.resource_claim_statuses).flatten();
+        for claim in claims.chain(self.status.extended_resource_claim_status) {
+            found.extend(named(claim.resource_claim_name, Reference::Devices));
+        }
         for volume in spec.volumes.into_iter().flatten() {
             volume.collect(&mut found, self.metadata.name.as_deref().unwrap_or_default());
         }
@@ -74,6 +80,21 @@ fn named(name: Option<String>, reference: fn(Box<str>) -> Reference) -> Option<R
 struct Pod {
     metadata: Metadata,
     spec: Spec,
+    status: PodStatus,
+}
+
+/// Names the claims that were made for the pod; no node may write these fields.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodStatus {
+    resource_claim_statuses: Option<Vec<DeviceClaim>>,
+    extended_resource_claim_status: Option<DeviceClaim>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct DeviceClaim {
+    resource_claim_name: Option<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -86,7 +107,7 @@ struct Spec {
     containers: Option<Vec<Container>>,
     init_containers: Option<Vec<Container>>,
     ephemeral_containers: Option<Vec<Container>>,
-    resource_claims: Option<Vec<IgnoredAny>>,
+    resource_claims: Option<Vec<DeviceClaim>>,
 }
 
 #[derive(Default, Deserialize)]

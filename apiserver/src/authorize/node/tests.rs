@@ -22,7 +22,7 @@ fn graph() -> NodeGraph {
         },
     });
     let (node, references) = references::read(pod.to_string().as_bytes()).unwrap().unwrap();
-    graph.0.write().set("a/p", Some(Bound { node: node.into(), references: references.into() }));
+    graph.pods.write().set("a/p", Some(Bound { node: node.into(), references: references.into() }));
     graph
 }
 
@@ -54,7 +54,7 @@ fn a_node_reaches_what_is_its_own() {
         ("list", "", "pods", "", "", "spec.nodeName=n2", false),
         ("list", "", "pods", "", "", "", false),
         ("patch", "", "nodes/status", "", "n1", "", true),
-        ("patch", "", "nodes/status", "", "n2", "", false),
+        ("list", "", "pods", "", "", r"status.phase!=x\,spec.nodeName=n1", false),
         ("delete", "", "nodes", "", "n1", "", false),
         ("list", "", "nodes", "", "", "", true),
         ("update", "coordination.k8s.io", "leases", "kube-node-lease", "n1", "", true),
@@ -84,9 +84,9 @@ fn a_node_reaches_what_is_its_own() {
 fn references_end_with_the_pod() {
     let graph = graph();
     assert!(graph.refers("n1", "a", Reference::Secret("pull".into())));
-    graph.delete(&mut graph.0.write(), &Home::new("", "pods").object("a", "p"));
+    graph.delete(&mut graph.pods.write(), &Home::new("", "pods").object("a", "p"));
     assert!(!graph.refers("n1", "a", Reference::Secret("pull".into())));
-    assert!(graph.0.read().nodes.is_empty());
+    assert!(graph.pods.read().nodes.is_empty());
 }
 
 #[test]

@@ -118,8 +118,11 @@ pub(crate) fn address_of(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// Every string type is read, so that none can hide a name from admission that a signer would see.
-fn name_text(part: &x509_parser::x509::AttributeTypeAndValue<'_>) -> String {
+pub(crate) fn name_text(part: &x509_parser::x509::AttributeTypeAndValue<'_>) -> String {
     let value = part.attr_value();
+    if value.tag() == x509_parser::asn1_rs::Tag::T61String {
+        return value.data.iter().copied().map(char::from).collect();
+    }
     if value.tag() != x509_parser::asn1_rs::Tag::BmpString {
         return String::from_utf8_lossy(value.data).into_owned();
     }

@@ -1,0 +1,56 @@
+//! A webhook that answers reviews: of tokens, or of access.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_env::Clock;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+use super::{Kit, drop_nulls};
+use crate::outbound::Client;
+
+/// Strangers can cause calls; more wait for their turn, within their time.
+const MAX_CALLS: usize = 256;
+const MAX_REPLY_BYTES: usize = 1 << 20;
+/// Between attempts, while the webhook says that it is busy or broken.
+const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
+
+#[derive(Debug)]
+pub(crate) struct Remote {
+    client: Client,
+    limit: Duration,
+    calls: Semaphore,
+    clock: Clock,
+}
+
+impl Remote {
+    pub(crate) fn new(kubeconfig: &Path, limit: Duration, kit: &Kit) -> Result<Self, String> {
+        let client = kit.outbound.kubeconfig(kubeconfig).map_err(|why| why.to_string())?.bounded(MAX_REPLY_BYTES);
+        Ok(Self { client, limit, calls: Semaphore::new(MAX_CALLS), clock: kit.env.clock.clone() })
+    }
+
+    /// The status that it gives the review.
+    pub(crate) async fn ask(&self, review: String) -> Result<Value, String> {
+        let answer = self.clock.timeout(self.limit, self.post(review.into())).await;
+        let body = answer.map_err(|_elapsed| "context deadline exceeded")??;
+        let mut review: Value =
+            serde_json::from_slice(&body).map_err(|why| format!("the answer is no review: {why}"))?;
+        drop_nulls(&mut review);
+        Ok(review.get_mut("status").map_or_else(|| serde_json::json!({}), Value::take))
+    }
+
+    async fn post(&self, review: Bytes) -> Result<Bytes, String> {
+        let _turn = self.calls.acquire().await.map_err(|why| why.to_string())?;
+        let query = format!("timeout={:?}", self.limit);
+        let mut pauses = PAUSES.into_iter();
+        loop {
+            let reply = self.client.post(&query, review.clone(), self.limit).await.map_err(|why| why.to_string())?;
+            match pauses.next().filter(|_| matches!(reply.code.as_u16(), 429 | 500 | 504)) {
+                Some(pause) => self.clock.sleep(pause).await,
+                None => return reply.success().map_err(|status| status.message.clone()),
+            }
+        }
+    }
+}
