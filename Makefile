@@ -69,6 +69,7 @@ peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, etcd b
 	tests/peers/build
 	$(TEST) --test peers --test wire
 	tests/peers/admission $(BUILT)/quorate
+	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
 
 diff-api: build ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md

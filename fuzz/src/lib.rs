@@ -12,6 +12,7 @@ pub mod expressions;
 pub mod schemas;
 pub mod texts;
 pub mod upgrade;
+pub mod tokens;
 pub mod writes;
 
 use quorate_api::name::Gvk;

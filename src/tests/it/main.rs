@@ -7,6 +7,7 @@ mod backup;
 mod certificates;
 mod etcd_certificates;
 mod etcd_listen;
+mod identity;
 mod logs;
 mod process;
 mod refused;
