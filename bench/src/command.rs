@@ -1,5 +1,6 @@
 //! What can be measured, one sub-command each.
 
+mod access;
 mod applies;
 mod audited;
 mod creates;
@@ -62,6 +63,8 @@ enum Command {
     ListPods(list_pods::Flags),
     /// Reads of one object by many clients at once.
     Get(get::Flags),
+    /// Time of authentication and of RBAC among many bindings.
+    Access(access::Flags),
     /// From exec of a command until its /readyz answers ok.
     Start(start::Flags),
     /// Memory of processes after a settling time.
@@ -123,6 +126,7 @@ async fn measure(command: Command) -> Result<Report> {
         Command::Audited(flags) => audited::run(&flags).await,
         Command::Definitions(flags) => definitions::run(&flags).await,
         Command::Watches(flags) => watches::run(&flags).await,
+        Command::Access(flags) => access::run(&flags).await,
         Command::Get(flags) => get::run(&flags).await,
         Command::Start(flags) => start::run(&flags).await,
         Command::Memory(flags) => memory::run(&flags).await,

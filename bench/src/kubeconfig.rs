@@ -66,17 +66,26 @@ struct UserEntry {
 
 impl Target {
     pub fn load(path: &Path) -> Result<Self> {
+        Self::read(path, None)
+    }
+
+    /// The same server, for the bearer of `token`.
+    pub fn bearing(path: &Path, token: &str) -> Result<Self> {
+        Self::read(path, Some(UserEntry { token: Some(token.to_owned()), ..UserEntry::default() }))
+    }
+
+    fn read(path: &Path, user: Option<UserEntry>) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| format!("kubeconfig {}", path.display()))?;
         let directory = path.parent().unwrap_or(Path::new("."));
-        Self::parse(&text, directory).with_context(|| format!("kubeconfig {}", path.display()))
+        Self::parse(&text, directory, user).with_context(|| format!("kubeconfig {}", path.display()))
     }
 
     /// `directory` is where relative file names start.
-    fn parse(text: &str, directory: &Path) -> Result<Self> {
+    fn parse(text: &str, directory: &Path, user: Option<UserEntry>) -> Result<Self> {
         let config: Kubeconfig = serde_saphyr::from_str(text).context("not a kubeconfig")?;
         let context = find(config.contexts, &config.current_context, "context")?;
         let cluster = find(config.clusters, &context.cluster, "cluster")?;
-        let user = find(config.users, &context.user, "user")?;
+        let user = user.map_or_else(|| find(config.users, &context.user, "user"), Ok)?;
         Self::of(&cluster, user, directory)
     }
 
@@ -167,12 +176,12 @@ mod tests {
     }
 
     fn failure(current: &str) -> String {
-        format!("{:#}", Target::parse(&kubeconfig(current), Path::new(".")).unwrap_err())
+        format!("{:#}", Target::parse(&kubeconfig(current), Path::new("."), None).unwrap_err())
     }
 
     #[test]
     fn the_current_context_decides() {
-        let target = Target::parse(&kubeconfig("first"), Path::new(".")).unwrap();
+        let target = Target::parse(&kubeconfig("first"), Path::new("."), None).unwrap();
         assert_eq!(target.authority, "127.0.0.1:6443");
         assert_eq!(target.authorization.as_deref(), Some("Bearer secret"));
         assert_eq!(target.tls.alpn_protocols, [b"h2"]);
