@@ -109,7 +109,7 @@ impl Validator {
             }
         }
         errors.extend(work.complaint(&Place::Top.path(&root)));
-        Findings { errors, warnings }
+        Findings { errors: errors.into_iter().map(printed::with_float).collect(), warnings }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Values as Go prints them, for messages and cells.
 
+use quorate_api::field::FieldError;
 use serde_json::Value;
 
 /// A scalar bare, anything else as JSON.
@@ -15,8 +16,16 @@ pub(crate) fn json(value: &Value) -> String {
     value.to_string().replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
 }
 
+/// Only custom objects have fractions.
+pub(crate) fn with_float(error: FieldError) -> FieldError {
+    match error.value.as_ref().filter(|value| value.is_f64()).map(printed) {
+        Some(text) => error.showing(text),
+        None => error,
+    }
+}
+
 /// `0.5`, `3`, `1.5e+06`.
-pub(crate) fn float(number: f64) -> String {
+fn float(number: f64) -> String {
     let scientific = format!("{number:e}");
     match scientific.split_once('e').map(|(digits, exponent)| (digits, exponent.parse::<i32>())) {
         Some((digits, Ok(exponent))) if !(-4..6).contains(&exponent) => format!("{digits}e{exponent:+03}"),

@@ -1,6 +1,7 @@
 //! Custom resources: the life of a definition, and objects under a schema that changes.
 
 mod conversion;
+mod schema;
 
 use std::time::Duration;
 

@@ -29,7 +29,7 @@ const HEADERS: [&str; 9] = [
 ];
 /// A parameter that servers ignore: a watch that has it is read up to its first deletion, not until it times out.
 pub(super) const UNTIL_DELETED: &str = "until=deleted";
-/// Another: the request is repeated while it is answered with 404, as that for a new custom resource is at first.
+/// Another: the request is repeated while it is answered with 404 or 429, as that for a new custom resource is at first.
 const UNTIL_FOUND: &str = "until=found";
 /// And while it succeeds, as one does that a new policy is about to refuse.
 const UNTIL_REFUSED: &str = "until=refused";
