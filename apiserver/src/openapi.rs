@@ -97,6 +97,7 @@ fn sections(registry: &Registry) -> Sections {
 }
 
 pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
+    call.server.learn_definitions().await?;
     let mut sections = sections(&call.server.registry());
     let commit = &call.server.config().git_commit;
     let (dialect, path) = match call.info.path.as_str() {

@@ -6,7 +6,8 @@ import json
 import sys
 
 SCHEMAS = json.load(sys.stdin)["components"]["schemas"]
-# For each set: how many definitions hold which types. A PodSpec is 300 kB, a Container 50, an Affinity 35, a Probe 5.
+DROPPED = ("$ref", "allOf", "x-kubernetes-unions")
+# For each set: how many definitions hold which types. A PodSpec is 330 kB, a Container 55, an Affinity 35, a Probe 5.
 SETS = {
     "cert-manager": [(3, ["Affinity"] * 4), (3, ["Probe"] * 3)],
     "prometheus-operator": [(6, ["PodSpec", "Container", "Container"]), (4, ["Container"])],
@@ -17,7 +18,7 @@ SETS = {
 
 
 def inlined(schema):
-    own = {key: value for key, value in schema.items() if key not in ("$ref", "allOf") and "-patch-" not in key}
+    own = {key: value for key, value in schema.items() if key not in DROPPED and "-patch-" not in key}
     if target := schema.get("allOf", [schema])[0].get("$ref"):
         own.pop("default", None)
         return inlined(SCHEMAS[target.rsplit("/", 1)[1]]) | own

@@ -40,20 +40,33 @@ pub(super) fn is_schema(at: &At<'_>) -> bool {
     at.value().is_some_and(Value::is_object)
 }
 
-/// The schemas that `not`, `allOf`, `oneOf` and `anyOf` combine.
+/// Most nodes have few keywords, and asking for one costs a copy of the node's long path.
+pub(super) fn has(node: &At<'_>, keyword: &str) -> bool {
+    node.value().is_some_and(|node| !node[keyword].is_null())
+}
+
+/// The schemas under these keywords.
+fn under<'a>(node: &At<'a>, keywords: &[&str]) -> Vec<At<'a>> {
+    let mut all = Vec::new();
+    for keyword in keywords.iter().filter(|keyword| has(node, keyword)) {
+        let at = node.field(keyword);
+        match *keyword {
+            "properties" | "definitions" | "dependencies" => all.extend(at.entries().map(|(_, child)| child)),
+            _ => all.extend(at.items().chain([at])),
+        }
+    }
+    all.retain(is_schema);
+    all
+}
+
+/// The schemas that it combines.
 pub(super) fn clauses<'a>(node: &At<'a>) -> Vec<At<'a>> {
-    let lists = ["allOf", "oneOf", "anyOf"].into_iter().flat_map(|name| node.field(name).items());
-    [node.field("not")].into_iter().chain(lists).filter(is_schema).collect()
+    under(node, &["not", "allOf", "oneOf", "anyOf"])
 }
 
 /// The schemas right below one, but for those of its properties.
 fn below<'a>(node: &At<'a>) -> Vec<At<'a>> {
-    let mut all = clauses(node);
-    all.extend(node.field("definitions").entries().map(|(_, child)| child));
-    all.push(node.field("items"));
-    all.extend(node.field("items").items());
-    all.extend(node.field("dependencies").entries().map(|(_, child)| child));
-    all
+    under(node, &["not", "allOf", "oneOf", "anyOf", "definitions", "items", "dependencies"])
 }
 
 /// A schema and all within it.
@@ -61,17 +74,14 @@ pub(super) fn nodes(root: At<'_>) -> impl Iterator<Item = At<'_>> {
     let mut waiting = vec![root];
     std::iter::from_fn(move || {
         let node = waiting.pop()?;
-        let mut children = below(&node);
-        children.extend(node.field("properties").entries().map(|(_, child)| child));
-        children.push(node.field("additionalProperties"));
-        waiting.extend(children.into_iter().rev().filter(is_schema));
+        waiting.extend(below(&node).into_iter().chain(under(&node, &["properties", "additionalProperties"])).rev());
         Some(node)
     })
 }
 
 pub(super) fn warnings(definition: &Object) -> Vec<String> {
     let (mut all, mut sets) = (Vec::new(), BTreeSet::new());
-    for node in roots(definition).flat_map(nodes) {
+    for node in roots(definition).flat_map(nodes).filter(|node| has(node, "format") || has(node, LIST_TYPE)) {
         let format = node.field("format").text();
         let known = format.is_empty() || format::is_known(node.field("type").text(), format);
         all.extend((!known).then(|| format!("unrecognized format {}", quote(format))));
@@ -154,7 +164,9 @@ fn node(at: &At<'_>, place: Place<'_>, errors: &mut Errors) {
     if at.field(PRESERVE).boolean() == Some(false) {
         errors.invalid(&at.field(PRESERVE), "must be true or undefined");
     }
-    merging::validate(at, errors);
+    if [LIST_TYPE, LIST_KEYS, MAP_TYPE].iter().any(|keyword| has(at, keyword)) {
+        merging::validate(at, errors);
+    }
     at.field(VALIDATIONS).items().for_each(|item| rule(&item, at, errors));
 }
 
@@ -163,7 +175,7 @@ fn keywords(at: &At<'_>, place: Place<'_>, errors: &mut Errors) {
     if let Some(here) = place.no_default.filter(|_| at.field("default").is_set()) {
         errors.forbidden(&at.field("default"), format!("must not be set {here}"));
     }
-    for name in UNSUPPORTED.into_iter().filter(|name| at.field(name).is_set()) {
+    for name in UNSUPPORTED.into_iter().filter(|name| has(at, name)) {
         errors.forbidden(&at.field(name), format!("{name} is not supported"));
     }
     let others = at.field("additionalProperties");

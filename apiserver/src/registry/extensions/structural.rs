@@ -5,8 +5,8 @@ use quorate_validation::pattern::PatternCheck;
 use serde_json::json;
 
 use super::schema::{
-    EMBEDDED, INT_OR_STRING, LIST_KEYS, LIST_TYPE, MAP_TYPE, PRESERVE, UNSUPPORTED, VALIDATIONS, clauses, is_schema,
-    must_be, nodes,
+    EMBEDDED, INT_OR_STRING, LIST_KEYS, LIST_TYPE, MAP_TYPE, PRESERVE, UNSUPPORTED, VALIDATIONS, clauses, has,
+    is_schema, must_be, nodes,
 };
 use crate::registry::rules::{At, Errors};
 
@@ -20,7 +20,7 @@ const NOT_IN_CLAUSES: [(&str, &[&str]); 3] = [
 /// Why the rules of this module cannot even be applied.
 pub(super) fn unreadable(root: &At<'_>) -> Option<String> {
     nodes(root.clone()).find_map(|node| {
-        if let Some(name) = UNSUPPORTED.into_iter().chain(["$schema"]).find(|name| node.field(name).is_set()) {
+        if let Some(name) = UNSUPPORTED.into_iter().chain(["$schema"]).find(|name| has(&node, name)) {
             Some(format!("OpenAPIV3Schema '{}' is not supported", if name == "$schema" { "schema" } else { name }))
         } else if node.field(PRESERVE).boolean() == Some(false) {
             Some(format!("internal error: '{PRESERVE}' must be true or undefined"))
