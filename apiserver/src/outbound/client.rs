@@ -107,7 +107,7 @@ impl Client {
         let mut request = Request::new(request_body(Full::new(json)));
         *request.method_mut() = Method::POST;
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        Box::pin(self.exchange(with_query(&self.shared.path, query), request, limit))
+        Box::pin(self.exchange(with_query(&cleaned(&self.shared.path), query), request, limit))
     }
 
     /// Reads the client's URL.
@@ -152,6 +152,20 @@ impl Client {
         let outcome = self.shared.clock.timeout(limit, whole).await.unwrap_or(Err(Fault::Late));
         outcome.map_err(|fault| CallError { verb, url: self.url_of(&path), fault })
     }
+}
+
+/// As client-go asks a webhook. envtest writes `//` into its URLs, which Go's servers answer with a redirect.
+fn cleaned(path: &str) -> String {
+    let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    let mut segments = Vec::new();
+    for segment in path.split('/') {
+        match segment {
+            "" | "." => {}
+            ".." => segments.truncate(segments.len().saturating_sub(1)),
+            _ => segments.push(segment),
+        }
+    }
+    with_query(&format!("/{}", segments.join("/")), query)
 }
 
 fn with_query(path: &str, query: &str) -> String {
@@ -223,5 +237,13 @@ impl Reply {
             ),
         };
         status.with_code(code)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_path_of_a_webhook_is_cleaned() {
+        assert_eq!(["//a", "/a/./b/../?c=//", ""].map(super::cleaned), ["/a", "/a?c=//", "/"]);
     }
 }
