@@ -16,6 +16,7 @@ use futures::FutureExt;
 use http::header::{CONTENT_LENGTH, EXPECT};
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body as _;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use quorate_api::resource::Verb;
 use quorate_api::status::Status;
 use tracing::Instrument;
@@ -49,7 +50,7 @@ pub(crate) struct Trusted {
 pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Response<Body> {
     let (parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query().unwrap_or_default());
-    let info = RequestInfo::parse(&parts.method, parts.uri.path(), &query);
+    let info = request_info(&parts, &query);
     let audit_id = audit_id(&server, &parts);
     // Streams are passed on as they are, whoever asks, and so are documents for programs.
     let is_pretty = !is_long_running(&info) && !info.path.starts_with("/openapi") && pretty::is_wanted(&parts, &query);
@@ -85,6 +86,21 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
         unread.discard(&clock).await;
     }
     response
+}
+
+/// A path means what it spells when it is unescaped. Aggregated servers read it so: were `a%2Fexec` a name here, they would
+/// serve a subresource that nobody was authorized for.
+fn request_info(parts: &http::request::Parts, query: &Query) -> RequestInfo {
+    const STAY_ESCAPED: &AsciiSet =
+        &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'<').add(b'>').add(b'?').add(b'`');
+    let path = parts.uri.path();
+    if !path.contains('%') {
+        return RequestInfo::parse(&parts.method, path, query);
+    }
+    let plain: Vec<u8> = percent_decode_str(path).collect();
+    let info = RequestInfo::parse(&parts.method, &percent_encode(&plain, STAY_ESCAPED).to_string(), query);
+    // That of a resource may be passed on by a proxy.
+    if info.is_resource { info } else { RequestInfo { path: String::from_utf8_lossy(&plain).into_owned(), ..info } }
 }
 
 /// What HEAD is answered with: all that GET would say about its body, and no body.
