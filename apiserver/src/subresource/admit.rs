@@ -47,23 +47,10 @@ pub(super) async fn connection(call: &mut Call, row: &Row) -> Result<(), Status>
 }
 
 fn options(call: &Call) -> Object {
-    let (query, info) = (&call.query, &call.info);
-    let mut fields: Vec<(&str, Value)> = Vec::new();
-    match info.subresource.as_str() {
-        "proxy" => fields.push(("path", percent_decode_str(&info.rest).decode_utf8_lossy().into())),
-        "portforward" => {
-            let ports = query.all("ports").flat_map(|ports| ports.split(','));
-            let ports: Vec<u16> = ports.filter_map(|port| port.parse().ok()).collect();
-            fields.extend((!ports.is_empty()).then(|| ("ports", ports.into())));
-        }
-        kind => {
-            fields.extend(STREAMS.map(|name| (name, (query.has(name) && query.flag(name)).into())));
-            fields.push(("container", query.get("container").into()));
-            if kind == "exec" {
-                fields.push(("command", query.has("command").then(|| query.all("command").collect::<Value>()).into()));
-            }
-        }
-    }
+    let fields = match call.info.subresource.as_str() {
+        "proxy" => vec![("path", Value::from(percent_decode_str(&call.info.rest).decode_utf8_lossy()))],
+        stream => super::stream::options(stream, call.parts.uri.query().unwrap_or_default()),
+    };
     let mut options = Object::default();
     let given = fields.into_iter().filter(|(_, value)| *value != false && *value != "");
     options.as_map_mut().extend(given.map(|(name, value)| (name.to_owned(), value)));

@@ -16,6 +16,7 @@ use crate::body::Body;
 use crate::call::Call;
 use crate::registry::Row;
 use upgrade::Kind;
+pub(super) use upgrade::options;
 
 /// Answers `None` for a subresource that is none of these.
 pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Option<Result<Response<Body>, Status>> {

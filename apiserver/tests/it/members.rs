@@ -10,7 +10,9 @@ use quorate_raft_store::{Config as StoreConfig, Disk, Network, SimulatedDisk, Si
 use serde_json::json;
 
 use crate::custom;
+use crate::remote::Remote;
 use crate::watch::Events;
+use crate::webhooks;
 use crate::world::{CONFIG_MAPS, World};
 
 const NAMES: [&str; 3] = ["m1", "m2", "m3"];
@@ -209,4 +211,19 @@ async fn an_established_definition_is_served_by_every_member_at_once_and_after_a
     }
     let (restarted, _scope) = group.open(behind).await;
     assert_eq!(restarted.get(custom::THINGS).await.expect(200).field("/items/0/kind"), "Thing");
+}
+
+#[tokio::test]
+async fn a_member_that_shows_a_webhook_calls_it() {
+    let group = Group::new().await;
+    let remote = Remote::json(|asked| webhooks::answer(asked, json!({"allowed": false}))).await;
+    for name in NAMES {
+        group.world(name).config_map(name, &json!({})).await.expect(201);
+    }
+    webhooks::register(group.world(NAMES[0]), &remote, "validating", "no", json!({})).await;
+    for world in NAMES.map(|name| group.world(name)) {
+        world.get("/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/no").await.expect(200);
+        world.config_map("refused", &json!({})).await.expect(400);
+    }
+    assert_eq!(remote.asked().len(), NAMES.len());
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::remote::{Asked, Remote, json_response};
 use crate::world::{CONFIG_MAPS, World};
 
-fn answer(asked: &Asked, mut response: Value) -> Value {
+pub(crate) fn answer(asked: &Asked, mut response: Value) -> Value {
     response["uid"] = asked.json()["request"]["uid"].take();
     json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response})
 }
@@ -25,7 +25,7 @@ fn adding(path: &str, value: &Value) -> Value {
 }
 
 /// A webhook for everything, reached at `/NAME`, but for the fields in `own`.
-async fn register(world: &World, remote: &Remote, phase: &str, name: &str, own: Value) {
+pub(crate) async fn register(world: &World, remote: &Remote, phase: &str, name: &str, own: Value) {
     let mut webhook = json!({
         "name": format!("{name}.example.com"), "clientConfig": remote.client_config(&format!("/{name}")),
         "sideEffects": "None", "admissionReviewVersions": ["v1"],

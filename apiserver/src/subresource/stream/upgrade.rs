@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method, Response, StatusCode, Version};
 use hyper::upgrade::OnUpgrade;
+use percent_encoding::percent_decode_str;
 use quorate_api::status::Status;
+use serde_json::Value;
 
 use super::speech::{self, Joint};
 use super::{container, target};
@@ -13,6 +15,7 @@ use crate::authorize::message;
 use crate::body::Body;
 use crate::call::Call;
 use crate::nodes::{Channel, Channels, Passage, Transport, Trust, websocket};
+use crate::query::Query;
 use crate::registry::Row;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,8 +142,31 @@ impl Streams {
     }
 }
 
+/// Without those that Go cannot read: a kubelet would drop them, and run another command than was admitted.
 fn pairs(query: &str) -> impl Iterator<Item = (&str, &str)> {
-    query.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+    let is_escape = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count() >= 2;
+    let readable = query.split('&').filter(move |pair| !pair.contains(';') && pair.split('%').skip(1).all(is_escape));
+    readable.map(|pair| pair.split_once('=').unwrap_or((pair, "")))
+}
+
+/// What the node will be asked for, as fields of the subresource's options.
+pub(crate) fn options(subresource: &str, query: &str) -> Vec<(&'static str, Value)> {
+    let all = |name: &str| -> Vec<String> {
+        let values = pairs(query).filter(|(found, _)| *found == name);
+        values.map(|(_, value)| percent_decode_str(&value.replace('+', " ")).decode_utf8_lossy().into_owned()).collect()
+    };
+    if subresource == "portforward" {
+        let ports: Vec<u16> = all("ports").join(",").split(',').filter_map(|port| port.parse().ok()).collect();
+        return if ports.is_empty() { Vec::new() } else { vec![("ports", Value::from(ports))] };
+    }
+    let Streams { stdin, stdout, stderr, tty } = Streams::read(query);
+    let streams = [("stdin", stdin), ("stdout", stdout), ("stderr", stderr), ("tty", tty)];
+    let mut fields = streams.map(|(name, is_on)| (name, Value::Bool(is_on))).to_vec();
+    fields.push(("container", Value::from(Query::parse(query).get("container"))));
+    if subresource == "exec" {
+        fields.push(("command", Value::from(Some(all("command")).filter(|words| !words.is_empty()))));
+    }
+    fields
 }
 
 /// The query in the node's names. Values stay as they are escaped, so that a command arrives byte for byte.
@@ -164,6 +190,16 @@ fn translated(query: &str, kind: Kind, streams: Streams) -> Result<String, Statu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn admission_is_shown_what_the_node_is_asked_for() {
+        let query = "x&".repeat(300) + "stdin=0&stdin=1&%63ommand=a&command=b;&command=c%&command=d+%65";
+        assert_eq!(translated(&query, Kind::Exec, Streams::read(&query)).unwrap(), "input=1&command=d+%65");
+        assert_eq!(
+            options("exec", &query).into_iter().collect::<Value>().to_string(),
+            r#"{"command":["d e"],"container":"","stderr":false,"stdin":true,"stdout":false,"tty":false}"#
+        );
+    }
 
     #[test]
     fn queries_are_translated() {
