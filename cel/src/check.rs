@@ -148,12 +148,8 @@ impl<'a> Checker<'a> {
             Type::Dyn | Type::Faulty | Type::Unknown(_) => Some(Type::Dyn),
             Type::Map(_, values) => Some(Type::clone(values)),
             Type::Object(record) => record.field(&shape::unescape(field)).map(|shape| shape.0.ty.clone()),
-            Type::Named(name) => match (&**name, field) {
-                (VARIABLES_TYPE, _) => self.environment.composed.get(field).cloned(),
-                ("JSONPatch", "op" | "path" | "from") => Some(Type::String),
-                ("JSONPatch", _) => (field == "value").then_some(Type::Dyn),
-                _ => self.can_build(name).then_some(Type::Dyn),
-            },
+            Type::Named(name) if &**name == VARIABLES_TYPE => self.environment.composed.get(field).cloned(),
+            Type::Named(name) => literals::built_field(name, field).filter(|_| self.can_build(name)),
             _ => {
                 self.fault(Pass::Types, at, format!("type '{of}' does not support field selection"));
                 Some(Type::Dyn)

@@ -5,7 +5,7 @@ use cel::common::ast::{IdedExpr, SourceInfo};
 const CHARACTERS_MAX: usize = 100_000;
 /// Of the tree, which every later step walks by recursion.
 pub(crate) const DEPTH_MAX: usize = NESTING_MAX as usize;
-/// Half of upstream's: an unoptimised build then needs little more than half of a thread's stack.
+/// Half of upstream's, which an unoptimised build would not fit into a thread's stack.
 const NESTING_MAX: u16 = 125;
 const FAULTS_SHOWN_MAX: usize = 100;
 const LINE_SHOWN_BYTES_MAX: usize = 16_384;
@@ -29,9 +29,27 @@ pub(crate) fn parse(source: &str) -> Result<(IdedExpr, SourceInfo), Vec<Fault>> 
         if failure.errors.iter().any(|error| error.msg.contains("Recursion limit")) {
             return whole("max recursion depth exceeded".to_owned());
         }
-        let errors = failure.errors.into_iter().take(FAULTS_SHOWN_MAX);
-        errors.map(|error| Fault { at: offset(source, error.pos), message: error.msg }).collect()
+        // After a syntax error the crate also complains of the gaps in its own tree.
+        let is_broken = failure.errors.iter().any(|error| error.msg.starts_with("Syntax error"));
+        let errors = failure
+            .errors
+            .into_iter()
+            .filter(|error| !(is_broken && error.msg.contains("Context`")))
+            .take(FAULTS_SHOWN_MAX);
+        errors.map(|error| Fault { at: offset(source, error.pos), message: narrowed(error.msg) }).collect()
     })
+}
+
+/// After a whole operand the crate lists all that may follow; upstream names only the token that would end the expression.
+fn narrowed(message: String) -> String {
+    let parts = message
+        .rsplit_once(" expecting {")
+        .filter(|(head, tokens)| head.contains("mismatched") && tokens.contains("'=='"));
+    let ends = ["<EOF>", "')'", "']'", "'}'", "':'"];
+    let narrow = parts.and_then(|(head, tokens)| {
+        Some(format!("{head} expecting {}", ends.iter().find(|end| tokens.contains(**end))?))
+    });
+    narrow.unwrap_or(message)
 }
 
 fn offset(source: &str, (line, column): (isize, isize)) -> Option<usize> {
@@ -52,7 +70,8 @@ fn pointed(source: &str, fault: &Fault) -> String {
     let Some(at) = fault.at else { return format!("ERROR: <input>:-1:0: {}", fault.message) };
     let (before, after) = source.split_at(source.floor_char_boundary(at));
     let (left, right) = (before.rsplit('\n').next().unwrap_or_default(), after.split('\n').next().unwrap_or_default());
-    let head = format!("ERROR: <input>:{}:{}: {}", before.split('\n').count(), left.chars().count() + 1, fault.message);
+    let column = left.chars().count() + usize::from(!source.is_empty());
+    let head = format!("ERROR: <input>:{}:{column}: {}", before.split('\n').count(), fault.message);
     if source.is_empty() || left.len() + right.len() > LINE_SHOWN_BYTES_MAX {
         return head;
     }

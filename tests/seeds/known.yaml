@@ -3,6 +3,11 @@
   where:
     - {at: '/columnDefinitions/\d+/description$'}
 
+- what: When the JSON patch of an admission policy does not fit the object, the reason may be worded differently.
+  why: Upstream's patch library has several wordings for a path that is missing; Quorate has one of them.
+  where:
+    - {case: '^scripts/policies', at: '^cause', theirs: 'JSON Patch: error in remove', ours: 'JSON Patch: remove operation does not apply'}
+
 - what: A cause is listed once.
   why: kube-apiserver validates some fields up to four times, metadata above all, and repeats the cause. Its message names each once, as ours does.
   where:

@@ -22,6 +22,15 @@ pub(super) fn scalar(literal: &LiteralValue, at: usize) -> Node {
     Node { kind: Kind::Literal(value), ty, at }
 }
 
+/// The type of a field of what a mutation builds. Objects are held to their schema when they are applied.
+pub(super) fn built_field(type_name: &str, field: &str) -> Option<Type> {
+    match (type_name, field) {
+        ("JSONPatch", "op" | "path" | "from") => Some(Type::String),
+        ("JSONPatch", _) => (field == "value").then_some(Type::Dyn),
+        _ => Some(Type::Dyn),
+    }
+}
+
 impl<'a> Checker<'a> {
     /// With the type of what it adds to its container.
     fn item(&mut self, expression: &'a IdedExpr, optional: bool) -> (Item, Type) {
@@ -87,8 +96,10 @@ impl<'a> Checker<'a> {
         for entry in &object.entries {
             let EntryExpr::StructField(field) = &entry.expr else { continue };
             let (name, at) = (field.field.as_str(), self.position(entry.id));
-            let ((item, given), wanted) = (self.item(&field.value, field.optional), self.field(&ty, name, at));
-            if !self.unknowns.fits(&given, &wanted) {
+            let ((item, given), wanted) =
+                (self.item(&field.value, field.optional), built_field(&object.type_name, name));
+            if !wanted.as_ref().is_some_and(|wanted| self.unknowns.fits(&given, wanted)) {
+                let wanted = wanted.as_ref().map(Type::to_string).unwrap_or_default();
                 let message = format!("expected type of field '{name}' is '{wanted}' but provided type is '{given}'");
                 self.fault(Pass::Types, at, message);
             }
