@@ -11,7 +11,7 @@ use crate::action::{Action, Create, Delete, Plan, Target};
 use crate::projection::{ControllerRevision, Pod, Projected};
 use crate::resource::Kind;
 
-/// On pods: the revision they were made from.
+/// On pods: the revision they were made from. On the revisions of daemon sets, too; those of others have the next.
 pub const HASH_LABEL: &str = "controller-revision-hash";
 const REVISION_HASH_LABEL: &str = "controller.kubernetes.io/hash";
 /// Upstream's default for the history limit.
@@ -55,7 +55,7 @@ pub fn template_of(revision: &ControllerRevision) -> Value {
 }
 
 pub fn hash_of(revision: &ControllerRevision) -> &str {
-    revision.labels().get(REVISION_HASH_LABEL).map_or("", String::as_str)
+    revision.labels().get(REVISION_HASH_LABEL).or(revision.labels().get(HASH_LABEL)).map_or("", String::as_str)
 }
 
 /// What every pass of such a workload begins with.
@@ -136,7 +136,8 @@ fn target(revision: &ControllerRevision) -> Target {
 
 fn create<O: Projected>(owner: &Owner<'_, O>, history: &History, data: Value, number: i64) -> Action {
     let mut labels = string_map(owner.template.pointer("/metadata/labels"));
-    labels.insert(REVISION_HASH_LABEL.to_owned(), history.hash.clone());
+    let label = if matches!(owner.kind, Kind::DaemonSet) { HASH_LABEL } else { REVISION_HASH_LABEL };
+    labels.insert(label.to_owned(), history.hash.clone());
     Action::Create(Create {
         resource: Kind::ControllerRevision.resource(),
         namespace: Some(owner.object.namespace().to_owned()),
@@ -147,6 +148,8 @@ fn create<O: Projected>(owner: &Owner<'_, O>, history: &History, data: Value, nu
                 "name": history.name,
                 "namespace": owner.object.namespace(),
                 "labels": labels,
+                // `kubectl rollout history` finds the cause of a change there.
+                "annotations": owner.object.annotations(),
                 "ownerReferences": [controller_reference(owner.kind, owner.object)],
             },
             "data": data,
