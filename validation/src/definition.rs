@@ -10,6 +10,8 @@ use serde_json::Value;
 
 use crate::rules::{Rules, VALIDATIONS};
 
+/// Each has budgets of its own, and a row that knows all the others.
+const MAX_VERSIONS: usize = 64;
 /// In one definition. The largest known have about a thousand.
 const MAX_RULES: usize = 10_000;
 /// Of one list: each of its items is asked for each of them.
@@ -22,6 +24,9 @@ const MAX_PATH_BYTES: usize = 32 << 20;
 pub fn excess(versions: &Value) -> Option<String> {
     let (mut rules, mut paths, mut waiting) = (0, 0, vec![(versions, 0)]);
     let count = |list: &Value| list.as_array().map_or(0, Vec::len);
+    if count(versions) > MAX_VERSIONS {
+        return Some(format!("must have at most {MAX_VERSIONS} versions"));
+    }
     while let Some((value, length)) = waiting.pop() {
         waiting.extend(value.as_array().into_iter().flatten().map(|item| (item, length + 3)));
         let Value::Object(fields) = value else { continue };

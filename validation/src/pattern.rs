@@ -13,6 +13,8 @@ use crate::work::Work;
 const MAX_TOTAL_SIZE: usize = 500_000;
 /// What even the smallest takes, in the same unit.
 const OVERHEAD: usize = 100;
+/// How much faster a pattern is found by its text than a text is read.
+const COMPARED_AT_ONCE: usize = 16;
 
 /// Those of a schema, each compiled when a value first meets it.
 #[derive(Debug, Default)]
@@ -34,6 +36,9 @@ impl Patterns {
 
     /// One that does not compile refuses everything. What is too much work is refused by `work`.
     pub(crate) fn refuses(&self, pattern: &str, text: &str, work: &Work) -> bool {
+        if !work.read(pattern.len() / COMPARED_AT_ONCE) {
+            return false;
+        }
         let compiled = self.0.get(pattern).and_then(|cell| cell.get_or_init(|| Pattern::parse(pattern).ok()).as_ref());
         compiled.is_none_or(|it| {
             work.read(it.states.saturating_mul(text.len() + 1)) && !it.regex().is_ok_and(|regex| regex.is_match(text))

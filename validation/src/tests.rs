@@ -99,6 +99,7 @@ fn rules_share_one_budget() {
 fn huge_definitions_are_refused() {
     let wide = json!({"a".repeat(100_000): vec![json!({}); 1000]});
     assert_eq!(definition::excess(&wide).unwrap(), "must have fewer fields, shorter names or less nesting");
+    assert_eq!(definition::excess(&json!(vec![0; 65])).unwrap(), "must have at most 64 versions");
     let ruled = |count| definition::excess(&json!({"x-kubernetes-validations": vec![0; count]}));
     assert_eq!([ruled(10_000), ruled(10_001)], [None, Some("must have at most 10000 validation rules".to_owned())]);
     let patterns: Vec<String> = (0..1000).map(|number| format!("[ab]{{1000}}{number}")).collect();

@@ -15,8 +15,6 @@ use crate::registry::strategy::Generation;
 use crate::registry::{Row, Strategy};
 use crate::storage::Home;
 
-/// Each row has all names and versions of its definition. Of more versions than this the preferred ones are served.
-const MAX_SERVED_VERSIONS: usize = 64;
 /// In the order of upstream's discovery.
 const VERBS: [Verb; 8] =
     [Verb::Delete, Verb::DeleteCollection, Verb::Get, Verb::List, Verb::Patch, Verb::Create, Verb::Update, Verb::Watch];
@@ -39,7 +37,7 @@ pub(super) fn of(definition: &Arc<Definition>, names: &Names) -> Vec<Arc<Row>> {
         table().rows().iter().any(|row| !row.legacy && row.group == definition.group && row.version(name).is_some())
     };
     let served = definition.versions.iter().filter(|version| version.served && !is_taken(&version.name));
-    let served: Vec<&Arc<VersionSpec>> = served.take(MAX_SERVED_VERSIONS).collect();
+    let served: Vec<&Arc<VersionSpec>> = served.collect();
     let package = definition.group.rsplit('.').collect::<Vec<_>>().join(".");
     let message = |version: &VersionSpec| format!("{package}.{}.{}", version.name, names.kind);
     let row = |spec: &Arc<VersionSpec>| {
