@@ -80,6 +80,8 @@
   why: No member has to be waited for (docs/decisions/0017). Watchers miss the reasons `Installing` and `InstanceDeletionInProgress`.
   where:
     - {case: '^apiextensions/\S+ \S+: watch all of it'}
+    - {case: '^apiextensions/\S+ \S+: (delete|remove the finalizers|.* after the deletion)', theirs: '^200', ours: '^404 '}
+    - {case: '^apiextensions/', at: '"Terminating"./f:lastTransitionTime$'}
 
 - what: A custom object is stored with the defaults of the stored version, and with `2` for `2.0`.
   why: So it can be sent as it is stored. kube-apiserver adds those defaults at each read, and stores them at the next update.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
-use quorate_validation::{Validator, Write, printed};
+use quorate_api::patch::go_text;
+use quorate_validation::{Validator, Write};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -86,7 +87,7 @@ fn nested<'a>(mut value: &'a Value, path: &str, wanted: &str) -> Result<Option<&
         Value::Object(_) => "map[string]interface {}",
     };
     let mismatch = |path: &str, value: &Value, wanted: &str| {
-        format!("{path} accessor error: {} is of the type {}, expected {wanted}", printed(value), go_type(value))
+        format!("{path} accessor error: {} is of the type {}, expected {wanted}", go_text(value), go_type(value))
     };
     let mut reached = 0;
     for name in path.split('.').skip(1) {
