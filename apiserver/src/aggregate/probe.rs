@@ -173,14 +173,13 @@ impl Probe {
     }
 
     async fn ask_any(&self, kept: Option<Clients>) -> Result<(Clients, Bytes), String> {
-        if let Some(kept) = kept
-            && let Ok(answered) = self.ask(kept).await
-        {
+        let fresh = || self.clients().map_err(|error| error.to_string());
+        if let Ok(answered) = self.ask(kept.map_or_else(fresh, Ok)?).await {
             return Ok(answered);
         }
         let mut attempts = Vec::new();
         for _ in 0..ATTEMPTS {
-            attempts.push(Box::pin(self.ask(self.clients().map_err(|error| error.to_string())?)));
+            attempts.push(Box::pin(self.ask(fresh()?)));
         }
         futures::future::select_ok(attempts).await.map(|(answered, _slower)| answered)
     }
