@@ -9,7 +9,7 @@ use quorate_cel::Pattern;
 
 use crate::work::Work;
 
-/// Of all different patterns of a schema: some thousand of the usual ones, or 30 MB.
+/// Of all different patterns of a schema: some thousand of the usual ones.
 const MAX_TOTAL_SIZE: usize = 500_000;
 /// What even the smallest takes, in the same unit.
 const OVERHEAD: usize = 100;
