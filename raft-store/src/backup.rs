@@ -20,6 +20,7 @@ mod replay;
 mod restore;
 mod save;
 mod schedule;
+mod sealed;
 mod segment;
 #[cfg(test)]
 mod tests;
@@ -34,11 +35,12 @@ pub use error::BackupError;
 pub use landing::Landing;
 pub(crate) use metrics::Metrics;
 pub use replay::{Replay, Until};
-pub use restore::{BUMP_REVISION, Restore, Restored, restore};
+pub use restore::{BUMP_REVISION, Restore, Restored, restore, restore_sealed};
 pub(crate) use save::Contents;
 pub use save::Snapshot;
 pub use schedule::Schedule;
 pub(crate) use schedule::run_as_leader as take_snapshots;
+pub use sealed::FindKey;
 
 use crate::model::Revision;
 use file::{Next, Reader};

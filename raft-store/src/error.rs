@@ -100,7 +100,8 @@ pub enum OpenError {
     Fenced { path: PathBuf, detail: String },
     #[error(
         "data directory {path} holds values sealed with key {key}, which this member was not given; put that key back into \
-         the file of --seal-key-file, after the one that is to seal"
+         the file of --seal-key-file, after the one that is to seal, or where else it was: seal.keys beside this directory, or \
+         the file of --encryption-provider-config"
     )]
     Sealed { path: PathBuf, key: String },
     #[error("the store was told to stop while it opened")]

@@ -104,7 +104,7 @@ pub use model::{
 };
 pub use mvcc::scan::{Scan, Scanned, Visitor};
 pub use peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
-pub use seal::{KeyId, NoSealKey, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing};
+pub use seal::{KeyId, NoSealKey, ResealError, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing};
 pub use status::{Figures, Leadership, MemberId, MemberStatus, Role, SealingStatus, StoreStatus};
 pub use store::Store;
 pub use watch::{Batch, Facet, Watcher};

@@ -93,7 +93,7 @@ pub(crate) struct Parts {
     room: Arc<Room>,
     lane: Lane,
     pools: [Pool; 4],
-    writer: Writer,
+    pub(crate) writer: Writer,
     points: Arc<Mutex<Points>>,
     pub(crate) fence: Fence,
     pub(crate) sealed: Option<SealedDisks>,

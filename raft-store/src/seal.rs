@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bincode::{Decode, Encode};
+use parking_lot::RwLock;
 use quorate_env::Random;
 
 use crate::disk::{DiskError, Family};
@@ -27,6 +28,8 @@ const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 /// What a sealed value is longer by.
 const OVERHEAD: usize = ID_BYTES + NONCE_BYTES + TAG_BYTES;
+/// Keys that were let go stay in memory for snapshots and checkpoints that are under way: so many of them.
+const FORMER_KEYS: usize = 64;
 
 /// Comes only once for all that is sealed by one member's keys.
 pub type SealNonce = [u8; NONCE_BYTES];
@@ -54,6 +57,11 @@ pub trait Sealer: fmt::Debug + Send + Sync + 'static {
     fn seal(&self, nonce: SealNonce, place: &[u8], value: &mut [u8]) -> Result<SealTag, SealError>;
     /// The way back; refused if anything is not as it was.
     fn open(&self, nonce: SealNonce, place: &[u8], value: &mut [u8], tag: SealTag) -> Result<(), SealError>;
+    /// Only a key that outlives its member may seal snapshots and the archive. Such a one tells what they must carry for it to
+    /// be found again: its wrapped form, or no bytes.
+    fn for_backups(&self) -> Option<&[u8]> {
+        None
+    }
 }
 
 /// A value is too long to be sealed, or was not sealed so.
@@ -64,7 +72,7 @@ pub struct SealError;
 /// What a member seals, and with what. Without any rule, what is sealed is written clear again.
 #[derive(Clone, Debug, Default)]
 pub struct Sealing {
-    /// For each key of the store the first one that fits counts. The first of all is also for what may hold any value, as
+    /// For each key of the store the first one that fits counts. The first sealer is also for what may hold any value, as
     /// entries of the log do: what needs the most care comes first.
     pub rules: Vec<SealRule>,
     /// What these have sealed can be read, too.
@@ -75,7 +83,8 @@ pub struct Sealing {
 #[derive(Clone, Debug)]
 pub struct SealRule {
     pub prefix: Vec<u8>,
-    pub sealer: Arc<dyn Sealer>,
+    /// None keeps them clear, whatever later rules say.
+    pub sealer: Option<Arc<dyn Sealer>>,
 }
 
 impl Sealing {
@@ -83,54 +92,106 @@ impl Sealing {
     pub fn with_keys(keys: Vec<SealKey>, prefixes: Vec<Vec<u8>>) -> Self {
         let retired: Vec<Arc<dyn Sealer>> = keys.into_iter().map(|key| Arc::new(key) as Arc<dyn Sealer>).collect();
         let first = retired.first().cloned();
-        let rule = |prefix| Some(SealRule { prefix, sealer: first.clone()? });
+        let rule = |prefix| Some(SealRule { prefix, sealer: Some(first.clone()?) });
         Self { rules: prefixes.into_iter().filter_map(rule).collect(), retired }
     }
 
-    /// There is nothing to seal with, nor to read what is sealed.
+    /// It says nothing at all; a store that is opened so cannot begin to seal while it runs.
     pub fn is_empty(&self) -> bool {
-        self.sealers().next().is_none()
+        self.rules.is_empty() && self.retired.is_empty()
     }
 
-    fn sealers(&self) -> impl Iterator<Item = &dyn Sealer> {
-        self.rules.iter().map(|rule| &rule.sealer).chain(&self.retired).map(|sealer| &**sealer)
+    fn in_use(&self) -> impl Iterator<Item = &Arc<dyn Sealer>> {
+        self.rules.iter().filter_map(|rule| rule.sealer.as_ref())
     }
 
-    /// Who seals what may hold any value; nobody if nothing is to be sealed.
-    fn first(&self) -> Option<&dyn Sealer> {
-        self.rules.first().map(|rule| &*rule.sealer)
+    pub fn sealers(&self) -> impl Iterator<Item = &Arc<dyn Sealer>> {
+        self.in_use().chain(&self.retired)
     }
+}
+
+/// Why a running store goes on sealing as before.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResealError {
+    #[error("key {0} is still needed: keep it, after the one that is to seal, until all is sealed anew")]
+    Needed(KeyId),
+    #[error("the store was opened without any sealing: start it again")]
+    NotSealing,
+    #[error("the new keys cannot be put on record: {0}")]
+    Disk(String),
 }
 
 /// Seals and opens what is stored, as [`Sealing`] says.
 #[derive(Debug)]
 pub(crate) struct Seals {
-    sealing: Sealing,
-    /// The rules' prefixes as they begin the keys of family `old`.
-    escaped: Vec<Vec<u8>>,
+    now: RwLock<InForce>,
     /// Nonces are this and a count, so that none comes twice: with a random one for each, that would happen at some time.
     nonce_base: u64,
     sealed: AtomicU64,
 }
 
+#[derive(Debug)]
+struct InForce {
+    sealing: Sealing,
+    /// The rules' prefixes as they begin the keys of family `old`.
+    escaped: Vec<Vec<u8>>,
+    /// The latest first; none before the first change.
+    former: Option<Vec<Arc<dyn Sealer>>>,
+}
+
+impl InForce {
+    fn new(sealing: Sealing, former: Option<Vec<Arc<dyn Sealer>>>) -> Self {
+        let escaped = sealing.rules.iter().map(|rule| escaped_bound(&rule.prefix)).collect();
+        Self { sealing, escaped, former }
+    }
+
+    fn known(&self) -> impl Iterator<Item = &Arc<dyn Sealer>> {
+        self.sealing.sealers().chain(self.former.iter().flatten())
+    }
+}
+
 impl Seals {
     pub(crate) fn new(sealing: Sealing, random: &Random) -> Self {
-        let escaped = sealing.rules.iter().map(|rule| escaped_bound(&rule.prefix)).collect();
-        Self { sealing, escaped, nonce_base: random.u64(), sealed: AtomicU64::new(0) }
+        Self { now: RwLock::new(InForce::new(sealing, None)), nonce_base: random.u64(), sealed: AtomicU64::new(0) }
+    }
+
+    fn sealing(&self) -> Sealing {
+        self.now.read().sealing.clone()
+    }
+
+    fn change(&self, sealing: Sealing) {
+        let mut now = self.now.write();
+        let mut seen = std::collections::BTreeSet::new();
+        let former = now.known().filter(|sealer| seen.insert(sealer.id())).take(FORMER_KEYS).cloned().collect();
+        *now = InForce::new(sealing, Some(former));
+    }
+
+    fn has_changed(&self) -> bool {
+        self.now.read().former.is_some()
+    }
+
+    /// Who seals what may hold any value; nobody if nothing is to be sealed.
+    fn first(&self) -> Option<Arc<dyn Sealer>> {
+        self.now.read().sealing.in_use().next().cloned()
+    }
+
+    pub(crate) fn for_backups(&self) -> Option<Arc<dyn Sealer>> {
+        self.first().filter(|sealer| sealer.for_backups().is_some())
     }
 
     /// Who seals a record, if it is to be sealed.
-    fn sealer_for(&self, family: Family, key: &[u8]) -> Option<&dyn Sealer> {
-        let mut rules = self.sealing.rules.iter();
+    fn sealer_for(&self, family: Family, key: &[u8]) -> Option<Arc<dyn Sealer>> {
+        let now = self.now.read();
+        let mut rules = now.sealing.rules.iter();
         let rule = match family {
             Family::Current => rules.find(|rule| key.starts_with(&rule.prefix)),
-            Family::Old => rules.zip(&self.escaped).find(|(_, prefix)| key.starts_with(prefix)).map(|(rule, _)| rule),
+            Family::Old => rules.zip(&now.escaped).find(|(_, prefix)| key.starts_with(prefix)).map(|(rule, _)| rule),
             // Replies, which may hold any value.
-            Family::Dedup => rules.next(),
-            Family::Meta if access::is_secret(key) => rules.next(),
+            Family::Dedup => rules.find(|rule| rule.sealer.is_some()),
+            Family::Meta if access::is_secret(key) => rules.find(|rule| rule.sealer.is_some()),
             Family::Revisions | Family::Meta | Family::Counters | Family::Expiry => None,
         };
-        rule.map(|rule| &*rule.sealer)
+        rule?.sealer.clone()
     }
 
     fn nonce(&self) -> SealNonce {
@@ -140,7 +201,13 @@ impl Seals {
     }
 
     /// Append `clear`, sealed for `place`.
-    fn seal(&self, sealer: &dyn Sealer, place: &[u8], clear: &[u8], out: &mut Vec<u8>) -> Result<(), DiskError> {
+    pub(crate) fn seal(
+        &self,
+        sealer: &dyn Sealer,
+        place: &[u8],
+        clear: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<(), DiskError> {
         let nonce = self.nonce();
         out.reserve(OVERHEAD + clear.len());
         out.extend_from_slice(&sealer.id().0.to_be_bytes());
@@ -155,22 +222,30 @@ impl Seals {
 
     /// Append what was sealed for `place`.
     fn open(&self, place: &[u8], sealed: &[u8], out: &mut Vec<u8>) -> Result<(), DiskError> {
-        let damaged = || DiskError::Corrupt("a sealed value is not as it was written".to_owned());
-        let (_id, rest) = sealed.split_first_chunk::<ID_BYTES>().ok_or_else(damaged)?;
-        let (nonce, rest) = rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(damaged)?;
-        let (value, tag) = rest.split_last_chunk::<TAG_BYTES>().ok_or_else(damaged)?;
         let id = id_of(sealed).ok_or_else(damaged)?;
-        let sealer = self.sealing.sealers().find(|sealer| sealer.id() == id);
+        let sealer = self.now.read().known().find(|sealer| sealer.id() == id).cloned();
         let sealer =
             sealer.ok_or_else(|| DiskError::Corrupt(format!("a value is sealed with the unknown key {id}")))?;
-        let begin = out.len();
-        out.extend_from_slice(value);
-        sealer.open(*nonce, place, &mut out[begin..], *tag).map_err(|_forged| damaged())
+        open(&*sealer, place, sealed, out)
     }
 }
 
+fn damaged() -> DiskError {
+    DiskError::Corrupt("a sealed value is not as it was written".to_owned())
+}
+
+/// Append what `sealer` has sealed for `place`.
+pub(crate) fn open(sealer: &dyn Sealer, place: &[u8], sealed: &[u8], out: &mut Vec<u8>) -> Result<(), DiskError> {
+    let (_id, rest) = sealed.split_first_chunk::<ID_BYTES>().ok_or_else(damaged)?;
+    let (nonce, rest) = rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(damaged)?;
+    let (value, tag) = rest.split_last_chunk::<TAG_BYTES>().ok_or_else(damaged)?;
+    let begin = out.len();
+    out.extend_from_slice(value);
+    sealer.open(*nonce, place, &mut out[begin..], *tag).map_err(|_forged| damaged())
+}
+
 /// The key that something was sealed with.
-fn id_of(sealed: &[u8]) -> Option<KeyId> {
+pub(crate) fn id_of(sealed: &[u8]) -> Option<KeyId> {
     sealed.first_chunk::<ID_BYTES>().copied().map(u64::from_be_bytes).map(KeyId)
 }
 
@@ -188,7 +263,7 @@ pub(crate) mod tests {
 
     fn sealed(seals: &Seals, place: &[u8], clear: &[u8]) -> Vec<u8> {
         let mut sealed = Vec::new();
-        seals.seal(seals.sealing.first().unwrap(), place, clear, &mut sealed).unwrap();
+        seals.seal(&*seals.first().unwrap(), place, clear, &mut sealed).unwrap();
         sealed
     }
 
@@ -215,11 +290,11 @@ pub(crate) mod tests {
     fn the_first_rule_that_fits_chooses() {
         let rule = |prefix: &str, number| SealRule {
             prefix: prefix.as_bytes().to_vec(),
-            sealer: Arc::new(key::tests::key(number)),
+            sealer: Some(Arc::new(key::tests::key(number))),
         };
         let rules = vec![rule("secrets/", 1), rule("s", 2), rule("secrets/b", 3)];
         let seals = Seals::new(Sealing { rules, retired: Vec::new() }, &Random::seeded(1));
-        let chosen = |family, key: &[u8]| seals.sealer_for(family, key).map(Sealer::id);
+        let chosen = |family, key: &[u8]| seals.sealer_for(family, key).map(|sealer| sealer.id());
         let [first, second] = [1, 2].map(|number| Some(key::tests::key(number).id()));
         for (key, wanted) in [("secrets/b", first), ("services/b", second), ("pods/b", None)] {
             let old = crate::record::old_key(key.as_bytes(), crate::model::Revision(3));

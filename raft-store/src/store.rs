@@ -21,6 +21,7 @@ use crate::open::{self, Parts};
 use crate::peer::proto::change_member_request::Change;
 use crate::peer::proto::{AddMember, RemoveMember, ReplaceMember, UpdateMember};
 use crate::seal::disks::SealedDisks;
+use crate::seal::{ResealError, Sealing};
 use crate::status::{Leadership, MemberId, MemberStatus, Role, StoreStatus};
 use crate::upkeep::meeting::cluster_id;
 use crate::watch::interest::Interest;
@@ -200,6 +201,14 @@ impl Store {
             sealing: self.0.sealed.as_ref().map(SealedDisks::status),
             feature_level: scalars.feature_level,
         }
+    }
+
+    /// Seal so from now on; what is stored follows in the background, as [`StoreStatus::sealing`] tells.
+    pub fn reseal(&self, sealing: Sealing) -> BoxFuture<'_, Result<(), ResealError>> {
+        Box::pin(async move {
+            let disks = self.0.sealed.as_ref().ok_or(ResealError::NotSealing)?;
+            disks.change(sealing, &self.0.config.data_dir, &self.0.writer).await
+        })
     }
 
     /// Follow who leads.

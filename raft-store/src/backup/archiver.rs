@@ -18,6 +18,7 @@ use crate::log::LogStore;
 use crate::machine::StateMachine;
 use crate::members::Members;
 use crate::raft::{Entry, Payload};
+use crate::seal::Seals;
 use crate::upkeep::meeting::cluster_id;
 
 /// What was committed is archived after about so long.
@@ -39,6 +40,7 @@ pub struct Archive {
 /// See the module.
 pub(crate) struct Archiver {
     pub(crate) archive: Archive,
+    pub(crate) seals: Option<Arc<Seals>>,
     pub(crate) log: LogStore,
     pub(crate) leader: LeaderLink,
     pub(crate) machine: StateMachine,
@@ -67,6 +69,7 @@ struct Progress {
     next: u64,
     term: u64,
     segment: Option<Writer>,
+    seals: Option<Arc<Seals>>,
 }
 
 impl Archiver {
@@ -120,7 +123,7 @@ impl Archiver {
         });
         // A new archive begins with what there is. The last leader may have written to a folder of its own.
         let next = end.await?.map_or_else(|| self.log.first(), |end| end + 1).max(self.members.archived());
-        Ok(Progress { folder, cluster, next, term, segment: None })
+        Ok(Progress { folder, cluster, next, term, segment: None, seals: self.seals.clone() })
     }
 
     /// Write and sync all that is applied, and thus committed.
@@ -180,7 +183,7 @@ fn write(
         Some(segment) => segment,
         None => begin_segment(&progress.folder, (first, progress.term), header, oldest_ms)?,
     };
-    segment.append(entries.into_iter().map(archived).collect())?;
+    segment.append(entries.into_iter().map(archived).collect(), progress.seals.as_deref())?;
     progress.segment = Some(segment);
     Ok(progress)
 }

@@ -7,6 +7,7 @@ use super::frame::Broken;
 use crate::disk::DiskError;
 use crate::error::OpenError;
 use crate::model::Revision;
+use crate::seal::KeyId;
 
 /// Why a file cannot be used, or a restore was not made. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -24,6 +25,8 @@ pub enum BackupError {
     CutOff { path: PathBuf },
     #[error("{path} is damaged ({detail}): copy it again, or use another one")]
     Damaged { path: PathBuf, detail: String },
+    #[error("{path} is sealed with key {key}: {why}")]
+    Sealed { path: PathBuf, key: KeyId, why: String },
     #[error("directory {path} is missing: make it, or mount what should be there")]
     Missing { path: PathBuf },
     #[error("{path}")]

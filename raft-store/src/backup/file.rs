@@ -11,8 +11,10 @@ use sha2::{Digest, Sha256};
 use super::error::BackupError;
 use super::frame::{self, Broken};
 use super::proto::snapshot_part::Part;
-use super::proto::{Record, SnapshotBlock, SnapshotEnd, SnapshotHeader, SnapshotPart};
-use crate::disk::Family;
+use super::proto::{Record, SealedBlock, SnapshotBlock, SnapshotEnd, SnapshotHeader, SnapshotPart};
+use super::sealed::{self, FindKey};
+use crate::disk::{DiskError, Family};
+use crate::seal::Seals;
 
 const KIND: &str = "snapshot";
 const FORMAT: u32 = 1;
@@ -36,11 +38,17 @@ impl Writer {
         (writer, begun)
     }
 
-    pub(super) fn block(&mut self, family: Family, records: Vec<Record>) -> Bytes {
+    pub(super) fn block(
+        &mut self,
+        family: Family,
+        records: Vec<Record>,
+        seals: Option<&Seals>,
+    ) -> Result<Bytes, DiskError> {
         let block = SnapshotBlock { family: family.name().to_owned(), records };
         let mut out = BytesMut::new();
-        frame::put(&mut out, &SnapshotPart { part: Some(Part::Block(block)) });
-        self.note(out)
+        let part = sealed::close(seals, &block)?.map_or(Part::Block(block), Part::Sealed);
+        frame::put(&mut out, &SnapshotPart { part: Some(part) });
+        Ok(self.note(out))
     }
 
     /// The rest of the file and, apart, its checksum.
@@ -72,7 +80,8 @@ pub(super) struct Reader {
 
 /// What comes next of a file.
 pub(super) enum Next {
-    Block(Family, Vec<Record>),
+    Block(SnapshotBlock),
+    Sealed(SealedBlock),
     /// The file is whole.
     End(SnapshotEnd),
 }
@@ -113,7 +122,7 @@ impl Reader {
         frame::take_line(&mut input, KIND, FORMAT)?;
         match part(&mut input)? {
             Part::Header(header) => Ok(Self { path: path.to_owned(), input, checksum, bytes, header }),
-            Part::Block(_) | Part::End(_) => Err(Broken::Damaged("it has no header".to_owned())),
+            Part::Block(_) | Part::Sealed(_) | Part::End(_) => Err(Broken::Damaged("it has no header".to_owned())),
         }
     }
 
@@ -121,14 +130,22 @@ impl Reader {
         self.read_next().map_err(|broken| broken_at(&self.path, broken))
     }
 
+    /// The next block's; none once the file is whole.
+    pub(super) fn records(&mut self, find: FindKey<'_>) -> Result<Option<(Family, Vec<Record>)>, BackupError> {
+        let SnapshotBlock { family, records } = match self.next()? {
+            Next::Block(block) => block,
+            Next::Sealed(block) => sealed::open(&block, find, &self.path)?,
+            Next::End(_) => return Ok(None),
+        };
+        let unknown = || broken_at(&self.path, Broken::Damaged(format!("records of a family {family:?}")));
+        Ok(Some((Family::of_name(&family).ok_or_else(unknown)?, records)))
+    }
+
     fn read_next(&mut self) -> Result<Next, Broken> {
         match part(&mut self.input)? {
             Part::Header(_) => Err(Broken::Damaged("it has two headers".to_owned())),
-            Part::Block(SnapshotBlock { family, records }) => {
-                let known = Family::of_name(&family);
-                let family = known.ok_or_else(|| Broken::Damaged(format!("records of a family {family:?}")))?;
-                Ok(Next::Block(family, records))
-            }
+            Part::Block(block) => Ok(Next::Block(block)),
+            Part::Sealed(block) => Ok(Next::Sealed(block)),
             Part::End(end) => {
                 let mut rest = Vec::new();
                 self.input.read_to_end(&mut rest)?;

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 
+use super::FindKey;
 use super::error::{BackupError, at_revision};
 use super::proto::{ArchivedEntry, SnapshotHeader};
 use super::{segment, time_of};
@@ -39,7 +40,12 @@ pub enum Until {
 }
 
 /// Bring a state that was just loaded from a snapshot further.
-pub(super) fn run(replay: &Replay, header: &SnapshotHeader, state: &dyn StateDisk) -> Result<(), BackupError> {
+pub(super) fn run(
+    replay: &Replay,
+    header: &SnapshotHeader,
+    state: &dyn StateDisk,
+    find: FindKey<'_>,
+) -> Result<(), BackupError> {
     let folder = replay.directory.join(&header.cluster_id);
     if header.cluster_id.is_empty() || !folder.is_dir() {
         return Err(not_archived(replay, header));
@@ -50,7 +56,7 @@ pub(super) fn run(replay: &Replay, header: &SnapshotHeader, state: &dyn StateDis
     replaying.check_begin()?;
     let next = replaying.applied.log_id.map_or(0, |id| id.index + 1);
     let mut log = segment::Log::open(&folder, next)?;
-    while let Some(entries) = log.next()? {
+    while let Some(entries) = log.next(find)? {
         if replaying.take(entries).map_err(&disk)? {
             return Ok(());
         }

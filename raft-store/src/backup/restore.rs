@@ -11,16 +11,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_env::Random;
 use sha2::{Digest, Sha256};
 
 use super::error::BackupError;
-use super::file::{Next, Reader};
+use super::file::Reader;
 use super::proto::Record;
 use super::replay::{self, Replay};
 use super::save;
+use super::sealed::{self, FindKey};
 use crate::apply::{Scalars, enrolment_key, registry};
 use crate::config::Disk;
 use crate::directory;
@@ -35,6 +37,8 @@ use crate::model::{Revision, key_after, prefix_end};
 use crate::mvcc::{self, SCALARS_KEY};
 use crate::raft::{LeaderId, LogId, Membership, Peer, StoredMembership};
 use crate::record::Current;
+use crate::seal::Sealing;
+use crate::seal::disks::SealedDisks;
 
 /// No cluster writes so much between a snapshot and its end.
 pub const BUMP_REVISION: u64 = 1_000_000_000;
@@ -69,6 +73,16 @@ pub struct Restored {
 
 /// Make a member's store; after an error nothing is there that was not before. Blocks its thread.
 pub fn restore(restore: &Restore, random: &Random) -> Result<Restored, BackupError> {
+    restore_sealed(restore, &sealed::no_keys, &Sealing::default(), random)
+}
+
+/// The same of backups that may be sealed, for a directory that is sealed from its first byte.
+pub fn restore_sealed(
+    restore: &Restore,
+    find: FindKey<'_>,
+    sealing: &Sealing,
+    random: &Random,
+) -> Result<Restored, BackupError> {
     if !restore.members.contains_key(&restore.name) {
         let members = restore.members.keys().cloned().collect::<Vec<_>>().join(", ");
         return Err(BackupError::NotAMember { name: restore.name.clone(), members });
@@ -82,13 +96,13 @@ pub fn restore(restore: &Restore, random: &Random) -> Result<Restored, BackupErr
         return Err(BackupError::NotWhole { path: restore.snapshot.clone() });
     }
     match &restore.disk {
-        Disk::Simulated(disk) => fill(restore, file, (&*disk.state, &*disk.log), random),
-        Disk::RocksDb => in_directory(restore, file, random),
+        Disk::Simulated(disk) => fill(restore, file, (&*disk.state, &*disk.log), find, random),
+        Disk::RocksDb => in_directory(restore, file, (find, sealing), random),
     }
 }
 
 /// Made aside, and put in its place once it is whole.
-fn in_directory(restore: &Restore, file: Reader, random: &Random) -> Result<Restored, BackupError> {
+fn in_directory(restore: &Restore, file: Reader, keys: Keys<'_>, random: &Random) -> Result<Restored, BackupError> {
     let path = &restore.data_dir;
     match fs::read_dir(path).map(|mut entries| entries.next().is_some()) {
         Ok(true) => return Err(BackupError::Occupied { path: path.clone() }),
@@ -99,7 +113,7 @@ fn in_directory(restore: &Restore, file: Reader, random: &Random) -> Result<Rest
     let aside = directory::restoring(path);
     // Of a restore that was killed.
     remove(&aside)?;
-    let made = fill_directory(&aside, restore, file, random).and_then(|restored| {
+    let made = fill_directory(&aside, restore, file, keys, random).and_then(|restored| {
         fs::rename(&aside, path).map_err(BackupError::io(path))?;
         let parent = path.parent().unwrap_or(path);
         directory::sync(parent).map_err(BackupError::disk(parent))?;
@@ -118,32 +132,45 @@ fn remove(path: &Path) -> Result<(), BackupError> {
     }
 }
 
-fn fill_directory(path: &Path, restore: &Restore, file: Reader, random: &Random) -> Result<Restored, BackupError> {
+fn fill_directory(
+    path: &Path,
+    restore: &Restore,
+    file: Reader,
+    (find, sealing): Keys<'_>,
+    random: &Random,
+) -> Result<Restored, BackupError> {
     let _lock = directory::lock(path)?;
     let disk = BackupError::disk(path);
     let state = RocksState::open(&path.join(directory::STATE), true).map_err(&disk)?;
     let log = RocksLog::open(&path.join(directory::LOG), true).map_err(&disk)?;
-    let restored = fill(restore, file, (&state, &log), random)?;
+    let clear: (Arc<dyn StateDisk>, Arc<dyn LogDisk>) = (Arc::new(state), Arc::new(log));
+    let restored = match SealedDisks::open(path, clear.clone(), sealing, random)? {
+        Some(sealed) => fill(restore, file, (&*sealed.state, &*sealed.log), find, random)?,
+        None => fill(restore, file, (&*clear.0, &*clear.1), find, random)?,
+    };
     directory::sync(path).map_err(&disk)?;
     Ok(restored)
 }
 
+/// Of the backups, and of the new directory.
+type Keys<'a> = (FindKey<'a>, &'a Sealing);
 type Disks<'a> = (&'a dyn StateDisk, &'a dyn LogDisk);
 
 fn fill(
     restore: &Restore,
     mut file: Reader,
     (state, log): Disks<'_>,
+    find: FindKey<'_>,
     random: &Random,
 ) -> Result<Restored, BackupError> {
     let disk = BackupError::disk(&restore.data_dir);
     let bump = restore.bump_revision;
     match &restore.replay {
-        None => load(restore, &mut file, state, bump)?,
+        None => load(restore, &mut file, state, bump, find)?,
         Some(replay) => {
             // Archived entries compare with the revisions that there were.
-            load(restore, &mut file, state, 0)?;
-            replay::run(replay, &file.header, state)?;
+            load(restore, &mut file, state, 0, find)?;
+            replay::run(replay, &file.header, state, find)?;
             shift_all(state, bump).map_err(&disk)?;
         }
     }
@@ -156,9 +183,15 @@ fn fill(
 }
 
 /// All records of the file, with revisions that are later by `bump`.
-fn load(restore: &Restore, file: &mut Reader, state: &dyn StateDisk, bump: u64) -> Result<(), BackupError> {
+fn load(
+    restore: &Restore,
+    file: &mut Reader,
+    state: &dyn StateDisk,
+    bump: u64,
+    find: FindKey<'_>,
+) -> Result<(), BackupError> {
     loop {
-        let Next::Block(family, records) = file.next()? else { return Ok(()) };
+        let Some((family, records)) = file.records(find)? else { return Ok(()) };
         // Answers to requests of the old cluster: only its own log asks for them.
         if family == Family::Dedup && restore.replay.is_none() {
             continue;

@@ -18,6 +18,7 @@ use crate::machine::{self, APPLIED_KEY};
 use crate::model::{Consistency, key_after, prefix_end};
 use crate::mvcc::{self, SCALARS_KEY};
 use crate::read::view_once;
+use crate::seal::Seals;
 use crate::store::Store;
 use crate::upkeep::meeting::cluster_id;
 
@@ -89,9 +90,10 @@ impl Snapshot {
         }
         let parts = &store.0;
         let (disk, taken_at_ms) = (parts.reader.disk(), parts.proposer.wall_ms());
+        let seals = parts.sealed.as_ref().map(|disks| disks.seals.clone());
         if let Disk::Simulated(_) = &parts.config.disk {
             let mut held = VecDeque::new();
-            write(&*disk, contents, taken_at_ms, &mut |piece| {
+            write(&*disk, seals.as_deref(), contents, taken_at_ms, &mut |piece| {
                 held.push_back(piece);
                 true
             })?;
@@ -110,7 +112,7 @@ impl Snapshot {
                     }
                 })
             };
-            if let Err(error) = write(&*disk, contents, taken_at_ms, &mut |piece| send(Ok(piece))) {
+            if let Err(error) = write(&*disk, seals.as_deref(), contents, taken_at_ms, &mut |piece| send(Ok(piece))) {
                 tracing::debug!(%error, "a snapshot was not finished");
                 send(Err(error));
             }
@@ -144,7 +146,13 @@ impl Snapshot {
 /// Takes a piece; returns whether it takes more.
 type Sink<'a> = &'a mut dyn FnMut(Piece) -> bool;
 
-fn write(disk: &dyn StateDisk, contents: Contents, taken_at_ms: u64, send: Sink<'_>) -> Result<(), ReadError> {
+fn write(
+    disk: &dyn StateDisk,
+    seals: Option<&Seals>,
+    contents: Contents,
+    taken_at_ms: u64,
+    send: Sink<'_>,
+) -> Result<(), ReadError> {
     view_once(disk, |view| {
         let (mut file, begun) = Writer::begin(header(view, contents, taken_at_ms)?);
         send_all(begun, send)?;
@@ -159,7 +167,7 @@ fn write(disk: &dyn StateDisk, contents: Contents, taken_at_ms: u64, send: Sink<
                 if family == Family::Current {
                     keys += records.len() as u64;
                 }
-                send_all(file.block(family, records), send)?;
+                send_all(file.block(family, records, seals)?, send)?;
             }
         }
         let (rest, checksum) = file.end(keys);

@@ -15,7 +15,9 @@ use bytes::BytesMut;
 use super::error::BackupError;
 use super::frame::{self, Broken};
 use super::proto::segment_part::Part;
-use super::proto::{ArchivedEntry, SegmentBlock, SegmentHeader, SegmentPart};
+use super::proto::{ArchivedEntry, SealedBlock, SegmentBlock, SegmentHeader, SegmentPart};
+use super::sealed::{self, FindKey};
+use crate::seal::Seals;
 
 const KIND: &str = "archive";
 const FORMAT: u32 = 1;
@@ -53,6 +55,11 @@ fn index(entry: &ArchivedEntry) -> u64 {
     entry.position.map_or(0, |position| position.index)
 }
 
+enum Block {
+    Clear(Vec<ArchivedEntry>),
+    Sealed(SealedBlock),
+}
+
 /// Reads one segment.
 struct Reader {
     input: BufReader<File>,
@@ -72,9 +79,10 @@ impl Reader {
         }
     }
 
-    fn next(&mut self) -> Result<Option<Vec<ArchivedEntry>>, Broken> {
+    fn next(&mut self) -> Result<Option<Block>, Broken> {
         match frame::take(&mut self.input)? {
-            Some(SegmentPart { part: Some(Part::Block(block)) }) => Ok(Some(block.entries)),
+            Some(SegmentPart { part: Some(Part::Block(block)) }) => Ok(Some(Block::Clear(block.entries))),
+            Some(SegmentPart { part: Some(Part::Sealed(block)) }) => Ok(Some(Block::Sealed(block))),
             Some(_) => Err(Broken::Damaged("a part of an unknown kind".to_owned())),
             None => Ok(None),
         }
@@ -99,7 +107,7 @@ impl Log {
     }
 
     /// `None` at the archive's end.
-    pub(super) fn next(&mut self) -> Result<Option<Vec<ArchivedEntry>>, BackupError> {
+    pub(super) fn next(&mut self, find: FindKey<'_>) -> Result<Option<Vec<ArchivedEntry>>, BackupError> {
         loop {
             let is_continued = self.is_continued();
             let Some(reader) = &mut self.reader else {
@@ -109,7 +117,13 @@ impl Log {
                 return Ok(None);
             };
             match reader.next() {
-                Ok(Some(mut entries)) => {
+                Ok(Some(block)) => {
+                    let mut entries = match block {
+                        Block::Clear(entries) => entries,
+                        // Its key may be gone, and is not needed.
+                        Block::Sealed(block) if block.last_index < self.next => continue,
+                        Block::Sealed(block) => sealed::open::<SegmentBlock>(&block, find, &reader.path)?.entries,
+                    };
                     entries.retain(|entry| index(entry) >= self.next);
                     if let (Some(first), Some(last)) = (entries.first().map(index), entries.last().map(index)) {
                         self.check(first)?;
@@ -169,7 +183,8 @@ pub(super) fn end(folder: &Path) -> Result<Option<u64>, BackupError> {
     };
     loop {
         match reader.next() {
-            Ok(Some(entries)) => end = entries.last().map(index).or(end),
+            Ok(Some(Block::Sealed(block))) => end = Some(block.last_index),
+            Ok(Some(Block::Clear(entries))) => end = entries.last().map(index).or(end),
             Ok(None) | Err(Broken::CutOff | Broken::Damaged(_) | Broken::Foreign) => return Ok(end),
             Err(broken) => return Err(broken_at(&latest.path, broken)),
         }
@@ -212,9 +227,14 @@ impl Writer {
         Ok(writer)
     }
 
-    pub(super) fn append(&mut self, entries: Vec<ArchivedEntry>) -> Result<(), BackupError> {
+    pub(super) fn append(&mut self, entries: Vec<ArchivedEntry>, seals: Option<&Seals>) -> Result<(), BackupError> {
+        let (last_index, block) = (entries.last().map_or(0, index), SegmentBlock { entries });
+        let part = match sealed::close(seals, &block).map_err(BackupError::disk(&self.path))? {
+            Some(sealed) => Part::Sealed(SealedBlock { last_index, ..sealed }),
+            None => Part::Block(block),
+        };
         let mut out = BytesMut::new();
-        frame::put(&mut out, &SegmentPart { part: Some(Part::Block(SegmentBlock { entries })) });
+        frame::put(&mut out, &SegmentPart { part: Some(part) });
         self.put(&out)
     }
 
@@ -244,7 +264,7 @@ mod tests {
         let header = SegmentHeader { begun_at_ms, ..SegmentHeader::default() };
         let mut writer = Writer::begin(folder, (blocks[0].start, term), header).unwrap();
         for block in blocks.iter().filter(|block| !block.is_empty()) {
-            writer.append(entries(block.clone())).unwrap();
+            writer.append(entries(block.clone()), None).unwrap();
         }
         writer.sync().unwrap();
         writer.path
@@ -253,7 +273,7 @@ mod tests {
     fn read(folder: &Path, first: u64) -> Result<Vec<u64>, BackupError> {
         let mut log = Log::open(folder, first)?;
         let mut found = Vec::new();
-        while let Some(entries) = log.next()? {
+        while let Some(entries) = log.next(&sealed::no_keys)? {
             found.extend(entries.iter().map(index));
         }
         Ok(found)

@@ -196,6 +196,7 @@ impl Parts {
 
     pub(super) fn archive(&self, archive: Archive, log: LogStore) {
         let archiver = Archiver {
+            seals: self.sealed.as_ref().map(|disks| disks.seals.clone()),
             archive,
             log,
             leader: self.leader.clone(),

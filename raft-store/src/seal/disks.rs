@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_env::Random;
+use tokio::sync::{Mutex, Notify};
 
 use super::log::SealedLog;
 use super::register::Register;
 use super::state::SealedState;
-use super::{Sealing, Seals};
+use super::{ResealError, Sealing, Seals};
 use crate::directory;
-use crate::disk::log::{LogDisk, LogOp};
+use crate::disk::log::LogDisk;
 use crate::disk::{DiskError, StateDisk};
 use crate::error::OpenError;
+use crate::log::Writer;
 use crate::status::SealingStatus;
 
 /// See the module. Clones share them.
@@ -21,7 +23,7 @@ use crate::status::SealingStatus;
 pub(crate) struct SealedDisks {
     pub(crate) state: Arc<SealedState>,
     pub(crate) log: Arc<SealedLog>,
-    seals: Arc<Seals>,
+    pub(crate) seals: Arc<Seals>,
     progress: Arc<Progress>,
 }
 
@@ -30,6 +32,9 @@ pub(crate) struct SealedDisks {
 struct Progress {
     records: AtomicU64,
     complete: AtomicBool,
+    /// How often the sealing has changed; held by whoever writes the register.
+    changes: Mutex<u64>,
+    changed: Notify,
 }
 
 impl SealedDisks {
@@ -72,20 +77,51 @@ impl SealedDisks {
         self.progress.records.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// What is to be written beside the log once everything is as it should be.
-    pub(crate) fn completed(&self) -> LogOp {
-        Register::end(&self.seals.sealing).write()
+    /// Seal so from now on. The new keys are on record before anything is sealed with them.
+    pub(crate) async fn change(&self, sealing: Sealing, path: &Path, writer: &Writer) -> Result<(), ResealError> {
+        let disk = |error: DiskError| ResealError::Disk(error.to_string());
+        let mut changes = self.progress.changes.lock().await;
+        let register = Register::load(&*self.log).map_err(disk)?;
+        if let Some(key) = register.missing(&sealing) {
+            return Err(ResealError::Needed(key));
+        }
+        let begun = register.begin(&sealing);
+        note(path, &begun).map_err(disk)?;
+        record(&begun, writer).await.map_err(disk)?;
+        self.progress.complete.store(begun.is_complete(&sealing), Ordering::Release);
+        self.seals.change(sealing);
+        *changes += 1;
+        self.progress.changed.notify_one();
+        Ok(())
     }
 
-    /// Keys other than the first are not needed any more.
-    pub(crate) fn set_complete(&self, path: &Path) -> Result<(), DiskError> {
+    pub(crate) async fn changed(&self) {
+        self.progress.changed.notified().await;
+    }
+
+    /// Before a walk, for [`SealedDisks::complete`]. Once it returns, what was sealed by earlier rules is in the log.
+    pub(crate) async fn begin_walk(&self, writer: &Writer) -> Result<u64, DiskError> {
+        let changes = self.progress.changes.lock().await;
+        record(&Register::load(&*self.log)?, writer).await?;
+        Ok(*changes)
+    }
+
+    /// Keys that do not seal are not needed any more, unless the sealing has changed since the walk began.
+    pub(crate) async fn complete(&self, walk: u64, path: &Path, writer: &Writer) -> Result<(), DiskError> {
+        let changes = self.progress.changes.lock().await;
+        if *changes != walk {
+            return Ok(());
+        }
+        let ended = Register::end(&self.seals.sealing());
+        record(&ended, writer).await?;
+        note(path, &ended)?;
         self.progress.complete.store(true, Ordering::Release);
-        note(path, &Register::end(&self.seals.sealing))
+        Ok(())
     }
 
     pub(crate) fn status(&self) -> SealingStatus {
         SealingStatus {
-            key: self.seals.sealing.first().map(|first| first.id().to_string()),
+            key: self.seals.first().map(|first| first.id().to_string()),
             complete: self.is_complete(),
             resealed: self.progress.records.load(Ordering::Relaxed),
         }
@@ -95,4 +131,8 @@ impl SealedDisks {
 /// Versions that know nothing of seals must not open what is sealed. A simulated disk has no path.
 fn note(path: &Path, register: &Register) -> Result<(), DiskError> {
     if path.as_os_str().is_empty() { Ok(()) } else { directory::set_sealed(path, !register.is_empty()) }
+}
+
+async fn record(register: &Register, writer: &Writer) -> Result<(), DiskError> {
+    writer.run(vec![register.write()]).await.map_err(|error| DiskError::Io(error.to_string()))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ring::hmac;
 use sha2::{Digest, Sha256};
 
 use super::{KeyId, SealError, SealNonce, SealTag, Sealer};
@@ -17,6 +18,7 @@ const KEY_BYTES: usize = 32;
 pub struct SealKey {
     id: KeyId,
     key: Arc<LessSafeKey>,
+    for_backups: Option<Vec<u8>>,
 }
 
 /// Why a text is no key.
@@ -27,18 +29,31 @@ pub struct NoSealKey;
 impl SealKey {
     /// Read a key from its text.
     pub fn parse(text: &str) -> Result<Self, NoSealKey> {
-        let bytes = STANDARD.decode(text.trim()).map_err(|_invalid| NoSealKey)?;
-        let key = UnboundKey::new(&AES_256_GCM, &bytes).map_err(|_length| NoSealKey)?;
+        Self::new(&STANDARD.decode(text.trim()).map_err(|_invalid| NoSealKey)?)
+    }
+
+    /// From random bytes of any length, for a key that outlives its member: see [`Sealer::for_backups`].
+    pub fn lasting(secret: &[u8], wrapped: Vec<u8>) -> Result<Self, NoSealKey> {
+        let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"quorate lasting key");
+        Ok(Self { for_backups: Some(wrapped), ..Self::new(derived.as_ref())? })
+    }
+
+    fn new(bytes: &[u8]) -> Result<Self, NoSealKey> {
+        let key = UnboundKey::new(&AES_256_GCM, bytes).map_err(|_length| NoSealKey)?;
         debug_assert_eq!(bytes.len(), KEY_BYTES, "the only length that is taken");
-        let digest = Sha256::new_with_prefix("quorate seal key").chain_update(&bytes).finalize();
+        let digest = Sha256::new_with_prefix("quorate seal key").chain_update(bytes).finalize();
         let id = KeyId(u64::from_be_bytes(digest.first_chunk().copied().unwrap_or_default()));
-        Ok(Self { id, key: Arc::new(LessSafeKey::new(key)) })
+        Ok(Self { id, key: Arc::new(LessSafeKey::new(key)), for_backups: None })
     }
 }
 
 impl Sealer for SealKey {
     fn id(&self) -> KeyId {
         self.id
+    }
+
+    fn for_backups(&self) -> Option<&[u8]> {
+        self.for_backups.as_deref()
     }
 
     fn seal(&self, nonce: SealNonce, place: &[u8], value: &mut [u8]) -> Result<SealTag, SealError> {

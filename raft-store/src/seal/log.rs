@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{OVERHEAD, Sealer, Seals, id_of};
+use super::{OVERHEAD, Seals, id_of};
 use crate::disk::DiskError;
 use crate::disk::log::{LogDisk, LogOp};
 use crate::room::Space;
@@ -39,10 +39,10 @@ impl SealedLog {
     }
 
     fn close(&self, index: u64, record: &Bytes) -> Result<Bytes, DiskError> {
-        let Some(sealer) = self.seals.sealing.first() else { return Ok(record.clone()) };
+        let Some(sealer) = self.seals.first() else { return Ok(record.clone()) };
         let mut out = Vec::with_capacity(1 + OVERHEAD + record.len());
         out.push(SEALED);
-        self.seals.seal(sealer, &place(index), record, &mut out)?;
+        self.seals.seal(&*sealer, &place(index), record, &mut out)?;
         Ok(out.into())
     }
 
@@ -55,7 +55,7 @@ impl SealedLog {
     }
 
     fn is_stale(&self, record: &[u8]) -> bool {
-        record.strip_prefix(&[SEALED]).and_then(id_of) != self.seals.sealing.first().map(Sealer::id)
+        record.strip_prefix(&[SEALED]).and_then(id_of) != self.seals.first().map(|sealer| sealer.id())
     }
 
     /// What is there of `[from, to)` and not sealed as it should be, to be put again.
@@ -139,6 +139,7 @@ impl LogDisk for SealedLog {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Sealer;
     use super::super::tests::seals;
     use super::*;
     use crate::disk::log::MemoryLog;

@@ -30,7 +30,7 @@ fn fingerprint(sealing: &Sealing) -> u64 {
     digest.update([SEALED_SINCE]);
     let mut last = None;
     for SealRule { prefix, sealer } in &sealing.rules {
-        let id = sealer.id();
+        let id = sealer.as_ref().map_or(KeyId(0), |sealer| sealer.id());
         if last.replace(id) != Some(id) {
             digest.update(id.0.to_be_bytes());
         }
@@ -42,7 +42,7 @@ fn fingerprint(sealing: &Sealing) -> u64 {
 
 /// What may be sealed with from now on.
 fn in_use(sealing: &Sealing) -> impl Iterator<Item = KeyId> {
-    sealing.rules.iter().map(|rule| rule.sealer.id())
+    sealing.in_use().map(|sealer| sealer.id())
 }
 
 impl Register {
@@ -61,7 +61,7 @@ impl Register {
 
     /// Nothing needs to be sealed anew.
     pub(crate) fn is_complete(&self, sealing: &Sealing) -> bool {
-        let is_clear = sealing.rules.is_empty() && self.keys.is_empty();
+        let is_clear = sealing.in_use().next().is_none() && self.keys.is_empty();
         is_clear || self.complete == fingerprint(sealing)
     }
 
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn it_knows_which_keys_are_needed_and_when_all_is_done() {
-        let sealing = |keys: &[u8], prefixes: &[&str]| seals(keys, prefixes).sealing;
+        let sealing = |keys: &[u8], prefixes: &[&str]| seals(keys, prefixes).sealing();
         let (first, second) = (sealing(&[1], &["a"]), sealing(&[2, 1], &["a"]));
         let register = Register::default();
         assert!(register.missing(&Sealing::default()).is_none() && !register.is_complete(&first));

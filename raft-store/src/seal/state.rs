@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{OVERHEAD, Sealer, Seals, id_of};
+use super::{OVERHEAD, Seals, id_of};
 use crate::disk::walk::Walk;
 use crate::disk::{Batch, Checkpoint, Cursor, DiskError, Family, StateDisk, View};
 use crate::etcd::access;
@@ -16,6 +16,8 @@ use crate::room::Space;
 const SEALED: u8 = 2;
 /// Records of family `dedup` are made of whole numbers of this size. Sealed, they are not.
 const DEDUP_UNIT: usize = 8;
+/// One write covers about so much where a checkpoint is sealed anew.
+const INSTALL_STEP_BYTES: usize = 4 << 20;
 
 impl Seals {
     /// A record as it is to be stored, if that is not as it is.
@@ -28,7 +30,7 @@ impl Seals {
             *format = SEALED;
         }
         let place = place(family, key, &out);
-        self.seal(sealer, &place, value, &mut out)?;
+        self.seal(&*sealer, &place, value, &mut out)?;
         Ok(Some(out.into()))
     }
 
@@ -49,7 +51,7 @@ impl Seals {
     /// Whether a stored record is not sealed as it should be.
     fn is_stale(&self, family: Family, key: &[u8], record: &[u8]) -> bool {
         let found = split_sealed(family, key, record).and_then(|(_, sealed)| id_of(sealed));
-        found != self.sealer_for(family, key).map(Sealer::id)
+        found != self.sealer_for(family, key).map(|sealer| sealer.id())
     }
 }
 
@@ -220,6 +222,18 @@ impl StateDisk for SealedState {
     }
 
     fn install(&self, checkpoint: &Checkpoint) -> Result<(), DiskError> {
+        // Its first records may have arrived under a key that has been let go since.
+        if self.seals.has_changed() {
+            let received = Self::new(self.inner.open_received(checkpoint)?, Arc::clone(&self.seals));
+            let (mut walk, mut stale) = (Walk::default(), 0);
+            while let Some(more) = received.reseal(&mut walk, INSTALL_STEP_BYTES)? {
+                stale += more;
+            }
+            if stale > 0 {
+                received.flush()?;
+                received.rewrite()?;
+            }
+        }
         self.inner.install(checkpoint)
     }
 

@@ -40,14 +40,22 @@ pub(crate) struct Resealing {
 
 impl Resealing {
     pub(crate) async fn run(self) {
-        self.tell();
-        if self.disks.is_complete() {
-            return;
+        loop {
+            self.tell();
+            if !self.disks.is_complete() {
+                self.until_complete().await;
+            }
+            self.disks.changed().await;
         }
+    }
+
+    async fn until_complete(&self) {
         self.metrics.resealing.set(1);
-        while let Err(error) = self.reseal().await {
-            tracing::warn!(%error, "what is stored is not sealed as asked for yet; it goes on in a while");
-            self.clock.sleep(RETRY_PAUSE).await;
+        while !self.disks.is_complete() {
+            if let Err(error) = self.reseal().await {
+                tracing::warn!(%error, "what is stored is not sealed as asked for yet; it goes on in a while");
+                self.clock.sleep(RETRY_PAUSE).await;
+            }
         }
         self.metrics.resealing.set(0);
         self.tell();
@@ -56,6 +64,7 @@ impl Resealing {
     }
 
     async fn reseal(&self) -> Result<(), DiskError> {
+        let walk = self.disks.begin_walk(&self.writer).await?;
         // The last round finds nothing.
         while self.round().await? > 0 {
             self.clock.sleep(ROUND_PAUSE).await;
@@ -63,9 +72,7 @@ impl Resealing {
         // What was there before still stands in files that it was replaced in.
         self.machine.flush().await.map_err(|error| DiskError::Io(error.to_string()))?;
         self.rewrite().await?;
-        let registered = self.writer.run(vec![self.disks.completed()]).await;
-        registered.map_err(|error| DiskError::Io(error.to_string()))?;
-        self.disks.set_complete(&self.path)
+        self.disks.complete(walk, &self.path, &self.writer).await
     }
 
     /// Returns how many records were not as they should be.

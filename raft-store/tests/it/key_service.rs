@@ -79,8 +79,8 @@ impl Sealer for DataKey {
 fn sealing(provided: &Arc<dyn Sealer>, retired: &[Arc<dyn Sealer>]) -> Sealing {
     let own = Arc::new(SealKey::parse(OWN_KEY).unwrap());
     let rules = vec![
-        SealRule { prefix: b"secrets/".to_vec(), sealer: provided.clone() },
-        SealRule { prefix: Vec::new(), sealer: own },
+        SealRule { prefix: b"secrets/".to_vec(), sealer: Some(provided.clone()) },
+        SealRule { prefix: Vec::new(), sealer: Some(own) },
     ];
     Sealing { rules, retired: retired.to_vec() }
 }
