@@ -49,6 +49,7 @@ pub mod patch;
 pub mod placement;
 pub mod quantity;
 pub mod query;
+pub mod quota;
 pub mod quote;
 pub mod requests;
 pub mod resource;

@@ -121,12 +121,12 @@ pub fn requests_as_a_whole(pod: &Map<String, Value>) -> bool {
     requests.is_some_and(|requests| requests.keys().any(|name| counts_for_whole_pods(name)))
 }
 
-fn counts_for_whole_pods(resource: &str) -> bool {
+pub(crate) fn counts_for_whole_pods(resource: &str) -> bool {
     resource == CPU || resource == MEMORY || resource.starts_with(HUGE_PAGES)
 }
 
 /// A sidecar, in upstream's words a restartable init container.
-fn is_sidecar(container: &Value) -> bool {
+pub(crate) fn is_sidecar(container: &Value) -> bool {
     container.get("restartPolicy").and_then(Value::as_str) == Some("Always")
 }
 

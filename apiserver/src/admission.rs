@@ -9,13 +9,18 @@ mod escalation;
 mod exemption;
 pub(crate) mod expressions;
 mod ingress_class;
+mod limit_ranger;
 mod matching;
 mod mountable_secrets;
 mod namespaces;
 mod node_restriction;
+mod optional;
+mod plugins;
 mod pod_resize;
+mod pod_security;
 pub(crate) mod policy;
 mod priority;
+pub(crate) mod quota;
 mod reinvocation;
 mod request;
 mod requestor;
@@ -41,6 +46,8 @@ use crate::authorize::Authorizer;
 use crate::metrics::MetricsError;
 use crate::registry::core::pod_spec::profiles::adopt_app_armor;
 pub(crate) use crate::registry::core::pod_spec::template::MIRROR as MIRROR_ANNOTATION;
+use crate::registry::display::items;
+use crate::storage::by_namespace::ByNamespace;
 use crate::storage::standing::Standing;
 use crate::storage::{Home, Storage, stored_status};
 use policy::Policies;
@@ -49,6 +56,9 @@ use webhook::Webhooks;
 
 pub(crate) use exemption::breaks_glass;
 pub use node_restriction::may_label as node_may_label;
+pub(crate) use plugins::Plugin;
+pub use plugins::{PluginError, Plugins};
+pub(crate) use pod_security::PodSecurityMetrics;
 pub(crate) use request::Progress;
 pub use request::{AdmissionRequest, Operation};
 pub(crate) use service_account::TOKEN_SECONDS;
@@ -76,6 +86,8 @@ pub struct Admission {
     env: Env,
     priority_classes: Standing,
     policies: Policies,
+    limit_ranges: ByNamespace,
+    pub(crate) quotas: quota::Quotas,
     webhooks: Webhooks,
 }
 
@@ -92,6 +104,8 @@ impl Admission {
             env,
             priority_classes: priority::classes(),
             policies: Policies::new(metrics)?,
+            limit_ranges: ByNamespace::new(Home::new("", "limitranges")),
+            quotas: quota::Quotas::new(),
             webhooks: Webhooks::new(metrics)?,
         })
     }
@@ -132,16 +146,23 @@ impl Admission {
             Some(object) => self.mutate_built_in(request, object).await?,
             None => {
                 namespaces::validate(request)?;
-                node_restriction::validate(request, None, &self.storage, &self.authorizer).await?;
+                if request.meets(Plugin::NodeRestriction) {
+                    node_restriction::validate(request, None, &self.storage, &self.authorizer).await?;
+                }
             }
         }
         if exemption::is_exempt(request) {
             return Ok(());
         }
         if let Some(object) = object.as_deref_mut() {
-            self.policies.mutate(request, object, &mut turns.policies).await?;
+            if request.meets(Plugin::MutatingAdmissionPolicy) {
+                self.policies.mutate(request, object, &mut turns.policies).await?;
+            }
         }
-        self.webhooks.mutate(request, object, &mut turns.webhooks).await
+        if request.meets(Plugin::MutatingAdmissionWebhook) {
+            self.webhooks.mutate(request, object, &mut turns.webhooks).await?;
+        }
+        Ok(())
     }
 
     pub fn validate<'a>(
@@ -157,25 +178,48 @@ impl Admission {
                 exemption::announce(request);
                 return Ok(());
             }
-            self.policies.validate(request, object).await?;
-            self.webhooks.validate(request, object).await
+            if request.meets(Plugin::ValidatingAdmissionPolicy) {
+                self.policies.validate(request, object).await?;
+            }
+            if request.meets(Plugin::ValidatingAdmissionWebhook) {
+                self.webhooks.validate(request, object).await?;
+            }
+            Ok(())
         })
     }
 
     async fn mutate_built_in(&self, request: &AdmissionRequest<'_>, object: &mut Object) -> Result<(), Status> {
-        service_account::mutate(request, object, &self.storage, &self.env).await?;
+        limit_ranger::mutate(request, object, &self.limit_ranges).await?;
+        if request.meets(Plugin::ServiceAccount) {
+            service_account::mutate(request, object, &self.storage, &self.env).await?;
+        }
         requestor::mutate(request, object)?;
         requestor::date_conditions(request, object, &self.env);
-        node_restriction::validate(request, Some(&*object), &self.storage, &self.authorizer).await?;
-        taints::mutate(request, object)?;
+        if request.meets(Plugin::NodeRestriction) {
+            node_restriction::validate(request, Some(&*object), &self.storage, &self.authorizer).await?;
+        }
+        if request.meets(Plugin::TaintNodesByCondition) {
+            taints::mutate(request, object)?;
+        }
         device_taints::mutate(request, object, &self.env)?;
-        priority::mutate(request, object, &self.storage, &self.priority_classes).await?;
-        topology_labels::mutate(request, object, &self.storage).await?;
-        ingress_class::mutate(request, object, &self.storage).await?;
-        tolerations::mutate(request, object)?;
+        if request.meets(Plugin::Priority) {
+            priority::mutate(request, object, &self.storage, &self.priority_classes).await?;
+        }
+        if request.meets(Plugin::PodTopologyLabels) {
+            topology_labels::mutate(request, object, &self.storage).await?;
+        }
+        if request.meets(Plugin::DefaultIngressClass) {
+            ingress_class::mutate(request, object, &self.storage).await?;
+        }
+        if request.meets(Plugin::DefaultTolerationSeconds) {
+            tolerations::mutate(request, object)?;
+        }
+        optional::mutate(request, object)?;
         volumes::mutate(request, object, &self.storage, &self.env).await?;
         if request.operation == Operation::Create && request.is("", "pods") {
-            runtime_class::mutate(request, object, &self.storage).await?;
+            if request.meets(Plugin::RuntimeClass) {
+                runtime_class::mutate(request, object, &self.storage).await?;
+            }
             for warning in adopt_app_armor(object) {
                 request.warnings.add(warning);
             }
@@ -184,11 +228,24 @@ impl Admission {
     }
 
     async fn validate_built_in(&self, request: &AdmissionRequest<'_>, object: Option<&Object>) -> Result<(), Status> {
-        mountable_secrets::validate(request, object, &self.storage, &self.env).await?;
-        priority::validate(request, object, &self.storage, &self.priority_classes).await?;
         if let Some(object) = object {
-            volumes::validate(request, object, &self.storage).await?;
-            runtime_class::validate(request, object, &self.storage).await?;
+            limit_ranger::validate(request, object, &self.limit_ranges).await?;
+        }
+        if request.meets(Plugin::ServiceAccount) {
+            mountable_secrets::validate(request, object, &self.storage, &self.env).await?;
+        }
+        if request.meets(Plugin::Priority) {
+            priority::validate(request, object, &self.storage, &self.priority_classes).await?;
+        }
+        if let Some(object) = object {
+            optional::validate(request, object)?;
+            pod_security::validate(request, object).await?;
+            if request.meets(Plugin::PersistentVolumeClaimResize) {
+                volumes::validate(request, object, &self.storage).await?;
+            }
+            if request.meets(Plugin::RuntimeClass) {
+                runtime_class::validate(request, object, &self.storage).await?;
+            }
             pod_resize::validate(request, object, &self.storage).await?;
         }
         signers::validate(request, object, &self.authorizer).await?;
@@ -210,6 +267,13 @@ fn forbidden(request: &AdmissionRequest<'_>, object: Option<&Object>, why: &str)
         (name, _) => name,
     };
     Status::forbidden(&request.row.group_resource, name, why)
+}
+
+const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
+/// Of a pod's spec, in the order of their start.
+fn containers(spec: &Value) -> impl Iterator<Item = &Value> {
+    CONTAINER_LISTS.into_iter().flat_map(|list| items(spec.get(list)))
 }
 
 /// Sets a field in an object whose shape the schema has already vouched for.

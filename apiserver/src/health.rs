@@ -77,6 +77,10 @@ fn checks(call: &Call, probe: &str) -> Vec<Check> {
             checks.push(Check { name, failure });
         }
     }
+    // A running member needs no key service, so it stays ready: else balancers would drop all members at once.
+    if let Some(health) = call.server.key_services().filter(|_| probe == "healthz") {
+        checks.push(Check { name: "kms-providers", failure: health.err() });
+    }
     if probe == "readyz" {
         let failure = call.server.is_draining().then(|| "process is shutting down".to_owned());
         checks.push(Check { name: "shutdown", failure });

@@ -34,6 +34,7 @@
 //! - What cannot be read is refused in upstream's words and changes nothing (`decode.rs`, `tests/it/bodies.rs`).
 //! - Each write says whose the changed fields are, and one that changes nothing writes nothing (`verb/write/owners.rs`,
 //!   `tests/it/owners.rs`).
+//! - A quota is debited by exactly the writes that happen, on whichever members (`verb/write/charged.rs`, `tests/it/members.rs`).
 //! - A node's ledger says what its pods take; the leader looks whether it does (`subresource/ledger/check.rs`).
 //! - No two nodes share a range of the pod network (`pod_cidr.rs`, `tests/it/identity.rs`), nor the name of one that is
 //!   Ready (`join.rs`).

@@ -7,6 +7,7 @@ use prometheus::{
     Encoder, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
+use crate::admission::PodSecurityMetrics;
 use crate::server::Server;
 use storage::StorageMetrics;
 
@@ -42,6 +43,7 @@ pub struct Metrics {
     pub(crate) conversions: IntCounterVec,
     pub(crate) conversion_seconds: HistogramVec,
     pub(crate) storage: StorageMetrics,
+    pub(crate) pod_security: PodSecurityMetrics,
     pub(crate) retries: IntCounterVec,
     pub(crate) unheard: IntCounter,
     pub(crate) ledger_differences: IntCounter,
@@ -89,6 +91,7 @@ impl Metrics {
                 SECONDS,
             )?,
             storage: StorageMetrics::register(registry)?,
+            pod_security: PodSecurityMetrics::register(registry)?,
             retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,
             unheard: own.counter("view_waits_refused_total", "Requests judged by a view with too many waiting.")?,
             ledger_differences: own.counter(

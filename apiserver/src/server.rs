@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::access::refusals::Refusals;
 use crate::access::{self, Access, AccessError, Kit};
-use crate::admission::Admission;
+use crate::admission::{Admission, Plugins};
 use crate::aggregate::Aggregator;
 use crate::audit::{self, Auditor};
 use crate::authenticate::Authenticator;
@@ -48,6 +48,8 @@ pub struct Config {
     pub legacy_apis: bool,
     /// Write `status.typeChecking`. Upstream that is a controller's work, so it is off where controllers are.
     pub checks_policy_types: bool,
+    /// Of admission.
+    pub plugins: Plugins,
     /// The cluster's roots of trust. Without them nobody can prove an identity: whoever comes by the network is
     /// anonymous, and no tokens are issued.
     pub pki: Option<Arc<Pki>>,
@@ -80,6 +82,7 @@ impl Default for Config {
         Self {
             legacy_apis: true,
             checks_policy_types: true,
+            plugins: Plugins::default(),
             pki: None,
             replace_authority: false,
             access: Access::default(),
@@ -141,6 +144,7 @@ struct Shared {
     pace: Pace,
     draining: AtomicBool,
     closing: CancellationToken,
+    key_services: Mutex<Option<Result<(), String>>>,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
 }
 
@@ -189,6 +193,7 @@ impl Server {
             pace: Pace::default(),
             draining: AtomicBool::new(false),
             closing,
+            key_services: Mutex::default(),
             start_checks: Mutex::default(),
             env,
             requests,
@@ -231,6 +236,15 @@ impl Server {
             Some((_, own)) => *own = failure,
             None => checks.push((name, failure)),
         }
+    }
+
+    /// How the services that wrap the store's keys are, if there are any; shown by `/healthz`.
+    pub fn set_key_services(&self, health: Option<Result<(), String>>) {
+        *self.0.key_services.lock() = health;
+    }
+
+    pub(crate) fn key_services(&self) -> Option<Result<(), String>> {
+        self.0.key_services.lock().clone()
     }
 
     pub(crate) fn start_checks(&self) -> Vec<(&'static str, Option<String>)> {

@@ -1,5 +1,6 @@
 //! Objects in the store: reading them by resource, and turning the store's answers into the API's.
 
+pub(crate) mod by_namespace;
 pub mod continuation;
 pub mod key;
 pub mod namespaces;

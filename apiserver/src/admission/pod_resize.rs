@@ -6,14 +6,16 @@ use quorate_api::quote::quote;
 use quorate_api::requests::{Resources, pod_requests};
 use quorate_api::status::{Cause, Status};
 
-use super::AdmissionRequest;
+use super::{AdmissionRequest, Plugin};
 use crate::registry::display::{items_at, text_at};
 use crate::storage::{Home, Storage};
 
 pub(super) async fn validate(request: &AdmissionRequest<'_>, pod: &Object, storage: &Storage) -> Result<(), Status> {
     let Some(old) = request.old.filter(|_| request.subresource == "resize") else { return Ok(()) };
     let name = text_at(pod, "/spec/nodeName");
-    if name.is_empty() || old.generation() == pod.generation() {
+    let (features, room) =
+        (request.meets(Plugin::NodeDeclaredFeatureValidator), request.meets(Plugin::PodResizeValidator));
+    if !(features || room) || name.is_empty() || old.generation() == pod.generation() {
         return Ok(());
     }
     let refuse = |why: String| super::forbidden(request, Some(pod), &why);
@@ -22,8 +24,11 @@ pub(super) async fn validate(request: &AdmissionRequest<'_>, pod: &Object, stora
     let name = quote(name);
     let node = node.ok_or_else(|| refuse(format!("node {name} not found")))?;
     let missing = missing_features(pod, old, &node).join(", ");
-    if !missing.is_empty() {
+    if features && !missing.is_empty() {
         return Err(refuse(format!("pod update requires features {missing} which are not available on node {name}")));
+    }
+    if !room {
+        return Ok(());
     }
     if let Some((_, system)) = node.labels().iter().find(|(key, value)| *key == "kubernetes.io/os" && *value != "linux")
     {

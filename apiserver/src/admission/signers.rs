@@ -6,7 +6,7 @@ use quorate_api::quote::quote;
 use quorate_api::status::Status;
 
 use super::escalation::only_for_the_collector;
-use super::{AdmissionRequest, forbidden};
+use super::{AdmissionRequest, Plugin, forbidden};
 use crate::attributes::{Attributes, Decision};
 use crate::authorize::Authorizer;
 use crate::identity::{Identity, MASTERS};
@@ -24,20 +24,28 @@ pub(super) async fn validate(
 ) -> Result<(), Status> {
     let Some(new) = object.filter(|_| request.resource().group == GROUP) else { return Ok(()) };
     let signer = text_at(new, "/spec/signerName");
-    let (verb, what) = match (request.resource().plural.as_str(), request.subresource, request.old) {
-        (REQUESTS, "", None) if signer == CLIENT_SIGNER && asks_for_masters(new) => {
+    let (plugin, verb, what) = match (request.resource().plural.as_str(), request.subresource, request.old) {
+        (REQUESTS, "", None)
+            if signer == CLIENT_SIGNER
+                && request.meets(Plugin::CertificateSubjectRestriction)
+                && asks_for_masters(new) =>
+        {
             return Err(forbidden(
                 request,
                 object,
                 &format!("use of {signer} signer with {MASTERS} group is not allowed"),
             ));
         }
-        (REQUESTS, "approval", _) => ("approve", "requests with"),
-        (REQUESTS, "status", Some(old)) if old.get("/status") != new.get("/status") => ("sign", "requests with"),
-        ("clustertrustbundles", _, old) if !signer.is_empty() && !only_for_the_collector(old, new) => ("attest", "for"),
+        (REQUESTS, "approval", _) => (Plugin::CertificateApproval, "approve", "requests with"),
+        (REQUESTS, "status", Some(old)) if old.get("/status") != new.get("/status") => {
+            (Plugin::CertificateSigning, "sign", "requests with")
+        }
+        ("clustertrustbundles", _, old) if !signer.is_empty() && !only_for_the_collector(old, new) => {
+            (Plugin::ClusterTrustBundleAttest, "attest", "for")
+        }
         _ => return Ok(()),
     };
-    if may(authorizer, request.identity, verb, signer).await {
+    if !request.meets(plugin) || may(authorizer, request.identity, verb, signer).await {
         return Ok(());
     }
     Err(forbidden(request, object, &format!("user not permitted to {verb} {what} signerName {}", quote(signer))))

@@ -7,7 +7,7 @@ use quorate_api::time::Time;
 use quorate_env::Env;
 use serde_json::{Value, json};
 
-use super::{AdmissionRequest, Operation};
+use super::{AdmissionRequest, Operation, Plugin};
 use crate::registry::core::persistent_volume_claim::{CLASS_ANNOTATION, class, requested_size};
 use crate::registry::display::{bool_at, items_at};
 use crate::storage::{Home, Storage};
@@ -41,7 +41,7 @@ pub(super) async fn mutate(
         return Ok(());
     };
     let finalizers = items_at(object, "/metadata/finalizers");
-    if !finalizers.iter().any(|held| held == finalizer) {
+    if request.meets(Plugin::StorageObjectInUseProtection) && !finalizers.iter().any(|held| held == finalizer) {
         let all = [finalizers, &[json!(finalizer)]].concat();
         super::put(object, "/metadata/finalizers", all)?;
     }
@@ -49,6 +49,7 @@ pub(super) async fn mutate(
         && object.get("/spec/storageClassName").is_none_or(Value::is_null);
     if *plural == CLAIMS
         && classless
+        && request.meets(Plugin::DefaultStorageClass)
         && let Some(name) = super::default_class(storage, &Home::new(STORAGE, "storageclasses"), IS_DEFAULT).await?
     {
         super::put(object, "/spec/storageClassName", name)?;

@@ -36,7 +36,7 @@ const FIELDS: &[(&str, &str, &str)] = &[
 ];
 
 /// Where kinds have their pod spec.
-const POD_SPECS: &[(&str, &str, &str)] = &[
+pub(crate) const POD_SPECS: &[(&str, &str, &str)] = &[
     ("", "Pod", "spec"),
     ("", "PodTemplate", "template/spec"),
     ("", "ReplicationController", "spec/template/spec"),

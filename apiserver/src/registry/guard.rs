@@ -23,7 +23,7 @@ pub struct GuardRequest<'a> {
 }
 
 /// Added to the transaction. A failed compare makes the write run again from the start (bounded).
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Guards {
     pub compares: Vec<Compare>,
     pub ops: Vec<Op>,

@@ -12,6 +12,7 @@ use quorate_api::validate;
 use serde_json::{Value, json};
 
 use super::door::Door;
+use crate::admission::Plugin;
 use crate::admission::topology_labels;
 use crate::body::Body;
 use crate::call::Call;
@@ -36,7 +37,9 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     }
     if text(&binding, "/target/kind") == "Node" {
         let node = text(&binding, "/target/name").to_owned();
-        topology_labels::label(&mut binding, &node, call.server.storage()).await?;
+        if call.server.config().plugins.is_on(Plugin::PodTopologyLabels) {
+            topology_labels::label(&mut binding, &node, call.server.storage()).await?;
+        }
     }
     super::admit::posted(call, row, &mut binding, options.dry_run).await?;
     check(&binding)?;

@@ -4,6 +4,7 @@
 //! transaction that compares what the decision was based on. Equal bytes write nothing. A lost race runs again.
 
 mod admit;
+mod charged;
 mod commit;
 mod metadata;
 pub(crate) mod owners;
@@ -20,6 +21,7 @@ use quorate_api::validate;
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
 use crate::admission::Operation;
+use crate::admission::quota::Charge;
 use crate::attributes::{Attributes, Decision};
 use crate::call::Call;
 use crate::chain::stages::Stage;
@@ -247,12 +249,18 @@ impl<'a> Writer<'a> {
         let guards = self.guards(Some(&mut *object), None).await?;
         let key = self.row.home.object(self.namespace, object.name());
         let value = self.lowered(object).await?;
+        let request = self.admission(Operation::Create, object.name(), None);
+        let charge = self.call.server.admission().quotas.charge(&request, object).await?;
         if self.dry_run {
             return Ok(self.dry_create(key, value).await?);
         }
         let compare = Compare::Absent { key: key.clone() };
         let put = self.put(key.clone(), value.clone());
-        Ok(self.commit(compare, namespace, put, guards).await?.map(|revision| open(key, value, revision))?)
+        let step = match charge {
+            Some(charge) => self.commit_charged((compare, namespace), put, guards, &charge).await?,
+            None => self.commit(compare, namespace, put, guards).await?,
+        };
+        Ok(step.map(|revision| open(key, value, revision))?)
     }
 
     async fn dry_create(&self, key: Bytes, value: Bytes) -> Result<Step<Stored>, Status> {
@@ -335,12 +343,13 @@ impl<'a> Writer<'a> {
             let current = newest.is_some_and(|newest| newest.revision == stored.revision);
             return Ok(if current { Step::Done(Written::Updated(stored)) } else { Step::Raced(Race::Object) });
         }
-        if self.row.strategy.guards.is_none() || self.row.strategy.guards_only_read {
-            return self.put_over(&stored, value, self.guards(Some(&mut new), Some(&old)).await?).await;
-        }
         // They may fill in what they allocate.
         let guards = self.guards(Some(&mut new), Some(&old)).await?;
-        self.replace(&stored, &new, guards).await
+        let may_differ = self.row.strategy.guards.is_some() && !self.row.strategy.guards_only_read;
+        let value = if may_differ { self.lowered(&new).await? } else { value };
+        let request = self.admission(Operation::Update, self.name, Some(&old));
+        let charge = self.call.server.admission().quotas.charge(&request, &new).await?;
+        self.put_over(&stored, value, guards, charge.as_deref()).await
     }
 
     /// An update of what is not there creates it, if the caller may create.
@@ -427,17 +436,26 @@ impl<'a> Writer<'a> {
         new: &Object,
         guards: Guards,
     ) -> Result<Step<Written>, Refused> {
-        self.put_over(stored, self.lowered(new).await?, guards).await
+        self.put_over(stored, self.lowered(new).await?, guards, None).await
     }
 
-    async fn put_over(&self, stored: &Stored, value: Bytes, guards: Guards) -> Result<Step<Written>, Refused> {
+    async fn put_over(
+        &self,
+        stored: &Stored,
+        value: Bytes,
+        guards: Guards,
+        charge: Option<&Charge<'_>>,
+    ) -> Result<Step<Written>, Refused> {
         let key = stored.key.clone();
         if self.dry_run {
             return Ok(Step::Done(Written::Updated(open(key, value, stored.revision)?)));
         }
         let compare = Compare::ModRevision { key: key.clone(), revision: stored.revision };
         let put = self.put(key.clone(), value.clone());
-        let step = self.commit(compare, None, put, guards).await?;
+        let step = match charge {
+            Some(charge) => self.commit_charged((compare, None), put, guards, charge).await?,
+            None => self.commit(compare, None, put, guards).await?,
+        };
         Ok(step.map(|revision| open(key, value, revision).map(Written::Updated))?)
     }
 

@@ -26,6 +26,7 @@ mod members;
 mod metadata;
 mod outbound;
 mod owners;
+mod plugins;
 mod pods;
 mod policies;
 mod reads;

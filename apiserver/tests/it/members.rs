@@ -118,6 +118,22 @@ async fn a_write_of_unknown_fate_is_not_made_again() {
 }
 
 #[tokio::test]
+async fn members_that_debit_at_once_fill_a_quota_exactly() {
+    let group = Group::new().await;
+    crate::plugins::quota(group.world(NAMES[0]), "configmaps", "50").await;
+    for name in NAMES {
+        group.world(name).get(crate::plugins::QUOTA).await.expect(200);
+    }
+    let create =
+        async |index: usize| group.world(NAMES[index % 3]).config_map(&format!("c{index}"), &json!({})).await.code;
+    let codes = futures::future::join_all((0..90).map(create)).await;
+    assert_eq!([201, 403].map(|wanted| codes.iter().filter(|code| **code == wanted).count()), [50, 40]);
+    let world = group.world(NAMES[1]);
+    assert_eq!(world.get(CONFIG_MAPS).await.field("/items").as_array().unwrap().len(), 50);
+    assert_eq!(world.get(crate::plugins::QUOTA).await.field("/status/used"), json!({"configmaps": "50"}));
+}
+
+#[tokio::test]
 async fn members_that_allocate_at_once_give_nothing_out_twice_and_leak_nothing() {
     let group = Group::new().await;
     let create = async |index: usize| {

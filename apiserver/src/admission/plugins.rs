@@ -1,0 +1,140 @@
+//! Which plugins are on, and what an `AdmissionConfiguration` tells them.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::pod_security::policy::Settings;
+use super::quota::judge::Limited;
+
+macro_rules! plugins {
+    (on: $($on:ident)+; off: $($off:ident)+) => {
+        /// By upstream's names.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Plugin { $($on,)+ $($off,)+ }
+
+        const ALL: &[(&str, Plugin, bool)] =
+            &[$((stringify!($on), Plugin::$on, true),)+ $((stringify!($off), Plugin::$off, false),)+];
+    };
+}
+
+plugins! {
+    on: NamespaceLifecycle LimitRanger ServiceAccount NodeRestriction TaintNodesByCondition PodSecurity Priority
+        DefaultTolerationSeconds DefaultStorageClass StorageObjectInUseProtection PersistentVolumeClaimResize RuntimeClass
+        CertificateApproval CertificateSigning ClusterTrustBundleAttest CertificateSubjectRestriction DefaultIngressClass
+        PodTopologyLabels NodeDeclaredFeatureValidator PodResizeValidator MutatingAdmissionPolicy MutatingAdmissionWebhook
+        ValidatingAdmissionPolicy ValidatingAdmissionWebhook ResourceQuota;
+    off: LimitPodHardAntiAffinityTopology AlwaysPullImages ExtendedResourceToleration DenyServiceExternalIPs
+}
+
+/// On or off, these change nothing: the second is part of NamespaceLifecycle, the third is about a kind that is not served.
+const WITHOUT_EFFECT: [&str; 3] = ["AlwaysAdmit", "NamespaceExists", "PodGroupProtection"];
+/// Upstream has them, off by default.
+const ABSENT: [&str; 7] = [
+    "AlwaysDeny",
+    "EventRateLimit",
+    "ImagePolicyWebhook",
+    "NamespaceAutoProvision",
+    "OwnerReferencesPermissionEnforcement",
+    "PodNodeSelector",
+    "PodTolerationRestriction",
+];
+
+#[derive(Debug, thiserror::Error)]
+pub enum PluginError {
+    #[error("admission plugin {0:?} is unknown; there are {all}", all = names())]
+    Unknown(String),
+    #[error("admission plugin {0} is not built in; an admission policy or a webhook can take its place")]
+    Absent(String),
+    #[error("admission plugin {0} is both enabled and disabled")]
+    Both(String),
+    #[error("NamespaceLifecycle cannot be disabled: a living namespace is a condition of every create's transaction")]
+    Indispensable,
+    #[error("admission plugin {0} takes no configuration")]
+    Unconfigurable(String),
+    #[error("a configuration of kind {0} is wanted")]
+    Kind(String),
+    #[error(transparent)]
+    Configuration(#[from] serde_json::Error),
+}
+
+fn names() -> String {
+    ALL.iter().map(|(name, ..)| *name).collect::<Vec<_>>().join(", ")
+}
+
+/// See the module. By default upstream's are on, and NodeRestriction.
+#[derive(Clone, Debug)]
+pub struct Plugins {
+    on: Vec<bool>,
+    pub(super) pod_security: Settings,
+    pub(super) limited: Vec<Limited>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+struct QuotaConfiguration {
+    limited_resources: Vec<Limited>,
+}
+
+impl Default for Plugins {
+    fn default() -> Self {
+        Self { on: ALL.iter().map(|(.., on)| *on).collect(), pod_security: Settings::default(), limited: Vec::new() }
+    }
+}
+
+impl Plugins {
+    pub fn choose(enabled: &[String], disabled: &[String]) -> Result<Self, PluginError> {
+        let mut plugins = Self::default();
+        for name in enabled.iter().chain(disabled).filter(|name| !name.is_empty()) {
+            let on = enabled.contains(name);
+            match find(name)? {
+                _ if on && disabled.contains(name) => return Err(PluginError::Both(name.clone())),
+                Some(Plugin::NamespaceLifecycle) if !on => return Err(PluginError::Indispensable),
+                Some(plugin) => plugins.on[plugin as usize] = on,
+                None if on && ABSENT.contains(&name.as_str()) => return Err(PluginError::Absent(name.clone())),
+                None => {}
+            }
+        }
+        Ok(plugins)
+    }
+
+    /// One entry of an `AdmissionConfiguration`. That of a plugin that is off is not looked at.
+    pub fn configure(&mut self, name: &str, mut configuration: Value) -> Result<(), PluginError> {
+        let Some(plugin) = find(name)?.filter(|plugin| self.is_on(*plugin)) else { return Ok(()) };
+        let kind = format!("{name}Configuration");
+        let is_of_kind = configuration["kind"] == kind;
+        if let Some(fields) = configuration.as_object_mut() {
+            fields.retain(|field, _| field != "kind" && field != "apiVersion");
+        }
+        match plugin {
+            Plugin::PodSecurity | Plugin::ResourceQuota if !is_of_kind => return Err(PluginError::Kind(kind)),
+            Plugin::PodSecurity => self.pod_security = Settings::deserialize(&configuration)?,
+            Plugin::ResourceQuota => self.limited = QuotaConfiguration::deserialize(&configuration)?.limited_resources,
+            _ => return Err(PluginError::Unconfigurable(name.to_owned())),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_on(&self, plugin: Plugin) -> bool {
+        self.on[plugin as usize]
+    }
+}
+
+/// None for a name that only upstream has code for.
+fn find(name: &str) -> Result<Option<Plugin>, PluginError> {
+    match ALL.iter().find(|(own, ..)| *own == name) {
+        Some((_, plugin, _)) => Ok(Some(*plugin)),
+        None if WITHOUT_EFFECT.contains(&name) || ABSENT.contains(&name) => Ok(None),
+        None => Err(PluginError::Unknown(name.to_owned())),
+    }
+}
+
+impl super::AdmissionRequest<'_> {
+    pub(super) fn plugins(&self) -> &Plugins {
+        &self.call.server.config().plugins
+    }
+
+    /// Whether the plugin is on.
+    pub(crate) fn meets(&self, plugin: Plugin) -> bool {
+        self.plugins().is_on(plugin)
+    }
+}

@@ -1,0 +1,145 @@
+//! PodSecurity, LimitRanger and ResourceQuota, and how plugins are chosen. Their rules one by one are compared with
+//! kube-apiserver's by the differential scripts of the same names.
+
+use quorate_apiserver::admission::Plugins;
+use quorate_apiserver::{Config, Server};
+use quorate_env::{Env, Scope};
+use quorate_raft_store::{Config as StoreConfig, Store};
+use serde_json::{Value, json};
+
+use crate::world::{Answer, CONFIG_MAPS, World};
+
+const PODS: &str = "/api/v1/namespaces/a/pods";
+pub(crate) const QUOTA: &str = "/api/v1/namespaces/a/resourcequotas/q";
+
+fn choose(on: &str, off: &str) -> Result<Plugins, String> {
+    let names = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
+    Plugins::choose(&names(on), &names(off)).map_err(|error| error.to_string())
+}
+
+/// Pods need no account in it.
+async fn world(on: &str, configured: Option<(&str, Value)>) -> World {
+    let mut plugins = choose(on, "ServiceAccount").unwrap();
+    if let Some((name, configuration)) = configured {
+        plugins.configure(name, configuration).unwrap();
+    }
+    let (env, scope) = (Env::real(), Scope::root("test"));
+    let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
+    let world =
+        World::of(Server::open(Config { plugins, ..Config::default() }, store, env, scope.child("api")).unwrap());
+    world.namespace("a").await;
+    world
+}
+
+fn pod(name: &str, mut spec: Value) -> Value {
+    spec["containers"] = json!([{"name": "c", "image": "i:1"}]);
+    json!({"metadata": {"name": name}, "spec": spec})
+}
+
+fn why(answer: Answer) -> String {
+    answer.expect(403).message().split_once(" is forbidden: ").unwrap().1.to_owned()
+}
+
+fn warnings(answer: &Answer) -> Vec<String> {
+    let all = answer.headers.get_all("warning").iter();
+    all.map(|text| text.to_str().unwrap().trim_start_matches("299 - ").replace(['"', '\\'], "")).collect()
+}
+
+/// With the status that the controller would give it.
+pub(crate) async fn quota(world: &World, name: &str, hard: &str) {
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {name: hard}}});
+    world.post("/api/v1/namespaces/a/resourcequotas", &quota).await.expect(201);
+    world
+        .merge(&format!("{QUOTA}/status"), &json!({"status": {"hard": {name: hard}, "used": {name: "0"}}}))
+        .await
+        .expect(200);
+}
+
+#[tokio::test]
+async fn pod_security_has_defaults_exemptions_and_labels() {
+    let settings = json!({"kind": "PodSecurityConfiguration", "defaults": {"enforce": "baseline"}, "exemptions": {"namespaces": ["b"]}});
+    let world = world("", Some(("PodSecurity", settings))).await;
+    let loose = pod("p", json!({"hostPID": true}));
+    assert_eq!(
+        why(world.post(PODS, &loose).await),
+        r#"violates PodSecurity "baseline:latest": host namespaces (hostPID=true)"#
+    );
+    world.namespace("b").await;
+    world.post("/api/v1/namespaces/b/pods", &loose).await.expect(201);
+    let label = async |name: &str, level: &str| {
+        let labels = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": level}}});
+        world.merge(&format!("/api/v1/namespaces/{name}"), &labels).await
+    };
+    let ignored = "namespace b is exempt from Pod Security, and the policy (enforce=restricted:latest) will be ignored";
+    assert_eq!(warnings(&label("b", "restricted").await), [ignored]);
+    label("a", "lax").await.expect(422);
+    label("a", "privileged").await.expect(200);
+    world.post(PODS, &loose).await.expect(201);
+    let existing = "existing pods in namespace a violate the new PodSecurity enforce level baseline:latest";
+    assert_eq!(warnings(&label("a", "baseline").await), [existing, "p: host namespaces"]);
+    let template = json!({"metadata": {"name": "t"}, "template": loose});
+    let made = world.post("/api/v1/namespaces/a/podtemplates", &template).await.expect(201);
+    assert_eq!(warnings(&made), ["would violate PodSecurity baseline:latest: host namespaces (hostPID=true)"]);
+}
+
+#[tokio::test]
+async fn defaults_of_a_range_are_debited_and_only_by_writes_that_happen() {
+    let world = world("", None).await;
+    quota(&world, "cpu", "1").await;
+    let plain = |name| pod(name, json!({}));
+    assert_eq!(why(world.post(PODS, &plain("p")).await), "failed quota: q: must specify cpu for: c");
+    let range = json!({"metadata": {"name": "r"}, "spec": {"limits": [{"type": "Container", "max": {"cpu": "400m"}}]}});
+    world.post("/api/v1/namespaces/a/limitranges", &range).await.expect(201);
+    world.post(&format!("{PODS}?dryRun=All"), &plain("p")).await.expect(201);
+    for (name, code) in [("p", 201), ("p", 409), ("r", 201)] {
+        world.post(PODS, &plain(name)).await.expect(code);
+    }
+    let mut last = plain("s");
+    assert_eq!(
+        why(world.post(PODS, &last).await),
+        "exceeded quota: q, requested: cpu=400m, used: cpu=800m, limited: cpu=1"
+    );
+    last["spec"]["containers"][0]["resources"] = json!({"limits": {"cpu": "2"}});
+    assert_eq!(why(world.post(PODS, &last).await), "maximum cpu usage per Container is 400m, but limit is 2");
+}
+
+#[tokio::test]
+async fn what_is_limited_needs_a_quota() {
+    let scope = json!({"scopeName": "Terminating", "operator": "Exists"});
+    let limited =
+        json!([{"resource": "configmaps", "matchContains": ["count/"]}, {"resource": "pods", "matchScopes": [scope]}]);
+    let world =
+        world("", Some(("ResourceQuota", json!({"kind": "ResourceQuotaConfiguration", "limitedResources": limited}))))
+            .await;
+    let map = json!({"metadata": {"name": "c"}});
+    assert_eq!(why(world.post(CONFIG_MAPS, &map).await), "insufficient quota to consume: count/configmaps");
+    quota(&world, "count/configmaps", "1").await;
+    world.post(CONFIG_MAPS, &map).await.expect(201);
+    let ending = pod("p", json!({"activeDeadlineSeconds": 1}));
+    assert_eq!(
+        why(world.post(PODS, &ending).await),
+        "insufficient quota to match these scopes: [{Terminating Exists []}]"
+    );
+    world.post(PODS, &pod("p", json!({}))).await.expect(201);
+}
+
+#[tokio::test]
+async fn plugins_are_chosen_by_name() {
+    assert_eq!(choose("Priority", "Priority").unwrap_err(), "admission plugin Priority is both enabled and disabled");
+    assert!(
+        choose("Nothing", "").is_err() && choose("EventRateLimit", "").is_err() && choose("", "EventRateLimit").is_ok()
+    );
+    let on = "AlwaysPullImages,DenyServiceExternalIPs,ExtendedResourceToleration,LimitPodHardAntiAffinityTopology";
+    let world = world(on, None).await;
+    let mut sent = pod("p", json!({}));
+    sent["spec"]["containers"][0]["resources"] = json!({"limits": {"example.com/gpu": "1"}});
+    let made = world.post(PODS, &sent).await.expect(201);
+    let changed = ["/spec/containers/0/imagePullPolicy", "/spec/tolerations/2/key"].map(|at| made.field(at));
+    assert_eq!(changed, ["Always", "example.com/gpu"]);
+    let apart =
+        json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}});
+    world.post(PODS, &pod("z", json!({"affinity": apart}))).await.expect(403);
+    let service = json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 1}], "externalIPs": ["192.0.2.1"]}});
+    let refused = world.post("/api/v1/namespaces/a/services", &service).await;
+    assert_eq!(why(refused), "Use of external IPs is denied by admission control");
+}
