@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::projection::{
     ClusterRole, ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, IpAddress, Lease,
     Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, PodDisruptionBudget, Projected, ReplicaSet,
-    ReplicationController, Secret, Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret,
+    ReplicationController, ResourceQuota, Secret, Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret,
     VolumeAttributesClass,
 };
 use crate::resource::Kind;
@@ -282,6 +282,7 @@ cached! {
     ServiceCidr => service_cidrs,
     IpAddress => ip_addresses,
     ServiceAccount => service_accounts,
+    ResourceQuota => quotas,
     ConfigMap => config_maps,
     Secret => secrets in TOKENS,
     TokenSecret => token_secrets,

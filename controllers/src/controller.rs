@@ -34,6 +34,7 @@ pub mod nodelifecycle;
 pub mod podgc;
 pub mod protection;
 pub mod replicaset;
+pub mod resourcequota;
 pub mod revisions;
 pub mod roles;
 pub mod rootca;
@@ -46,7 +47,7 @@ pub mod templates;
 pub mod tokencleaner;
 pub mod tokens;
 
-/// All that work from the shared cache alone; the garbage collector brings watches of its own.
+/// All that work from the shared cache alone; the garbage collector and the counter of quotas bring watches of their own.
 pub fn all(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(deployment::controller()),

@@ -81,6 +81,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
         let stations: Vec<Arc<Station>> = controller::all(&config, &env)
             .into_iter()
             .map(|controller| station(controller, &config, &env, &scope))
+            .chain([controller::resourcequota::station(&config, &env, &scope)])
             .collect();
         let listener: Listener = {
             let (cache, stations) = (Arc::clone(&cache), stations.clone());

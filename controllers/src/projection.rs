@@ -14,6 +14,7 @@ mod cluster;
 mod network;
 mod ordered;
 mod pod;
+mod quota;
 mod storage;
 mod workload;
 
@@ -31,6 +32,7 @@ pub use ordered::{
     StatefulSetSpec, StatefulSetStatus,
 };
 pub use pod::{Container, ContainerPort, ContainerStatus, Pod, PodIp, PodSpec, PodStatus, Toleration};
+pub use quota::{QuotaStatus, ResourceQuota};
 pub use storage::{
     ClaimSource, Modification, PersistentVolume, PersistentVolumeClaim, StorageSpec, StorageStatus, Volume,
     VolumeAttributesClass,

@@ -22,6 +22,7 @@ pub enum Kind {
     PodDisruptionBudget,
     ReplicaSet,
     ReplicationController,
+    ResourceQuota,
     Secret,
     Service,
     ServiceAccount,
@@ -68,6 +69,7 @@ impl Kind {
             Self::PodDisruptionBudget => typed("policy", "poddisruptionbudgets", "PodDisruptionBudget"),
             Self::ReplicaSet => typed("apps", "replicasets", "ReplicaSet"),
             Self::ReplicationController => core("replicationcontrollers", "ReplicationController", true),
+            Self::ResourceQuota => core("resourcequotas", "ResourceQuota", true),
             Self::Secret | Self::TokenSecret => core("secrets", "Secret", true),
             Self::Service => core("services", "Service", true),
             Self::ServiceAccount => core("serviceaccounts", "ServiceAccount", true),
@@ -114,6 +116,16 @@ impl ResourceType {
         let root = if self.group.is_empty() { "/api" } else { "/apis" };
         let within = namespace.filter(|_| self.namespaced).map(|ns| format!("namespaces/{ns}/")).unwrap_or_default();
         format!("{root}/{}/{within}{}", self.api_version(), self.plural)
+    }
+
+    pub fn for_kube(&self) -> kube::api::ApiResource {
+        kube::api::ApiResource {
+            group: self.group.to_string(),
+            version: self.version.to_string(),
+            api_version: self.api_version(),
+            kind: self.kind.to_string(),
+            plural: self.plural.to_string(),
+        }
     }
 
     pub fn is(&self, kind: Kind) -> bool {

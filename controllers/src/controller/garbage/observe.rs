@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::{StreamExt, pin_mut};
-use kube::api::{Api, ApiResource, DynamicObject, PartialObjectMeta};
+use kube::api::{Api, DynamicObject, PartialObjectMeta};
 use kube::runtime::watcher::{self, Event, watcher};
 use quorate_api::name::ObjectKey;
 use quorate_env::{Backoff, Env, Scope};
@@ -28,14 +28,7 @@ impl Observer {
     }
 
     async fn follow(self, resource: ResourceType) {
-        let kind = ApiResource {
-            group: resource.group.to_string(),
-            version: resource.version.to_string(),
-            api_version: resource.api_version(),
-            kind: resource.kind.to_string(),
-            plural: resource.plural.to_string(),
-        };
-        let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(self.client.clone(), &kind);
+        let api: Api<PartialObjectMeta<DynamicObject>> = Api::all_with(self.client.clone(), &resource.for_kube());
         let events = watcher(api, watcher::Config::default());
         pin_mut!(events);
         let resource = Arc::new(resource);
