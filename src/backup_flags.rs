@@ -126,6 +126,9 @@ pub(crate) struct Restore {
     /// Go up to this moment, as in 2026-01-02T15:04:05Z.
     #[arg(long, value_name = "TIME", requires = "archive")]
     pub to_time: Option<Timestamp>,
+    /// The EncryptionConfiguration that opens sealed backups, and that the member will be started with.
+    #[arg(long, value_name = "FILE")]
+    pub encryption_provider_config: Option<PathBuf>,
     #[command(flatten)]
     pub ignored: IgnoredByRestore,
 }

@@ -142,10 +142,9 @@ pub(crate) struct ApiFlags {
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = crate::flags::duration)]
     pub shutdown_delay_duration: std::time::Duration,
     #[command(flatten)]
-    pub seal: crate::sealing::SealFlags,
-    /// Seal only these resources, such as secrets or widgets.example.com [default: all that is stored].
-    #[arg(long, value_name = "RESOURCE", value_delimiter = ',', requires = "seal_key_file", conflicts_with = "unseal")]
-    pub seal_resources: Vec<String>,
+    pub admission: crate::admission_flags::AdmissionFlags,
+    #[command(flatten)]
+    pub at_rest: crate::sealing::AtRest,
     /// All flags of the command with their values.
     #[arg(skip)]
     pub told: std::collections::BTreeMap<String, String>,

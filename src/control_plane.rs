@@ -21,7 +21,8 @@ use tokio::net::TcpListener;
 use crate::cli::{ApiFlags, Part};
 use crate::etcd_api::EtcdApi;
 use crate::leader_parts::{self, LeaderParts};
-use crate::{flags, open_files, places, sealing, shutdown, version};
+use crate::sealing::Keyring;
+use crate::{flags, open_files, places, shutdown, version};
 
 /// The tenth address of the service network is DNS's, by custom.
 const DNS_HOST: u32 = 10;
@@ -119,6 +120,7 @@ impl ControlPlane {
     ) -> anyhow::Result<Self> {
         let cluster = settings(flags, membership.advertise)?;
         anyhow::ensure!(!flags.request_timeout.is_zero(), "--request-timeout must be more than 0, such as 60s");
+        let plugins = flags.admission.plugins()?;
         flags::tls_sans(&flags.tls_san)?;
         let audit = flags.audit.config()?;
         check_pki_is_there(flags, &membership)?;
@@ -127,7 +129,8 @@ impl ControlPlane {
         let for_etcd = flags.etcd.bind().await?;
         let pki = Arc::new(open_pki(flags, &membership, env)?);
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
-        let store = open_store(store_config(flags, &membership, &pki)?, env, &store_scope).await?;
+        let keyring = Keyring::open(&flags.at_rest, &membership.data_dir, env).await?;
+        let store = open_store(store_config(flags, &membership, &pki, &keyring)?, env, &store_scope).await?;
         let founding = Founding { cluster: cluster.clone(), pki: Arc::clone(&pki), replaces: flags.replace_pki };
         if let Err(refused) = founding.judge(&Storage::new(store.clone())).await {
             // Nothing was served or written yet.
@@ -138,6 +141,7 @@ impl ControlPlane {
         let config = server::Config {
             legacy_apis: flags.legacy_apis,
             checks_policy_types: !is_without(&flags.without, Part::Controllers),
+            plugins,
             pki: Some(Arc::clone(&pki)),
             replace_authority: flags.replace_pki,
             access: flags.access.settings()?,
@@ -153,6 +157,7 @@ impl ControlPlane {
             max_connections: open_files::connections(listeners.len())?,
         };
         let server = Server::open(config, store.clone(), env.clone(), api.clone())?;
+        keyring.follow(store.clone(), Some(server.clone()), metrics, &api)?;
         bootstrap::start(&server, &api);
         crate::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
@@ -327,7 +332,12 @@ fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings>
     })
 }
 
-pub(crate) fn store_config(flags: &ApiFlags, membership: &Membership, pki: &Arc<Pki>) -> anyhow::Result<StoreConfig> {
+pub(crate) fn store_config(
+    flags: &ApiFlags,
+    membership: &Membership,
+    pki: &Arc<Pki>,
+    keyring: &Keyring,
+) -> anyhow::Result<StoreConfig> {
     let advertised = membership.initial_members.get(&membership.name).cloned();
     let peer_tls = membership.listen_peer.map(|listen| {
         let names = [listen.ip().to_string(), host_of(advertised.as_deref().unwrap_or_default())];
@@ -346,7 +356,7 @@ pub(crate) fn store_config(flags: &ApiFlags, membership: &Membership, pki: &Arc<
         replace_dead_after: membership.replace_dead_after,
         timers: Timers { compact_every: COMPACT_EVERY, ..membership.timers.clone() },
         peer_tls: peer_tls.transpose()?,
-        sealing: flags.seal.sealing(flags.seal_resources.iter().map(|resource| sealing::prefix(resource)).collect())?,
+        sealing: keyring.sealing.clone(),
         archive: flags.backup.archive()?,
         snapshots: flags.backup.schedule()?,
         ..StoreConfig::single(&membership.name, membership.data_dir.join("store"))

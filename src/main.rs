@@ -5,6 +5,7 @@
 
 mod access_flags;
 mod admin_kubeconfig;
+mod admission_flags;
 mod audit_flags;
 mod backup_flags;
 mod cli;

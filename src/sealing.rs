@@ -1,4 +1,12 @@
-//! What is sealed on the disk, and the file with the keys for it.
+//! What is sealed on the disk, and where the keys for it come from: the member's own file, one that a flag names, an
+//! `EncryptionConfiguration`, key services. Start at `keyring`; why it is so: docs/decisions/0020.
+
+mod config;
+mod data_keys;
+mod follow;
+mod keyring;
+mod kms;
+mod metrics;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -6,9 +14,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::Args;
 use quorate_apiserver::storage::Home;
+use quorate_env::Env;
 use quorate_raft_store::{SealKey, Sealing};
 
+pub(crate) use keyring::Keyring;
+
 const FLAG: &str = "--seal-key-file";
+pub(crate) const CONFIG_FLAG: &str = "--encryption-provider-config";
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct SealFlags {
@@ -16,9 +28,27 @@ pub(crate) struct SealFlags {
     /// after it until `quorate status` or the metric store_resealing says that all is sealed anew.
     #[arg(long, value_name = "FILE")]
     pub seal_key_file: Option<PathBuf>,
-    /// Write clear again what was sealed with the keys of --seal-key-file.
-    #[arg(long, requires = "seal_key_file")]
+    /// Seal nothing, and write clear again what was sealed with the keys of --seal-key-file or with the member's own.
+    #[arg(long)]
     pub unseal: bool,
+}
+
+/// Of a member with an API server, which seals Secrets with a key of its own unless it is told otherwise.
+#[derive(Debug, Clone, Default, Args)]
+pub(crate) struct AtRest {
+    #[command(flatten)]
+    pub seal: SealFlags,
+    /// Seal these resources, such as secrets or widgets.example.com [default: secrets, with DATA-DIR/seal.keys; with
+    /// --seal-key-file all that is stored].
+    #[arg(long, value_name = "RESOURCE", value_delimiter = ',', conflicts_with = "unseal")]
+    pub seal_resources: Vec<String>,
+    /// An EncryptionConfiguration as kube-apiserver reads it, with keys or KMS v2 plugins. They seal backups, too.
+    #[arg(long, value_name = "FILE")]
+    pub encryption_provider_config: Option<PathBuf>,
+    /// Follow changes of that file without a restart.
+    #[arg(long, requires = "encryption_provider_config", num_args = 0..=1, require_equals = true, default_value_t = false,
+        default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub encryption_provider_config_automatic_reload: bool,
 }
 
 impl SealFlags {
@@ -30,30 +60,40 @@ impl SealFlags {
             (false, none) if none.is_empty() => vec![Vec::new()],
             (false, some) => some,
         };
-        Ok(Sealing::with_keys(read(path)?, prefixes))
+        Ok(Sealing::with_keys(read(FLAG, path)?, prefixes))
     }
 }
 
 /// The prefix of all objects of a resource, such as `secrets` or `deployments.apps`.
-pub(crate) fn prefix(resource: &str) -> Vec<u8> {
+fn prefix(resource: &str) -> Vec<u8> {
     let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
     Home::new(group, plural).range("").0.to_vec()
 }
 
-fn read(path: &Path) -> anyhow::Result<Vec<SealKey>> {
-    let place = path.display();
-    let text = std::fs::read_to_string(path).with_context(|| format!("{FLAG} {place}"))?;
-    let mode = std::fs::metadata(path).with_context(|| format!("{FLAG} {place}"))?.permissions().mode();
-    if mode & 0o077 != 0 {
-        bail!("{FLAG} {place}: others than its owner may use it; run `chmod 600 {place}`");
+fn secret(env: &Env) -> [u8; 32] {
+    let mut secret = [0; 32];
+    env.random.fill(&mut secret);
+    secret
+}
+
+fn check_private(path: &Path) -> anyhow::Result<()> {
+    if std::fs::metadata(path)?.permissions().mode() & 0o077 != 0 {
+        bail!("others than its owner may use it; run `chmod 600 {}`", path.display());
     }
+    Ok(())
+}
+
+fn read(called: &str, path: &Path) -> anyhow::Result<Vec<SealKey>> {
+    let place = path.display();
+    let text = std::fs::read_to_string(path).with_context(|| format!("{called} {place}"))?;
+    check_private(path).with_context(|| format!("{called} {place}"))?;
     let lines = text.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let keys = lines.map(|(number, line)| {
-        SealKey::parse(line).with_context(|| format!("{FLAG} {place}: line {} is no key", number + 1))
+        SealKey::parse(line).with_context(|| format!("{called} {place}: line {} is no key", number + 1))
     });
     let keys: Vec<SealKey> = keys.collect::<anyhow::Result<_>>()?;
     if keys.is_empty() {
-        bail!("{FLAG} {place}: there is no key in it; make one with `head -c 32 /dev/urandom | base64 > {place}`");
+        bail!("{called} {place}: there is no key in it; make one with `head -c 32 /dev/urandom | base64 > {place}`");
     }
     Ok(keys)
 }

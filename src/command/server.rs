@@ -7,6 +7,7 @@ use quorate_env::Env;
 
 use crate::cli::Server;
 use crate::control_plane::{self, ControlPlane, Membership};
+use crate::sealing::Keyring;
 use crate::{command, flags, logging, places, shutdown};
 
 pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
@@ -18,9 +19,10 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         if membership.witness {
             places::create_private_dir(&membership.data_dir)?;
             let pki = Arc::new(control_plane::open_pki(&flags.api, &membership, &env)?);
-            let store = control_plane::store_config(&flags.api, &membership, &pki)?;
+            let keyring = Keyring::open(&flags.api.at_rest, &membership.data_dir, &env).await?;
+            let store = control_plane::store_config(&flags.api, &membership, &pki, &keyring)?;
             let listening = flags.api.etcd.bind().await?;
-            return command::witness::run(store, listening, &env).await;
+            return command::witness::run(store, keyring, listening, &env).await;
         }
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, membership, &metrics, &env).await?;

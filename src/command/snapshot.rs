@@ -1,20 +1,23 @@
 //! `quorate snapshot`: the store in a file, and a store made of one.
 
+use std::cell::RefCell;
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use futures::AsyncReadExt;
 use quorate_apiserver::backup::SNAPSHOT_PATH;
-use quorate_env::Random;
-use quorate_raft_store::Disk;
+use quorate_env::Env;
 use quorate_raft_store::backup::{self, Landing, Summary};
 use quorate_raft_store::etcd::proto::etcdserverpb::auth_client::AuthClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::{AuthenticateRequest, SnapshotRequest};
+use quorate_raft_store::{Disk, KeyId};
 use tonic::metadata::MetadataValue;
 
 use crate::backup_flags::{Restore, Save, Snapshot};
 use crate::cli::{Client, Output};
+use crate::sealing::{AtRest, CONFIG_FLAG, Keyring};
 use crate::{command, places};
 
 /// Digits of a file's hash that tell it from others.
@@ -128,7 +131,7 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         bump_revision: flags.bump_revision,
         replay: flags.replay(),
     };
-    let made = backup::restore(&wanted, &Random::from_os())?;
+    let made = with_keys(&wanted, flags, &data_dir)?;
     Ok(format!(
         "{}: member {name} has all up to revision {} ({}), and goes on at revision {}\n{}",
         data_dir.display(),
@@ -137,6 +140,25 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         made.revision,
         pki_hint(&data_dir)
     ))
+}
+
+fn with_keys(wanted: &backup::Restore, flags: &Restore, data_dir: &Path) -> anyhow::Result<backup::Restored> {
+    let env = Env::real();
+    let at_rest = AtRest { encryption_provider_config: flags.encryption_provider_config.clone(), ..AtRest::default() };
+    let open = || command::block_on(Keyring::open(&at_rest, data_dir, &env));
+    let keyring = flags.encryption_provider_config.is_some().then(open).transpose()?;
+    let sealing = keyring.as_ref().map(|keyring| keyring.sealing.clone()).unwrap_or_default();
+    let known = RefCell::new(sealing.sealers().cloned().collect::<Vec<_>>());
+    let find = |id: KeyId, wrapped: &[u8]| {
+        if let Some(key) = known.borrow().iter().find(|key| key.id() == id) {
+            return Ok(Arc::clone(key));
+        }
+        let keyring = keyring.as_ref().ok_or_else(|| format!("give the old cluster's {CONFIG_FLAG}"))?;
+        let key = command::block_on(keyring.key_of_backup(wrapped)).map_err(|error| format!("{error:#}"))?;
+        known.borrow_mut().push(Arc::clone(&key));
+        Ok(key)
+    };
+    Ok(backup::restore_sealed(wanted, &find, &sealing, &env.random)?)
 }
 
 /// Who may do what is in the store, who is who is not.

@@ -5,11 +5,12 @@ use quorate_raft_store::{Config, Store};
 use tokio::sync::watch;
 
 use crate::control_plane::{open_store, part_failed, report_unfinished};
+use crate::sealing::Keyring;
 use crate::shutdown;
 use crate::store_server::{self, Listening};
 
 /// Until the process is told to end, or the others have removed this member.
-pub(crate) async fn run(config: Config, listening: Vec<Listening>, env: &Env) -> anyhow::Result<()> {
+pub(crate) async fn run(config: Config, keyring: Keyring, listening: Vec<Listening>, env: &Env) -> anyhow::Result<()> {
     let (name, scope, serving) = (config.name.clone(), Scope::root("store"), Scope::root("serving"));
     // Probes are answered while a new cluster waits for its members.
     let (open, seen) = watch::channel(None);
@@ -28,6 +29,7 @@ pub(crate) async fn run(config: Config, listening: Vec<Listening>, env: &Env) ->
         report_unfinished(scope.close(shutdown::CLOSE).await);
         return Ok(());
     };
+    keyring.follow(store.clone(), None, prometheus::default_registry(), &serving)?;
     open.send_replace(Some(store.clone()));
     let outcome = tokio::select! {
         signal = shutdown::requested() => signal,

@@ -1,0 +1,74 @@
+//! The flags of the built-in admission plugins, by kube-apiserver's names.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use quorate_apiserver::admission::Plugins;
+use serde::Deserialize;
+use serde_json::Value;
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct AdmissionFlags {
+    /// Admission plugins beside upstream's default ones and NodeRestriction: AlwaysPullImages, DenyServiceExternalIPs,
+    /// ExtendedResourceToleration, LimitPodHardAntiAffinityTopology.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub enable_admission_plugins: Vec<String>,
+    /// Admission plugins to leave out, such as ServiceAccount; give all members the same.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub disable_admission_plugins: Vec<String>,
+    /// An AdmissionConfiguration: defaults and exemptions of PodSecurity, limitedResources of ResourceQuota.
+    #[arg(long, value_name = "FILE")]
+    pub admission_control_config_file: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Configuration {
+    api_version: String,
+    kind: String,
+    #[serde(default)]
+    plugins: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    name: String,
+    /// From the folder of the file that names it.
+    path: Option<PathBuf>,
+    configuration: Option<Value>,
+}
+
+impl AdmissionFlags {
+    pub(crate) fn plugins(&self) -> anyhow::Result<Plugins> {
+        let mut plugins = Plugins::choose(&self.enable_admission_plugins, &self.disable_admission_plugins)?;
+        if let Some(path) = &self.admission_control_config_file {
+            configure(&mut plugins, path)
+                .with_context(|| format!("--admission-control-config-file {}", path.display()))?;
+        }
+        Ok(plugins)
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<Value> {
+    Ok(serde_saphyr::from_str(&std::fs::read_to_string(path)?)?)
+}
+
+fn configure(plugins: &mut Plugins, file: &Path) -> anyhow::Result<()> {
+    let Configuration { api_version, kind, plugins: entries } = serde_json::from_value(read(file)?)?;
+    let is_known = matches!(api_version.as_str(), "apiserver.config.k8s.io/v1" | "apiserver.k8s.io/v1alpha1");
+    ensure!(
+        is_known && kind == "AdmissionConfiguration",
+        "an AdmissionConfiguration of apiserver.config.k8s.io/v1 is wanted"
+    );
+    for Entry { name, path, configuration } in entries {
+        let configuration = match (configuration, path.map(|path| file.with_file_name(path))) {
+            (Some(given), _) => given,
+            (None, Some(path)) => read(&path).with_context(|| path.display().to_string())?,
+            (None, None) => continue,
+        };
+        plugins.configure(&name, configuration).context(name)?;
+    }
+    Ok(())
+}
