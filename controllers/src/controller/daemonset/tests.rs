@@ -153,7 +153,9 @@ fn a_roll_keeps_to_its_bounds() {
         scene.change(&image("1"));
         assert_eq!(scene.settle(), fewest, "surge {surge}, unavailable {unavailable}");
         assert_eq!(scene.images(), BTreeMap::from([("i:1".to_owned(), 4)]));
-        assert_eq!(scene.0.list("controllerrevisions").len(), 2);
+        let revisions = scene.0.list("controllerrevisions");
+        assert_eq!(revisions.len(), 2);
+        assert!(revisions.iter().all(|own| own["metadata"]["labels"]["controller-revision-hash"].is_string()));
     }
 }
 
