@@ -31,6 +31,7 @@
 //! - A streamed answer that is cut short is broken off, never ended (`body.rs`).
 //! - Streams of pods pass byte for byte between client and node, or as messages of a WebSocket that say the same
 //!   (`nodes.rs`, `nodes/channels.rs`, `tests/it/streams.rs`).
+//! - Only requests for its own objects wait for an aggregated server (`aggregate.rs`, `tests/it/aggregated.rs`).
 //! - What cannot be read is refused in upstream's words and changes nothing (`decode.rs`, `tests/it/bodies.rs`).
 //! - Each write says whose the changed fields are, and one that changes nothing writes nothing (`verb/write/owners.rs`,
 //!   `tests/it/owners.rs`).
