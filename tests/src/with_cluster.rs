@@ -13,7 +13,7 @@ use quorate_tests::{answer, interrupt};
 ///
 /// The command finds the cluster by KUBECONFIG; logs and data directories lie beside that file.
 #[derive(Debug, Parser)]
-struct Flags {
+struct Options {
     #[arg(long, default_value_t = 3)]
     members: usize,
     #[arg(long, default_value_t = 2)]
@@ -26,13 +26,13 @@ struct Flags {
 }
 
 fn main() -> ExitCode {
-    match run(Flags::parse()) {
+    match run(Options::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => answer::failure(error.as_ref(), &format!("quorate-cluster: {error:#}")),
     }
 }
 
-fn run(flags: Flags) -> Result<()> {
+fn run(flags: Options) -> Result<()> {
     let (program, words) = flags.command.split_first().context("no command")?;
     let tools = Tools::prepare()?;
     if let Err(reason) = &tools.images {
