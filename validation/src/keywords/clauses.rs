@@ -23,7 +23,7 @@ impl Walk<'_> {
             }
             0 | 1 => {}
             many => {
-                self.must(place, &format!("validate one and only one schema (oneOf). Found {many} valid alternatives"))
+                self.must(place, &format!("validate one and only one schema (oneOf). Found {many} valid alternatives"));
             }
         }
         let mut broken = 0;
