@@ -163,6 +163,8 @@ fn kinds(of: &'static Type) -> Vec<Gvk> {
         .filter_map(|version| Gvk::from_type_fields(version, of.short_name()).ok());
     let mut kinds: Vec<Gvk> =
         all.filter(|kind| !matches!(&*kind.group, "meta.k8s.io" | "apidiscovery.k8s.io")).collect();
+    // Upstream has forgotten this version.
+    kinds.retain(|kind| !of.name.starts_with(META) || kind.api_version() != "autoscaling/v2beta1");
     kinds.sort();
     kinds
 }
