@@ -134,7 +134,7 @@ impl Family {
             match Box::pin(uses(&policies[index], binding, request, object)).await {
                 Ok(uses) => found.extend(uses.into_iter().map(Ok)),
                 Err(denial) if policies[index].ignores_failures => {
-                    tracing::debug!(policy = denial.policy, why = denial.message, "ignored")
+                    tracing::debug!(policy = denial.policy, why = denial.message, "ignored");
                 }
                 Err(denial) => found.push(Err(denial)),
             }

@@ -106,7 +106,7 @@ async fn judge(used: &Use<'_>, shown: &Shown<'_>, namespace: Option<&Object>) ->
         match validation.complaint(&mut evaluation).await {
             Ok(None) => {}
             Ok(Some(message)) => {
-                verdict.objections.push(Objection { index, reason: validation.reason, message: Ok(message) })
+                verdict.objections.push(Objection { index, reason: validation.reason, message: Ok(message) });
             }
             Err(Failure::OutOfBudget) => return Err(Failure::OutOfBudget),
             Err(failure) => verdict.objections.push(Objection::failed(index, failure)),
@@ -192,7 +192,7 @@ impl Effects<'_> {
                 Ok(text) if text.is_empty() || self.annotations.get(&key).is_some_and(|all| all.contains(&text)) => {}
                 Ok(text) => self.annotations.entry(key).or_default().push(text),
                 Err(failure) if used.policy.ignores_failures => {
-                    self.metrics.count(used, Some(&failure), &["allow"], took)
+                    self.metrics.count(used, Some(&failure), &["allow"], took);
                 }
                 Err(failure) => {
                     self.metrics.count(used, Some(&failure), &["deny"], took);
