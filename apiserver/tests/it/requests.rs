@@ -90,7 +90,7 @@ async fn whoever_goes_away_is_counted() {
 #[tokio::test(start_paused = true)]
 async fn absurd_timeouts_are_refused() {
     let world = World::new().await;
-    let part = "9999999999999999999s";
+    let part = "9000000000s";
     world.get(&format!("{CONFIG_MAPS}?timeout={part}{part}")).await.expect(400);
     world.get(&format!("{CONFIG_MAPS}?timeout={part}")).await.expect(200);
 }
