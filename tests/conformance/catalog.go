@@ -28,6 +28,8 @@ type test struct {
 	Missing string
 	// What it lets pass on any cluster.
 	Waits time.Duration
+	// It needs the machine to itself.
+	Crowds bool
 }
 
 func (t test) sig() string {
@@ -66,6 +68,7 @@ func listTests() ([]test, error) {
 	}
 	return all, errors.Join(
 		annotate(all, "not-run.tsv", func(t *test, part string) error { t.Missing = part; return nil }),
+		annotate(all, "crowds.tsv", func(t *test, _ string) error { t.Crowds = true; return nil }),
 		annotate(all, "waits.tsv", func(t *test, text string) (err error) { t.Waits, err = time.ParseDuration(text); return }),
 	)
 }
@@ -91,7 +94,7 @@ func annotate(all []test, table string, set func(*test, string) error) error {
 	return err
 }
 
-// divide makes one share of the tests that can run side by side, and up to `spare` of about equal length of the others.
+// divide makes one share of the tests that can run side by side or must follow those, and up to `spare` of about equal length of the others.
 // The longest come first; the rest are mixed, since neighbours in the list are all busy or all idle.
 func divide(tests []test, spare int) [][]test {
 	tests = slices.SortedFunc(slices.Values(tests), func(a, b test) int {
@@ -100,7 +103,7 @@ func divide(tests []test, spare int) [][]test {
 	shares, lengths := make([][]test, spare+1), make([]time.Duration, spare)
 	for _, test := range tests {
 		index := spare
-		if test.isSerial() && spare > 0 {
+		if test.isSerial() && !test.Crowds && spare > 0 {
 			index = slices.Index(lengths, slices.Min(lengths))
 			lengths[index] += test.Waits + usualTime
 		}

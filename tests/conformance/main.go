@@ -33,7 +33,7 @@ var (
 	resultsDir  = flag.String("results", "", "the folder of results and logs (default: one for each quorate binary, in the cache)")
 	document    = flag.String("document", "", "write the report over all results in that folder to this file")
 	limit       = flag.Duration("limit", 3*time.Minute, "for each test, beyond what waits.tsv gives it")
-	workers     = flag.Int("workers", 16, "tests at a time, of those that can share a cluster")
+	workers     = flag.Int("workers", 12, "tests at a time, of those that can share a cluster")
 	spare       = flag.Int("serial-clusters", 2, "further clusters for tests that need one to themselves; with 0 these come last")
 	members     = flag.Int("members", 3, "of each cluster")
 	memberFlags = flag.String("member-flags", "", "further flags of quorate server")
