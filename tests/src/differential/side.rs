@@ -14,9 +14,8 @@ use super::normal;
 use crate::interrupt;
 use crate::peer::{self, Server};
 
-/// Admission plugins that kube-apiserver runs by default and that Quorate does not have yet.
-pub(super) const PLUGINS_OFF: [&str; 5] =
-    ["LimitRanger", "ResourceQuota", "PodSecurity", "MutatingAdmissionWebhook", "ValidatingAdmissionWebhook"];
+/// The webhooks of the seeds lead nowhere, and the peer would go on calling them for a while after they are deleted.
+pub(super) const PLUGINS_OFF: [&str; 2] = ["MutatingAdmissionWebhook", "ValidatingAdmissionWebhook"];
 const READY_DEADLINE: Duration = Duration::from_secs(240);
 const READY_POLL: Duration = Duration::from_millis(200);
 /// The peer's admission plugins see fixtures through informers, whose progress no request reveals.
