@@ -56,7 +56,7 @@ impl Structural {
                     _ if (is_root || self.embedded) && RESOURCE_FIELDS.contains(&name.as_str()) => {}
                     Some(child) => child.prune_at(value, false, false, at, found),
                     None if self.additional != Additional::Unset => {
-                        Self::default().prune_at(value, false, false, at, found)
+                        Self::default().prune_at(value, false, false, at, found);
                     }
                     None if is_open => {}
                     None => {

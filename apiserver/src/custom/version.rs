@@ -127,8 +127,11 @@ impl ScalePaths {
     }
 }
 
+/// Maturity, major and minor number.
+type Rank = (u8, u64, u64);
+
 /// Sorts names of versions, the best first: `v2`, `v1`, `v3beta1`, `v1alpha2`, then other names by the alphabet.
-pub(crate) fn preference(name: &str) -> (Reverse<Option<(u8, u64, u64)>>, &str) {
+pub(crate) fn preference(name: &str) -> (Reverse<Option<Rank>>, &str) {
     let rank = name.strip_prefix('v').and_then(|rest| {
         let early = |word, maturity| rest.split_once(word).map(|numbers| (maturity, numbers));
         let (maturity, (major, minor)) = early("alpha", 0).or(early("beta", 1)).unwrap_or((2, (rest, "0")));

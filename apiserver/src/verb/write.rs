@@ -412,7 +412,7 @@ impl<'a> Writer<'a> {
         }
         match (&self.row.custom, matches!(part, Part::Status)) {
             (Some(custom), only_status) => {
-                errors.extend(Box::pin(checks::validate(custom, self.call, &new, Some(old), only_status)).await)
+                errors.extend(Box::pin(checks::validate(custom, self.call, &new, Some(old), only_status)).await);
             }
             (None, _) => declared::validate(&new, Some(old), &mut errors),
         }

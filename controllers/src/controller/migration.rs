@@ -104,7 +104,7 @@ impl Migrator {
         let mut migration = self.send(Method::PUT, &status, &migration).await?;
         match async { self.migrate(&self.resource(&migration).await?, &name).await }.await {
             Ok(()) => {
-                self.set(&mut migration, "Succeeded", true, "StorageVersionMigrationSucceeded", "Migration completed")
+                self.set(&mut migration, "Succeeded", true, "StorageVersionMigrationSucceeded", "Migration completed");
             }
             Err(Stop::ForGood(why)) => self.set(&mut migration, "Failed", true, "StorageVersionMigrationFailed", &why),
             again @ Err(Stop::ForNow(_)) => return again,
