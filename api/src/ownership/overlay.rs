@@ -29,7 +29,7 @@ pub fn overlay(live: &Map<String, Value>, config: &Value, shape: Shape<'_>) -> R
 fn find_atomic(value: &Value, shape: Shape<'_>, path: &str, found: &mut Vec<String>) {
     match (shape, value) {
         (Shape::Leaf(Leaf::Many(_) | Leaf::Struct(_) | Leaf::Custom(_)), Value::Array(_) | Value::Object(_)) => {
-            found.push(path.to_owned())
+            found.push(path.to_owned());
         }
         (Shape::List(list), Value::Array(items)) => {
             for (index, item) in items.iter().enumerate() {

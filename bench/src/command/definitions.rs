@@ -47,6 +47,8 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     }
     tokio::time::sleep(settle.max(GRACE)).await;
     let idle = resident()?;
+    // kube-apiserver may have closed those that were idle meanwhile.
+    let pool = flags.server.open().await?;
     let create = |number| pool.prepare(Method::POST, &collection(number), Some(&object(number)));
     let used = send_all(&pool, all.clone().map(create).collect::<Result<_>>()?).await?;
     let published = await_published(&pool, all.last().context("there are no definitions")?).await?;
