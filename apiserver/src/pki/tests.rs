@@ -127,7 +127,7 @@ async fn damage_is_named() {
     assert!(matches!(Pki::open(dir, &env()), Err(PkiError::Malformed { .. })));
     fs::remove_file(path("ca.key")).unwrap();
     assert!(matches!(Pki::open(dir, &env()), Err(PkiError::Missing { .. })));
-    fs::write(path("ca.key"), ca_key).unwrap();
+    write_private(&path("ca.key"), &ca_key, &env()).unwrap();
     let later = Env::simulated("2036-06-01T12:00:00Z".parse().unwrap(), 1);
     assert!(matches!(Pki::open(dir, &later), Err(PkiError::Expired { .. })));
     assert!(Pki::open(dir, &env()).is_ok());
