@@ -10,6 +10,7 @@ use quorate_raft_store::{Consistency, Store};
 use tokio::sync::watch;
 
 use crate::control_plane::{open_store, part_failed, report_unfinished};
+use crate::sealing::Keyring;
 use crate::store_flags::Store as Flags;
 use crate::store_server::{self, Front, Listening};
 use crate::{command, logging, places, shutdown};
@@ -17,6 +18,10 @@ use crate::{command, logging, places, shutdown};
 /// `notes` are about where the flags were found.
 pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
     let (config, options) = (flags.config()?, flags.options()?);
+    // Else it would be asked for the keys first.
+    if flags.seal.seal_key_file.is_none() && Keyring::is_in(&flags.data_dir()?) {
+        return Err(meant_for_a_server(&flags.data_dir()?));
+    }
     let levels = logging::start(&flags.log_level, flags.log_format)?;
     for warning in notes.iter().chain(&flags.warnings()?) {
         tracing::warn!("{warning}");

@@ -42,6 +42,11 @@ fn sealer(key: &SealKey) -> Arc<dyn Sealer> {
 }
 
 impl Keyring {
+    /// Only a member with an API server keeps keys in its directory.
+    pub(crate) fn is_in(data_dir: &Path) -> bool {
+        [LOCAL_KEYS, WRAPPED_KEYS].iter().any(|file| data_dir.join(file).exists())
+    }
+
     pub(crate) async fn open(flags: &AtRest, data_dir: &Path, env: &Env) -> anyhow::Result<Self> {
         let metrics = Metrics::new()?;
         let client = Client { env: env.clone(), latency: metrics.latency.clone() };

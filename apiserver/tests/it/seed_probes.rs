@@ -128,6 +128,10 @@ async fn replay(world: &World, mut seed: Value, transcript: &mut Transcript) {
         };
         transcript.answer(format!("{name} {index} update{part}"), &answer);
     }
+    // They would hold later seeds back.
+    if matches!(seed["kind"].as_str(), Some("LimitRange" | "ResourceQuota")) {
+        world.delete(&one, &Value::Null).await.expect(200);
+    }
 }
 
 #[tokio::test]
