@@ -33,6 +33,7 @@ mod conditions;
 pub(crate) mod declared;
 pub(crate) mod defaulting;
 pub(crate) mod display;
+mod expression_budget;
 pub(crate) mod formats;
 pub(crate) mod gated;
 mod int_or_percent;

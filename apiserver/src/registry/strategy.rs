@@ -224,6 +224,9 @@ impl Strategy {
         if !self.compiles {
             return judge(new, old);
         }
+        if let Some(excess) = super::expression_budget::excess(new, old) {
+            return vec![excess];
+        }
         let (new, old) = (new.clone(), old.cloned());
         Box::pin(crate::custom::checks::aside(move || judge(&new, old.as_ref()))).await
     }
