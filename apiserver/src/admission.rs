@@ -159,7 +159,7 @@ impl Admission {
                 self.policies.mutate(request, object, &mut turns.policies).await?;
             }
         }
-        if request.meets(Plugin::MutatingAdmissionWebhook) {
+        if request.meets(Plugin::MutatingAdmissionWebhook) && !exemption::configures_webhooks(request) {
             self.webhooks.mutate(request, object, &mut turns.webhooks).await?;
         }
         Ok(())
@@ -181,7 +181,7 @@ impl Admission {
             if request.meets(Plugin::ValidatingAdmissionPolicy) {
                 self.policies.validate(request, object).await?;
             }
-            if request.meets(Plugin::ValidatingAdmissionWebhook) {
+            if request.meets(Plugin::ValidatingAdmissionWebhook) && !exemption::configures_webhooks(request) {
                 self.webhooks.validate(request, object).await?;
             }
             Ok(())

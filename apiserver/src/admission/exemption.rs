@@ -6,6 +6,13 @@ use crate::identity::{API_SERVER, Identity, MASTERS};
 use crate::review::Question;
 
 const BREAK_GLASS: &str = "quorate:break-glass";
+const OF_POLICIES: [&str; 4] = [
+    "mutatingadmissionpolicies",
+    "mutatingadmissionpolicybindings",
+    "validatingadmissionpolicies",
+    "validatingadmissionpolicybindings",
+];
+const OF_WEBHOOKS: [&str; 2] = ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"];
 
 /// It gives no new power: a master may delete every webhook and policy anyway.
 pub(crate) fn breaks_glass(identity: &Identity) -> bool {
@@ -16,9 +23,18 @@ pub(super) fn is_exempt(request: &AdmissionRequest<'_>) -> bool {
     // Only a caller within the process can have a fence.
     let is_start_up = request.call.fence.is_some() && request.identity.user == API_SERVER;
     is_start_up
-        || request.resource().group == GROUP
+        || configures(request, &OF_POLICIES)
         || Question::of(request.row).is_some()
         || breaks_glass(request.identity)
+}
+
+/// Hidden from webhooks alone: policies are how a cluster limits who may intercept what.
+pub(super) fn configures_webhooks(request: &AdmissionRequest<'_>) -> bool {
+    configures(request, &OF_WEBHOOKS)
+}
+
+fn configures(request: &AdmissionRequest<'_>, plurals: &[&str]) -> bool {
+    request.resource().group == GROUP && plurals.iter().any(|plural| request.resource().plural == *plural)
 }
 
 /// Broken glass is seen by the caller, in the audit log and in the server's own.

@@ -12,10 +12,10 @@ use crate::world::World;
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
-/// The policy `p` about new ConfigMaps, and its binding `b`.
+/// The policy `p` about new ConfigMaps unless it names other things, and its binding `b`.
 async fn install(world: &World, kind: &str, mut policy: Value, mut binding: Value) {
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["configmaps"]});
-    policy["matchConstraints"] = json!({"resourceRules": [rule]});
+    policy.as_object_mut().unwrap().entry("matchConstraints").or_insert(json!({"resourceRules": [rule]}));
     binding["policyName"] = "p".into();
     for (plural, name, spec) in [("policies", "p", policy), ("policybindings", "b", binding)] {
         world
@@ -57,6 +57,23 @@ async fn a_denial_goes_by_parameters_is_audited_and_ends_with_its_binding() {
     );
     world.delete(&format!("{GROUP}/validatingadmissionpolicybindings/b"), &json!({})).await.expect(200);
     world.config_map("c", &two).await.expect(201);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_policy_judges_the_configurations_of_webhooks_but_not_its_own() {
+    let world = World::new().await;
+    let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*"]});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false", "message": "no"}]});
+    install(&world, "validating", policy, json!({"validationActions": ["Deny"]})).await;
+    for plural in ["mutatingwebhookconfigurations", "validatingwebhookconfigurations"] {
+        assert_eq!(
+            world.post(&format!("{GROUP}/{plural}"), &json!({"metadata": {"name": "w"}})).await.expect(422).message(),
+            format!(
+                "{plural}.admissionregistration.k8s.io \"w\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: no"
+            )
+        );
+    }
+    world.delete(&format!("{GROUP}/validatingadmissionpolicies/p"), &json!({})).await.expect(200);
 }
 
 #[tokio::test(start_paused = true)]
