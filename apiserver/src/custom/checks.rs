@@ -14,12 +14,15 @@ use super::{Custom, ScalePaths};
 use crate::call::Call;
 
 /// Few enough to leave the store its share of the threads for blocking work.
-const MAX_LONG_VALIDATIONS: usize = 8;
+const MAX_LONG_VALIDATIONS: usize = 6;
+static VALIDATIONS: Semaphore = Semaphore::const_new(MAX_LONG_VALIDATIONS);
 
 /// Runs a validation whose length a user decides.
-pub(crate) async fn aside<T: Send + 'static>(validation: impl FnOnce() -> T + Send + 'static) -> T {
-    static TURNS: Semaphore = Semaphore::const_new(MAX_LONG_VALIDATIONS);
-    let turn = TURNS.acquire().await;
+pub(crate) async fn aside<T: Send + 'static>(
+    turns: &'static Semaphore,
+    validation: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let turn = turns.acquire().await;
     quorate_env::blocking(move || {
         let _until_done = turn;
         validation()
@@ -41,7 +44,7 @@ pub(crate) async fn validate(
         Some(findings) => findings,
         None => {
             let custom = Arc::clone(custom);
-            aside(move || {
+            aside(&VALIDATIONS, move || {
                 let validator = custom.validator.get_or_init(|| Validator::new(&custom.source(), custom.schema()));
                 validator.validate(custom.schema(), Write { new: &new, old: old.as_ref(), only_status })
             })

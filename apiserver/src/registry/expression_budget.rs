@@ -4,8 +4,12 @@
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 const MAX_BYTES: usize = 256 << 10;
+/// At once: the worst expression takes 200 MB to compile. Custom objects do not wait for these turns.
+const MAX_COMPILATIONS: usize = 2;
+pub(super) static COMPILATIONS: Semaphore = Semaphore::const_new(MAX_COMPILATIONS);
 /// The fields that hold an expression, in all kinds.
 const FIELDS: [&str; 4] = ["expression", "messageExpression", "rule", "valueExpression"];
 
