@@ -144,6 +144,7 @@ impl ControlPlane {
             plugins,
             pki: Some(Arc::clone(&pki)),
             replace_authority: flags.replace_pki,
+            served_names: served_names(flags, &membership),
             access: flags.access.settings()?,
             flags: flags.told.clone(),
             cluster: cluster.clone(),
@@ -161,7 +162,7 @@ impl ControlPlane {
         bootstrap::start(&server, &api);
         crate::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
-        serve(&server, &pki, &cluster, &served_names(flags, &membership), listeners, &serving)?;
+        serve(&server, &pki, &cluster, &server.config().served_names, listeners, &serving)?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
         let leader = leader_parts::start(flags, &server, &store, &pki, metrics, env)?;
         tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");

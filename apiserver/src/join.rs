@@ -1,5 +1,7 @@
 //! How machines become nodes, and how nodes find the members: the two endpoints under `/quorate/v1`.
 
+mod reserved;
+
 use http::{Response, StatusCode};
 use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
@@ -12,9 +14,12 @@ use serde_json::{Value, json};
 
 use crate::body::Body;
 use crate::call::Call;
+use crate::identity::Peer;
 use crate::pki::PkiError;
+use crate::pki::authority::Name;
 use crate::storage::{Home, Storage, stored_status};
 use crate::{pod_cidr, respond};
+use reserved::Reserved;
 
 pub const JOIN_PATH: &str = "/quorate/v1/join";
 pub const MEMBERS_PATH: &str = "/quorate/v1/members";
@@ -53,8 +58,18 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
         server.pki().ok_or_else(|| Status::service_unavailable("this server has no authority to certify nodes"))?;
     let settings = &server.config().cluster;
     let client = pki.sign_node_client(&request.node, &request.client_csr).map_err(unsigned)?;
-    let serving =
-        pki.sign_node_server(&request.node, &request.serving_csr, settings.service_cidr.into()).map_err(unsigned)?;
+    let asker = call.parts.extensions.get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());
+    let reserved = Reserved::new(&server.config().served_names, &server.storage().store().status().members, asker);
+    let free = |name: &Name<'_>| {
+        let is_reserved = reserved.has(name);
+        if is_reserved {
+            tracing::warn!(node = request.node, ?name, ?asker, "a name of the API is left out of a node's certificate");
+        }
+        !is_reserved
+    };
+    let serving = pki
+        .sign_node_server(&request.node, &request.serving_csr, settings.service_cidr.into(), free)
+        .map_err(unsigned)?;
     let range = pod_cidr::reserve(server.storage(), &request.node).await?;
     tracing::info!(node = request.node, by = call.identity.user, %range, "a node joins");
     let answer = json!({

@@ -217,15 +217,25 @@ impl Pki {
     }
 
     /// Signs a node's request for a serving certificate. Only the node's own name and routable addresses outside
-    /// `reserved` are kept, so that a node cannot pass as the API server or as a service.
-    pub fn sign_node_server(&self, node: &str, request_pem: &str, reserved: ipnet::IpNet) -> Result<String, PkiError> {
+    /// `services` are kept, if they are `free`, so that a node cannot pass as the API server or as a service.
+    pub(crate) fn sign_node_server(
+        &self,
+        node: &str,
+        request_pem: &str,
+        services: ipnet::IpNet,
+        free: impl Fn(&authority::Name<'_>) -> bool,
+    ) -> Result<String, PkiError> {
         let user = format!("system:node:{node}");
         let subject = Subject { common_name: &user, organization: Some(identity::NODES) };
         let keep = |name: &authority::Name<'_>| match name {
             authority::Name::Dns(name) => *name == node && !SERVER_NAMES.contains(name),
-            authority::Name::Ip(ip) => !ip.is_loopback() && !ip.is_unspecified() && !reserved.contains(*ip),
+            authority::Name::Ip(ip) => {
+                // Some clients take `::ffff:10.96.0.1` for `10.96.0.1`.
+                let ip = ip.to_canonical();
+                !ip.is_loopback() && !ip.is_unspecified() && !services.contains(&ip)
+            }
         };
-        self.cluster.sign(request_pem, &subject, Purpose::Server, keep, &self.env)
+        self.cluster.sign(request_pem, &subject, Purpose::Server, |name| keep(name) && free(name), &self.env)
     }
 }
 

@@ -55,6 +55,8 @@ pub struct Config {
     pub pki: Option<Arc<Pki>>,
     /// Whether the authority of `pki` takes the place of the one that the cluster was made with.
     pub replace_authority: bool,
+    /// What the serving certificate is for, beside the well-known names.
+    pub served_names: Vec<String>,
     pub access: Access,
     /// What the process was told, for `/flagz`.
     pub flags: BTreeMap<String, String>,
@@ -85,6 +87,7 @@ impl Default for Config {
             plugins: Plugins::default(),
             pki: None,
             replace_authority: false,
+            served_names: Vec::new(),
             access: Access::default(),
             flags: BTreeMap::new(),
             cluster: Settings::default(),

@@ -97,9 +97,13 @@ async fn members_verify_each_other_by_one_name() {
 async fn a_node_cannot_ask_for_names_that_are_not_its_own() {
     let (_home, pki) = made();
     let key = rcgen::KeyPair::generate().unwrap();
-    let wish = ["n1", "kubernetes", "localhost", "192.0.2.9", "127.0.0.1", "10.96.0.1"].map(str::to_owned);
+    let wish =
+        ["n1", "kubernetes", "localhost", "192.0.2.9", "127.0.0.1", "10.96.0.1", "::ffff:10.96.0.1", "192.0.2.1"]
+            .map(str::to_owned);
     let request = rcgen::CertificateParams::new(wish.to_vec()).unwrap().serialize_request(&key).unwrap().pem().unwrap();
-    let certificate = pki.sign_node_server("n1", &request, "10.96.0.0/16".parse().unwrap()).unwrap();
+    let free =
+        |name: &authority::Name<'_>| !matches!(name, authority::Name::Ip(ip) if **ip == IpAddr::from([192, 0, 2, 1]));
+    let certificate = pki.sign_node_server("n1", &request, "10.96.0.0/16".parse().unwrap(), free).unwrap();
     let now = at("2026-06-01T12:00:00Z");
     for (name, granted) in [
         ("n1", true),
@@ -108,6 +112,8 @@ async fn a_node_cannot_ask_for_names_that_are_not_its_own() {
         ("localhost", false),
         ("127.0.0.1", false),
         ("10.96.0.1", false),
+        ("::ffff:10.96.0.1", false),
+        ("192.0.2.1", false),
     ] {
         assert_eq!(client_accepts(pki.cluster(), &certificate, name, now), granted, "{name}");
     }
