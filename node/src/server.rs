@@ -29,13 +29,14 @@ use crate::runtime::Runtime;
 mod identity;
 mod log;
 mod metrics;
+mod places;
 mod resource;
 mod stream;
 mod tls;
 
 pub use tls::TlsError;
 
-/// Connections open at the same time; more wait to be accepted.
+/// Connections open at the same time; more take a stranger's place, or wait.
 const CONNECTIONS_MAX: usize = 512;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// For the head of the next request: longer than scrapers usually pause.
@@ -130,11 +131,10 @@ pub fn start(node: Node, listener: Listener) {
     // A connection that fails, or what it has begun, is its client's trouble.
     let (scope, connections) = (node.scope.clone(), node.scope.part("connections"));
     let node = Node { scope: connections.clone(), ..node };
-    let places = Arc::new(tokio::sync::Semaphore::new(CONNECTIONS_MAX));
+    let mut places = places::Places::new(CONNECTIONS_MAX);
     let router = router(node.clone());
     scope.spawn_lasting_until_cancelled("server", async move {
         loop {
-            let Ok(permit) = places.clone().acquire_owned().await else { return };
             let (stream, peer) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
@@ -143,10 +143,15 @@ pub fn start(node: Node, listener: Listener) {
                     continue;
                 }
             };
-            let (acceptor, router, node) = (acceptor.borrow().clone(), router.clone(), node.clone());
+            let Some((permit, guest)) = places.take().await else { return };
+            let router = router.clone().layer(axum::Extension(Arc::clone(&guest)));
+            let (acceptor, node) = (acceptor.borrow().clone(), node.clone());
             connections.spawn_until_cancelled("connection", async move {
                 let _permit = permit;
-                connection(stream, peer, acceptor, router, node).await;
+                tokio::select! {
+                    () = connection(stream, peer, acceptor, router, node) => {}
+                    () = guest.dismissed() => tracing::debug!(%peer, "a stranger makes room"),
+                }
             });
         }
     });

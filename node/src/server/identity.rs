@@ -23,6 +23,7 @@ use tokio_rustls::server::TlsStream;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Refusal;
+use super::places::Guest;
 
 /// Its members may do everything, also when the API cannot be asked.
 const ADMINISTRATORS: &str = "system:masters";
@@ -81,12 +82,16 @@ enum ReviewError {
 pub(super) async fn authorize(
     State(gate): State<Arc<Gate>>,
     Extension(certified): Extension<Option<UserInfo>>,
+    Extension(guest): Extension<Arc<Guest>>,
     request: Request,
     next: Next,
 ) -> Response {
     let (head, body) = request.into_parts();
     let refusal = match gate.refusal(certified, &head).await {
-        Ok(None) => return next.run(Request::from_parts(head, body)).await,
+        Ok(None) => {
+            guest.welcome();
+            return next.run(Request::from_parts(head, body)).await;
+        }
         Ok(Some(refusal)) => refusal,
         Err(error) => Refusal::internal(format!("Authorization error: {error}")),
     };
