@@ -20,8 +20,10 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a single-member cluster with a node, in this process, and write a kubeconfig.
+    #[command(next_line_help = true)]
     Up(Box<Up>),
     /// Run one control-plane member: store, API server, scheduler and controllers.
+    #[command(next_line_help = true)]
     Server(Box<Server>),
     /// Run the store alone, for clients of etcd: etcd's flags, etcd's API.
     Store(Box<crate::store_flags::Store>),
@@ -437,4 +439,18 @@ pub(crate) struct Balancer {
     pub listen: SocketAddr,
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log_level: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Beside the longest flags there is room for one word a line.
+    #[test]
+    fn short_help_is_shorter() {
+        for command in ["up", "server"] {
+            let lines = |flag| Cli::try_parse_from(["quorate", command, flag]).unwrap_err().to_string().lines().count();
+            assert!(lines("-h") < lines("--help"), "{command}");
+        }
+    }
 }
