@@ -115,7 +115,11 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     }
     let membership = match join::join(&joining, env).await {
         // A node that has joined before needs no token: none is left lying about.
-        Err(JoinError::NoToken | JoinError::Expired { .. }) => {
+        Err(why @ (JoinError::NoToken | JoinError::Expired { .. } | JoinError::OtherCluster { .. })) => {
+            // The member has found its authorities to be the cluster's, so the node has missed a step of their rotation.
+            if matches!(why, JoinError::OtherCluster { .. }) {
+                join::forget(&joining)?;
+            }
             let token = command::token::create(&client, &Token::generate(env), env, TOKEN_LIFETIME).await?;
             joining.token = Some(token.with_ca_hash(&control_plane.pki.ca_hash()));
             node_agent::join(&joining, env).await?
