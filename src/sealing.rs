@@ -40,7 +40,7 @@ pub(crate) struct AtRest {
     pub seal: SealFlags,
     /// Seal these resources, such as secrets or widgets.example.com [default: secrets, with DATA-DIR/seal.keys; with
     /// --seal-key-file all that is stored].
-    #[arg(long, value_name = "RESOURCE", value_delimiter = ',', conflicts_with = "unseal")]
+    #[arg(long, value_name = "RESOURCE", value_delimiter = ',', conflicts_with = "unseal", value_parser = stored_resource)]
     pub seal_resources: Vec<String>,
     /// An EncryptionConfiguration as kube-apiserver reads it, with keys or KMS v2 plugins. They seal backups, too.
     #[arg(long, value_name = "FILE")]
@@ -68,6 +68,16 @@ impl SealFlags {
 fn prefix(resource: &str) -> Vec<u8> {
     let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
     Home::new(group, plural).range("").0.to_vec()
+}
+
+/// A misspelt name would leave its objects clear. Only a group with a dot may be that of a definition to come.
+fn stored_resource(resource: &str) -> Result<String, String> {
+    let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
+    let rows = quorate_api::resource::table().rows();
+    if group.contains('.') || rows.iter().any(|row| !row.legacy && row.group == group && row.plural == plural) {
+        return Ok(resource.to_owned());
+    }
+    Err("nothing is stored by that name: write the plural and the group, as in secrets or deployments.apps".to_owned())
 }
 
 fn secret(env: &Env) -> [u8; 32] {
@@ -133,5 +143,11 @@ mod tests {
     fn resources_are_named_as_kubectl_names_them() {
         assert_eq!(prefix("secrets"), b"local/core/secrets/");
         assert_eq!(prefix("widgets.example.com"), b"local/example.com/widgets/");
+    }
+
+    #[test]
+    fn a_misspelt_resource_is_refused() {
+        let names = ["secrets", "deployments.apps", "widgets.example.com", "secret", "deployments", "Secrets"];
+        assert_eq!(names.map(|name| stored_resource(name).is_ok()), [true, true, true, false, false, false]);
     }
 }

@@ -228,6 +228,9 @@ impl Strategy {
             return vec![excess];
         }
         let (new, old) = (new.clone(), old.cloned());
-        Box::pin(crate::custom::checks::aside(&super::expression_budget::COMPILATIONS, move || judge(&new, old.as_ref()))).await
+        Box::pin(crate::custom::checks::aside(&super::expression_budget::COMPILATIONS, move || {
+            judge(&new, old.as_ref())
+        }))
+        .await
     }
 }

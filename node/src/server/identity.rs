@@ -140,6 +140,11 @@ impl Gate {
         let request = http::Request::post(path).header(CONTENT_TYPE, "application/json").body(question);
         let asking = self.client.request::<Review>(request.map_err(kube::Error::HttpError)?);
         let verdict = self.clock.timeout(REVIEW_LIMIT, asking).await??.status;
+        if !verdict.allowed {
+            // Once for as long as the verdict is kept, and never with the token.
+            let (user, subresource) = (spec["user"].as_str(), spec["resourceAttributes"]["subresource"].as_str());
+            tracing::info!(review = path, user, subresource, "a caller of the node did not pass a review");
+        }
         let mut kept = self.kept.lock();
         if kept.len() >= KEPT_MAX {
             kept.retain(|_, (until, verdict)| verdict.allowed && now < *until);
