@@ -11,7 +11,7 @@ use quorate_env::clock::Instant;
 /// A storm is so many deliveries of all watches …
 const STORM: u32 = 256;
 /// … within this time, which is also that of a rest.
-pub(super) const REST: Duration = Duration::from_millis(10);
+pub(super) const REST: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Default)]
 pub(crate) struct Pace(Mutex<Window>);
