@@ -22,6 +22,7 @@ const READY_POLL: Duration = Duration::from_millis(200);
 const INFORMER_LAG: Duration = Duration::from_millis(200);
 /// Controllers inside the server answer writes of these with writes of their own, which are given that time, too.
 const RECONCILED: [&str; 3] = ["/apiservices", "/customresourcedefinitions", "/flowschemas"];
+const ESTABLISHED_POLLS: usize = 25;
 const REQUESTS_IN_FLIGHT: usize = 4;
 
 /// For each case of a script its answer as JSON text, or nothing if it was not sent.
@@ -90,6 +91,7 @@ impl Side {
                 }
                 if is_followed_up(case) && refusal(&answer).is_none() {
                     tokio::time::sleep(INFORMER_LAG).await;
+                    self.await_established(&answer["body"]).await;
                 }
                 answers[at] = Some(normal::without_present_times(&answer.to_string()));
             }
@@ -97,6 +99,22 @@ impl Side {
         let process = &mut self.server.process;
         ensure!(process.is_running(), "{} ended during {}:\n{}", process.name, script.subject, process.log_tail());
         Ok(answers)
+    }
+
+    /// kube-apiserver establishes a definition in two writes of its own. One that never settles shows as a difference.
+    async fn await_established(&self, written: &serde_json::Value) {
+        let name = written["metadata"]["name"].as_str();
+        let Some(name) = name.filter(|_| written["kind"] == "CustomResourceDefinition") else { return };
+        let read = Case::get("", &format!("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/{name}"));
+        for _ in 0..ESTABLISHED_POLLS {
+            let answer = self.clients.send(&read, &Chosen::default()).await;
+            let conditions = answer["body"]["status"]["conditions"].as_array();
+            let is_settled = conditions.is_some_and(|all| all.iter().all(|one| one["reason"] != "Installing"));
+            if is_settled || refusal(&answer).is_some() {
+                return;
+            }
+            tokio::time::sleep(READY_POLL).await;
+        }
     }
 
     pub(super) fn stop(mut self) -> Result<()> {
