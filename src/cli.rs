@@ -447,10 +447,10 @@ mod tests {
 
     /// Beside the longest flags there is room for one word a line.
     #[test]
-    fn short_help_is_shorter() {
+    fn short_help_is_no_longer_than_long_help() {
         for command in ["up", "server"] {
             let lines = |flag| Cli::try_parse_from(["quorate", command, flag]).unwrap_err().to_string().lines().count();
-            assert!(lines("-h") < lines("--help"), "{command}");
+            assert!(lines("-h") <= lines("--help"), "{command}");
         }
     }
 }

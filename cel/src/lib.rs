@@ -6,7 +6,7 @@
 //! **What it does not know.** No I/O, no clock, no async runtime. An expression that asks the authorizer ends with
 //! [`Error::Ask`]; the caller puts the answer into the [`Bindings`] and evaluates again.
 //!
-//! **Where to begin.** [`Environment::compile`], then [`Program::eval`].
+//! **Where to begin.** Start at [`Environment::compile`], then [`Program::eval`].
 //!
 //! **Flow.** text → `syntax` (the `cel` crate's parser) → `check` → a typed `tree` → `estimate` says what it may cost,
 //! `eval` runs it on [`Value`]s, which look at JSON through a [`Shape`] without copying it.

@@ -11,8 +11,8 @@ pub mod codecs;
 pub mod expressions;
 pub mod schemas;
 pub mod texts;
-pub mod upgrade;
 pub mod tokens;
+pub mod upgrade;
 pub mod writes;
 
 use quorate_api::name::Gvk;
