@@ -154,10 +154,10 @@ impl Admission {
         if exemption::is_exempt(request) {
             return Ok(());
         }
-        if let Some(object) = object.as_deref_mut() {
-            if request.meets(Plugin::MutatingAdmissionPolicy) {
-                self.policies.mutate(request, object, &mut turns.policies).await?;
-            }
+        if let Some(object) = object.as_deref_mut()
+            && request.meets(Plugin::MutatingAdmissionPolicy)
+        {
+            self.policies.mutate(request, object, &mut turns.policies).await?;
         }
         if request.meets(Plugin::MutatingAdmissionWebhook) && !exemption::configures_webhooks(request) {
             self.webhooks.mutate(request, object, &mut turns.webhooks).await?;

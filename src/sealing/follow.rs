@@ -47,7 +47,7 @@ impl Keyring {
                 }
                 match (&health, &found) {
                     (None | Some(Ok(())), Some(Err(why))) => {
-                        tracing::error!("{why}; this member works on, but could not start")
+                        tracing::error!("{why}; this member works on, but could not start");
                     }
                     (Some(Err(_)), Some(Ok(()))) => tracing::info!("all kms providers answer again"),
                     _ => {}

@@ -43,7 +43,9 @@ pub(super) struct Event {
 }
 
 fn name(out: &mut Vec<u8>, name: &str) {
-    [",\"", name, "\":"].iter().for_each(|piece| out.extend_from_slice(piece.as_bytes()));
+    for piece in [",\"", name, "\":"] {
+        out.extend_from_slice(piece.as_bytes());
+    }
 }
 
 fn member(out: &mut Vec<u8>, key: &str, value: &(impl Serialize + ?Sized)) {

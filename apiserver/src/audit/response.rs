@@ -26,7 +26,9 @@ pub(super) fn copied(trail: &Trail, call: &Call, response: Response<Body>) -> Re
     let Some(encoding) = Encoding::of_body(response.headers()).ok().filter(|_| is_object) else { return response };
     let mut copy = Duplicate { trail: trail.clone(), encoding, slices: Vec::new(), length: 0, is_whole: false };
     let Some(slices) = response.body().known() else { return response.map(|body| Body::boxed(Copying { body, copy })) };
-    slices.iter().for_each(|slice| copy.push(slice));
+    for slice in slices {
+        copy.push(slice);
+    }
     copy.is_whole = true;
     response
 }

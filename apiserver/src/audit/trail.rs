@@ -105,7 +105,7 @@ impl Trail {
         self.note(|state| state.event.person("impersonatedUser", assumed));
         if let Some(verb) = constraint {
             self.note(|state| {
-                state.event.value("authenticationMetadata", &serde_json::json!({"impersonationConstraint": verb}))
+                state.event.value("authenticationMetadata", &serde_json::json!({"impersonationConstraint": verb}));
             });
         }
     }

@@ -17,6 +17,7 @@ pub(crate) enum Step<T> {
 
 /// Why an attempt was refused.
 #[derive(Debug)]
+#[expect(clippy::enum_variant_names, reason = "they are read with the name of the type")]
 pub(crate) enum Refused {
     /// By what this member had read. The newest state may say otherwise, so a judgement on an older one is repeated.
     ByState(Status),
