@@ -53,7 +53,7 @@ steps:
 - {name: scale, do: PATCH /apis/apps/v1/~/deployments/d/scale, type: merge, body: {spec: {replicas: 9}}, answers: {m: {patch: [{op: add, path: /spec/replicas, value: 3}]}}}
 - {name: review, do: POST /apis/authentication.k8s.io/v1/selfsubjectreviews, body: {}, answers: *no}
 - {name: forbidden, do: GET /api/v1/~/pods, headers: {Impersonate-Group: nobody}}
-- {name: allowed by a role, do: GET /apis/batch, headers: {Impersonate-Group: nobody}}
+- {name: allowed by a role, do: GET /apis/none, headers: {Impersonate-Group: nobody}}
 - {name: unauthenticated, do: GET /api/v1/~/pods, headers: {Authorization: Bearer wrong}}
 
 - {name: remarks, validating: {v: {}}, answers: {m: {warnings: [one], auditAnnotations: {k: v, "not a key": v}}, v: {warnings: [two]}}}
