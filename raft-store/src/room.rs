@@ -87,9 +87,10 @@ impl Disk {
         }
     }
 
-    /// How many bytes may be written until somebody looks again, so that there is still as much room as there must be.
+    /// How many bytes may be written until somebody looks again, so that there is still as much room as there must be. Some
+    /// for as long as space is ample.
     fn allowance(self) -> u64 {
-        (self.available + self.held).saturating_sub(2 * self.reserve) / COPIES
+        (self.available + self.held).checked_sub(2 * self.reserve).map_or(0, |spare| (spare / COPIES).max(1))
     }
 
     /// What to hold from now on. Half of the reserve goes at a time: whoever fills the disk may have stopped by then.
@@ -186,8 +187,9 @@ impl Room {
         self.take(bytes)
     }
 
+    /// The last write may overdraw. Were it refused, space would stay ample, so that nobody makes room, and it is refused again.
     fn take(&self, bytes: usize) -> bool {
-        let less = |left: u64| left.checked_sub(bytes as u64);
+        let less = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
         self.allowance.fetch_update(Ordering::AcqRel, Ordering::Acquire, less).is_ok()
     }
 
@@ -288,13 +290,23 @@ mod tests {
     }
 
     #[test]
-    fn no_more_is_written_than_leaves_what_there_must_be() {
+    fn one_write_more_is_taken_than_leaves_what_there_must_be() {
         let disk = Disk { available: 230, reserve: 100, held: 50, unflushed: 0 };
         assert_eq!(disk.allowance(), 20);
         let room = Room::default();
         assert!(room.take(usize::MAX), "nobody has looked");
         room.set_space(Space::Ample, 20);
-        assert_eq!([15, 6, 5, 1].map(|bytes| room.take(bytes)), [true, false, true, false]);
+        assert_eq!([15, 6, 1].map(|bytes| room.take(bytes)), [true, true, false]);
+    }
+
+    #[test]
+    fn a_great_write_is_refused_only_where_room_is_being_made() {
+        for available in 90..110 {
+            let disk = Disk { available, reserve: 100, held: 100, unflushed: 0 };
+            let room = Room::default();
+            room.set_space(disk.space(Space::Ample), disk.allowance());
+            assert_eq!(room.take(5), room.space() == Space::Ample, "{available}");
+        }
     }
 
     #[test]

@@ -199,6 +199,8 @@ async fn a_sealed_store_gives_its_room_back_too() {
 
 async fn fill_and_empty(test: &str, sealing: Sealing) {
     const SMALL_DISK_MB: u32 = 150;
+    /// How many more do depends on what is flushed and cut by then.
+    const SURE_TO_FIT: usize = 21;
     logged();
     if is_done_elsewhere(test).unwrap() {
         return;
@@ -207,26 +209,26 @@ async fn fill_and_empty(test: &str, sealing: Sealing) {
     let disk = SmallDisk::mount(directory.path(), SMALL_DISK_MB).unwrap();
     let store = open(Config { sealing, ..Config::single("a", directory.path().join("store")) }).await;
     let value = "v".repeat(900 << 10);
-    let mut count = 0;
-    let refused = loop {
-        match store.commit(create(&format!("{count:06}"), &value)).await {
-            Ok(_) => count += 1,
-            Err(refused) => break refused,
+    // More than the disk takes in all, unless what was deleted leaves it by itself.
+    for round in 0..ROUNDS {
+        let key = |number: usize| format!("{round}/{number:06}");
+        for number in 0..SURE_TO_FIT {
+            eventually("room", async || store.commit(create(&key(number), &value)).await.is_ok()).await;
         }
-    };
-    assert_eq!(refused, CommitError::DiskFull);
-    assert!(count > 20, "{count}");
-    for number in 0..count {
-        let key = format!("{number:06}");
-        let (found, _) = store.get(key.clone(), Consistency::Linearizable).await.unwrap();
-        assert!(found.is_some_and(|kv| kv.value.len() == value.len()));
-        eventually("a delete", async || store.commit(then(vec![delete(&key)])).await.is_ok()).await;
-    }
-    assert_eq!(store.range(Range::default(), Consistency::Linearizable).await.unwrap().items, []);
-    // What was deleted leaves the disk by itself.
-    for number in 0..count {
-        let key = format!("again/{number:06}");
-        eventually("room for as much again", async || store.commit(create(&key, &value)).await.is_ok()).await;
+        let mut count = SURE_TO_FIT;
+        let refused = loop {
+            match store.commit(create(&key(count), &value)).await {
+                Ok(_) => count += 1,
+                Err(refused) => break refused,
+            }
+        };
+        assert_eq!(refused, CommitError::DiskFull);
+        for key in (0..count).map(key) {
+            let (found, _) = store.get(key.clone(), Consistency::Linearizable).await.unwrap();
+            assert!(found.is_some_and(|kv| kv.value.len() == value.len()));
+            eventually("a delete", async || store.commit(then(vec![delete(&key)])).await.is_ok()).await;
+        }
+        assert_eq!(store.range(Range::default(), Consistency::Linearizable).await.unwrap().items, []);
     }
     store.close().await;
     drop(disk);
