@@ -38,7 +38,7 @@ func (t test) sig() string {
 }
 
 func (t test) isSerial() bool {
-	return strings.Contains(t.Name, "[Serial]")
+	return t.Crowds || strings.Contains(t.Name, "[Serial]")
 }
 
 func readTable(name string, columns int) ([][]string, error) {

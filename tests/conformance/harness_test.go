@@ -39,7 +39,8 @@ func TestSerialTestsAreSharedOutByTheirLength(t *testing.T) {
 	all := []test{serial(1), plain, serial(5), serial(2)}
 	expect(t, divide(all, 2), [][]test{{serial(5)}, {serial(2), serial(1)}, {plain}})
 	expect(t, divide(all, 0), [][]test{{serial(5), serial(2), serial(1), plain}})
-	crowd := test{Name: "[Serial]", Crowds: true, Waits: time.Second}
+	crowd := test{Name: "crowd", Crowds: true, Waits: time.Second}
+	expect(t, []bool{plain.isSerial(), crowd.isSerial()}, []bool{false, true})
 	expect(t, divide([]test{plain, crowd}, 2), [][]test{{crowd, plain}})
 }
 
