@@ -63,6 +63,8 @@ pub(crate) struct Progress {
     /// How long webhooks have been waited for; none until one is called.
     pub(super) waited: Mutex<Option<Duration>>,
     pub(super) namespace: OnceLock<Stored>,
+    /// The first service account that was read for a pod; both phases want it.
+    pub(super) account: OnceLock<Stored>,
 }
 
 impl Progress {

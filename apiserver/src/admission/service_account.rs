@@ -91,10 +91,15 @@ pub(super) async fn account(
     env: &Env,
 ) -> Result<Object, Status> {
     let home = Home::new("", "serviceaccounts");
+    let known = &request.call.admission.account;
+    if let Some(stored) = known.get().filter(|stored| stored.key == home.object(request.namespace, name)) {
+        return stored.object().map_err(stored_status);
+    }
     let attempts = if name == DEFAULT_NAME { DEFAULT_ATTEMPTS } else { 1 };
     for attempt in 0..attempts {
         for consistency in [Consistency::Local, Consistency::Linearizable] {
             if let Some(stored) = storage.get(&home, request.namespace, name, consistency).await? {
+                known.get_or_init(|| stored.clone());
                 return stored.object().map_err(stored_status);
             }
         }
