@@ -37,7 +37,7 @@ mod value;
 
 pub use library::authorizer::{Decision, Question};
 pub use meter::{CALL_COST_MAX, CONDITIONS_COST_MAX, Error, REQUEST_COST_MAX};
-pub use pattern::Pattern;
+pub use pattern::{Pattern, Search};
 pub use program::{Bindings, CompileError, Environment, Outcome, Program, Variables};
 pub use shape::Shape;
 pub use types::Type;

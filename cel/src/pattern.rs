@@ -1,18 +1,27 @@
-//! Regular expressions in Go's dialect, on the `regex` crate, which also matches in linear time.
+//! Regular expressions in Go's dialect, on the engine of the `regex` crate, which also matches in linear time.
 
-use std::sync::OnceLock;
+mod shelf;
 
-use regex::{Regex, RegexBuilder};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use regex_automata::meta::Regex;
+use regex_automata::nfa::thompson::WhichCaptures;
+use regex_automata::util::syntax;
 use regex_syntax::ast::parse::ParserBuilder;
 use regex_syntax::ast::{Ast, ErrorKind, RepetitionKind, RepetitionRange};
 
 use crate::Error;
 use crate::meter::Meter;
+pub use shelf::Search;
+use shelf::{NOWHERE, SHELF};
 
 /// Go's limit, for counts within each other multiplied.
 const REPEATS_MAX: usize = 1000;
 const TEXT_BYTES_MAX: usize = 100_000;
 const COMPILED_BYTES_MAX: usize = 16 << 20;
+/// Of a pattern's first compilation, so that what the usual ones cost does not depend on who came first.
+const COMPILED_BYTES_UNBILLED: usize = 64 << 10;
 /// Of patterns that one evaluation computes and keeps compiled.
 const RECENT_MAX: usize = 16;
 const WORK_PER_COMPILED_STATE: usize = 128;
@@ -26,7 +35,15 @@ pub struct Pattern {
     translated: String,
     /// With repetitions written out.
     pub states: usize,
-    compiled: OnceLock<Result<Regex, String>>,
+    /// Where it was last put on the shelf.
+    place: AtomicU64,
+    fault: OnceLock<String>,
+}
+
+impl Drop for Pattern {
+    fn drop(&mut self) {
+        SHELF.remove(*self.place.get_mut());
+    }
 }
 
 fn refusal(what: &str, part: &str) -> String {
@@ -53,20 +70,40 @@ impl Pattern {
                 _ => refusal("invalid or unsupported Perl syntax", part),
             }
         })?;
-        Ok(Self { states: states(&tree, 1, &translated)?, translated, compiled: OnceLock::new() })
+        Ok(Self { states: states(&tree, 1, &translated)?, translated, place: NOWHERE.into(), fault: OnceLock::new() })
     }
 
     fn build(&self) -> Result<Regex, String> {
-        RegexBuilder::new(&self.translated).octal(true).size_limit(COMPILED_BYTES_MAX).build().map_err(|error| {
-            match error {
-                regex::Error::CompiledTooBig(_) => refusal("expression too large", &self.translated),
-                _ => refusal("invalid character class range", &self.translated),
-            }
+        // Nobody asks for groups, and a search would take room for each of them in each state.
+        let config = Regex::config().nfa_size_limit(Some(COMPILED_BYTES_MAX)).which_captures(WhichCaptures::Implicit);
+        let built =
+            Regex::builder().configure(config).syntax(syntax::Config::new().octal(true)).build(&self.translated);
+        built.map_err(|error| match error.size_limit() {
+            Some(_) => refusal("expression too large", &self.translated),
+            None => refusal("invalid character class range", &self.translated),
         })
     }
 
-    pub fn regex(&self) -> Result<&Regex, String> {
-        self.compiled.get_or_init(|| self.build()).as_ref().map_err(String::clone)
+    /// Whether it compiles. Nothing is kept.
+    pub fn check(&self) -> Result<(), String> {
+        self.build().map(drop)
+    }
+
+    /// With the bytes that had to be compiled for it. The caller pays for those, or patterns that push each other off
+    /// the shelf would take unbounded time.
+    pub fn search<'a>(&self, text: &'a str) -> (Result<Search<'a>, String>, usize) {
+        let before = self.place.load(Ordering::Relaxed);
+        if let Some(known) = SHELF.search(before, text).map(Ok).or_else(|| self.fault.get().cloned().map(Err)) {
+            return (known, 0);
+        }
+        let regex = match self.build() {
+            Ok(regex) => Arc::new(regex),
+            Err(why) => return (Err(self.fault.get_or_init(|| why).clone()), COMPILED_BYTES_MAX),
+        };
+        let (place, bytes) = SHELF.put(&regex);
+        SHELF.remove(self.place.swap(place, Ordering::Relaxed));
+        let unbilled = if before == NOWHERE { COMPILED_BYTES_UNBILLED } else { 0 };
+        (Ok(Search::new(&SHELF, place, regex, text)), bytes.saturating_sub(unbilled))
     }
 
     /// What it takes to compile and to keep, counted in letters.
@@ -76,11 +113,12 @@ impl Pattern {
     }
 
     /// Paid for one search through `text`.
-    pub(crate) fn ready(&self, text: &str, meter: &mut Meter) -> Result<&Regex, Error> {
-        // Every time, so that the cost does not depend on who came first.
+    pub(crate) fn ready<'a>(&self, text: &'a str, meter: &mut Meter) -> Result<Search<'a>, Error> {
         meter.work(self.weight().saturating_sub(REPEATS_MAX))?;
         meter.work(self.states.saturating_mul(text.len()) / STATE_STEPS_PER_WORK)?;
-        self.regex().map_err(Error::Failed)
+        let (search, compiled) = self.search(text);
+        meter.allocate(compiled)?;
+        search.map_err(Error::Failed)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use quorate_api::structural::Structural;
-use quorate_cel::Pattern;
+use quorate_cel::{Pattern, Search};
 
 use crate::work::Work;
 
@@ -41,7 +41,10 @@ impl Patterns {
         }
         let compiled = self.0.get(pattern).and_then(|cell| cell.get_or_init(|| Pattern::parse(pattern).ok()).as_ref());
         compiled.is_none_or(|it| {
-            work.read(it.states.saturating_mul(text.len() + 1)) && !it.regex().is_ok_and(|regex| regex.is_match(text))
+            work.read(it.states.saturating_mul(text.len() + 1)) && {
+                let (search, compiled) = it.search(text);
+                (compiled == 0 || work.read(compiled)) && !search.is_ok_and(Search::finds_any)
+            }
         })
     }
 }
@@ -60,7 +63,7 @@ impl<'a> PatternCheck<'a> {
             return None;
         }
         let judge = || {
-            let compiled = Pattern::parse(pattern).and_then(|it| it.regex().map(|_| it.weight()));
+            let compiled = Pattern::parse(pattern).and_then(|it| it.check().map(|()| it.weight()));
             // A failure may have taken as long as the largest success.
             self.total += compiled.as_ref().map_or(MAX_TOTAL_SIZE / 100, |weight| weight + OVERHEAD);
             match compiled {

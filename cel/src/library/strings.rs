@@ -55,17 +55,17 @@ fn search<'a>(args: &[Value<'a>], context: &mut Context<'_>) -> Evaluated<'a> {
         Err(Error::Failed(why)) if name != "matches" => return fail(format!("Illegal regex: {why}")),
         pattern => pattern?,
     };
-    let regex = pattern.ready(text, context.meter)?;
+    let mut search = pattern.ready(text, context.meter)?;
     match name {
-        "matches" => Ok(Value::Bool(regex.is_match(text))),
-        "find" => Ok(Value::string(regex.find(text).map_or("", |found| found.as_str()))),
+        "matches" => Ok(Value::Bool(search.finds_any())),
+        "find" => Ok(Value::string(search.next().map_or("", |found| &text[found]))),
         _ => {
             let mut all = Vec::new();
-            for found in regex.find_iter(text).take(limit(args.get(2))) {
+            for found in search.take(limit(args.get(2))) {
                 // Each search may read to the end before it settles for an early match.
-                context.meter.read(text.len() - found.end())?;
+                context.meter.read(text.len() - found.end)?;
                 context.meter.allocate_values(1)?;
-                all.push(Value::string(found.as_str()));
+                all.push(Value::string(&text[found]));
             }
             Ok(Value::list(all))
         }
