@@ -4,6 +4,7 @@
 //! Validation: built-in plugins → policies → webhooks. A new plugin is a file here and a line in its phase.
 
 mod configured;
+mod deferred;
 mod device_taints;
 mod escalation;
 mod exemption;

@@ -57,7 +57,7 @@ impl<T: Send + Sync + 'static> Configured<T> {
         Some(Arc::clone(&last.all))
     }
 
-    /// Compiling can take seconds. Its outcome is kept even if the request that began it has gone.
+    /// Expressions are left for later (`deferred.rs`). The outcome is kept even if the request that began it has gone.
     async fn catch_up(&self, storage: &Storage) -> Result<Arc<[Arc<T>]>, Status> {
         let turn = Arc::clone(&self.turn).acquire_owned().await;
         // What was read before the wait may be older than what has been compiled since.

@@ -20,6 +20,7 @@ use serde_json::Value as Json;
 
 use super::AdmissionRequest;
 use super::configured::Configured;
+use super::deferred::{Compiler, Deferred};
 use super::expressions::{self, Conditions};
 use super::matching::{self, Criteria};
 use super::reinvocation::Reinvocation;
@@ -41,6 +42,7 @@ pub(super) struct Policies {
 struct Family {
     policies: Configured<Policy>,
     bindings: Configured<Binding>,
+    compiler: Compiler,
     metrics: Metrics,
 }
 
@@ -54,6 +56,11 @@ struct Policy {
     criteria: Criteria,
     /// `apiVersion` and `kind`.
     parameter_kind: Option<(String, String)>,
+    programs: Deferred<Programs>,
+}
+
+#[derive(Debug)]
+struct Programs {
     conditions: Conditions,
     variables: Variables,
     validations: validating::Rules,
@@ -62,6 +69,7 @@ struct Policy {
 
 struct Use<'a> {
     policy: Arc<Policy>,
+    programs: Arc<Programs>,
     binding: Arc<Binding>,
     /// The version in which the policy wants to see the request.
     row: Cow<'a, Row>,
@@ -80,8 +88,9 @@ struct Denial {
 impl Policies {
     pub(super) fn new(registry: &prometheus::Registry) -> Result<Self, MetricsError> {
         let family = |kind: &str, metrics| Family {
-            policies: Configured::new(&format!("{kind}admissionpolicies"), Policy::compile),
+            policies: Configured::new(&format!("{kind}admissionpolicies"), Policy::read),
             bindings: Configured::new(&format!("{kind}admissionpolicybindings"), Binding::read),
+            compiler: Compiler::default(),
             metrics,
         };
         Ok(Self {
@@ -131,7 +140,7 @@ impl Family {
         let policies = self.policies.all(storage).await?;
         for binding in &*bindings {
             let Ok(index) = policies.binary_search_by(|policy| policy.name.cmp(&binding.policy)) else { continue };
-            match Box::pin(uses(&policies[index], binding, request, object)).await {
+            match Box::pin(uses(&self.compiler, &policies[index], binding, request, object)).await {
                 Ok(uses) => found.extend(uses.into_iter().map(Ok)),
                 Err(denial) if policies[index].ignores_failures => {
                     tracing::debug!(policy = denial.policy, why = denial.message, "ignored");
@@ -144,6 +153,7 @@ impl Family {
 }
 
 async fn uses<'a>(
+    compiler: &Compiler,
     policy: &Arc<Policy>,
     binding: &Arc<Binding>,
     request: &AdmissionRequest<'a>,
@@ -159,8 +169,14 @@ async fn uses<'a>(
         return Ok(Vec::new());
     }
     let parameters = binding.parameters(request, source.as_deref()).await.map_err(of_binding)?;
-    let with =
-        |parameter| Use { policy: Arc::clone(policy), binding: Arc::clone(binding), row: row.clone(), parameter };
+    let programs = compiler.get(&policy.programs).await;
+    let with = |parameter| Use {
+        policy: Arc::clone(policy),
+        programs: Arc::clone(&programs),
+        binding: Arc::clone(binding),
+        row: row.clone(),
+        parameter,
+    };
     Ok(parameters.into_iter().map(with).collect())
 }
 
@@ -172,19 +188,11 @@ fn items(list: &Json) -> &[Json] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-impl Policy {
-    fn compile(policy: &Object) -> Self {
-        let spec = spec(policy);
-        let kind = spec.get("paramKind");
-        let mut language = Language::new(expressions::environment().composition(), kind.is_some());
+impl Programs {
+    fn compile(spec: &Json) -> Self {
+        let mut language = Language::new(expressions::environment().composition(), spec.get("paramKind").is_some());
         let variables = language.declare_all(&spec["variables"]);
         Self {
-            name: policy.name().to_owned(),
-            ignores_failures: spec["failurePolicy"] == "Ignore",
-            wants_reinvocation: spec["reinvocationPolicy"] == "IfNeeded",
-            reads_namespace: spec.to_string().contains("namespaceObject"),
-            criteria: Criteria::of_policy(&spec["matchConstraints"]),
-            parameter_kind: kind.map(|kind| (field(kind, "apiVersion").to_owned(), field(kind, "kind").to_owned())),
             conditions: Conditions::compile(&spec["matchConditions"], &language.general),
             variables,
             validations: validating::Rules::compile(spec, &language),
@@ -192,6 +200,22 @@ impl Policy {
                 .iter()
                 .map(|one| mutating::Mutation::compile(one, &language))
                 .collect(),
+        }
+    }
+}
+
+impl Policy {
+    fn read(policy: &Object) -> Self {
+        let spec = spec(policy);
+        let kind = spec.get("paramKind");
+        Self {
+            name: policy.name().to_owned(),
+            ignores_failures: spec["failurePolicy"] == "Ignore",
+            wants_reinvocation: spec["reinvocationPolicy"] == "IfNeeded",
+            reads_namespace: spec.to_string().contains("namespaceObject"),
+            criteria: Criteria::of_policy(&spec["matchConstraints"]),
+            parameter_kind: kind.map(|kind| (field(kind, "apiVersion").to_owned(), field(kind, "kind").to_owned())),
+            programs: Deferred::new(spec, Programs::compile),
         }
     }
 
@@ -215,12 +239,12 @@ fn kind_shown(api_version: &str, kind: &str) -> String {
 impl Use<'_> {
     fn bindings<'a>(&'a self, shown: &'a Shown<'a>, namespace: Option<&'a Object>) -> Bindings<'a> {
         let parameter = self.parameter.as_ref().map_or(Value::Null, |parameter| Value::object(parameter.as_map()));
-        expressions::bindings(shown, namespace).with("params", parameter).with_variables(&self.policy.variables)
+        expressions::bindings(shown, namespace).with("params", parameter).with_variables(&self.programs.variables)
     }
 
     /// As upstream's, conditions do not see the namespace.
     async fn applies(&self, shown: &Shown<'_>) -> Result<bool, String> {
-        let conditions = &self.policy.conditions;
+        let conditions = &self.programs.conditions;
         Ok(conditions.is_empty() || conditions.hold(shown.request, &mut self.bindings(shown, None)).await?)
     }
 

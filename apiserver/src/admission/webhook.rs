@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::AdmissionRequest;
 use super::configured::Configured;
+use super::deferred::Compiler;
 use super::expressions::bindings;
 use super::reinvocation::Reinvocation;
 use super::shown::Shown;
@@ -28,6 +29,7 @@ const ANNOTATED: &str = "webhook.admission.k8s.io";
 
 #[derive(Debug)]
 pub(super) struct Webhooks {
+    compiler: Compiler,
     mutating: Configured<Vec<Hook>>,
     validating: Configured<Vec<Hook>>,
     metrics: Metrics,
@@ -49,6 +51,7 @@ impl Turn {
 impl Webhooks {
     pub(super) fn new(metrics: &prometheus::Registry) -> Result<Self, MetricsError> {
         Ok(Self {
+            compiler: Compiler::default(),
             mutating: Configured::new("mutatingwebhookconfigurations", |source| Hook::all(source, Phase::Mutating)),
             validating: Configured::new("validatingwebhookconfigurations", |source| {
                 Hook::all(source, Phase::Validating)
@@ -131,13 +134,12 @@ impl Webhooks {
     }
 
     async fn conditions_hold(&self, hook: &Hook, shown: &Shown<'_>) -> Result<bool, Status> {
-        if hook.conditions.is_empty() {
-            return Ok(true);
-        }
+        let Some(conditions) = &hook.conditions else { return Ok(true) };
+        let conditions = self.compiler.get(conditions).await;
         let request = shown.request;
         let clock = &request.call.server.env().clock;
         let begun = clock.now();
-        let outcome = hook.conditions.hold(request, &mut bindings(shown, None)).await;
+        let outcome = conditions.hold(request, &mut bindings(shown, None)).await;
         self.metrics.evaluated(hook, request.operation, &outcome, clock.now() - begun);
         match outcome {
             Ok(hold) => Ok(hold),

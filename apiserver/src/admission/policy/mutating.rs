@@ -108,7 +108,7 @@ async fn mutate(
     metrics: &Metrics,
 ) -> Result<(bool, Vec<String>), Status> {
     let (clock, mut changed, mut failures) = (&request.call.server.env().clock, false, Vec::new());
-    for mutation in &used.policy.mutations {
+    for mutation in &used.programs.mutations {
         let start = clock.now();
         let shown = Shown::of(request, &used.row, Some(&*object)).await?;
         let mutated = Evaluation::new(request, used.bindings(&shown, namespace))

@@ -97,7 +97,7 @@ impl Objection {
 
 /// Fails as a whole in its conditions, or at the end of its budget.
 async fn judge(used: &Use<'_>, shown: &Shown<'_>, namespace: Option<&Object>) -> Result<Verdict, Failure> {
-    let (rules, mut verdict) = (&used.policy.validations, Verdict::default());
+    let (rules, mut verdict) = (&used.programs.validations, Verdict::default());
     if !used.applies(shown).await.map_err(Failure::Evaluation)? {
         return Ok(verdict);
     }

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::patience::{self, Breaker};
 use super::review::{self, Failure, Verdict, Version};
+use crate::admission::deferred::Deferred;
 use crate::admission::expressions::{Conditions, environment};
 use crate::admission::matching::Criteria;
 use crate::admission::shown::Shown;
@@ -38,7 +39,7 @@ pub(super) struct Hook {
     pub(super) key: String,
     pub(super) phase: Phase,
     pub(super) criteria: Criteria,
-    pub(super) conditions: Conditions,
+    pub(super) conditions: Option<Deferred<Conditions>>,
     pub(super) fails_open: bool,
     pub(super) wants_second_call: bool,
     pub(super) has_side_effects: bool,
@@ -53,14 +54,15 @@ pub(super) struct Hook {
 
 impl Hook {
     pub(super) fn all(configuration: &Object, phase: Phase) -> Vec<Self> {
-        let environment = environment().authorizer();
+        let conditions =
+            |list: &Value| Deferred::new(list, |list| Conditions::compile(list, &environment().authorizer()));
         let read = |source: &Value| Self {
             name: field(source, "name").to_owned(),
             configuration: configuration.name().to_owned(),
             key: format!("{}/{}", configuration.name(), field(source, "name")),
             phase,
             criteria: Criteria::of_webhook(source),
-            conditions: Conditions::compile(&source["matchConditions"], &environment),
+            conditions: source.get("matchConditions").map(conditions),
             fails_open: source["failurePolicy"] == "Ignore",
             wants_second_call: source["reinvocationPolicy"] == "IfNeeded",
             has_side_effects: !matches!(field(source, "sideEffects"), "None" | "NoneOnDryRun"),
