@@ -18,6 +18,8 @@ use crate::verb::write::SCHEMA_LEVEL;
 
 /// Stored bytes that are parsed, and sent to a webhook, at once.
 const BATCH_BYTES: usize = 256 << 10;
+/// Callers bound the stored bytes that they hold, but a default that came later makes each small object a huge one.
+const MAX_GROWTH_BYTES: usize = 1 << 20;
 
 pub(crate) fn is_current(row: &Row, record: &[u8]) -> bool {
     match &row.custom {
@@ -59,6 +61,13 @@ fn with_record(stored: &Stored, record: Bytes) -> Result<Stored, Status> {
     Stored::from_parts(stored.key.clone(), record, stored.revision).map_err(stored_status)
 }
 
+/// Tells by how much it has grown.
+fn replace(stored: &mut Stored, record: Bytes) -> Result<usize, Status> {
+    let growth = record.len().saturating_sub(stored.value().len());
+    *stored = with_record(stored, record)?;
+    Ok(growth)
+}
+
 /// Lifts versions that are in the store, once for all lists and watches of a row.
 #[derive(Clone, Debug)]
 pub(crate) struct Lifter {
@@ -67,33 +76,47 @@ pub(crate) struct Lifter {
 }
 
 impl Lifter {
-    pub(crate) async fn all(&self, versions: &mut [Stored]) -> Result<(), Status> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        for stored in versions {
+    /// Lifts the first of them, one at least, and drops the others. Gives the key to go on with, if there were others.
+    pub(crate) async fn first(&self, versions: &mut Vec<Stored>) -> Result<Option<Bytes>, Status> {
+        let done = self.some(versions).await?;
+        Ok(versions.drain(done..).next().map(|next| next.key))
+    }
+
+    /// Like the next, tells how many it has lifted, from the first on.
+    async fn some(&self, versions: &mut [Stored]) -> Result<usize, Status> {
+        let (mut done, mut growth) = (0, 0);
+        while done < versions.len() && growth < MAX_GROWTH_BYTES {
+            done += self.batch(&mut versions[done..], &mut growth).await?;
+        }
+        Ok(done)
+    }
+
+    async fn batch(&self, versions: &mut [Stored], growth: &mut usize) -> Result<usize, Status> {
+        let (mut batch, mut bytes, mut end) = (Vec::new(), 0, versions.len());
+        for (index, stored) in versions.iter_mut().enumerate() {
+            if bytes >= BATCH_BYTES || *growth >= MAX_GROWTH_BYTES {
+                end = index;
+                break;
+            }
             if is_current(&self.row, stored.value()) {
                 continue;
             }
             if let Some(record) = self.server.encodings().lifted(&self.row, stored) {
-                *stored = with_record(stored, record)?;
-                continue;
-            }
-            bytes += stored.value().len();
-            batch.push(stored);
-            if bytes >= BATCH_BYTES {
-                self.anew(std::mem::take(&mut batch)).await?;
-                bytes = 0;
+                *growth += replace(stored, record)?;
+            } else {
+                bytes += stored.value().len();
+                batch.push((index, stored));
             }
         }
-        self.anew(batch).await
-    }
-
-    async fn anew(&self, batch: Vec<&mut Stored>) -> Result<(), Status> {
-        let objects = batch.iter().map(|stored| stored.object()).collect::<Result<_, _>>().map_err(stored_status)?;
-        let records = records(&self.server, &self.row, objects).await?;
-        for (stored, record) in batch.into_iter().zip(records) {
-            *stored = with_record(stored, self.server.encodings().keep_lifted(&self.row, stored, &record))?;
+        let objects =
+            batch.iter().map(|(_, stored)| stored.object()).collect::<Result<_, _>>().map_err(stored_status)?;
+        let mut records = records(&self.server, &self.row, objects).await?.into_iter();
+        for (index, stored) in batch {
+            let Some(record) = records.next() else { return Ok(index) };
+            let shared = self.server.encodings().keep_lifted(&self.row, stored, &record);
+            *growth += replace(stored, shared)?;
         }
-        Ok(())
+        Ok(end)
     }
 
     pub(crate) fn are_current(&self, events: &[Arc<Event>]) -> bool {
@@ -103,6 +126,8 @@ impl Lifter {
         })
     }
 
+    /// The first of the events, one at least.
+    ///
     /// Only a watch that `selects` looks into the state before a change. `None`: the definition has changed, and the
     /// watch must end rather than prune new objects by the old schema.
     pub(crate) async fn events(&self, events: &[Arc<Event>], selects: bool) -> Result<Option<Vec<Arc<Event>>>, Status> {
@@ -115,18 +140,27 @@ impl Lifter {
         };
         let mut events: Vec<Event> = events.iter().map(|event| Event::clone(event)).collect();
         let mut states: Vec<&mut KeyValue> = Vec::new();
+        let mut ends = Vec::new();
         for Event { change, previous, .. } in &mut events {
             match change {
                 Change::Put(kv) => states.extend(previous.as_mut().filter(|_| selects).into_iter().chain([kv])),
                 Change::Delete => states.extend(previous.as_mut()),
             }
+            ends.push(states.len());
         }
         let mut versions =
             states.iter().map(|kv| Stored::open(kv)).collect::<Result<Vec<_>, _>>().map_err(stored_status)?;
-        self.all(&mut versions).await?;
+        let mut done = self.some(&mut versions).await?;
+        if !ends.contains(&done)
+            && let Some(second) = versions.get_mut(done..=done)
+        {
+            // The two states of an event go together.
+            done += self.some(second).await?;
+        }
         for (kv, lifted) in states.into_iter().zip(versions) {
             kv.value = lifted.value().clone();
         }
+        events.truncate(ends.partition_point(|end| *end <= done));
         Ok(Some(events.into_iter().map(Arc::new).collect()))
     }
 

@@ -13,6 +13,8 @@ use crate::verb::write::SCHEMA_LEVEL;
 
 /// Stands among the fields of a header row; no selector can name it.
 const STAMP: &str = "";
+/// Of objects that are held in parsed form at once; the last of them may exceed it.
+const MAX_DEFAULTED_BYTES: usize = 2 << 20;
 
 impl Custom {
     /// What a client sent, pruned and defaulted, and what it is told of the fields that are lost.
@@ -55,15 +57,21 @@ impl Custom {
     }
 
     /// Records in this version of objects stored in any: defaulted in their own, converted, and pruned in this one.
+    /// Of the first ones only, where defaults make them large.
     pub(crate) async fn lifted(&self, server: &Server, objects: Vec<Object>) -> Result<Vec<Bytes>, Status> {
-        let read = objects.into_iter().map(|object| match self.definition.version(object.api_version()) {
-            Some(own) => own.as_read(object, Malformed::Drop),
-            None => Err(Status::internal(format!(
-                "request to convert CR from an invalid group/version: {}",
-                object.api_version()
-            ))),
-        });
-        let read = read.collect::<Result<Vec<_>, _>>()?;
+        let (mut read, mut bytes) = (Vec::new(), 0);
+        for object in objects {
+            let version = object.api_version();
+            let unknown =
+                || Status::internal(format!("request to convert CR from an invalid group/version: {version}"));
+            let own = self.definition.version(version).ok_or_else(unknown)?;
+            let object = own.as_read(object, Malformed::Drop)?;
+            bytes += object.as_map().values().map(size).sum::<usize>();
+            read.push(object);
+            if bytes >= MAX_DEFAULTED_BYTES {
+                break;
+            }
+        }
         let records = self.convert(server, read, &self.spec.api_version).await?.into_iter().map(|object| {
             let mut value = object.into_value();
             self.spec.prune(&mut value, Malformed::Drop).map_err(Status::internal)?;
@@ -71,6 +79,16 @@ impl Custom {
         });
         records.collect()
     }
+}
+
+fn size(value: &Value) -> usize {
+    let content = match value {
+        Value::String(text) => text.len(),
+        Value::Array(items) => items.iter().map(size).sum(),
+        Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + size(value)).sum(),
+        _ => 0,
+    };
+    size_of::<Value>() + content
 }
 
 impl VersionSpec {

@@ -55,7 +55,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         let mut selected = Vec::new();
         let mut rest = None;
         let mut objects = page.items.iter().map(Stored::open).collect::<Result<Vec<_>, _>>().map_err(stored_status)?;
-        selection.lifter.all(&mut objects).await?;
+        let unlifted = selection.lifter.first(&mut objects).await?;
         for stored in objects {
             if !selection.matches(&stored) {
                 continue;
@@ -77,7 +77,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
                 out.push(stored)?;
             }
         }
-        match page.next_start() {
+        match unlifted.or_else(|| page.next_start()) {
             Some(next) if rest.is_none() => selection.start = next,
             _ => return out.respond(call, &list_metadata(call, row, &selection, shown, rest).await?),
         }

@@ -138,10 +138,10 @@ struct Step<S> {
 }
 
 impl<S: Sink> Step<S> {
-    /// Gives the key of the first that the sink had no room for.
+    /// Gives the key of the first that there was no room for.
     async fn take_held(&mut self) -> Result<Option<Bytes>, Status> {
         let mut held = std::mem::take(&mut self.held);
-        self.selection.lifter.all(&mut held).await?;
+        let rest = self.selection.lifter.first(&mut held).await?;
         for stored in held {
             if self.sink.has_enough() {
                 return Ok(Some(stored.key));
@@ -150,7 +150,7 @@ impl<S: Sink> Step<S> {
                 self.sink.take(&stored.borrowed())?;
             }
         }
-        Ok(None)
+        Ok(rest)
     }
 }
 

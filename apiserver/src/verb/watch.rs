@@ -210,18 +210,26 @@ impl Stream {
         self.flush().await
     }
 
-    async fn send_changes(&mut self, mut batch: Batch) -> Result<(), Stop> {
-        if !self.selection.lifter.are_current(&batch.events) {
-            let lifted = Box::pin(self.selection.lifter.events(&batch.events, !self.selection.is_everything())).await?;
-            batch.events = lifted.ok_or(Stop::Quiet)?;
-        }
-        self.framer.presenter.now = self.server.env().clock.wall();
-        for event in &batch.events {
-            if let Some((kind, stored)) = transition(event, &self.selection).map_err(stored_status)? {
-                self.framer.push(Some(kind), &stored, &mut self.out)?;
-            }
-            if self.out.len() >= CHUNK_BYTES {
-                self.flush().await?;
+    async fn send_changes(&mut self, batch: Batch) -> Result<(), Stop> {
+        let mut rest = &batch.events[..];
+        while !rest.is_empty() {
+            let lifter = &self.selection.lifter;
+            let first;
+            let events = if lifter.are_current(rest) {
+                rest
+            } else {
+                first = Box::pin(lifter.events(rest, !self.selection.is_everything())).await?.ok_or(Stop::Quiet)?;
+                &first[..]
+            };
+            rest = &rest[events.len()..];
+            self.framer.presenter.now = self.server.env().clock.wall();
+            for event in events {
+                if let Some((kind, stored)) = transition(event, &self.selection).map_err(stored_status)? {
+                    self.framer.push(Some(kind), &stored, &mut self.out)?;
+                }
+                if self.out.len() >= CHUNK_BYTES {
+                    self.flush().await?;
+                }
             }
         }
         self.flush().await?;

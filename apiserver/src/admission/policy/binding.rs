@@ -15,6 +15,9 @@ use crate::storage::stored_status;
 use crate::verb::selection::LabelsOf;
 use crate::{lift, present};
 
+/// What defaults that came later may add to all parameters of a binding, which are held at once.
+const MAX_DEFAULTS_BYTES: usize = 8 << 20;
+
 #[derive(Debug)]
 pub(super) struct Binding {
     pub(super) name: String,
@@ -99,9 +102,17 @@ impl Reference {
             // It may have just been created through another member.
             records.extend(storage.get(&row.home, namespace, &self.name, Consistency::Linearizable).await?);
         }
-        let mut objects = Vec::new();
+        let (mut objects, mut growth) = (Vec::new(), 0);
         for record in records {
-            let mut object = lift::one(server, row, record).await?.object().map_err(stored_status)?;
+            let stored_bytes = record.value().len();
+            let record = lift::one(server, row, record).await?;
+            growth += record.value().len().saturating_sub(stored_bytes);
+            if growth > MAX_DEFAULTS_BYTES {
+                return Err(Status::internal(format!(
+                    "the defaults of the params take more than {MAX_DEFAULTS_BYTES} bytes"
+                )));
+            }
+            let mut object = record.object().map_err(stored_status)?;
             present::to_served(row, &mut object);
             objects.push(object);
         }

@@ -1,9 +1,11 @@
 //! A definition's schema at work: in validation, tables and OpenAPI.
 
 use http::Method;
+use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
-use super::{DEFINITION, FIELDS, THINGS, define, redefine, thing};
+use super::{DEFINITION, FIELDS, THINGS, define, each, redefine, thing};
+use crate::watch::Events;
 use crate::world::World;
 
 #[tokio::test]
@@ -45,4 +47,35 @@ async fn openapi_follows_a_definition_at_once() {
     let unserved = json!([{"op": "add", "path": "/spec/versions/0/served", "value": false}]);
     world.patch(DEFINITION, "application/json-patch+json", &unserved).await.expect(200);
     assert_eq!(url().await, Value::Null);
+}
+
+#[tokio::test]
+async fn objects_that_a_later_default_makes_huge_are_read_a_few_at_a_time() {
+    const HUGE: usize = 450_000;
+    let world = World::new().await;
+    define(&world).await;
+    let before = world.get(THINGS).await.version();
+    let names: Vec<String> = (0..8).map(|number| format!("t{number}")).collect();
+    let mut history = Vec::new();
+    for name in &names {
+        let made = world.post(THINGS, &thing(name, json!({}))).await.version();
+        let changed = world.merge(&format!("{THINGS}/{name}"), &json!({"spec": {"size": 1}})).await.version();
+        history.extend([format!("ADDED {name}@{made}"), format!("MODIFIED {name}@{changed}")]);
+    }
+    redefine(&world, &[(&format!("{FIELDS}/color/default"), "x".repeat(HUGE).into())]).await;
+
+    let (mut body, mut pieces) = (world.open(THINGS, &[]).await.into_body(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        pieces.push(frame.unwrap().into_data().unwrap().len() / HUGE);
+    }
+    pieces.retain(|objects| *objects > 0);
+    assert_eq!(pieces, [5, 3]);
+    assert_eq!(each(&world.get(THINGS).await, "/items", "/metadata/name"), json!(names));
+    let mut events =
+        Events::at(&world, &format!("{THINGS}?watch=1&labelSelector=!a&resourceVersion={before}"), &[]).await;
+    for line in history {
+        assert_eq!(events.line().await, line);
+    }
+    drop(events);
+    assert_eq!(each(&world.delete(THINGS, &Value::Null).await, "/items", "/metadata/name"), json!(names));
 }
