@@ -5,6 +5,7 @@
 //! it (`proxy`). The leader writes its findings into the objects (`bootstrap/api_services.rs`).
 
 pub(crate) mod discovery;
+mod metrics;
 mod probe;
 pub(crate) mod proxy;
 
@@ -20,9 +21,11 @@ use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
 use crate::follow::{Follower, Source, View};
+use crate::openapi::Converted;
 use crate::outbound::{Outbound, ServiceReference};
 use crate::pki::{Pki, PkiError};
 use crate::storage::{Home, Stored};
+pub(crate) use metrics::Metrics;
 use probe::{Backend, Finding, Means};
 
 pub(crate) const AUTOMANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
@@ -39,6 +42,7 @@ struct Known {
     /// By group and version.
     groups: RwLock<BTreeMap<String, BTreeMap<String, Arc<ApiService>>>>,
     means: Arc<Means>,
+    metrics: Metrics,
     scope: Scope,
 }
 
@@ -106,7 +110,12 @@ impl ApiService {
 }
 
 impl Aggregator {
-    pub(crate) fn start(source: Source<'_>, outbound: &Outbound, pki: Option<&Arc<Pki>>) -> Result<Self, PkiError> {
+    pub(crate) fn start(
+        source: Source<'_>,
+        outbound: &Outbound,
+        pki: Option<&Arc<Pki>>,
+        metrics: Metrics,
+    ) -> Result<Self, PkiError> {
         let means = Arc::new(Means {
             outbound: outbound.clone(),
             storage: source.storage.clone(),
@@ -116,7 +125,8 @@ impl Aggregator {
         });
         let home = Home::new("apiregistration.k8s.io", "apiservices");
         let (start, end) = home.range("");
-        let known = Arc::new(Known { home, groups: RwLock::default(), means, scope: source.scope.part("aggregated") });
+        let known =
+            Arc::new(Known { home, groups: RwLock::default(), means, metrics, scope: source.scope.part("aggregated") });
         let follower = Follower::start("apiservices", source, WatchRange { start, end }, Arc::clone(&known));
         Ok(Self { known, follower })
     }
@@ -142,6 +152,15 @@ impl Aggregator {
 
     /// The other server that a path is for, if there is one.
     pub(crate) fn of_path(&self, path: &str) -> Option<Arc<ApiService>> {
+        self.remote_at(path).filter(|_| self.converted(path).is_none())
+    }
+
+    /// The document at a path of OpenAPI v3, if it is made here for another server.
+    pub(crate) fn converted(&self, path: &str) -> Option<Converted> {
+        self.remote_at(path.strip_prefix("/openapi/v3")?)?.finding()?.described.converted
+    }
+
+    fn remote_at(&self, path: &str) -> Option<Arc<ApiService>> {
         let mut segments = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?.split('/');
         let groups = self.known.groups.read();
         groups.get(segments.next()?)?.get(segments.next()?).filter(|api| api.remote.is_some()).cloned()
@@ -210,6 +229,9 @@ impl View for Known {
             told,
             remote,
         };
+        if !api.told.holds() && versions.get(&version).is_some_and(|before| before.told.holds()) {
+            self.metrics.lost(&api);
+        }
         versions.insert(version, Arc::new(api));
         self.means.changed.notify_one();
     }

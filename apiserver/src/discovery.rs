@@ -75,6 +75,7 @@ fn shared_group(call: &Call, name: &str) -> Option<serde_json::Value> {
 
 fn aggregated_answer(call: &Call, encoding: Encoding, list: &aggregated::List<'_>) -> Result<Response<Body>, Status> {
     let [group, version, kind] = AGGREGATED;
+    call.server.metrics().aggregator.discoveries.inc();
     let mut tag = hash(&serde_json::to_vec(list).map_err(Status::internal)?);
     let mut document = serde_json::to_value(list).map_err(Status::internal)?;
     if call.info.path.starts_with("/apis") && call.server.aggregator().list(&mut document["items"], Form::Aggregated) {

@@ -8,6 +8,7 @@ use prometheus::{
 };
 
 use crate::admission::PodSecurityMetrics;
+use crate::aggregate;
 use crate::server::Server;
 use storage::StorageMetrics;
 
@@ -42,12 +43,15 @@ pub struct Metrics {
     pub(crate) terminated: IntCounterVec,
     pub(crate) conversions: IntCounterVec,
     pub(crate) conversion_seconds: HistogramVec,
+    pub(crate) aggregator: aggregate::Metrics,
     pub(crate) storage: StorageMetrics,
     pub(crate) pod_security: PodSecurityMetrics,
     pub(crate) retries: IntCounterVec,
     pub(crate) unheard: IntCounter,
     pub(crate) ledger_differences: IntCounter,
     panics: IntGauge,
+    /// Series are made anew for a scrape, and another must not find them missing.
+    gathering: parking_lot::Mutex<()>,
 }
 
 /// Two owners used one name.
@@ -90,6 +94,7 @@ impl Metrics {
                 OUTCOME,
                 SECONDS,
             )?,
+            aggregator: aggregate::Metrics::register(registry)?,
             storage: StorageMetrics::register(registry)?,
             pod_security: PodSecurityMetrics::register(registry)?,
             retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,
@@ -100,6 +105,7 @@ impl Metrics {
             )?,
             panics: own.registered(IntGauge::new("quorate_task_panics_total", "Tasks that panicked.")?)?,
             registry: registry.clone(),
+            gathering: parking_lot::Mutex::default(),
         })
     }
 
@@ -108,6 +114,8 @@ impl Metrics {
         self.panics.set(i64::try_from(quorate_env::scope::panics()).unwrap_or(i64::MAX));
         let of_store = server.storage().store().metrics().gather();
         self.storage.refresh(server, &of_store).await;
+        let _alone = self.gathering.lock();
+        self.aggregator.show(&server.aggregator().all());
         let mut out = Vec::new();
         let encoder = TextEncoder::new();
         encoder.encode(&self.registry.gather(), &mut out)?;

@@ -4,6 +4,7 @@
 //! Flow: registry rows → `routes` (what can be asked where) → `paths` and `schemas` in a [`Dialect`] → `gnostic`.
 //! Custom resources have their schemas from `custom`, and are set into the rest by `pieces`.
 
+mod converted;
 mod custom;
 mod descriptions;
 mod foreign;
@@ -34,6 +35,7 @@ use crate::discovery::hash;
 use crate::negotiate::{JSON, accept};
 use crate::registry::{Registry, Row};
 use crate::{present, respond};
+pub(crate) use converted::Converted;
 pub(crate) use foreign::Foreign;
 use pieces::Frame;
 pub(crate) use pieces::Pieces;
@@ -111,7 +113,8 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         },
     };
     sections.retain(|name, _| dialect == Dialect::V2 || name == path);
-    if sections.is_empty() {
+    let converted = call.server.aggregator().converted(&call.info.path);
+    if sections.is_empty() && converted.is_none() {
         return Response::builder().status(StatusCode::NOT_FOUND).body(Body::empty()).map_err(Status::internal);
     }
     let Some(media_type) = dialect.negotiate(call.parts.headers.get(ACCEPT)) else {
@@ -119,7 +122,8 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         return refusal.body(Body::empty()).map_err(Status::internal);
     };
     let foreign = if dialect == Dialect::V2 { call.server.aggregator().openapi_v2() } else { Vec::new() };
-    let own = fingerprint(commit, path, sections.values().flatten());
+    let own =
+        converted.as_ref().map_or_else(|| fingerprint(commit, path, sections.values().flatten()), |it| it.tag.clone());
     let current = foreign.iter().fold(own, |sum, other| hash((sum + &other.tag).as_bytes()));
     let asked = if dialect == Dialect::V3 { call.query.get("hash") } else { "" };
     if !asked.is_empty() && asked != current {
@@ -127,7 +131,10 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         moved.headers_mut().insert(LOCATION, hashed_url(path, &current).parse().map_err(Status::internal)?);
         return respond::tagged(&http::HeaderMap::new(), &current, moved);
     }
-    let slices = call.server.openapi().get(dialect, media_type, sections, foreign).await;
+    let slices = match converted {
+        Some(converted) => vec![converted.encoded(media_type)],
+        None => call.server.openapi().get(dialect, media_type, sections, foreign).await,
+    };
     let mut response = present::typed(Body::slices(slices), media_type);
     if !asked.is_empty() {
         let expires = (call.now() + HASHED_LIFETIME).strftime("%a, %d %b %Y %T GMT").to_string();

@@ -168,7 +168,7 @@ impl Server {
         let admission = Admission::new(storage.clone(), authorizer.clone(), env.clone(), &config.metrics)?;
         let auditor =
             config.audit.as_ref().map(|audit| Auditor::start(audit, &outbound, &env, &scope, &config.metrics));
-        let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref())?;
+        let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref(), metrics.aggregator.clone())?;
         let closing = scope.token().child_token();
         let requests = scope.part("requests");
         let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;

@@ -81,7 +81,8 @@ impl Aggregator {
     /// The index of OpenAPI v3 with the documents that other servers have.
     pub(crate) fn openapi_v3(&self, mut index: Value) -> Value {
         for api in self.remotes() {
-            if let Some(query) = api.finding().and_then(|finding| finding.described.v3) {
+            let described = api.finding().map(|finding| finding.described).unwrap_or_default();
+            if let Some(query) = described.v3.or(described.converted.map(|own| format!("hash={}", own.tag))) {
                 let path = format!("apis/{}/{}", api.group, api.version);
                 index["paths"][&path] = json!({"serverRelativeURL": format!("/openapi/v3/{path}?{query}")});
             }

@@ -8,13 +8,13 @@ use http::header::{ACCEPT, ETAG, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use quorate_env::{Backoff, Env};
 use rustls::sign::CertifiedKey;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::{Notify, watch};
 
 use super::{Availability, discovery, proxy};
 use crate::discovery::hash;
 use crate::identity::{Identity, MASTERS};
-use crate::openapi::Foreign;
+use crate::openapi::{Converted, Foreign};
 use crate::outbound::service::Resolved;
 use crate::outbound::{Believed, Client, ConfigError, Outbound, ServiceReference, Shown, Target};
 use crate::pki::renew::Renewed;
@@ -72,6 +72,8 @@ pub(super) struct Described {
     v2_tag: Option<HeaderValue>,
     /// The query, which holds the hash, of the URL of its document of v3.
     pub(super) v3: Option<String>,
+    /// Stands in where it has no such document.
+    pub(super) converted: Option<Converted>,
 }
 
 /// Ends when nobody holds the other end of `findings` any more.
@@ -206,35 +208,42 @@ impl Probe {
 
     /// A server need not describe itself; what it does not answer stays as it was.
     async fn describe(&self, client: &Client, described: &mut Described) {
-        let mut conditional = headers();
-        conditional.extend(described.v2_tag.clone().map(|tag| (IF_NONE_MATCH, tag)));
-        let (v2, v3) = tokio::join!(
-            client.fetch("/openapi/v2", conditional, ANSWER_LIMIT),
-            client.fetch("/openapi/v3", headers(), ANSWER_LIMIT)
-        );
         let path = self.path();
-        for error in [v2.as_ref().err(), v3.as_ref().err()].into_iter().flatten() {
-            tracing::debug!(api = path, %error, "an aggregated API does not describe itself");
-        }
-        if let Ok(reply) = v3 {
+        let silent = |error: &dyn std::fmt::Display| tracing::debug!(api = path, %error, "an aggregated API does not describe itself");
+        if let Ok(reply) = client.fetch("/openapi/v3", headers(), ANSWER_LIMIT).await.inspect_err(|error| silent(error))
+        {
             let index: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
             let url = index["paths"][path.trim_start_matches('/')]["serverRelativeURL"].as_str();
+            if url.is_some() != described.v3.is_some() {
+                (described.v2_tag, described.converted) = (None, None);
+            }
             described.v3 = url.map(|url| url.split_once('?').unwrap_or_default().1.to_owned());
         }
+        let mut conditional = headers();
+        conditional.extend(described.v2_tag.clone().map(|tag| (IF_NONE_MATCH, tag)));
+        let v2 = client.fetch("/openapi/v2", conditional, ANSWER_LIMIT).await.inspect_err(|error| silent(error));
         if let Some(reply) = v2.ok().filter(|reply| reply.code != StatusCode::NOT_MODIFIED) {
             described.v2_tag = reply.headers.get(ETAG).cloned();
-            let group = format!("/apis/{}/", self.backend.group);
-            described.v2 = quorate_env::blocking(move || own_part(&reply.body, &group, &format!("{path}/"))).await;
+            let (group, lacks_v3) = (format!("/apis/{}/", self.backend.group), described.v3.is_none());
+            (described.v2, described.converted) = quorate_env::blocking(move || {
+                let Some(part) = own_part(&reply.body, &group, &format!("{path}/")) else { return (None, None) };
+                let converted = lacks_v3.then(|| Converted::of(&part));
+                if matches!(converted, Some(None)) {
+                    tracing::warn!(api = path, "left out of OpenAPI v3: its document of v2 is malformed or too large");
+                }
+                let document = Bytes::from(part.to_string());
+                (Some(Foreign { tag: hash(&document), document }), converted.flatten())
+            })
+            .await;
         }
     }
 }
 
-/// Of a document of v2: the paths of the version and of its group, and the definitions.
-fn own_part(document: &[u8], group: &str, version: &str) -> Option<Foreign> {
+/// A document of v2 with the paths of the version and of its group only.
+fn own_part(document: &[u8], group: &str, version: &str) -> Option<Value> {
     let mut document: Value = serde_json::from_slice(document).ok()?;
     document.get_mut("paths")?.as_object_mut()?.retain(|path, _| path == group || path.starts_with(version));
-    let part = json!({"paths": document["paths"], "definitions": document["definitions"].as_object()?}).to_string();
-    Some(Foreign { tag: hash(part.as_bytes()), document: part.into() })
+    document["definitions"].is_object().then_some(document)
 }
 
 fn headers() -> HeaderMap {

@@ -2,16 +2,19 @@
 
 use http::{Method, Response};
 use http_body_util::BodyExt;
+use quorate_api::codec::{FieldValidation, yaml};
 use quorate_apiserver::Identity;
 use quorate_apiserver::body::Body;
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote, json_response};
+use crate::requests::{await_metric, metric};
 use crate::world::World;
 
 pub(crate) const THINGS: &str = "/apis/example.com/v1/things";
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 const API_SERVICE: &str = "/apis/apiregistration.k8s.io/v1/apiservices/v1.example.com";
+const UNAVAILABLE: &str = r#"aggregator_unavailable_apiservice{name="v1.example.com"}"#;
 const REASON: &str = "/status/conditions/0/reason";
 
 pub(crate) fn things(asked: &Asked) -> Response<Body> {
@@ -109,12 +112,39 @@ async fn a_server_is_published_while_it_answers_and_stale_when_not() {
     let merged = json!([v2["paths"][THINGS], v2["paths"]["/other"], v2["definitions"]["Thing"]]);
     assert_eq!(merged, json!([{}, null, {"type": "object"}]));
 
+    await_metric(&world, UNAVAILABLE, "0").await;
     for (service, wanted) in [(json!({"port": 1}), "FailedDiscoveryCheck"), (json!({"name": "x"}), "ServiceNotFound")] {
         world.merge(API_SERVICE, &json!({"spec": {"service": service}})).await.expect(200);
         world.await_field(API_SERVICE, REASON, |reason| reason == wanted).await;
         assert_eq!(world.get(THINGS).await.expect(503).body, "service unavailable\n");
         assert_eq!(discovered(&world).await, json!([{"version": "v1", "freshness": "Stale"}]));
     }
+    await_metric(&world, UNAVAILABLE, "1").await;
+    let losses = r#"aggregator_unavailable_apiservice_total{name="v1.example.com",reason="FailedDiscoveryCheck"}"#;
+    await_metric(&world, losses, "1").await;
     world.delete(API_SERVICE, &Value::Null).await.expect(200);
     world.await_field("/apis", "/groups/1/name", |name| name == "apps").await;
+    assert_eq!(metric(&world, UNAVAILABLE).await, None);
+}
+
+#[tokio::test]
+async fn a_server_with_openapi_v2_only_is_described_in_v3_too() {
+    fn document(dialect: &str) -> Value {
+        yaml::decode(include_bytes!("aggregated/converted.yaml"), None, FieldValidation::Strict).unwrap().value[dialect]
+            .take()
+    }
+    let remote = Remote::start(|asked| async move {
+        match asked.uri.as_str() {
+            "/openapi/v2" => json_response(&document("v2")),
+            "/openapi/v3" => Response::builder().status(404).body(Body::empty()).unwrap(),
+            _ => things(&asked),
+        }
+    });
+    let (world, remote) = (World::with_authority().await, remote.await);
+    register(&world, &remote).await;
+    let url = world.get("/openapi/v3").await.field("/paths/apis~1example.com~1v1/serverRelativeURL");
+    let url = url.as_str().unwrap();
+    assert_eq!(world.get(url).await.json(), document("v3"));
+    assert_eq!(world.get(&format!("{url}0")).await.expect(301).headers["location"], url);
+    assert_eq!(world.get("/openapi/v2").await.field("/parameters/strict"), document("v2")["parameters"]["strict"]);
 }
