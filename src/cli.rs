@@ -113,10 +113,13 @@ pub(crate) struct ApiFlags {
     /// kubeconfig, node and token must then be made anew.
     #[arg(long)]
     pub replace_pki: bool,
-    /// Addresses of Services; a cluster keeps those that it was made with. An IPv6 range after a comma, which may be
-    /// added later, lets the API allocate dual-stack Services.
+    /// Addresses of Services; a cluster keeps those that it was made with. A range of the other IP family after a comma,
+    /// which may be added later, lets the API allocate dual-stack Services. Quorate's nodes proxy IPv4 only.
     #[arg(long, value_name = "CIDR", default_value = "10.96.0.0/16")]
     pub service_cidr: String,
+    /// The ports that Services get on every node, as FIRST-LAST or FIRST+MORE. Services keep those that they have.
+    #[arg(long, value_name = "PORTS", default_value = "30000-32767")]
+    pub service_node_port_range: String,
     /// Addresses of pods, each node gets a /24 of it; a cluster keeps those that it was made with.
     #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
     pub cluster_cidr: String,

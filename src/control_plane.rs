@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use ipnet::IpNet;
 use quorate_apiserver::bootstrap::{self, Settings};
 use quorate_apiserver::founding::{self, FoundingError};
 use quorate_apiserver::pki::Pki;
@@ -197,7 +198,8 @@ impl ControlPlane {
             return Ok(());
         }
         let cluster = &self.founding.cluster;
-        let config = reach::Config { address, pod_cidr: cluster.pod_network.cidr, service_cidr: cluster.service_cidr };
+        let IpNet::V4(service_cidr) = cluster.service_cidr_of_nodes() else { return Ok(()) };
+        let config = reach::Config { address, pod_cidr: cluster.pod_network.cidr, service_cidr };
         let identity = quorate_apiserver::Identity::new(ROUTES_USER, &[]).authenticated();
         let client = kube::Client::new(self.server.in_process(identity, None), "default");
         reach::start(config, &client, self.server.env(), &self.api)
@@ -309,8 +311,9 @@ fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings>
     let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
     let pod_network =
         PodNetwork { cidr: flags::range("--cluster-cidr", &flags.cluster_cidr)?, ..PodNetwork::default() };
-    let pods = pod_network.cidr;
-    if pods.contains(&service_cidr.network()) || service_cidr.contains(&pods.network()) {
+    let pods = IpNet::V4(pod_network.cidr);
+    let overlaps = |range: &IpNet| pods.contains(range) || range.contains(&pods);
+    if let Some(service_cidr) = [service_cidr].into_iter().chain(secondary_service_cidr).find(overlaps) {
         bail!(
             "--cluster-cidr {pods} overlaps --service-cidr {service_cidr}: pods and Services need ranges of their own"
         );
@@ -318,15 +321,22 @@ fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings>
     if pods.prefix_len() > pod_network.node_prefix {
         bail!("--cluster-cidr {pods}: too small, each node gets a /{} of it", pod_network.node_prefix);
     }
-    let dns = std::net::Ipv4Addr::from(u32::from(service_cidr.network()) + DNS_HOST);
+    let dns = Settings::address_in(service_cidr, DNS_HOST);
     if !service_cidr.contains(&dns) {
         bail!("--service-cidr {service_cidr}: too small, it has no tenth address for DNS");
+    }
+    if dns.is_ipv6() {
+        tracing::warn!(
+            "--service-cidr begins with IPv6, which Quorate's nodes do not proxy: their pods reach neither DNS nor the \
+             API by its Service; put an IPv4 range first unless the nodes are upstream's"
+        );
     }
     Ok(Settings {
         service_cidr,
         secondary_service_cidr,
         pod_network,
-        cluster_dns: IpAddr::V4(dns),
+        node_ports: flags::node_ports(&flags.service_node_port_range)?,
+        cluster_dns: dns,
         cluster_domain: CLUSTER_DOMAIN.to_owned(),
         api_port: advertise.port(),
         api_url: format!("https://{advertise}"),
@@ -450,7 +460,13 @@ mod tests {
     fn address_ranges_must_go_together() {
         assert_eq!(told("10.96.0.0/16", "10.244.0.0/16"), "10.96.0.10");
         assert_eq!(told("10.96.7.1/16", "10.244.0.0/16"), "10.96.0.10");
+        assert_eq!(told("fd00::/112", "10.244.0.0/16"), "fd00::a");
         for (services, pods, refusal) in [
+            (
+                "fd00::/112,10.0.0.0/8",
+                "10.244.0.0/16",
+                "--cluster-cidr 10.244.0.0/16 overlaps --service-cidr 10.0.0.0/8",
+            ),
             ("10.96.0.0/16", "10.96.0.0/12", "--cluster-cidr 10.96.0.0/12 overlaps --service-cidr 10.96.0.0/16"),
             ("10.0.0.0/8", "10.244.0.0/16", "--cluster-cidr 10.244.0.0/16 overlaps --service-cidr 10.0.0.0/8"),
             ("10.96.0.0/16", "10.244.0.0/30", "--cluster-cidr 10.244.0.0/30: too small, each node gets a /24"),

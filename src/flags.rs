@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
 use quorate_api::validate;
 use quorate_apiserver::admission;
 
@@ -180,20 +180,34 @@ pub(crate) fn range(flag: &str, text: &str) -> anyhow::Result<Ipv4Net> {
     }
 }
 
-/// `--service-cidr`: an IPv4 range, and after a comma an IPv6 range.
-pub(crate) fn service_ranges(text: &str) -> anyhow::Result<(Ipv4Net, Option<ipnet::Ipv6Net>)> {
+/// `--service-cidr`: a range, and after a comma one of the other family.
+pub(crate) fn service_ranges(text: &str) -> anyhow::Result<(IpNet, Option<IpNet>)> {
     const FLAG: &str = "--service-cidr";
     const PREFIXES: std::ops::RangeInclusive<u8> = 64..=124;
-    let (primary, secondary) = text.split_once(',').map_or((text, None), |(first, second)| (first, Some(second)));
-    if primary.parse::<ipnet::Ipv6Net>().is_ok() {
-        bail!("{FLAG} {text:?}: an IPv4 range must come first, as in 10.96.0.0/16,fd00:10:96::/112");
+    let one = |part: &str| match part.parse::<ipnet::Ipv6Net>() {
+        Ok(range) if PREFIXES.contains(&range.prefix_len()) => Ok(IpNet::V6(range.trunc())),
+        _ if part.contains(':') => {
+            bail!("{FLAG} {part:?}: an IPv6 range from /64 to /124 is wanted, such as fd00:10:96::/112")
+        }
+        _ => range(FLAG, part).map(IpNet::V4),
+    };
+    match text.split(',').map(one).collect::<anyhow::Result<Vec<_>>>()?[..] {
+        [only] => Ok((only, None)),
+        [first, second] if first.addr().is_ipv4() != second.addr().is_ipv4() => Ok((first, Some(second))),
+        _ => bail!("{FLAG} {text:?}: one range of each IP family at most; further ones are ServiceCIDR objects"),
     }
-    let primary = range(FLAG, primary)?;
-    match secondary.map(str::parse::<ipnet::Ipv6Net>) {
-        None => Ok((primary, None)),
-        Some(Ok(secondary)) if PREFIXES.contains(&secondary.prefix_len()) => Ok((primary, Some(secondary.trunc()))),
-        Some(_) => bail!("{FLAG} {text:?}: the second range must be IPv6, from /64 to /124, such as fd00:10:96::/112"),
-    }
+}
+
+pub(crate) fn node_ports(text: &str) -> anyhow::Result<std::ops::RangeInclusive<u16>> {
+    let (first, second) = text.split_once(['-', '+']).unwrap_or((text, text));
+    let read = || {
+        let (first, second) = (first.trim().parse::<u16>().ok()?, second.trim().parse().ok()?);
+        let last = if text.contains('+') { first.checked_add(second)? } else { second };
+        (1..=last).contains(&first).then_some(first..=last)
+    };
+    read().ok_or_else(|| {
+        anyhow::anyhow!("--service-node-port-range {text:?}: ports from 1 to 65535 are wanted, as in 30000-32767")
+    })
 }
 
 #[cfg(test)]
@@ -212,9 +226,19 @@ mod tests {
     fn services_may_have_a_second_family() {
         let both = ("10.96.0.0/16".parse().unwrap(), "fd00::/112".parse().ok());
         assert_eq!(service_ranges("10.96.0.0/16,fd00::7/112").unwrap(), both);
-        for bad in ["10.96.0.0/16,10.97.0.0/16", "10.96.0.0/16,fd00::/48", "10.96.0.0/16,"] {
-            let why = "the second range must be IPv6, from /64 to /124, such as fd00:10:96::/112";
+        assert_eq!(service_ranges("fd00::/112,10.96.0.0/16").unwrap(), (both.1.unwrap(), Some(both.0)));
+        for bad in ["10.96.0.0/16,10.97.0.0/16", "fd00::/112,fd01::/112", "10.96.0.0/16,fd00::/112,fd01::/112"] {
+            let why = "one range of each IP family at most; further ones are ServiceCIDR objects";
             assert_eq!(refusal(service_ranges(bad)), format!("--service-cidr {bad:?}: {why}"));
+        }
+    }
+
+    #[test]
+    fn node_ports_are_read_as_upstream_writes_them() {
+        assert_eq!(["80-90", "80+10", "80"].map(|text| node_ports(text).unwrap()), [80..=90, 80..=90, 80..=80]);
+        for bad in ["", "0-9", "90-80", "1-65536", "65535+1"] {
+            let why = "ports from 1 to 65535 are wanted, as in 30000-32767";
+            assert_eq!(refusal(node_ports(bad)), format!("--service-node-port-range {bad:?}: {why}"));
         }
     }
 

@@ -21,11 +21,12 @@ mod trust;
 mod type_checks;
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
-use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use ipnet::{IpAdd, IpNet};
 use quorate_api::status::Status;
 use quorate_env::{Backoff, Scope};
 use quorate_raft_store::{Consistency, Numbering, Op, Transaction, WatchRange};
@@ -54,9 +55,11 @@ pub(crate) const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
 /// The cluster's addresses and names; the same on every member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    pub service_cidr: Ipv4Net,
-    /// With it, Services may be IPv6 or dual-stack.
-    pub secondary_service_cidr: Option<Ipv6Net>,
+    /// Of the family that a Service has unless it asks for another.
+    pub service_cidr: IpNet,
+    /// Of the other family. With it, Services may be dual-stack.
+    pub secondary_service_cidr: Option<IpNet>,
+    pub node_ports: RangeInclusive<u16>,
     pub pod_network: PodNetwork,
     pub cluster_dns: IpAddr,
     pub cluster_domain: String,
@@ -69,8 +72,9 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            service_cidr: Ipv4Net::new_assert(Ipv4Addr::new(10, 96, 0, 0), 16),
+            service_cidr: IpNet::new_assert(Ipv4Addr::new(10, 96, 0, 0).into(), 16),
             secondary_service_cidr: None,
+            node_ports: 30_000..=32_767,
             pod_network: PodNetwork::default(),
             cluster_dns: IpAddr::V4(Ipv4Addr::new(10, 96, 0, 10)),
             cluster_domain: "cluster.local".to_owned(),
@@ -83,12 +87,24 @@ impl Default for Settings {
 impl Settings {
     /// One range for each family of Services, the primary first.
     pub fn service_cidrs(&self) -> Vec<IpNet> {
-        [IpNet::V4(self.service_cidr)].into_iter().chain(self.secondary_service_cidr.map(IpNet::V6)).collect()
+        [self.service_cidr].into_iter().chain(self.secondary_service_cidr).collect()
     }
 
     /// The first address of the service network is the API's.
     pub fn api_service_ip(&self) -> IpAddr {
-        IpAddr::V4(Ipv4Addr::from(u32::from(self.service_cidr.network()) + 1))
+        Self::address_in(self.service_cidr, 1)
+    }
+
+    pub fn address_in(range: IpNet, offset: u32) -> IpAddr {
+        match range.network() {
+            IpAddr::V4(base) => base.saturating_add(offset).into(),
+            IpAddr::V6(base) => base.saturating_add(u128::from(offset)).into(),
+        }
+    }
+
+    /// The range that Quorate's nodes are told: they proxy IPv4 only.
+    pub fn service_cidr_of_nodes(&self) -> IpNet {
+        self.secondary_service_cidr.filter(|range| range.addr().is_ipv4()).unwrap_or(self.service_cidr)
     }
 }
 

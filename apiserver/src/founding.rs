@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use quorate_api::status::Status;
 use quorate_raft_store::{Compare, Consistency, Numbering, Op, Transaction};
 
@@ -23,7 +23,7 @@ pub enum FoundingError {
         "{flag} {told}: this cluster was made with {recorded}, and its {users} have addresses of it; start with {flag} \
          {recorded}, or with another --data-dir for a new cluster"
     )]
-    Range { flag: &'static str, users: &'static str, told: Ipv4Net, recorded: Ipv4Net },
+    Range { flag: &'static str, users: &'static str, told: IpNet, recorded: IpNet },
     #[error(
         "{} is another authority than the one that this cluster was made with (SHA-256 {told}, the cluster's is \
          {recorded}): put the cluster's own pki directory there, from another member or a backup; or start once with \
@@ -63,9 +63,9 @@ fn check_as<'a>(
         let services = read(storage, services_key(), consistency).await?;
         let services = services.as_ref().map(Record::parse).transpose()?;
         let pods = read(storage, pod_cidr::network_key(), consistency).await?;
-        let pods = pods.as_ref().map(PodNetwork::decode).transpose()?.map(|network| network.cidr);
+        let pods = pods.as_ref().map(PodNetwork::decode).transpose()?.map(|network| network.cidr.into());
         differing("--service-cidr", "Services", settings.service_cidr, services)?;
-        differing("--cluster-cidr", "pods", settings.pod_network.cidr, pods)?;
+        differing("--cluster-cidr", "pods", settings.pod_network.cidr.into(), pods)?;
         let recorded = read(storage, authority_key(), consistency).await?.map(|record| record.text);
         match (pki, recorded) {
             (Some(pki), Some(recorded)) if !pki.trusts(&recorded) => {
@@ -79,8 +79,8 @@ fn check_as<'a>(
 fn differing(
     flag: &'static str,
     users: &'static str,
-    told: Ipv4Net,
-    recorded: Option<Ipv4Net>,
+    told: IpNet,
+    recorded: Option<IpNet>,
 ) -> Result<(), FoundingError> {
     match recorded.map(|recorded| recorded.trunc()).filter(|recorded| *recorded != told.trunc()) {
         Some(recorded) => Err(FoundingError::Range { flag, users, told, recorded }),

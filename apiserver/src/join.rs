@@ -67,9 +67,8 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
         }
         !is_reserved
     };
-    let serving = pki
-        .sign_node_server(&request.node, &request.serving_csr, settings.service_cidr.into(), free)
-        .map_err(unsigned)?;
+    let serving =
+        pki.sign_node_server(&request.node, &request.serving_csr, settings.service_cidr, free).map_err(unsigned)?;
     let range = pod_cidr::reserve(server.storage(), &request.node).await?;
     tracing::info!(node = request.node, by = call.identity.user, %range, "a node joins");
     let answer = json!({
@@ -80,7 +79,7 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
         "podCidr": range.to_string(),
         "clusterDns": settings.cluster_dns.to_string(),
         "clusterDomain": settings.cluster_domain,
-        "serviceCidr": settings.service_cidr.to_string(),
+        "serviceCidr": settings.service_cidr_of_nodes().to_string(),
     });
     Ok(respond::json(StatusCode::OK, &answer))
 }

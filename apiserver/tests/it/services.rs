@@ -140,3 +140,29 @@ async fn addresses_are_of_the_network_that_was_asked_for() {
     let why = "failed to allocate IP 10.96.0.77: the provided network does not match the current range";
     assert!(foreign.message().ends_with(why), "{}", foreign.message());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_family_may_be_ipv6_and_node_ports_are_of_the_range_that_was_asked_for() {
+    let settings = Settings {
+        service_cidr: "fd00::/112".parse().unwrap(),
+        cluster_dns: "fd00::a".parse().unwrap(),
+        node_ports: 80..=96,
+        ..Settings::default()
+    };
+    let cluster = rooted_in(settings).await;
+    let world = &cluster.world;
+    assert_eq!(world.get("/api/v1/namespaces/default/services/kubernetes").await.field("/spec/clusterIP"), "fd00::1");
+    let plain = create(world, "plain", &json!({"type": "NodePort"})).await.expect(201);
+    assert_eq!((plain.field("/spec/ipFamilies"), node_port(&plain, 0)), (json!(["IPv6"]), 96));
+    let anywhere = create(world, "anywhere", &json!({"clusterIP": "None", "selector": null})).await;
+    assert_eq!(anywhere.field("/spec/ipFamilies"), json!(["IPv6", "IPv4"]));
+    let refusal = async |spec| create(world, "s", &spec).await.field("/details/causes/0/message");
+    assert_eq!(
+        refusal(json!({"ipFamilies": ["IPv4"]})).await,
+        "Invalid value: \"IPv4\": not configured on this cluster"
+    );
+    assert_eq!(
+        refusal(json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 97}]})).await,
+        "Invalid value: 97: provided port is not in the valid range. The range of valid ports is 80-96"
+    );
+}

@@ -22,7 +22,7 @@ fn flags_are_judged_before_anything_is_touched() {
         ("up --without node --labels a=b", "--labels: --runtime none and --without node leave no node that would heed"),
         ("up --kubeconfig /nonex/kc", "--kubeconfig /nonex/kc: there is no directory /nonex; make it, or name another"),
         ("up --tls-san bad_name!", "--tls-san \"bad_name!\": a DNS name such as"),
-        ("up --service-cidr fd00::/108", "--service-cidr \"fd00::/108\": an IPv4 range must come first,"),
+        ("up --service-cidr fd00::/48", "--service-cidr \"fd00::/48\": an IPv6 range from /64 to /124 is wanted,"),
         (
             "up --service-cidr 10.0.0.0/33",
             "--service-cidr \"10.0.0.0/33\": the prefix 33 is not a number from 0 to 32;",

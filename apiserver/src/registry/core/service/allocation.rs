@@ -33,8 +33,9 @@ pub(super) async fn choose(mut request: GuardRequest<'_>) -> Result<(), Status> 
     let Some(service) = request.new.take() else { return Ok(()) };
     let name = service.name().to_owned();
     let spec = ensure(service.as_map_mut(), "spec");
-    let served = &FAMILIES[..request.cluster.service_cidrs().len()];
-    families::settle(spec, request.old.map(spec_of), served).map_err(|errors| invalid(&name, &errors))?;
+    let ranges = request.cluster.service_cidrs();
+    let served: Vec<_> = ranges.iter().map(|range| FAMILIES[usize::from(range.addr().is_ipv6())]).collect();
+    families::settle(spec, request.old.map(spec_of), &served).map_err(|errors| invalid(&name, &errors))?;
     addresses::choose(&request, &name, spec).await?;
     ports::choose(&request, &name, spec).await
 }

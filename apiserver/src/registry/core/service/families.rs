@@ -12,7 +12,6 @@ use crate::registry::display::items;
 use crate::registry::formats;
 use crate::registry::rules::{At, Errors};
 
-/// The cluster's primary family comes first.
 pub(super) const FAMILIES: [&str; 2] = ["IPv4", "IPv6"];
 const POLICY: &str = "ipFamilyPolicy";
 const SINGLE: &str = "SingleStack";
@@ -27,7 +26,7 @@ pub(super) fn family_of(ip: &str) -> &'static str {
 }
 
 /// Afterwards `ipFamilies` is complete, and `clusterIPs` names addresses for its first items or is `None`. `served` are
-/// the cluster's families. The errors are those of the first stage that has any.
+/// the cluster's families, the primary first. The errors are those of the first stage that has any.
 pub(super) fn settle(spec: &mut Value, old: Option<&Value>, served: &[&str]) -> Result<(), Vec<FieldError>> {
     match (old, text(spec, "clusterIP").to_owned()) {
         (Some(old), _) => update::keep_allocated(spec, old),
@@ -63,8 +62,10 @@ pub(super) fn settle(spec: &mut Value, old: Option<&Value>, served: &[&str]) -> 
     let texts = |list: &str| items(spec.get(list)).iter().filter_map(Value::as_str);
     let implied = texts("clusterIPs").filter(|ip| *ip != "None").map(|ip| -> &str { family_of(ip) });
     let mut seen = BTreeSet::new();
-    let ranked =
-        texts("ipFamilies").chain(implied).chain(available.iter().copied()).filter(|family| seen.insert(*family));
+    let ranked = texts("ipFamilies")
+        .chain(implied)
+        .chain(served.iter().chain(available).copied())
+        .filter(|family| seen.insert(*family));
     let families: Value = ranked.take(if is_single { 1 } else { FAMILIES.len() }).collect();
     set(spec, "ipFamilies", families);
     Ok(())

@@ -12,9 +12,11 @@ use super::pool::{self, Port};
 use crate::registry::defaulting::{set, text};
 use crate::registry::guard::GuardRequest;
 
-const FIRST: u16 = 30_000;
-const LAST: u16 = 32_767;
-const SPARED: u64 = 86;
+/// Of the range the first one in `SPARED_STEP` are spared, within these bounds. A range of no more than `SPARED_MIN`
+/// ports spares none.
+const SPARED_STEP: u64 = 32;
+const SPARED_MIN: u64 = 16;
+const SPARED_MAX: u64 = 128;
 /// A dry run counts on from here, as upstream's does: such ports are plainly nobody's.
 const DRY_RUN_BASE: i64 = 32_768;
 const HEALTH_CHECK: &str = "healthCheckNodePort";
@@ -104,9 +106,10 @@ impl Choice<'_> {
 
     /// Uses a port, or says why not. Upstream's dry run does not look at the range.
     async fn objection(&mut self, port: i64) -> Result<Option<String>, Status> {
-        if !self.request.dry_run && !(i64::from(FIRST)..=i64::from(LAST)).contains(&port) {
+        let (first, last) = self.request.cluster.node_ports.clone().into_inner();
+        if !self.request.dry_run && !(i64::from(first)..=i64::from(last)).contains(&port) {
             return Ok(Some(format!(
-                "provided port is not in the valid range. The range of valid ports is {FIRST}-{LAST}"
+                "provided port is not in the valid range. The range of valid ports is {first}-{last}"
             )));
         }
         let is_taken = !self.used.insert(port) || pool::is_taken(self.request.storage, Port(port)).await?;
@@ -120,7 +123,10 @@ impl Choice<'_> {
         let found = if self.request.dry_run {
             Some(Port(self.used.last().map_or(DRY_RUN_BASE, |last| (*last).clamp(0, i64::from(i32::MAX) - 1)) + 1))
         } else {
-            pool::free(self.request, FIRST.into()..u64::from(LAST) + 1, SPARED, &unused).await?
+            let range = &self.request.cluster.node_ports;
+            let (first, size) = (u64::from(*range.start()), range.len() as u64);
+            let spared = if size <= SPARED_MIN { 0 } else { (size / SPARED_STEP).clamp(SPARED_MIN, SPARED_MAX) };
+            pool::free(self.request, first..first + size, spared, &unused).await?
         };
         let Port(port) =
             found.ok_or_else(|| Status::internal(format!("failed to allocate a {what}: range is full")))?;
