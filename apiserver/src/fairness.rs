@@ -7,6 +7,7 @@
 mod cost;
 pub(crate) mod defaults;
 mod dispatcher;
+mod dump;
 mod metrics;
 mod rules;
 mod schema;
@@ -30,6 +31,7 @@ use crate::metrics::MetricsError;
 use crate::respond;
 use cost::{Costs, Likeness};
 use dispatcher::{Dispatcher, Request, Shed, Ticket, Verdict};
+use dump::Listed;
 pub(crate) use rules::Class;
 use rules::{Objects, Rules};
 
@@ -54,11 +56,16 @@ struct Seating {
     rules: Arc<Rules>,
     dispatcher: Dispatcher,
     waiting: BTreeMap<u64, oneshot::Sender<Result<(), Shed>>>,
+    /// Those that the dispatcher has.
+    listed: BTreeMap<u64, Listed>,
 }
 
 impl Seating {
-    fn tell(&mut self, verdicts: impl IntoIterator<Item = Verdict>) {
+    fn tell(&mut self, verdicts: impl IntoIterator<Item = Verdict>, clock: &Clock) {
         for Verdict { id, outcome } in verdicts {
+            if let Some(listed) = self.listed.get_mut(&id) {
+                listed.started = outcome.ok().map(|()| clock.wall());
+            }
             if let Some(waiter) = self.waiting.remove(&id) {
                 // One that has just given up returns its seat when its `Seat` is dropped.
                 waiter.send(outcome).unwrap_or_default();
@@ -99,7 +106,7 @@ impl Fairness {
         };
         seat.class.metrics.queued.inc();
         let request = Request { flow, cost: seat.expected, is_own: call.fence.is_some() };
-        let outcome = match self.arrive(&rules, &mut seat, request) {
+        let outcome = match self.arrive(&rules, &mut seat, request, call) {
             Arrival::Decided(outcome) => outcome,
             Arrival::Queued(verdict) => match self.clock.timeout(deadline / QUEUED_PART, verdict).await {
                 Ok(Ok(outcome)) => outcome,
@@ -113,10 +120,11 @@ impl Fairness {
         }
     }
 
-    fn arrive(&self, rules: &Arc<Rules>, seat: &mut Seat, request: Request) -> Arrival {
+    fn arrive(&self, rules: &Arc<Rules>, seat: &mut Seat, request: Request, call: &Call) -> Arrival {
         if seat.class.turns.is_none() {
             return Arrival::Decided(Ok(()));
         }
+        let listed = Listed::of(call, &seat.class);
         let mut seating = self.seating.lock();
         if !Arc::ptr_eq(&seating.rules, rules) {
             seating.rules = Arc::clone(rules);
@@ -124,8 +132,9 @@ impl Fairness {
         }
         let (ticket, verdicts) = seating.dispatcher.arrive(&seat.class.level, request);
         seat.ticket = Some(ticket);
+        seating.listed.insert(ticket.id, listed);
         let own = verdicts.iter().find(|verdict| verdict.id == ticket.id).map(|verdict| verdict.outcome);
-        seating.tell(verdicts);
+        seating.tell(verdicts, &self.clock);
         own.map_or_else(
             || {
                 let (waiter, verdict) = oneshot::channel();
@@ -237,8 +246,9 @@ impl Drop for Seat {
         if let Some(ticket) = self.ticket {
             let mut seating = self.fairness.seating.lock();
             seating.waiting.remove(&ticket.id);
+            seating.listed.remove(&ticket.id);
             let verdicts = seating.dispatcher.leave(&self.class.level, ticket);
-            seating.tell(verdicts);
+            seating.tell(verdicts, &self.fairness.clock);
         }
     }
 }

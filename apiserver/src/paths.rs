@@ -28,6 +28,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         }
         "version" => Ok(version(call)),
         "statusz" if path == "/statusz" => zpages::status(call),
+        "debug" => Ok(call.server.fairness().dump(call)),
         "flagz" if path == "/flagz" => zpages::flags(call),
         "metrics" if path == "/metrics/slis" => {
             Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, health::indicators(call)))

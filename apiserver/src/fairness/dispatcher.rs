@@ -34,7 +34,7 @@ pub(super) enum Shed {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
-    due: Duration,
+    pub(super) due: Duration,
     pub(super) id: u64,
 }
 
@@ -109,6 +109,11 @@ impl Dispatcher {
     pub(super) fn backlog(&self, name: &str, flow: u64) -> Duration {
         let of = |level: &Level| Some(level.flows.get(&flow)?.last_due.saturating_sub(level.now));
         self.levels.get(name).and_then(of).unwrap_or_default()
+    }
+
+    /// Level by level: those that wait, in their order, and those that execute.
+    pub(super) fn requests(&self) -> impl Iterator<Item = (&Ticket, &Request)> {
+        self.levels.values().flat_map(|level| level.queued.iter().chain(&level.executing))
     }
 
     fn dispatch(&mut self) -> Vec<Verdict> {

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use prometheus::core::Collector;
+use prometheus::proto::MetricFamily;
 use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
 
 use super::dispatcher::{Limits, Shed};
@@ -53,6 +55,28 @@ impl Families {
                 family.with_label_values(&[name]).set(seats.into());
             }
         }
+    }
+
+    /// By level: requests that wait, execute, were dispatched, rejected, timed out, cancelled.
+    pub(super) fn totals(&self) -> BTreeMap<String, [f64; 6]> {
+        let mut totals = BTreeMap::<String, [f64; 6]>::new();
+        let all = [self.queued.collect(), self.executing.collect(), self.dispatched.collect(), self.rejected.collect()];
+        for (column, families) in all.iter().enumerate() {
+            for series in families.iter().flat_map(MetricFamily::get_metric) {
+                let label = |name| {
+                    series.get_label().iter().find(|label| label.name() == name).map_or("", |label| label.value())
+                };
+                let count = series.get_gauge().get_value() + series.get_counter().get_value();
+                let of_level = totals.entry(label(LEVEL).to_owned()).or_default();
+                of_level[column] += count;
+                match label("reason") {
+                    "time-out" => of_level[4] += count,
+                    "cancelled" => of_level[5] += count,
+                    _ => {}
+                }
+            }
+        }
+        totals
     }
 
     pub(super) fn of(&self, level: &str, schema: &str) -> ClassMetrics {

@@ -107,11 +107,18 @@ pub(crate) struct Class {
 
 impl Class {
     pub(super) fn flow(&self, identity: &Identity, namespace: &str) -> u64 {
-        let distinguisher = self.schema.spec.distinguisher_method.map(|method| match method {
-            Distinguisher::ByUser => identity.user.as_str(),
+        cost::hash((self.name(), self.distinguisher(&identity.user, namespace)))
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.schema.metadata.name
+    }
+
+    pub(super) fn distinguisher<'a>(&self, user: &'a str, namespace: &'a str) -> Option<&'a str> {
+        self.schema.spec.distinguisher_method.map(|method| match method {
+            Distinguisher::ByUser => user,
             Distinguisher::ByNamespace => namespace,
-        });
-        cost::hash((&self.schema.metadata.name, distinguisher))
+        })
     }
 
     /// By uid, as upstream: not everybody may know the names.
@@ -124,6 +131,7 @@ impl Class {
 pub(super) struct Rules {
     /// In the order in which they are tried.
     classes: Vec<Arc<Class>>,
+    pub(super) levels: Vec<String>,
     /// Of the levels that are not exempt.
     pub(super) limits: BTreeMap<Arc<str>, Limits>,
     /// Seats that all levels lend.
@@ -144,6 +152,7 @@ impl Rules {
                 turns.insert(name, Arc::new(Semaphore::new(all_but_one)));
             }
         }
+        rules.levels = levels.keys().cloned().collect();
         families.show(&rules.limits);
         for schema in with_defaults(&known.schemas, defaults::schemas()).into_values() {
             let Some((name, level)) = levels.get_key_value(&schema.spec.priority_level_configuration.name) else {
@@ -197,7 +206,7 @@ pub(super) struct Objects {
     schemas: Home,
     levels: Home,
     seats: u32,
-    families: Families,
+    pub(super) families: Families,
     pub(super) changed: Notify,
 }
 

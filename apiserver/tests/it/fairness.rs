@@ -164,3 +164,27 @@ async fn nodes_have_their_level_before_anything_is_stored() {
     let line = r#"apiserver_flowcontrol_dispatched_requests_total{flow_schema="system-nodes",priority_level="system"}"#;
     assert_eq!(metric(&world, line).await.as_deref(), Some("1"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_dumps_tell_who_waits_and_who_executes() {
+    let world = rooted_in(Settings::default()).await.world;
+    let rows = async |table: &str| {
+        let answer = world.get(&format!("/debug/api_priority_and_fairness/dump_{table}")).await.expect(200);
+        let text = String::from_utf8_lossy(&answer.body).replace(' ', "");
+        text.lines().filter_map(|line| line.strip_prefix("global-default,")).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let now = world.server.env().clock.wall();
+    let mut flood: FuturesUnordered<_> = (0..600).map(|_| unread(&world, user("flood"))).collect();
+    let answers: Vec<_> = flood.by_ref().take_until(pass(&world, 1)).collect().await;
+    assert_eq!(rows("priority_levels").await, ["1,false,false,300,184,184,116,0,0"]);
+    assert_eq!(rows("queues").await, ["0,300,184,184,0.00925000ss,300,300,0.01500000ss"]);
+    let (brief, detailed) = (rows("requests").await, rows("requests?includeRequestDetails=1").await);
+    assert_eq!(brief[299], format!("global-default,0,299,flood,{now},1,0,0s,0001-01-01T00:00:00Z"));
+    assert_eq!(
+        detailed[300..],
+        vec![format!("global-default,0,-1,flood,{now},1,0,0s,{now},flood,get,/version,,,,,"); 184]
+    );
+    drop((flood, answers));
+    pass(&world, 1).await;
+    assert_eq!(rows("requests").await, [""; 0]);
+}
