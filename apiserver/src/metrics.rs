@@ -1,6 +1,7 @@
 //! The API server's own metrics, under upstream's names; the registry they are in is shared with the other parts.
 
 mod storage;
+mod validation;
 
 use prometheus::core::Collector;
 use prometheus::{
@@ -11,6 +12,7 @@ use crate::admission::PodSecurityMetrics;
 use crate::aggregate;
 use crate::server::Server;
 use storage::StorageMetrics;
+use validation::ValidationMetrics;
 
 /// What a request is about.
 const ABOUT: &[&str] = &["verb", "group", "version", "resource", "subresource", "scope", "component"];
@@ -44,6 +46,7 @@ pub struct Metrics {
     pub(crate) conversions: IntCounterVec,
     pub(crate) conversion_seconds: HistogramVec,
     pub(crate) aggregator: aggregate::Metrics,
+    pub(crate) validation: ValidationMetrics,
     pub(crate) storage: StorageMetrics,
     pub(crate) pod_security: PodSecurityMetrics,
     pub(crate) retries: IntCounterVec,
@@ -95,6 +98,7 @@ impl Metrics {
                 SECONDS,
             )?,
             aggregator: aggregate::Metrics::register(registry)?,
+            validation: ValidationMetrics::register(registry)?,
             storage: StorageMetrics::register(registry)?,
             pod_security: PodSecurityMetrics::register(registry)?,
             retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,

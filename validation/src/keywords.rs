@@ -76,7 +76,8 @@ impl Walk<'_> {
     }
 
     fn node(&mut self, schema: &Structural, value: &Value, old: Option<&Value>, place: &Place<'_>) {
-        if !self.work.take(1) || (!ratchet::is_type_field(place) && ratchet::is_unchanged(schema, value, old)) {
+        let is_unchanged = || !ratchet::is_type_field(place) && ratchet::is_unchanged(schema, value, old);
+        if !self.work.take(1) || (old.is_some() && self.work.ratchet(is_unchanged)) {
             return;
         }
         self.reach += 1;

@@ -23,10 +23,14 @@ mod place;
 mod printed;
 mod ratchet;
 mod rules;
+mod stopwatch;
 mod structure;
 #[cfg(test)]
 mod tests;
 mod work;
+
+use std::cell::Cell;
+use std::time::Duration;
 
 use quorate_api::field::{FieldError, FieldErrorKind, FieldPath};
 use quorate_api::structural::Structural;
@@ -37,6 +41,7 @@ use crate::pattern::Patterns;
 use crate::place::Place;
 pub use crate::printed::printed;
 use crate::rules::{Evaluation, Rules};
+pub use crate::stopwatch::Stopwatch;
 use crate::work::Work;
 
 /// The compiled patterns and rules of one schema.
@@ -44,6 +49,7 @@ use crate::work::Work;
 pub struct Validator {
     patterns: Patterns,
     rules: Option<Rules>,
+    stopwatch: Stopwatch,
 }
 
 /// What is to be judged.
@@ -60,22 +66,37 @@ pub struct Findings {
     pub errors: Vec<FieldError>,
     /// Rules that fail on what the update has not changed.
     pub warnings: Vec<FieldError>,
+    /// Like the next, none unless that was done, and by a validator that is [`Validator::timed`].
+    pub rules_time: Option<Duration>,
+    pub ratcheting_time: Option<Duration>,
 }
 
 impl Validator {
     /// `schema` is what was read from `source`, an `openAPIV3Schema`.
     pub fn new(source: &Value, schema: &Structural) -> Self {
-        Self { patterns: Patterns::of(schema), rules: Rules::compile(source, &Environment::new()) }
+        Self {
+            patterns: Patterns::of(schema),
+            rules: Rules::compile(source, &Environment::new()),
+            stopwatch: Stopwatch::default(),
+        }
+    }
+
+    pub fn timed(self, stopwatch: Stopwatch) -> Self {
+        Self { stopwatch, ..self }
+    }
+
+    pub fn has_rules(&self) -> bool {
+        self.rules.is_some()
     }
 
     /// `schema` is the one that it was made with.
     pub fn validate(&self, schema: &Structural, write: Write<'_>) -> Findings {
-        self.run(schema, write, &Work::default())
+        self.run(schema, write, &Work::default().timed(&self.stopwatch))
     }
 
     /// The same, but it gives up early on what takes long.
     pub fn validate_briefly(&self, schema: &Structural, write: Write<'_>) -> Option<Findings> {
-        let work = Work::brief();
+        let work = Work::brief().timed(&self.stopwatch);
         let findings = self.run(schema, write, &work);
         (work.take(0) && work.has_budget()).then_some(findings)
     }
@@ -96,20 +117,26 @@ impl Validator {
         if !repeated.is_empty() && old.is_none_or(|old| structure::repeated_items(schema, old).is_empty()) {
             errors.extend(repeated);
         }
-        let mut warnings = Vec::new();
+        let (mut warnings, rules_time) = (Vec::new(), Cell::default());
         match &self.rules {
             None => {}
             Some(_) if errors.iter().any(upsets_rules) => {
                 errors.push(FieldError::invalid(&Place::Top.path(&root), Value::Null, UNCHECKED));
             }
             Some(rules) => {
-                let found = Evaluation::new(&root, work).run(rules, schema, new, old);
+                let found =
+                    self.stopwatch.add_to(&rules_time, || Evaluation::new(&root, work).run(rules, schema, new, old));
                 errors.extend(found.errors);
                 warnings = found.warnings;
             }
         }
         errors.extend(work.complaint(&Place::Top.path(&root)));
-        Findings { errors: errors.into_iter().map(printed::with_float).collect(), warnings }
+        Findings {
+            errors: errors.into_iter().map(printed::with_float).collect(),
+            warnings,
+            rules_time: rules_time.get(),
+            ratcheting_time: old.and(work.ratcheting_time.get()),
+        }
     }
 }
 

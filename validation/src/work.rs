@@ -2,9 +2,12 @@
 //! thousand alternatives for each of a hundred thousand items.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_cel::REQUEST_COST_MAX;
+
+use crate::Stopwatch;
 
 /// A step is a look at one value. The largest body has 1.5 million values.
 const MAX_STEPS: usize = 10_000_000;
@@ -19,12 +22,27 @@ pub(crate) struct Work {
     steps: Cell<usize>,
     /// Of rules, in CEL's units.
     cost: Cell<u64>,
+    stopwatch: Stopwatch,
+    pub(crate) ratcheting_time: Cell<Option<Duration>>,
 }
 
 impl Work {
     /// With most of it spent.
     pub(crate) fn brief() -> Self {
-        Self { steps: Cell::new(MAX_STEPS - usize::from(BRIEF)), cost: Cell::new(REQUEST_COST_MAX - u64::from(BRIEF)) }
+        Self {
+            steps: Cell::new(MAX_STEPS - usize::from(BRIEF)),
+            cost: Cell::new(REQUEST_COST_MAX - u64::from(BRIEF)),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn timed(self, stopwatch: &Stopwatch) -> Self {
+        Self { stopwatch: stopwatch.clone(), ..self }
+    }
+
+    /// Compares a new value with an old one.
+    pub(crate) fn ratchet(&self, is_unchanged: impl FnOnce() -> bool) -> bool {
+        self.stopwatch.add_to(&self.ratcheting_time, is_unchanged)
     }
 
     /// Answers whether they may be taken.

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
 use quorate_api::patch::go_text;
-use quorate_validation::{Validator, Write};
+use quorate_validation::{Stopwatch, Validator, Write};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::{Custom, ScalePaths};
 use crate::call::Call;
+use crate::server::Server;
 
 /// Few enough to leave the store its share of the threads for blocking work.
 const MAX_LONG_VALIDATIONS: usize = 6;
@@ -43,19 +44,30 @@ pub(crate) async fn validate(
     let mut findings = match custom.validator.get().and_then(|ready| ready.validate_briefly(custom.schema(), write)) {
         Some(findings) => findings,
         None => {
-            let custom = Arc::clone(custom);
+            let (custom, server) = (Arc::clone(custom), call.server.clone());
             aside(&VALIDATIONS, move || {
-                let validator = custom.validator.get_or_init(|| Validator::new(&custom.source(), custom.schema()));
+                let validator = custom.validator.get_or_init(|| compile(&custom, &server));
                 validator.validate(custom.schema(), Write { new: &new, old: old.as_ref(), only_status })
             })
             .await
         }
     };
+    call.server.metrics().validation.observe(&findings);
     for warning in &findings.warnings {
         call.warnings.add(warning.to_string());
     }
     findings.errors.extend(of_scale.into_iter().flatten());
     findings.errors
+}
+
+fn compile(custom: &Custom, server: &Server) -> Validator {
+    let (source, schema, clock) = (custom.source(), custom.schema(), server.env().clock.clone());
+    let begun = clock.now();
+    let validator = Validator::new(&source, schema);
+    if validator.has_rules() {
+        server.metrics().validation.compilation.observe((clock.now() - begun).as_secs_f64());
+    }
+    validator.timed(Stopwatch::new(move || clock.now() - begun))
 }
 
 /// What the scale subresource shows must fit into a Scale.

@@ -65,7 +65,7 @@ impl<'a> Evaluation<'a> {
 
     pub(crate) fn run(mut self, rules: &Rules, schema: &Structural, new: &Value, old: Option<&Value>) -> Findings {
         self.node(rules, &Subject { schema, new, old, place: Place::Top, parent: None, unchanged: OnceCell::new() });
-        Findings { errors: self.errors.into_vec(), warnings: self.warnings.into_vec() }
+        Findings { errors: self.errors.into_vec(), warnings: self.warnings.into_vec(), ..Findings::default() }
     }
 
     fn node(&mut self, rules: &Rules, subject: &Subject<'_>) {
@@ -120,7 +120,8 @@ impl<'a> Evaluation<'a> {
             _ => None,
         };
         let plain = || if rule.message.is_empty() { format!("failed rule: {name}") } else { name.to_owned() };
-        let list = if !rule.is_transition && subject.is_unchanged() { &mut self.warnings } else { &mut self.errors };
+        let is_excused = !rule.is_transition && self.work.ratchet(|| subject.is_unchanged());
+        let list = if is_excused { &mut self.warnings } else { &mut self.errors };
         list.push_with(|| violation(rule, subject, self.top, computed.unwrap_or_else(plain)));
         Ok(())
     }

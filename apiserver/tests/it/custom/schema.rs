@@ -5,6 +5,7 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
 use super::{DEFINITION, FIELDS, THINGS, define, each, redefine, thing};
+use crate::requests::metric;
 use crate::watch::Events;
 use crate::world::World;
 
@@ -27,6 +28,13 @@ async fn a_tightened_schema_refuses_new_faults_only_and_columns_show_their_paths
     );
     // Too long to be judged on the spot.
     world.merge(&old, &json!({"spec": {"parts": vec![json!({}); 8000]}})).await.expect(200);
+    for (name, count) in [
+        ("apiserver_cel_compilation_duration", "1"),
+        ("apiserver_cel_evaluation_duration", "3"),
+        ("apiextensions_apiserver_validation_ratcheting", "3"),
+    ] {
+        assert_eq!(metric(&world, &format!("{name}_seconds_count")).await.as_deref(), Some(count), "{name}");
+    }
     let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
     assert_eq!(world.call(Method::GET, THINGS, &accept, "").await.field("/rows/0/cells"), json!(["old", "9"]));
 }
