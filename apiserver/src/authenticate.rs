@@ -6,7 +6,7 @@
 
 mod bearer;
 pub mod bootstrap_token;
-mod certificate;
+pub(crate) mod certificate;
 mod config;
 mod front_proxy;
 pub(crate) mod impersonate;

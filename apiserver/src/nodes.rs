@@ -66,7 +66,7 @@ pub(crate) struct Nodes {
 /// How the node's certificate is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trust {
-    /// It must be of the cluster's authority and name the node's address.
+    /// It must be of the cluster's authority, name the node's address, and have the node as its subject.
     Verified,
     /// The caller asked not to check who answers.
     Unverified,
@@ -182,7 +182,11 @@ impl Nodes {
         };
         let connector = TlsConnector::from(config);
         let stream = dial_tcp(address).await.map_err(dial)?;
-        Ok(Box::new(connector.connect(endpoint.name(), stream).await.map_err(dial)?))
+        let stream = connector.connect(endpoint.name(), stream).await.map_err(dial)?;
+        if transport == Transport::Tls(Trust::Verified) {
+            endpoint.check_subject(stream.get_ref().1.peer_certificates().unwrap_or_default())?;
+        }
+        Ok(Box::new(stream))
     }
 
     /// What a node said that did not do what was asked.

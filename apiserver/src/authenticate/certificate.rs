@@ -149,6 +149,11 @@ impl Certificates {
     }
 }
 
+/// Whom a certificate names that has been verified elsewhere.
+pub(crate) fn subject(certificate: &CertificateDer<'_>) -> Option<Identity> {
+    read(certificate).ok().map(|read| read.identity)
+}
+
 fn not_after(der: &CertificateDer<'_>) -> Result<i64, CertificateError> {
     let (_rest, certificate) =
         x509_parser::parse_x509_certificate(der).map_err(|error| CertificateError::Refused(error.to_string()))?;

@@ -5,10 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use quorate_api::object::Object;
-use rustls_pki_types::ServerName;
+use rustls_pki_types::{CertificateDer, ServerName};
 use serde_json::Value;
 
 use super::NodeError;
+use crate::authenticate::certificate::subject;
+use crate::identity::Identity;
 
 /// What nodes listen on unless they say otherwise.
 const DEFAULT_PORT: u16 = 10250;
@@ -20,6 +22,8 @@ pub(crate) struct Endpoint {
     address: SocketAddr,
     /// What its certificate must name.
     name: ServerName<'static>,
+    /// Whose own server it is.
+    node: Option<String>,
 }
 
 impl Endpoint {
@@ -37,12 +41,12 @@ impl Endpoint {
         let address = SocketAddr::new(ip, port.unwrap_or(DEFAULT_PORT));
         // Nobody's certificate names a loopback address, which is everybody's: a node on this machine shows its own name.
         let own = ServerName::try_from(node.name().to_owned()).ok().filter(|_| ip.is_loopback());
-        Ok(Self { address, name: own.unwrap_or(ServerName::from(ip)) })
+        Ok(Self { address, name: own.unwrap_or(ServerName::from(ip)), node: Some(node.name().to_owned()) })
     }
 
     /// Somewhere else than a node's own server.
     pub(crate) fn at(address: SocketAddr) -> Self {
-        Self { address, name: ServerName::from(address.ip()) }
+        Self { address, name: ServerName::from(address.ip()), node: None }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -51,6 +55,17 @@ impl Endpoint {
 
     pub(super) fn name(&self) -> ServerName<'static> {
         self.name.clone()
+    }
+
+    /// A node chooses the addresses in its certificate and in its status, but not the certificate's subject.
+    pub(super) fn check_subject(&self, chain: &[CertificateDer<'_>]) -> Result<(), NodeError> {
+        let shown = chain.first().and_then(subject).unwrap_or_default();
+        if self.node.is_some() && shown.node_name() == self.node.as_deref() {
+            return Ok(());
+        }
+        let (Identity { user, groups, .. }, node) = (shown, self.node.as_deref().unwrap_or_default());
+        let why = format!("the certificate is that of {user:?} in {groups:?}, not that of node {node:?}");
+        Err(NodeError::Dial { address: self.address, source: std::io::Error::other(why) })
     }
 
     pub(super) fn late(&self, doing: &'static str, limit: Duration) -> NodeError {

@@ -118,8 +118,8 @@ fn node(node: &Object, id: &Id) -> Result<(Endpoint, Transport), Status> {
     let own = Endpoint::of(node)?;
     let address = own.address();
     let port = if id.port.is_empty() { address.port() } else { id.number()? };
-    let transport = if port == address.port() { Transport::Tls(Trust::Verified) } else { id.transport };
-    Ok((allowed(&address.ip().to_string(), port)?, transport))
+    let other = allowed(&address.ip().to_string(), port)?;
+    Ok(if port == address.port() { (own, Transport::Tls(Trust::Verified)) } else { (other, id.transport) })
 }
 
 /// One of the service's ready endpoints, by chance.

@@ -68,11 +68,11 @@ fn roots(pki: &Pki) -> RootCertStore {
 }
 
 impl Node {
-    /// Listens as a node does: only clients with a certificate of the cluster get in.
+    /// Listens as a node does: only clients with a certificate of the cluster get in. It has got hold of the name `n2`, too.
     async fn start(self: Arc<Self>, pki: &Pki, scope: &Scope) -> SocketAddr {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(pki)), provider.clone());
-        let (chain, key) = pair(&pki.node_server("n1", &["127.0.0.1".to_owned()]).unwrap());
+        let (chain, key) = pair(&pki.node_server("n1", &["127.0.0.1", "n2"].map(str::to_owned)).unwrap());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let config = builder.with_client_cert_verifier(verifier.build().unwrap()).with_single_cert(chain, key).unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
@@ -473,5 +473,25 @@ async fn refusals_are_statuses() {
     assert!(answer.contains("none of the offered WebSocket subprotocols is supported: v9.channel.k8s.io"), "{answer}");
     let viewer = Identity::new("ann", &[]).authenticated();
     world.by(viewer, Method::GET, &format!("{PODS}/web/log"), &Value::Null).await.expect(403);
+    cluster.scope.cancel();
+}
+
+#[tokio::test]
+async fn a_node_cannot_answer_for_another_whose_address_it_has() {
+    let mut cluster = Cluster::start().await;
+    let status = cluster.world.get("/api/v1/nodes/n1").await.field("/status");
+    cluster.world.post("/api/v1/nodes", &json!({"metadata": {"name": "n2"}, "status": status})).await.expect(201);
+    let log = format!("{PODS}/lost/log?container=side");
+    let refusal = format!(
+        r#"Internal error occurred: error dialing backend: dial tcp 127.0.0.1:{}: the certificate is that of "system:node:n1" in ["system:nodes"], not that of node "n2""#,
+        status["daemonEndpoints"]["kubeletEndpoint"]["Port"]
+    );
+    // The second time there is a session to resume.
+    for _ in 0..2 {
+        assert_eq!(cluster.world.get(&log).await.message(), refusal);
+        assert!(cluster.seen.is_empty());
+        cluster.world.get(&format!("{log}&insecureSkipTLSVerifyBackend=true")).await.expect(400);
+        cluster.seen().await;
+    }
     cluster.scope.cancel();
 }
