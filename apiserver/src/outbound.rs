@@ -21,6 +21,7 @@ use serde_json::Value;
 use crate::storage::Storage;
 pub use client::{Client, Reply};
 pub use error::{CallError, ConfigError, Fault};
+pub(crate) use kubeconfig::Credentials;
 use kubeconfig::Token;
 pub(crate) use service::ServiceReference;
 pub(crate) use tls::{Believed, Shown};
@@ -67,12 +68,18 @@ impl Outbound {
 
     /// A client of what the `clientConfig` of an admission or conversion webhook names.
     pub fn webhook(&self, client_config: &Value) -> Result<Client, ConfigError> {
+        self.webhook_as(client_config, &Credentials::default())
+    }
+
+    /// The same, showing what `credentials` have for that server.
+    pub(crate) fn webhook_as(&self, client_config: &Value, credentials: &Credentials) -> Result<Client, ConfigError> {
         let believed = Believed::of_bundle(&client_config["caBundle"])?;
         let service = &client_config["service"];
-        self.client(match ServiceReference::of(service) {
+        let target = match ServiceReference::of(service) {
             Some(reference) => Target::service(reference, service["path"].as_str().unwrap_or_default(), believed),
             None => Target::url(client_config["url"].as_str().ok_or(ConfigError::NoServer)?, believed),
-        })
+        };
+        self.client(credentials.give(target)?)
     }
 
     /// Without `ca_pem` the machine's roots are believed.

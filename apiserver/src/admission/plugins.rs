@@ -1,10 +1,13 @@
 //! Which plugins are on, and what an `AdmissionConfiguration` tells them.
 
+use std::path::PathBuf;
+
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::pod_security::policy::Settings;
 use super::quota::judge::Limited;
+use crate::outbound::{ConfigError, Credentials};
 
 macro_rules! plugins {
     (on: $($on:ident)+; off: $($off:ident)+) => {
@@ -52,9 +55,13 @@ pub enum PluginError {
     #[error("admission plugin {0} takes no configuration")]
     Unconfigurable(String),
     #[error("a configuration of kind {0} is wanted")]
-    Kind(String),
+    Kind(&'static str),
     #[error(transparent)]
     Configuration(#[from] serde_json::Error),
+    #[error(transparent)]
+    Kubeconfig(#[from] ConfigError),
+    #[error("{0}")]
+    Invalid(String),
 }
 
 fn names() -> String {
@@ -67,6 +74,14 @@ pub struct Plugins {
     on: Vec<bool>,
     pub(super) pod_security: Settings,
     pub(super) limited: Vec<Limited>,
+    pub(super) shown_to_mutating: Credentials,
+    pub(super) shown_to_validating: Credentials,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct WebhookConfiguration {
+    kube_config_file: PathBuf,
 }
 
 #[derive(Default, Deserialize)]
@@ -77,7 +92,13 @@ struct QuotaConfiguration {
 
 impl Default for Plugins {
     fn default() -> Self {
-        Self { on: ALL.iter().map(|(.., on)| *on).collect(), pod_security: Settings::default(), limited: Vec::new() }
+        Self {
+            on: ALL.iter().map(|(.., on)| *on).collect(),
+            pod_security: Settings::default(),
+            limited: Vec::new(),
+            shown_to_mutating: Credentials::default(),
+            shown_to_validating: Credentials::default(),
+        }
     }
 }
 
@@ -100,15 +121,25 @@ impl Plugins {
     /// One entry of an `AdmissionConfiguration`. That of a plugin that is off is not looked at.
     pub fn configure(&mut self, name: &str, mut configuration: Value) -> Result<(), PluginError> {
         let Some(plugin) = find(name)?.filter(|plugin| self.is_on(*plugin)) else { return Ok(()) };
-        let kind = format!("{name}Configuration");
-        let is_of_kind = configuration["kind"] == kind;
+        let kinds: &[&str] = match plugin {
+            Plugin::PodSecurity => &["PodSecurityConfiguration"],
+            Plugin::ResourceQuota => &["ResourceQuotaConfiguration"],
+            Plugin::MutatingAdmissionWebhook | Plugin::ValidatingAdmissionWebhook => {
+                &["WebhookAdmissionConfiguration", "WebhookAdmission"]
+            }
+            _ => &[],
+        };
+        if let Some(kind) = kinds.first().filter(|_| kinds.iter().all(|kind| configuration["kind"] != *kind)) {
+            return Err(PluginError::Kind(kind));
+        }
         if let Some(fields) = configuration.as_object_mut() {
             fields.retain(|field, _| field != "kind" && field != "apiVersion");
         }
         match plugin {
-            Plugin::PodSecurity | Plugin::ResourceQuota if !is_of_kind => return Err(PluginError::Kind(kind)),
             Plugin::PodSecurity => self.pod_security = Settings::deserialize(&configuration)?,
             Plugin::ResourceQuota => self.limited = QuotaConfiguration::deserialize(&configuration)?.limited_resources,
+            Plugin::MutatingAdmissionWebhook => self.shown_to_mutating = credentials(&configuration)?,
+            Plugin::ValidatingAdmissionWebhook => self.shown_to_validating = credentials(&configuration)?,
             _ => return Err(PluginError::Unconfigurable(name.to_owned())),
         }
         Ok(())
@@ -116,6 +147,14 @@ impl Plugins {
 
     pub(crate) fn is_on(&self, plugin: Plugin) -> bool {
         self.on[plugin as usize]
+    }
+}
+
+fn credentials(configuration: &Value) -> Result<Credentials, PluginError> {
+    match WebhookConfiguration::deserialize(configuration)?.kube_config_file {
+        file if file.as_os_str().is_empty() => Ok(Credentials::default()),
+        file if file.is_absolute() => Ok(Credentials::read(&file)?),
+        _ => Err(PluginError::Invalid("kubeConfigFile must be an absolute path".to_owned())),
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::HeaderValue;
+use http::{HeaderValue, Uri};
 use parking_lot::Mutex;
 use quorate_api::codec::{FieldValidation, yaml};
 use quorate_env::Clock;
@@ -17,30 +17,84 @@ use super::{Believed, ConfigError, Shown, Target, bytes_of};
 
 /// A file with a token is read again after this long.
 const TOKEN_PERIOD: Duration = Duration::from_secs(60);
+const HTTPS_PORT: u16 = 443;
 
 pub(super) fn read(file: &Path) -> Result<Target, ConfigError> {
-    let decoded = yaml::decode(&content(file)?, None, FieldValidation::Ignore);
-    let config = decoded.map_err(|error| fault(file, error))?.value;
+    let config = document(file)?;
     let context = entry(&config, "context", &config["current-context"]);
     let (cluster, user) = (entry(&config, "cluster", &context["cluster"]), entry(&config, "user", &context["user"]));
     let server = text(&cluster["server"]).ok_or_else(|| fault(file, "its current context leads to no server"))?;
-    for (section, field) in [(user, "exec"), (user, "auth-provider"), (cluster, "proxy-url")] {
-        if !section[field].is_null() {
-            return Err(fault(file, format!("{field} is not supported")));
-        }
-    }
+    refuse(cluster, "proxy-url", file)?;
     let believed = match Material::of(cluster, "certificate-authority", file)? {
         Some(roots) => Believed::of_pem(&roots.read()?)?,
         None if cluster["insecure-skip-tls-verify"] == true => Believed::Anybody,
         None => Believed::Machine,
     };
+    let (shown, token) = proofs(user, file)?;
+    let server_name = text(&cluster["tls-server-name"]).map(str::to_owned);
+    Ok(Target { server_name, shown, token, ..Target::url(server, believed) })
+}
+
+/// A kubeconfig file whose users are named after the servers that they are shown to.
+#[derive(Clone, Default)]
+pub(crate) struct Credentials {
+    file: PathBuf,
+    config: Value,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Credentials").field("file", &self.file).finish_non_exhaustive()
+    }
+}
+
+impl Credentials {
+    pub(crate) fn read(file: &Path) -> Result<Self, ConfigError> {
+        let config = document(file)?;
+        for user in config["users"].as_array().into_iter().flatten() {
+            proofs(&user["user"], file)?.0.current()?;
+        }
+        Ok(Self { file: file.to_owned(), config })
+    }
+
+    pub(super) fn give(&self, target: Target) -> Result<Target, ConfigError> {
+        let (shown, token) = proofs(self.user(&target.url), &self.file)?;
+        Ok(Target { shown, token, ..target })
+    }
+
+    /// The one whose name fits most closely, else that of the current context.
+    fn user(&self, url: &str) -> &Value {
+        let Ok(uri) = url.parse::<Uri>() else { return &Value::Null };
+        let (host, port) = (uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(HTTPS_PORT));
+        let mut names = Vec::new();
+        for whole in [format!("{host}:{port}")].into_iter().chain((port == HTTPS_PORT).then(|| host.to_owned())) {
+            names.push(whole.clone());
+            names.extend(whole.match_indices('.').map(|(at, _)| format!("*{}", &whole[at..])));
+        }
+        names.push("*".to_owned());
+        names.extend(text(&entry(&self.config, "context", &self.config["current-context"])["user"]).map(str::to_owned));
+        let named = |name: &String| self.config["users"].as_array()?.iter().find(|user| user["name"] == *name);
+        names.iter().find_map(named).map_or(&Value::Null, |user| &user["user"])
+    }
+}
+
+fn document(file: &Path) -> Result<Value, ConfigError> {
+    Ok(yaml::decode(&content(file)?, None, FieldValidation::Ignore).map_err(|error| fault(file, error))?.value)
+}
+
+fn refuse(section: &Value, field: &str, file: &Path) -> Result<(), ConfigError> {
+    if section[field].is_null() { Ok(()) } else { Err(fault(file, format!("{field} is not supported"))) }
+}
+
+fn proofs(user: &Value, file: &Path) -> Result<(Shown, Token), ConfigError> {
+    refuse(user, "exec", file)?;
+    refuse(user, "auth-provider", file)?;
     let shown = match (Material::of(user, "client-certificate", file)?, Material::of(user, "client-key", file)?) {
         (Some(certificate), Some(key)) => Shown::Given { certificate, key },
         (None, None) => Shown::Nothing,
         _ => return Err(fault(file, "client-certificate and client-key go together")),
     };
-    let server_name = text(&cluster["tls-server-name"]).map(str::to_owned);
-    Ok(Target { server_name, shown, token: Token::of(user, file)?, ..Target::url(server, believed) })
+    Ok((shown, Token::of(user, file)?))
 }
 
 /// The context, cluster or user of that name; entries without a name are found by none.
@@ -140,4 +194,28 @@ fn secret_header(line: &str, file: &Path) -> Result<HeaderValue, ConfigError> {
     let mut header = HeaderValue::from_str(line).map_err(|_unprintable| fault(file, "the token is not printable"))?;
     header.set_sensitive(true);
     Ok(header)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_closest_name_counts() {
+        let chosen = |names: &[&str], url: &str| {
+            let users: Value = names.iter().rev().map(|name| json!({"name": name, "user": name})).collect();
+            let contexts = json!([{"name": "x", "context": {"user": "current"}}]);
+            let config = json!({"users": users, "current-context": "x", "contexts": contexts});
+            Credentials { config, file: PathBuf::new() }.user(url).clone()
+        };
+        let names = ["a.b.svc:443", "*.b.svc:443", "*.svc:443", "a.b.svc", "*.b.svc", "*.svc", "*", "current"];
+        for (at, name) in names.iter().enumerate() {
+            assert_eq!(chosen(&names[at..], "https://a.b.svc/x"), *name);
+        }
+        for other in ["https://a.b.svc:8443", "https://a.b.svc.example", "https://a.b.svc@example"] {
+            assert_eq!(chosen(&names[..6], other), Value::Null);
+        }
+    }
 }

@@ -191,7 +191,7 @@ pub(crate) enum Shown {
 }
 
 impl Shown {
-    fn current(&self) -> Result<Option<Arc<CertifiedKey>>, ConfigError> {
+    pub(super) fn current(&self) -> Result<Option<Arc<CertifiedKey>>, ConfigError> {
         let bad = |error: &dyn std::fmt::Display| ConfigError::Certificate(error.to_string());
         match self {
             Self::Nothing => Ok(None),

@@ -198,3 +198,29 @@ async fn hostile_answers_refuse_the_write() {
     assert_eq!(world.get(CONFIG_MAPS).await.field("/items"), json!([]));
     insta::assert_snapshot!(lines.join("\n"));
 }
+
+#[tokio::test]
+async fn a_webhook_is_shown_the_credentials_for_its_address_and_phase() {
+    let allowing = || Remote::json(|asked| answer(asked, json!({"allowed": true})));
+    let (known, other, home) = (allowing().await, allowing().await, tempfile::tempdir().unwrap());
+    let (key, file) = (rcgen::KeyPair::generate().unwrap(), home.path().join("users"));
+    let certificate = rcgen::CertificateParams::default().self_signed(&key).unwrap();
+    let user = json!({"token": "t", "client-certificate": "both.pem", "client-key": "both.pem"});
+    let users = json!({"users": [{"name": format!("127.0.0.1:{}", known.port), "user": user}]});
+    std::fs::write(&file, users.to_string()).unwrap();
+    let mut config = Config::default();
+    let settings = json!({"kind": "WebhookAdmissionConfiguration", "kubeConfigFile": file});
+    config.plugins.configure("ValidatingAdmissionWebhook", settings.clone()).unwrap_err();
+    std::fs::write(home.path().join("both.pem"), certificate.pem() + &key.serialize_pem()).unwrap();
+    config.plugins.configure("ValidatingAdmissionWebhook", settings).unwrap();
+    let world = World::with(config).await;
+    for (remote, phase, name) in [(&known, "mutating", "a"), (&known, "validating", "b"), (&other, "validating", "c")] {
+        register(&world, remote, phase, name, json!({})).await;
+    }
+    world.config_map("c", &json!({})).await.expect(201);
+    let asked = [known.asked(), other.asked()].concat();
+    let shown = asked
+        .iter()
+        .map(|one| (one.client.is_some(), one.headers.get("authorization").map(|line| line.to_str().unwrap())));
+    assert_eq!(shown.collect::<Vec<_>>(), [(false, None), (true, Some("Bearer t")), (false, None)]);
+}

@@ -106,7 +106,11 @@ impl Hook {
 
     async fn post(&self, call: &Call, question: Bytes) -> Result<Bytes, Failure> {
         let (server, clock) = (&call.server, &call.server.env().clock);
-        let connect = || server.outbound().webhook(&self.client_config).map(|client| client.bounded(MAX_REPLY_BYTES));
+        let credentials = match self.phase {
+            Phase::Mutating => &server.config().plugins.shown_to_mutating,
+            Phase::Validating => &server.config().plugins.shown_to_validating,
+        };
+        let connect = || Ok(server.outbound().webhook_as(&self.client_config, credentials)?.bounded(MAX_REPLY_BYTES));
         let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
         let (begun, before) = (clock.now(), call.admission.waited.lock().unwrap_or_default());
         let granted = self.breaker.lock().grant(self.timeout, begun);
