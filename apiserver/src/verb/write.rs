@@ -36,8 +36,6 @@ pub(crate) use commit::{Refused, Step};
 pub(crate) use metadata::place;
 use owners::Owners;
 
-/// How often a generated name is tried.
-const GENERATE_NAME_ATTEMPTS: u32 = 8;
 /// How often a write that lost a race for something beside its object runs again.
 const GUARD_ATTEMPTS: u32 = 16;
 /// How often a patch or an update without resourceVersion runs again on a newer object. Each lost race is another
@@ -137,7 +135,6 @@ impl<'a> Writer<'a> {
     // === create ===
 
     pub(crate) async fn create(&self, mut object: Object) -> Result<Stored, Status> {
-        let random = &self.call.server.env().random;
         let names_revision = matches!(metadata::named_revision(&object), Ok(1..));
         metadata::begin_create(&mut object, self.namespace, self.row)?;
         let namespaces = self.call.server.namespaces();
@@ -150,19 +147,14 @@ impl<'a> Writer<'a> {
         if names_revision && !self.dry_run {
             return Err(super::apply::failed("resourceVersion should not be set on objects to be created".to_owned()));
         }
-        let mut names = 1;
         let mut guarded = 0;
         loop {
             match self.try_create(&mut object).await? {
                 Step::Done(stored) => return self.answer(stored).await,
                 Step::Raced(Race::Object) if !generated => return Err(self.already_exists(object.name()).await),
-                Step::Raced(Race::Object) if names == GENERATE_NAME_ATTEMPTS => {
+                Step::Raced(Race::Object) => {
                     let resource = &self.row.group_resource;
                     return Err(Status::generate_name_conflict(resource, object.name(), GENERATE_RETRY_SECONDS));
-                }
-                Step::Raced(Race::Object) => {
-                    names += 1;
-                    metadata::generate_name(&mut object, self.row, random);
                 }
                 Step::Raced(Race::Namespace) => namespaces.forget(self.namespace).await?,
                 Step::Raced(Race::Guard) => {
@@ -553,7 +545,7 @@ impl<'a> Writer<'a> {
         Status::server_timeout(&self.row.group_resource, operation, GENERATE_RETRY_SECONDS)
     }
 
-    fn count_retry(&self, verb: &str) {
+    pub(super) fn count_retry(&self, verb: &str) {
         self.call.server.metrics().retries.with_label_values(&[verb]).inc();
     }
 }

@@ -224,3 +224,30 @@ async fn a_webhook_is_shown_the_credentials_for_its_address_and_phase() {
         .map(|one| (one.client.is_some(), one.headers.get("authorization").map(|line| line.to_str().unwrap())));
     assert_eq!(shown.collect::<Vec<_>>(), [(false, None), (true, Some("Bearer t")), (false, None)]);
 }
+
+#[tokio::test]
+async fn another_generated_name_is_prepared_and_judged_anew() {
+    const JOBS: &str = "/apis/batch/v1/namespaces/a/jobs";
+    let job = |metadata: Value| {
+        let mut template = pod();
+        template["spec"]["restartPolicy"] = json!("Never");
+        json!({"metadata": metadata, "spec": {"template": template}})
+    };
+    let world = World::new().await;
+    let (server, is_first) = (world.server.clone(), AtomicBool::new(true));
+    let remote = Remote::start(move |asked| {
+        let rival = is_first.swap(false, Ordering::Relaxed).then(|| World::of(server.clone()));
+        async move {
+            if let Some(rival) = rival {
+                rival.post(JOBS, &job(json!({"name": asked.json()["request"]["name"]}))).await.expect(201);
+            }
+            json_response(&answer(&asked, json!({"allowed": true})))
+        }
+    })
+    .await;
+    register(&world, &remote, "validating", "a", json!({})).await;
+    let made = world.post(JOBS, &job(json!({"generateName": "j-"}))).await.expect(201);
+    let judged: Vec<Value> = remote.asked().iter().map(|asked| asked.json()["request"]["name"].take()).collect();
+    assert_eq!(judged[1..], [judged[0].clone(), made.field("/metadata/name")]);
+    assert_eq!(made.field("/spec/template/metadata/labels/job-name"), judged[2]);
+}

@@ -58,7 +58,7 @@ pub(crate) fn place(object: &mut Object, namespace: &str, row: &Row) -> Result<(
     }
 }
 
-pub(super) fn generate_name(object: &mut Object, row: &Row, random: &Random) {
+fn generate_name(object: &mut Object, row: &Row, random: &Random) {
     let prefix = object.generate_name().unwrap_or_default();
     let end = (0..=prefix.len().min(GENERATED_PREFIX_BYTES)).rev().find(|at| prefix.is_char_boundary(*at)).unwrap_or(0);
     let name =
