@@ -22,6 +22,9 @@ pub(crate) struct AccessFlags {
     /// Authorities of client certificates beside the cluster's own; read again when it changes.
     #[arg(long, help_heading = HEADING, value_name = "FILE")]
     client_ca_file: Option<PathBuf>,
+    /// Tokens without an end, in lines of TOKEN,USER,UID,"GROUP,GROUP"; read at the start only.
+    #[arg(long, help_heading = HEADING, value_name = "FILE")]
+    token_auth_file: Option<PathBuf>,
     /// An AuthenticationConfiguration: OIDC issuers, anonymous paths; read again when it changes.
     #[arg(long, help_heading = HEADING, value_name = "FILE", conflicts_with = "oidc_issuer_url")]
     authentication_config: Option<PathBuf>,
@@ -152,6 +155,7 @@ impl AccessFlags {
             },
             oidc_algorithms: if oidc.is_some() { self.oidc_signing_algs.clone() } else { Vec::new() },
             authentication: self.authentication_config.clone().map(Document::File).or(oidc),
+            token_file: self.token_auth_file.clone(),
             token_webhook: self.authentication_token_webhook_config_file.clone().map(|kubeconfig| TokenWebhook {
                 kubeconfig,
                 version: self.authentication_token_webhook_version.clone(),

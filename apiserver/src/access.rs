@@ -31,6 +31,8 @@ pub struct Access {
     pub authentication: Option<Document>,
     /// What issuers of it may sign with; empty for all that is known.
     pub oidc_algorithms: Vec<String>,
+    /// Of fixed tokens; read at the start.
+    pub token_file: Option<PathBuf>,
     pub token_webhook: Option<TokenWebhook>,
     /// Whether requests without credentials reach the authorizers, where `authentication` does not say it.
     pub anonymous: Option<bool>,

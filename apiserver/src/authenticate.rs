@@ -1,4 +1,4 @@
-//! Finds the caller's identity in a request: by a front proxy's headers, a client certificate, or a bearer token (of a
+//! Finds the caller's identity in a request: by a front proxy's headers, a client certificate, or a bearer token (fixed, of a
 //! service account, for bootstrap, of an OIDC issuer, or one that a webhook knows), in this order.
 //!
 //! One good credential is enough. If none of those shown is good the answer is a 401, even where anonymous access would
@@ -16,6 +16,7 @@ pub(crate) mod keys;
 pub mod legacy;
 mod oidc;
 pub(crate) mod service_account;
+mod token_file;
 mod webhook;
 
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use certificate::Certificates;
 use config::Configuration;
 use jws::Jws;
 use service_account::ServiceAccountTokens;
+use token_file::TokenFile;
 
 /// For so long a good token is not checked again, and so outlives what it is bound to. Upstream takes 10 s.
 const REMEMBERED: Duration = Duration::from_secs(2);
@@ -93,6 +95,7 @@ pub(crate) struct Authenticator {
     clients: Reloaded<Certificates>,
     /// Absent without a PKI.
     accounts: Option<ServiceAccountTokens>,
+    fixed: Option<TokenFile>,
     bootstrap: BootstrapTokens,
     configuration: Reloaded<Configuration>,
     webhook: Option<webhook::Webhook>,
@@ -115,6 +118,7 @@ impl Authenticator {
             )?,
             clients: Certificates::start(pki.map(Pki::cluster), access.client_ca.as_deref(), source, kit)?,
             accounts: pki.map(|pki| ServiceAccountTokens::open(pki, accounts)).transpose()?,
+            fixed: access.token_file.as_deref().map(TokenFile::read).transpose()?,
             bootstrap: BootstrapTokens::new(source.storage.clone(), source.env.clone()),
             configuration: config::start(access, source, kit)?,
             webhook: access.token_webhook.as_ref().map(|hook| webhook::Webhook::new(hook, kit)).transpose()?,
@@ -244,14 +248,19 @@ impl Authenticator {
 
     async fn by_own_means(&self, server: &Server, token: &str, wanted: &[String]) -> Result<Proof, Refusal> {
         let unknown = || Refusal::Invalid(Vec::new());
+        // All but those of service accounts are good for this API only.
+        let audiences = common(wanted, &self.audiences);
+        if let Some(identity) = self.fixed.as_ref().and_then(|fixed| fixed.identify(token))
+            && !audiences.is_empty()
+        {
+            return Ok(Proof { identity, audiences, ..Proof::default() });
+        }
         let signed = Jws::parse(token);
         if let (Some(accounts), Some(signed)) = (&self.accounts, &signed)
             && accounts.issues_as(signed.issuer())
         {
             return accounts.identify(server, signed, wanted).await;
         }
-        // The other kinds are good for this API only.
-        let audiences = common(wanted, &self.audiences);
         let identity = match (signed, bootstrap_token::parse(token)) {
             _ if audiences.is_empty() => return Err(unknown()),
             (Some(signed), _) => {
