@@ -150,6 +150,7 @@ impl Parts {
             };
             let part = scope.child("controllers");
             quorate_apiserver::signers::start(&self.server, fence, &part);
+            legacy::cleaner::start(&self.server, fence, &part);
             scope.spawn_lasting("controllers", quorate_controllers::run(config, self.env.clone(), part));
         }
     }

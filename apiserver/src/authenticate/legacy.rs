@@ -1,5 +1,7 @@
 //! Tokens without an end, kept in Secrets: each is good while its Secret holds it, and the Secret tells when it was used.
 
+pub mod cleaner;
+
 use std::time::Duration;
 
 use base64::Engine;
@@ -23,6 +25,8 @@ use crate::server::Server;
 use crate::storage::{Home, stored_status};
 
 pub(super) const ISSUER: &str = "kubernetes/serviceaccount";
+/// The ConfigMap that tells since when uses are noted.
+pub(crate) const TRACKING: &str = "kube-apiserver-legacy-service-account-token-tracking";
 const NAMESPACE: &str = "kubernetes.io/serviceaccount/namespace";
 const SECRET: &str = "kubernetes.io/serviceaccount/secret.name";
 const ACCOUNT: &str = "kubernetes.io/serviceaccount/service-account.name";

@@ -35,7 +35,7 @@ impl Place {
         })
     }
 
-    fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         let name = percent_encoding::utf8_percent_encode(&self.name, percent_encoding::NON_ALPHANUMERIC);
         format!("{}/{name}", self.collection)
     }
@@ -104,7 +104,11 @@ impl Client {
 
     /// Deletes the object that was read, and no other of its name.
     pub(crate) async fn delete_exactly(&self, place: &Place, object: &Value) -> Result<(), Status> {
-        let options = serde_json::json!({"preconditions": {"uid": object.pointer("/metadata/uid")}});
+        self.delete_if(place, serde_json::json!({"uid": object.pointer("/metadata/uid")})).await
+    }
+
+    pub(crate) async fn delete_if(&self, place: &Place, preconditions: Value) -> Result<(), Status> {
+        let options = serde_json::json!({"preconditions": preconditions});
         match self.send(Method::DELETE, &place.path(), Some(&options)).await {
             Err(status) if !status.is(Reason::NotFound) => Err(status),
             _ => Ok(()),
@@ -121,7 +125,7 @@ impl Client {
         serde_json::from_slice(&self.exchange(method, path, kind, body).await?).map_err(Status::internal)
     }
 
-    pub(super) async fn merge(&self, path: &str, patch: &Value) -> Result<(), Status> {
+    pub(crate) async fn merge(&self, path: &str, patch: &Value) -> Result<(), Status> {
         self.exchange(Method::PATCH, path, crate::negotiate::MERGE_PATCH, Some(patch)).await.map(drop)
     }
 

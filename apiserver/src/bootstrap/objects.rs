@@ -96,12 +96,11 @@ pub(super) fn extension_authentication(server: &Server) -> Value {
     })
 }
 
-/// The day since which no token of a Secret has been used unnoticed; kube-controller-manager's cleaner of such tokens fails
-/// without it.
+/// The day since which no token of a Secret has been used unnoticed; the cleaner of such tokens goes by it.
 fn legacy_token_tracking(now: jiff::Timestamp) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",
-        "metadata": {"name": "kube-apiserver-legacy-service-account-token-tracking", "namespace": "kube-system"},
+        "metadata": {"name": crate::authenticate::legacy::TRACKING, "namespace": "kube-system"},
         "data": {"since": now.strftime("%Y-%m-%d").to_string()},
     })
 }

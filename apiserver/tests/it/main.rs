@@ -38,6 +38,7 @@ mod seed_probes;
 mod services;
 mod streams;
 mod tls;
+mod unused_tokens;
 mod verbs;
 mod watch;
 mod webhooks;

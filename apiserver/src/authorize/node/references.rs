@@ -26,6 +26,11 @@ pub(super) fn read(json: &[u8]) -> Result<Option<(String, Vec<Reference>)>, serd
     Ok(Some((node, found)))
 }
 
+/// Whether or not the pod has a node.
+pub(crate) fn all(json: &[u8]) -> Result<Vec<Reference>, serde_json::Error> {
+    serde_json::from_slice(json).map(Pod::references)
+}
+
 /// The first thing of the API that the pod refers to, in upstream's words.
 pub(crate) fn first_of_the_api(pod: &Object) -> Option<&'static str> {
     // What cannot be read has failed validation before.
