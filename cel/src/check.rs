@@ -131,6 +131,9 @@ impl<'a> Checker<'a> {
 
     fn select(&mut self, operand: &'a IdedExpr, field: &str, access: Access, at: usize) -> Node {
         let operand = self.node(operand);
+        let field =
+            if self.environment.keys == crate::program::Keys::Escaped { shape::unescape(field) } else { field.into() };
+        let field = &*field;
         if let Kind::Global(name) = &operand.kind {
             self.mentions.insert((name.to_string(), field.to_owned()));
         }

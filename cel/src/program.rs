@@ -17,6 +17,15 @@ pub struct Environment {
     pub(crate) is_for_new: bool,
     pub(crate) has_mutations: bool,
     pub(crate) is_for_devices: bool,
+    pub(crate) keys: Keys,
+}
+
+/// How the key of a map is written after a dot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Keys {
+    #[default]
+    Plain,
+    Escaped,
 }
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -52,6 +61,11 @@ impl Environment {
     /// With `Object{…}`, `JSONPatch{…}` and `jsonpatch.escapeKey`.
     pub fn mutations(self) -> Self {
         Self { has_mutations: true, ..self }
+    }
+
+    /// Where `map.a__dot__b` is `map["a.b"]`, as it is for the fields of objects everywhere.
+    pub fn escaped_keys(self) -> Self {
+        Self { keys: Keys::Escaped, ..self }
     }
 
     /// With `cel.bind`, and with estimates that know the size of `map.key` as that of `map[key]`.

@@ -76,14 +76,14 @@ struct Rule {
 }
 
 fn of_claims() -> Environment {
-    Environment::new().variable(CLAIMS, Shape::map(Shape::any()))
+    Environment::new().escaped_keys().variable(CLAIMS, Shape::map(Shape::any()))
 }
 
 fn of_user() -> Environment {
     let list = || Shape::list(Shape::string());
     let fields =
         [("username", Shape::string()), ("uid", Shape::string()), ("groups", list()), ("extra", Shape::map(list()))];
-    Environment::new().variable(USER, Shape::object("kubernetes.UserInfo", &fields))
+    Environment::new().escaped_keys().variable(USER, Shape::object("kubernetes.UserInfo", &fields))
 }
 
 impl Mapping {
