@@ -10,14 +10,16 @@ use serde_json::Value;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AdmissionFlags {
-    /// Admission plugins beside upstream's default ones and NodeRestriction: AlwaysPullImages, DenyServiceExternalIPs,
-    /// ExtendedResourceToleration, LimitPodHardAntiAffinityTopology.
+    /// Admission plugins beside upstream's default ones and NodeRestriction: AlwaysDeny, AlwaysPullImages,
+    /// DenyServiceExternalIPs, EventRateLimit, ExtendedResourceToleration, ImagePolicyWebhook,
+    /// LimitPodHardAntiAffinityTopology, NamespaceAutoProvision, OwnerReferencesPermissionEnforcement, PodNodeSelector,
+    /// PodTolerationRestriction.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub enable_admission_plugins: Vec<String>,
     /// Admission plugins to leave out, such as ServiceAccount; give all members the same.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub disable_admission_plugins: Vec<String>,
-    /// An AdmissionConfiguration: defaults and exemptions of PodSecurity, limitedResources of ResourceQuota.
+    /// An AdmissionConfiguration: the settings of plugins such as PodSecurity, and the credentials that webhooks are shown.
     #[arg(long, value_name = "FILE")]
     pub admission_control_config_file: Option<PathBuf>,
 }

@@ -1,21 +1,26 @@
 //! Admission: who changes or refuses a write, in upstream's order.
 //!
 //! Mutation: built-in plugins → policies → webhooks, and all once more if one of the last two changed the object.
-//! Validation: built-in plugins → policies → webhooks. A new plugin is a file here and a line in its phase.
+//! Validation: built-in plugins → policies → webhooks. A new plugin is a file here and a line in `order.rs`.
 
 mod configured;
 mod deferred;
 mod device_taints;
 mod escalation;
+mod event_rate;
 mod exemption;
 pub(crate) mod expressions;
+mod image_policy;
 mod ingress_class;
 mod limit_ranger;
 mod matching;
 mod mountable_secrets;
 mod namespaces;
 mod node_restriction;
+mod node_selector;
 mod optional;
+mod order;
+mod owner_references;
 mod plugins;
 mod pod_resize;
 mod pod_security;
@@ -31,6 +36,8 @@ mod service_account;
 mod shown;
 mod signers;
 mod taints;
+mod timing;
+mod toleration_restriction;
 mod tolerations;
 pub(crate) mod topology_labels;
 mod volumes;
@@ -43,16 +50,19 @@ use quorate_env::Env;
 use quorate_raft_store::Consistency;
 use serde_json::Value;
 
+use crate::access::Kit;
 use crate::authorize::Authorizer;
-use crate::metrics::MetricsError;
-use crate::registry::core::pod_spec::profiles::adopt_app_armor;
 pub(crate) use crate::registry::core::pod_spec::template::MIRROR as MIRROR_ANNOTATION;
 use crate::registry::display::items;
+use crate::server::{Config, OpenError};
 use crate::storage::by_namespace::ByNamespace;
 use crate::storage::standing::Standing;
 use crate::storage::{Home, Storage, stored_status};
+use event_rate::EventRate;
+use image_policy::ImagePolicy;
 use policy::Policies;
 use reinvocation::Reinvocation;
+use timing::{Phase, Stopwatch, Timings};
 use webhook::Webhooks;
 
 pub(crate) use exemption::breaks_glass;
@@ -90,24 +100,28 @@ pub struct Admission {
     limit_ranges: ByNamespace,
     pub(crate) quotas: quota::Quotas,
     webhooks: Webhooks,
+    event_rate: EventRate,
+    image_policy: Option<ImagePolicy>,
+    timings: Timings,
 }
 
 impl Admission {
-    pub fn new(
-        storage: Storage,
-        authorizer: Authorizer,
-        env: Env,
-        metrics: &prometheus::Registry,
-    ) -> Result<Self, MetricsError> {
+    pub(crate) fn new(storage: Storage, authorizer: Authorizer, config: &Config, kit: &Kit) -> Result<Self, OpenError> {
+        let Config { plugins, metrics, .. } = config;
+        plugins.check_complete()?;
+        let image_policy = plugins.image_policy.as_ref().map(|settings| ImagePolicy::new(settings, kit));
         Ok(Self {
             storage,
             authorizer,
-            env,
+            env: kit.env.clone(),
             priority_classes: priority::classes(),
             policies: Policies::new(metrics)?,
             limit_ranges: ByNamespace::new(Home::new("", "limitranges")),
             quotas: quota::Quotas::new(),
             webhooks: Webhooks::new(metrics)?,
+            event_rate: EventRate::new(&plugins.event_rate),
+            image_policy: image_policy.transpose().map_err(PluginError::Invalid)?,
+            timings: Timings::register(metrics)?,
         })
     }
 
@@ -125,45 +139,15 @@ impl Admission {
         mut object: Option<&'a mut Object>,
     ) -> BoxFuture<'a, Result<bool, Status>> {
         Box::pin(async move {
-            let mut turns = Turns::default();
-            self.mutate_round(request, object.as_deref_mut(), &mut turns).await?;
-            if let Some(object) = object.filter(|_| turns.again()) {
-                self.mutate_round(request, Some(&mut *object), &mut turns).await?;
+            let (mut turns, mut watch) = (Turns::default(), Stopwatch::start(request, Phase::Mutating));
+            let mut outcome = self.mutate_round(request, object.as_deref_mut(), &mut turns, &mut watch).await;
+            if let Some(object) = object.filter(|_| outcome.is_ok() && turns.again()) {
+                let second = self.mutate_round(request, Some(&mut *object), &mut turns, &mut watch).await;
                 // Signers go by it, so no webhook has the last word.
-                requestor::mutate(request, object)?;
+                outcome = second.and_then(|()| requestor::mutate(request, object));
             }
-            Ok(turns.again())
+            watch.stop(outcome).map(|()| turns.again())
         })
-    }
-
-    async fn mutate_round(
-        &self,
-        request: &AdmissionRequest<'_>,
-        mut object: Option<&mut Object>,
-        turns: &mut Turns,
-    ) -> Result<(), Status> {
-        match object.as_deref_mut() {
-            _ if request.operation == Operation::Connect => {}
-            Some(object) => self.mutate_built_in(request, object).await?,
-            None => {
-                namespaces::validate(request)?;
-                if request.meets(Plugin::NodeRestriction) {
-                    node_restriction::validate(request, None, &self.storage, &self.authorizer).await?;
-                }
-            }
-        }
-        if exemption::is_exempt(request) {
-            return Ok(());
-        }
-        if let Some(object) = object.as_deref_mut()
-            && request.meets(Plugin::MutatingAdmissionPolicy)
-        {
-            self.policies.mutate(request, object, &mut turns.policies).await?;
-        }
-        if request.meets(Plugin::MutatingAdmissionWebhook) && !exemption::configures_webhooks(request) {
-            self.webhooks.mutate(request, object, &mut turns.webhooks).await?;
-        }
-        Ok(())
     }
 
     pub fn validate<'a>(
@@ -172,86 +156,20 @@ impl Admission {
         object: Option<&'a Object>,
     ) -> BoxFuture<'a, Result<(), Status>> {
         Box::pin(async move {
-            if request.operation != Operation::Connect {
-                self.validate_built_in(request, object).await?;
-            }
-            if exemption::is_exempt(request) {
-                exemption::announce(request);
-                return Ok(());
-            }
-            if request.meets(Plugin::ValidatingAdmissionPolicy) {
-                self.policies.validate(request, object).await?;
-            }
-            if request.meets(Plugin::ValidatingAdmissionWebhook) && !exemption::configures_webhooks(request) {
-                self.webhooks.validate(request, object).await?;
-            }
-            Ok(())
+            let mut watch = Stopwatch::start(request, Phase::Validating);
+            let outcome = self.validate_round(request, object, &mut watch).await;
+            watch.stop(outcome)
         })
     }
+}
 
-    async fn mutate_built_in(&self, request: &AdmissionRequest<'_>, object: &mut Object) -> Result<(), Status> {
-        limit_ranger::mutate(request, object, &self.limit_ranges).await?;
-        if request.meets(Plugin::ServiceAccount) {
-            service_account::mutate(request, object, &self.storage, &self.env).await?;
-        }
-        requestor::mutate(request, object)?;
-        requestor::date_conditions(request, object, &self.env);
-        if request.meets(Plugin::NodeRestriction) {
-            node_restriction::validate(request, Some(&*object), &self.storage, &self.authorizer).await?;
-        }
-        if request.meets(Plugin::TaintNodesByCondition) {
-            taints::mutate(request, object)?;
-        }
-        device_taints::mutate(request, object, &self.env)?;
-        if request.meets(Plugin::Priority) {
-            priority::mutate(request, object, &self.storage, &self.priority_classes).await?;
-        }
-        if request.meets(Plugin::PodTopologyLabels) {
-            topology_labels::mutate(request, object, &self.storage).await?;
-        }
-        if request.meets(Plugin::DefaultIngressClass) {
-            ingress_class::mutate(request, object, &self.storage).await?;
-        }
-        if request.meets(Plugin::DefaultTolerationSeconds) {
-            tolerations::mutate(request, object)?;
-        }
-        optional::mutate(request, object)?;
-        volumes::mutate(request, object, &self.storage, &self.env).await?;
-        if request.operation == Operation::Create && request.is("", "pods") {
-            if request.meets(Plugin::RuntimeClass) {
-                runtime_class::mutate(request, object, &self.storage).await?;
-            }
-            for warning in adopt_app_armor(object) {
-                request.warnings.add(warning);
-            }
-        }
-        Ok(())
+/// Comes before all else of a create, since that begins with a look at the namespace.
+pub(crate) async fn provide_namespace(request: &AdmissionRequest<'_>) -> Result<(), Status> {
+    if !request.meets(Plugin::NamespaceAutoProvision) {
+        return Ok(());
     }
-
-    async fn validate_built_in(&self, request: &AdmissionRequest<'_>, object: Option<&Object>) -> Result<(), Status> {
-        if let Some(object) = object {
-            limit_ranger::validate(request, object, &self.limit_ranges).await?;
-        }
-        if request.meets(Plugin::ServiceAccount) {
-            mountable_secrets::validate(request, object, &self.storage, &self.env).await?;
-        }
-        if request.meets(Plugin::Priority) {
-            priority::validate(request, object, &self.storage, &self.priority_classes).await?;
-        }
-        if let Some(object) = object {
-            optional::validate(request, object)?;
-            pod_security::validate(request, object).await?;
-            if request.meets(Plugin::PersistentVolumeClaimResize) {
-                volumes::validate(request, object, &self.storage).await?;
-            }
-            if request.meets(Plugin::RuntimeClass) {
-                runtime_class::validate(request, object, &self.storage).await?;
-            }
-            pod_resize::validate(request, object, &self.storage).await?;
-        }
-        signers::validate(request, object, &self.authorizer).await?;
-        escalation::validate(request, object, &self.authorizer).await
-    }
+    let mut watch = Stopwatch::start(request, Phase::Mutating);
+    watch.lap(Plugin::NamespaceAutoProvision, Box::pin(namespaces::provide(request)).await)
 }
 
 /// A plugin's refusal. An object whose name is still to be generated is called by its prefix.

@@ -100,6 +100,11 @@ impl ApiService {
         self.remote.as_ref()?.finding.borrow().clone()
     }
 
+    /// What its server has, as aggregated discovery lists it.
+    pub(crate) fn resources(&self) -> Option<Arc<serde_json::Value>> {
+        self.finding()?.resources
+    }
+
     /// How it is as seen from this member; none before the first look.
     pub(crate) fn found(&self) -> Option<Availability> {
         match self.remote {

@@ -113,6 +113,8 @@ pub enum OpenError {
     Metrics(#[from] MetricsError),
     #[error(transparent)]
     Pki(#[from] PkiError),
+    #[error(transparent)]
+    Plugin(#[from] crate::admission::PluginError),
 }
 
 /// A handle on the API server of this member; clones are the same server.
@@ -165,7 +167,7 @@ impl Server {
         let authenticator = Authenticator::start(&config, source, &kit)?;
         let authorizer = Authorizer::start(&config.access, source, &kit)?;
         let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
-        let admission = Admission::new(storage.clone(), authorizer.clone(), env.clone(), &config.metrics)?;
+        let admission = Admission::new(storage.clone(), authorizer.clone(), &config, &kit)?;
         let auditor =
             config.audit.as_ref().map(|audit| Auditor::start(audit, &outbound, &env, &scope, &config.metrics));
         let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref(), metrics.aggregator.clone())?;

@@ -1,4 +1,4 @@
-//! A webhook that answers reviews: of tokens, or of access.
+//! A webhook that answers reviews: of tokens, of access, or of images.
 
 use std::path::Path;
 use std::time::Duration;
@@ -21,6 +21,7 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis
 pub(crate) struct Remote {
     client: Client,
     limit: Duration,
+    pauses: [Duration; 2],
     calls: Semaphore,
     clock: Clock,
 }
@@ -28,7 +29,11 @@ pub(crate) struct Remote {
 impl Remote {
     pub(crate) fn new(kubeconfig: &Path, limit: Duration, kit: &Kit) -> Result<Self, String> {
         let client = kit.outbound.kubeconfig(kubeconfig).map_err(|why| why.to_string())?.bounded(MAX_REPLY_BYTES);
-        Ok(Self { client, limit, calls: Semaphore::new(MAX_CALLS), clock: kit.env.clock.clone() })
+        Ok(Self { client, limit, pauses: PAUSES, calls: Semaphore::new(MAX_CALLS), clock: kit.env.clock.clone() })
+    }
+
+    pub(crate) fn pausing(self, first: Duration) -> Self {
+        Self { pauses: [first, first * 3 / 2], ..self }
     }
 
     /// The status that it gives the review.
@@ -44,7 +49,7 @@ impl Remote {
     async fn post(&self, review: Bytes) -> Result<Bytes, String> {
         let _turn = self.calls.acquire().await.map_err(|why| why.to_string())?;
         let query = format!("timeout={:?}", self.limit);
-        let mut pauses = PAUSES.into_iter();
+        let mut pauses = self.pauses.into_iter();
         loop {
             let reply = self.client.post(&query, review.clone(), self.limit).await.map_err(|why| why.to_string())?;
             match pauses.next().filter(|_| matches!(reply.code.as_u16(), 429 | 500 | 504)) {

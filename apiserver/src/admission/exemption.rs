@@ -19,10 +19,13 @@ pub(crate) fn breaks_glass(identity: &Identity) -> bool {
     identity.in_group(BREAK_GLASS) && identity.in_group(MASTERS)
 }
 
+/// Only a caller within the process can have a fence.
+pub(super) fn is_start_up(request: &AdmissionRequest<'_>) -> bool {
+    request.call.fence.is_some() && request.identity.user == API_SERVER
+}
+
 pub(super) fn is_exempt(request: &AdmissionRequest<'_>) -> bool {
-    // Only a caller within the process can have a fence.
-    let is_start_up = request.call.fence.is_some() && request.identity.user == API_SERVER;
-    is_start_up
+    is_start_up(request)
         || configures(request, &OF_POLICIES)
         || Question::of(request.row).is_some()
         || breaks_glass(request.identity)

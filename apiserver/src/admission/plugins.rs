@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::pod_security::policy::Settings;
 use super::quota::judge::Limited;
+use super::{event_rate, image_policy, node_selector, toleration_restriction};
 use crate::outbound::{ConfigError, Credentials};
 
 macro_rules! plugins {
@@ -26,28 +27,28 @@ plugins! {
         CertificateApproval CertificateSigning ClusterTrustBundleAttest CertificateSubjectRestriction DefaultIngressClass
         PodTopologyLabels NodeDeclaredFeatureValidator PodResizeValidator MutatingAdmissionPolicy MutatingAdmissionWebhook
         ValidatingAdmissionPolicy ValidatingAdmissionWebhook ResourceQuota;
-    off: LimitPodHardAntiAffinityTopology AlwaysPullImages ExtendedResourceToleration DenyServiceExternalIPs
+    off: LimitPodHardAntiAffinityTopology AlwaysPullImages ExtendedResourceToleration DenyServiceExternalIPs AlwaysDeny
+        EventRateLimit ImagePolicyWebhook NamespaceAutoProvision OwnerReferencesPermissionEnforcement PodNodeSelector
+        PodTolerationRestriction
+}
+
+impl Plugin {
+    pub(super) const COUNT: usize = ALL.len();
+
+    pub(super) fn name(self) -> &'static str {
+        ALL[self as usize].0
+    }
 }
 
 /// On or off, these change nothing: the second is part of NamespaceLifecycle, the third is about a kind that is not served.
 const WITHOUT_EFFECT: [&str; 3] = ["AlwaysAdmit", "NamespaceExists", "PodGroupProtection"];
-/// Upstream has them, off by default.
-const ABSENT: [&str; 7] = [
-    "AlwaysDeny",
-    "EventRateLimit",
-    "ImagePolicyWebhook",
-    "NamespaceAutoProvision",
-    "OwnerReferencesPermissionEnforcement",
-    "PodNodeSelector",
-    "PodTolerationRestriction",
-];
 
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
     #[error("admission plugin {0:?} is unknown; there are {all}", all = names())]
     Unknown(String),
-    #[error("admission plugin {0} is not built in; an admission policy or a webhook can take its place")]
-    Absent(String),
+    #[error("admission plugin {0} needs its entry in --admission-control-config-file")]
+    Unconfigured(&'static str),
     #[error("admission plugin {0} is both enabled and disabled")]
     Both(String),
     #[error("NamespaceLifecycle cannot be disabled: a living namespace is a condition of every create's transaction")]
@@ -76,6 +77,10 @@ pub struct Plugins {
     pub(super) limited: Vec<Limited>,
     pub(super) shown_to_mutating: Credentials,
     pub(super) shown_to_validating: Credentials,
+    pub(super) event_rate: event_rate::Settings,
+    pub(super) image_policy: Option<image_policy::Settings>,
+    pub(super) node_selector: node_selector::Settings,
+    pub(super) tolerations: toleration_restriction::Settings,
 }
 
 #[derive(Deserialize)]
@@ -98,6 +103,10 @@ impl Default for Plugins {
             limited: Vec::new(),
             shown_to_mutating: Credentials::default(),
             shown_to_validating: Credentials::default(),
+            event_rate: event_rate::Settings::default(),
+            image_policy: None,
+            node_selector: node_selector::Settings::default(),
+            tolerations: toleration_restriction::Settings::default(),
         }
     }
 }
@@ -111,7 +120,6 @@ impl Plugins {
                 _ if on && disabled.contains(name) => return Err(PluginError::Both(name.clone())),
                 Some(Plugin::NamespaceLifecycle) if !on => return Err(PluginError::Indispensable),
                 Some(plugin) => plugins.on[plugin as usize] = on,
-                None if on && ABSENT.contains(&name.as_str()) => return Err(PluginError::Absent(name.clone())),
                 None => {}
             }
         }
@@ -127,6 +135,7 @@ impl Plugins {
             Plugin::MutatingAdmissionWebhook | Plugin::ValidatingAdmissionWebhook => {
                 &["WebhookAdmissionConfiguration", "WebhookAdmission"]
             }
+            Plugin::EventRateLimit | Plugin::PodTolerationRestriction => &["Configuration"],
             _ => &[],
         };
         if let Some(kind) = kinds.first().filter(|_| kinds.iter().all(|kind| configuration["kind"] != *kind)) {
@@ -140,9 +149,23 @@ impl Plugins {
             Plugin::ResourceQuota => self.limited = QuotaConfiguration::deserialize(&configuration)?.limited_resources,
             Plugin::MutatingAdmissionWebhook => self.shown_to_mutating = credentials(&configuration)?,
             Plugin::ValidatingAdmissionWebhook => self.shown_to_validating = credentials(&configuration)?,
+            Plugin::EventRateLimit => self.event_rate = Deserialize::deserialize(&configuration)?,
+            Plugin::ImagePolicyWebhook => self.image_policy = Deserialize::deserialize(&configuration["imagePolicy"])?,
+            Plugin::PodNodeSelector => self.node_selector = Deserialize::deserialize(&configuration)?,
+            Plugin::PodTolerationRestriction => self.tolerations = Deserialize::deserialize(&configuration)?,
             _ => return Err(PluginError::Unconfigurable(name.to_owned())),
         }
         Ok(())
+    }
+
+    /// Some have no defaults, and would let everything in.
+    pub(super) fn check_complete(&self) -> Result<(), PluginError> {
+        let lacks = [
+            (Plugin::EventRateLimit, self.event_rate.limits.is_empty()),
+            (Plugin::ImagePolicyWebhook, self.image_policy.is_none()),
+        ];
+        let lacking = lacks.into_iter().find(|(plugin, lacks)| *lacks && self.is_on(*plugin));
+        lacking.map_or(Ok(()), |(plugin, _)| Err(PluginError::Unconfigured(plugin.name())))
     }
 
     pub(crate) fn is_on(&self, plugin: Plugin) -> bool {
@@ -162,7 +185,7 @@ fn credentials(configuration: &Value) -> Result<Credentials, PluginError> {
 fn find(name: &str) -> Result<Option<Plugin>, PluginError> {
     match ALL.iter().find(|(own, ..)| *own == name) {
         Some((_, plugin, _)) => Ok(Some(*plugin)),
-        None if WITHOUT_EFFECT.contains(&name) || ABSENT.contains(&name) => Ok(None),
+        None if WITHOUT_EFFECT.contains(&name) => Ok(None),
         None => Err(PluginError::Unknown(name.to_owned())),
     }
 }

@@ -10,6 +10,7 @@ use quorate_api::status::Status;
 use quorate_raft_store::Consistency;
 use tokio::sync::OwnedMutexGuard;
 
+use super::timing::{Phase, Stopwatch};
 use super::{AdmissionRequest, Plugin, forbidden};
 use crate::storage::by_namespace::ByNamespace;
 use crate::storage::{Home, Storage, Stored, read_status, stored_status};
@@ -69,7 +70,8 @@ impl Quotas {
         let (is_fact, now) = (request.subresource == "status", request.call.now());
         let demand = Demand { metered, new, old: request.old, is_fact, devices, limited, now };
         let charge = Box::new(Charge { quotas: self, request, demand });
-        let debits = Box::pin(charge.debits()).await?;
+        let mut watch = Stopwatch::start(request, Phase::Validating);
+        let debits = watch.lap(Plugin::ResourceQuota, Box::pin(charge.debits()).await)?;
         Ok((!debits.is_empty() && !request.dry_run).then_some(charge))
     }
 }

@@ -65,6 +65,8 @@ pub(crate) struct Progress {
     pub(super) namespace: OnceLock<Stored>,
     /// The first service account that was read for a pod; both phases want it.
     pub(super) account: OnceLock<Stored>,
+    /// Those of EventRateLimit.
+    pub(super) limits_reached: OnceLock<Vec<String>>,
 }
 
 impl Progress {

@@ -6,6 +6,7 @@ use quorate_api::quote::quote;
 use quorate_api::status::Status;
 
 use super::escalation::only_for_the_collector;
+use super::timing::Stopwatch;
 use super::{AdmissionRequest, Plugin, forbidden};
 use crate::attributes::{Attributes, Decision};
 use crate::authorize::Authorizer;
@@ -21,20 +22,15 @@ pub(super) async fn validate(
     request: &AdmissionRequest<'_>,
     object: Option<&Object>,
     authorizer: &Authorizer,
+    watch: &mut Stopwatch<'_>,
 ) -> Result<(), Status> {
     let Some(new) = object.filter(|_| request.resource().group == GROUP) else { return Ok(()) };
     let signer = text_at(new, "/spec/signerName");
+    let require = |holds: bool, why: String| if holds { Ok(()) } else { Err(forbidden(request, object, &why)) };
     let (plugin, verb, what) = match (request.resource().plural.as_str(), request.subresource, request.old) {
-        (REQUESTS, "", None)
-            if signer == CLIENT_SIGNER
-                && request.meets(Plugin::CertificateSubjectRestriction)
-                && asks_for_masters(new) =>
-        {
-            return Err(forbidden(
-                request,
-                object,
-                &format!("use of {signer} signer with {MASTERS} group is not allowed"),
-            ));
+        (REQUESTS, "", None) if signer == CLIENT_SIGNER && request.meets(Plugin::CertificateSubjectRestriction) => {
+            let why = format!("use of {signer} signer with {MASTERS} group is not allowed");
+            return watch.lap(Plugin::CertificateSubjectRestriction, require(!asks_for_masters(new), why));
         }
         (REQUESTS, "approval", _) => (Plugin::CertificateApproval, "approve", "requests with"),
         (REQUESTS, "status", Some(old)) if old.get("/status") != new.get("/status") => {
@@ -45,10 +41,11 @@ pub(super) async fn validate(
         }
         _ => return Ok(()),
     };
-    if !request.meets(plugin) || may(authorizer, request.identity, verb, signer).await {
+    if !request.meets(plugin) {
         return Ok(());
     }
-    Err(forbidden(request, object, &format!("user not permitted to {verb} {what} signerName {}", quote(signer))))
+    let why = format!("user not permitted to {verb} {what} signerName {}", quote(signer));
+    watch.lap(plugin, require(may(authorizer, request.identity, verb, signer).await, why))
 }
 
 fn asks_for_masters(request: &Object) -> bool {

@@ -7,6 +7,7 @@ use quorate_api::time::Time;
 use quorate_env::Env;
 use serde_json::{Value, json};
 
+use super::timing::Stopwatch;
 use super::{AdmissionRequest, Operation, Plugin};
 use crate::registry::core::persistent_volume_claim::{CLASS_ANNOTATION, class, requested_size};
 use crate::registry::display::{bool_at, items_at};
@@ -30,6 +31,7 @@ pub(super) async fn mutate(
     object: &mut Object,
     storage: &Storage,
     env: &Env,
+    watch: &mut Stopwatch<'_>,
 ) -> Result<(), Status> {
     if let Some(old) =
         request.old.filter(|_| request.subresource == "status" && request.row.is("", "persistentvolumes"))
@@ -43,14 +45,17 @@ pub(super) async fn mutate(
     let finalizers = items_at(object, "/metadata/finalizers");
     if request.meets(Plugin::StorageObjectInUseProtection) && !finalizers.iter().any(|held| held == finalizer) {
         let all = [finalizers, &[json!(finalizer)]].concat();
-        super::put(object, "/metadata/finalizers", all)?;
+        watch.lap(Plugin::StorageObjectInUseProtection, super::put(object, "/metadata/finalizers", all))?;
     }
     let classless = object.annotation(CLASS_ANNOTATION).is_none()
         && object.get("/spec/storageClassName").is_none_or(Value::is_null);
     if *plural == CLAIMS
         && classless
         && request.meets(Plugin::DefaultStorageClass)
-        && let Some(name) = super::default_class(storage, &Home::new(STORAGE, "storageclasses"), IS_DEFAULT).await?
+        && let Some(name) = watch.lap(
+            Plugin::DefaultStorageClass,
+            super::default_class(storage, &Home::new(STORAGE, "storageclasses"), IS_DEFAULT).await,
+        )?
     {
         super::put(object, "/spec/storageClassName", name)?;
     }

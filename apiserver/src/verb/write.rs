@@ -20,8 +20,8 @@ use quorate_api::time::Time;
 use quorate_api::validate;
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
-use crate::admission::Operation;
 use crate::admission::quota::Charge;
+use crate::admission::{Operation, provide_namespace};
 use crate::attributes::{Attributes, Decision};
 use crate::call::Call;
 use crate::chain::stages::Stage;
@@ -140,6 +140,7 @@ impl<'a> Writer<'a> {
         let namespaces = self.call.server.namespaces();
         if self.row.namespaced() {
             let called = object.generate_name().filter(|_| object.name().is_empty()).unwrap_or(object.name());
+            provide_namespace(&self.admission(Operation::Create, called, None)).await?;
             namespaces.guard(self.namespace, &self.row.group_resource, called).await?;
         }
         let unallocated = self.row.strategy.allocate.map(|_| object.clone());

@@ -127,7 +127,9 @@ async fn what_is_limited_needs_a_quota() {
 async fn plugins_are_chosen_by_name() {
     assert_eq!(choose("Priority", "Priority").unwrap_err(), "admission plugin Priority is both enabled and disabled");
     assert!(
-        choose("Nothing", "").is_err() && choose("EventRateLimit", "").is_err() && choose("", "EventRateLimit").is_ok()
+        choose("Nothing", "").is_err()
+            && choose("", "NamespaceLifecycle").is_err()
+            && choose("", "EventRateLimit").is_ok()
     );
     let on = "AlwaysPullImages,DenyServiceExternalIPs,ExtendedResourceToleration,LimitPodHardAntiAffinityTopology";
     let world = world(on, None).await;
@@ -142,4 +144,56 @@ async fn plugins_are_chosen_by_name() {
     let service = json!({"metadata": {"name": "s"}, "spec": {"ports": [{"port": 1}], "externalIPs": ["192.0.2.1"]}});
     let refused = world.post("/api/v1/namespaces/a/services", &service).await;
     assert_eq!(why(refused), "Use of external IPs is denied by admission control");
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_are_limited_by_origin_and_refusals_are_counted() {
+    let limits =
+        json!({"kind": "Configuration", "limits": [{"type": "SourceAndObject", "qps": 1, "burst": 2, "cacheSize": 2}]});
+    let mut plugins = choose("EventRateLimit", "").unwrap();
+    plugins.configure("EventRateLimit", limits).unwrap();
+    let world = World::with(Config { plugins, ..Config::default() }).await;
+    let codes = async |origins: &str| {
+        let mut codes = Vec::new();
+        for name in origins.chars() {
+            let event = json!({"metadata": {"generateName": "e"}, "involvedObject": {"namespace": "a", "name": name}});
+            codes.push(world.post("/api/v1/namespaces/a/events", &event).await.code);
+        }
+        codes
+    };
+    // For `z` the fuller bucket of `y` is forgotten.
+    assert_eq!(codes("xxxyzxyy").await, [201, 201, 429, 201, 201, 429, 201, 201]);
+    tokio::time::advance(std::time::Duration::from_secs(1)).await;
+    assert_eq!(codes("xx").await, [201, 429]);
+    let metrics = String::from_utf8(world.get("/metrics").await.body.to_vec()).unwrap();
+    let counts = metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("apiserver_admission_")?.split_once("_admission_duration_seconds_count"));
+    let expected = [
+        ("controller", r#"{name="EventRateLimit",operation="CREATE",rejected="false",type="validate"} 7"#),
+        ("controller", r#"{name="EventRateLimit",operation="CREATE",rejected="true",type="validate"} 3"#),
+        ("step", r#"{operation="CREATE",rejected="false",type="admit"} 11"#),
+        ("step", r#"{operation="CREATE",rejected="false",type="validate"} 8"#),
+        ("step", r#"{operation="CREATE",rejected="true",type="validate"} 3"#),
+    ];
+    assert_eq!(counts.filter(|(of, line)| *of == "step" || line.contains("Event")).collect::<Vec<_>>(), expected);
+}
+
+#[tokio::test]
+async fn a_plugin_without_defaults_needs_settings_and_always_deny_denies() {
+    let (env, scope) = (Env::real(), Scope::root("test"));
+    let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
+    let open = |on: &str| {
+        let config = Config { plugins: choose(on, "").unwrap(), ..Config::default() };
+        Server::open(config, store.clone(), env.clone(), scope.child("api")).map_err(|error| error.to_string())
+    };
+    for name in ["EventRateLimit", "ImagePolicyWebhook"] {
+        assert_eq!(
+            open(name).err(),
+            Some(format!("admission plugin {name} needs its entry in --admission-control-config-file"))
+        );
+    }
+    let world = World::of(open("AlwaysDeny").unwrap());
+    let refused = world.post("/api/v1/namespaces", &json!({"metadata": {"name": "a"}})).await;
+    assert_eq!(why(refused), "admission control is denying all modifications");
 }

@@ -16,6 +16,7 @@ use crate::admission::deferred::Deferred;
 use crate::admission::expressions::{Conditions, environment};
 use crate::admission::matching::Criteria;
 use crate::admission::shown::Shown;
+pub(super) use crate::admission::timing::Phase;
 use crate::call::{Call, MAX_BODY_BYTES};
 use crate::outbound::{Client, ConfigError};
 use crate::registry::display::{field, items_at};
@@ -23,12 +24,6 @@ use crate::registry::display::{field, items_at};
 const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 /// Some webhooks send the request back, with both objects, beside a patch as large as one.
 const MAX_REPLY_BYTES: usize = 4 * MAX_BODY_BYTES;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
-    Mutating,
-    Validating,
-}
 
 /// It lives as long as its configuration is unchanged, and with it its connections and its breaker.
 #[derive(Debug)]
