@@ -101,7 +101,7 @@ impl ApiService {
     }
 
     /// What its server has, as aggregated discovery lists it.
-    pub(crate) fn resources(&self) -> Option<Arc<serde_json::Value>> {
+    pub(crate) fn resources(&self) -> Option<Arc<Value>> {
         self.finding()?.resources
     }
 

@@ -9,6 +9,7 @@ import os
 import sys
 import tempfile
 
+import plugins
 import what
 import who
 from stage import Api, Outside, authority, make_keys, read, until, write
@@ -39,6 +40,7 @@ by_flags = f"""
     --service-account-signing-key-file=ES384.key --service-account-key-file=ES384.key --service-account-key-file=ES256.key
     --service-account-issuer=https://new.example --service-account-issuer={who.ISSUER}
     --service-account-jwks-uri=https://new.example/keys --service-account-max-token-expiration=2h
+    --enable-admission-plugins={plugins.NAMES} --admission-control-config-file={plugins.configuration(outside)}
 """
 
 with contextlib.closing(Api(program, (always + by_files).split())) as api:
@@ -49,9 +51,12 @@ with contextlib.closing(Api(program, (always + by_files).split())) as api:
         scene(api, outside)
     earlier = who.issue(api)
 
-with contextlib.closing(Api(program, (always + by_flags).split())) as api:
+with contextlib.closing(Api(program, [*(always + by_flags).split(), f"--token-auth-file={who.token_file(program)}"])) as api:
     until(api.is_ready)
     who.by_flags(api, outside, earlier)
     what.by_flags(api, outside)
+    plugins.images(api, outside)
+    for scene in [who.fixed_tokens, plugins.placement, plugins.owners, plugins.provision, plugins.events]:
+        scene(api)
     if program:
         who.kubeconfigs(api, program)

@@ -109,7 +109,7 @@ def free_port():
 
 
 class Outside(http.server.ThreadingHTTPServer):
-    """Answers GETs from `pages`, and reviews from `statuses`, by the token or the object's name."""
+    """Answers GETs from `pages`, and reviews from `statuses`, by the token, the object's name or the first image."""
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), Answer)
@@ -141,6 +141,7 @@ class Answer(http.server.BaseHTTPRequestHandler):
         review = json.loads(self.rfile.read(int(self.headers["content-length"])))
         self.server.reviews.append(review)
         about = review["spec"].get("token") or review["spec"].get("resourceAttributes", {}).get("name")
+        about = about or review["spec"].get("containers", [{}])[0].get("image")
         if about == "slow":
             # Until the caller hangs up.
             with contextlib.suppress(OSError):

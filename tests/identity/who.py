@@ -25,7 +25,10 @@ def configuration(outside, username="'oidc:' + claims.sub"):
             "claimValidationRules": [{"claim": "hd", "requiredValue": "example"}, {"expression": "!has(claims.banned)", "message": "banned"}],
             "claimMappings": {
                 "username": {"expression": username}, "groups": {"expression": "claims.roles.split(',').map(role, role)"}, "uid": {"claim": "sub"},
-                "extra": [{"key": "example.com/tenant", "valueExpression": "claims.?tenant.orValue('')"}],
+                "extra": [
+                    {"key": "example.com/tenant", "valueExpression": "claims.?tenant.orValue('')"},
+                    {"key": "example.com/escaped", "valueExpression": "has(claims.a__dot__b) ? claims.a__dot__b[0].?c__dash__d.orValue('') : ''"},
+                ],
             },
             "userValidationRules": [{"expression": "user.groups.all(g, !g.startsWith('system:'))", "message": "reserved"}],
         }],
@@ -132,11 +135,22 @@ def kept_tokens(api):
 def issuers(api, outside):
     until(lambda: api.who(sign(of_issuer(outside))) != REFUSED)
     say("oidc", api.who(sign(of_issuer(outside, tenant="t", jti="1"), kid="RSA")))
+    say("oidc, escaped names", api.who(sign(of_issuer(outside, **{"a.b": [{"c-d": "found"}]}))))
     say("oidc, algorithms", [api.outcome("GET /api", by=sign(of_issuer(outside), alg)) for alg in ["RS512", "PS256", "ES256", "ES512"]])
     forged(api, "oidc", of_issuer(outside))
     say("oidc, without an end", api.who(sign(of_issuer(outside, exp=None))))
     for change in [{"aud": "c"}, {"hd": "other"}, {"hd": None}, {"banned": 1}, {"roles": "system:masters"}, {"roles": None}]:
         say(f"oidc, {change}", api.review(sign(of_issuer(outside, **change)))["error"])
+
+
+def token_file(program):
+    of_controllers = "" if program else read("data/pki/tokens.csv")
+    return write("tokens.csv", of_controllers + 'one,first,0\none,ann,1\r\n\n,nobody,0\ntwo,"b""b",2,"x,y",z\n')
+
+
+def fixed_tokens(api):
+    say("fixed tokens", [api.who(token) for token in ["one", "two", "on"]])
+    say("fixed tokens, reviews", [api.review("one"), api.review("one", "vault")])
 
 
 def token_webhook(api, outside):

@@ -63,7 +63,7 @@ impl Admission {
         let Self { storage, authorizer, env, limit_ranges, priority_classes, .. } = self;
         let (plural, is_pod) = (request.resource().plural.as_str(), request.is("", "pods"));
         let (of_pod, is_new_pod) = (is_of_pod(request), is_pod && request.operation == Operation::Create);
-        let (is_claim, may_bind) = (plural == "persistentvolumeclaims", matches!(plural, "pods" | "bindings"));
+        let is_claim = plural == "persistentvolumeclaims";
         ask!(watch, LimitRanger if of_pod || is_claim, limit_ranger::mutate(request, object, limit_ranges).await);
         ask!(watch, ServiceAccount if of_pod, service_account::mutate(request, object, storage, env).await);
         requestor::mutate(request, object)?;
@@ -74,7 +74,7 @@ impl Admission {
         ask!(watch, AlwaysPullImages if is_pod, optional::pull_always(request, object));
         ask!(watch, PodNodeSelector if is_new_pod, Box::pin(node_selector::mutate(request, object)).await);
         ask!(watch, Priority if of_pod, priority::mutate(request, object, storage, priority_classes).await);
-        ask!(watch, PodTopologyLabels if may_bind, topology_labels::mutate(request, object, storage).await);
+        ask!(watch, PodTopologyLabels if is_new_pod, topology_labels::mutate(request, object, storage).await);
         ask!(watch, DefaultIngressClass if plural == "ingresses", ingress_class::mutate(request, object, storage).await);
         ask!(watch, DefaultTolerationSeconds if of_pod, tolerations::mutate(request, object));
         ask!(watch, PodTolerationRestriction if is_pod, Box::pin(toleration_restriction::mutate(request, object)).await);
