@@ -187,6 +187,6 @@ mod tests {
 
     #[test]
     fn groups_take_no_room() {
-        assert_eq!(compiled("(a+)(b+)").captures_len(), 1);
+        assert_eq!(compiled("(a+)(b+)").group_info().all_group_len(), 1);
     }
 }

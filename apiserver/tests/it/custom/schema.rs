@@ -28,10 +28,11 @@ async fn a_tightened_schema_refuses_new_faults_only_and_columns_show_their_paths
     );
     // Too long to be judged on the spot.
     world.merge(&old, &json!({"spec": {"parts": vec![json!({}); 8000]}})).await.expect(200);
+    // A refusal is judged once more, on the newest state.
     for (name, count) in [
         ("apiserver_cel_compilation_duration", "1"),
-        ("apiserver_cel_evaluation_duration", "3"),
-        ("apiextensions_apiserver_validation_ratcheting", "3"),
+        ("apiserver_cel_evaluation_duration", "4"),
+        ("apiextensions_apiserver_validation_ratcheting", "4"),
     ] {
         assert_eq!(metric(&world, &format!("{name}_seconds_count")).await.as_deref(), Some(count), "{name}");
     }
@@ -62,13 +63,9 @@ async fn objects_that_a_later_default_makes_huge_are_read_a_few_at_a_time() {
     const HUGE: usize = 450_000;
     let world = World::new().await;
     define(&world).await;
-    let before = world.get(THINGS).await.version();
     let names: Vec<String> = (0..8).map(|number| format!("t{number}")).collect();
-    let mut history = Vec::new();
     for name in &names {
-        let made = world.post(THINGS, &thing(name, json!({}))).await.version();
-        let changed = world.merge(&format!("{THINGS}/{name}"), &json!({"spec": {"size": 1}})).await.version();
-        history.extend([format!("ADDED {name}@{made}"), format!("MODIFIED {name}@{changed}")]);
+        world.post(THINGS, &thing(name, json!({}))).await.expect(201);
     }
     redefine(&world, &[(&format!("{FIELDS}/color/default"), "x".repeat(HUGE).into())]).await;
 
@@ -79,11 +76,23 @@ async fn objects_that_a_later_default_makes_huge_are_read_a_few_at_a_time() {
     pieces.retain(|objects| *objects > 0);
     assert_eq!(pieces, [5, 3]);
     assert_eq!(each(&world.get(THINGS).await, "/items", "/metadata/name"), json!(names));
+
+    let before = world.get(THINGS).await.version();
+    for name in &names[..3] {
+        world.merge(&format!("{THINGS}/{name}"), &json!({"spec": {"color": "red"}})).await.expect(200);
+    }
+    assert_eq!(each(&world.delete(THINGS, &Value::Null).await, "/items", "/metadata/name"), json!(names));
     let mut events =
         Events::at(&world, &format!("{THINGS}?watch=1&labelSelector=!a&resourceVersion={before}"), &[]).await;
-    for line in history {
-        assert_eq!(events.line().await, line);
+    let mut told = Vec::new();
+    for _ in 0..3 + names.len() {
+        let object = events.next().await.unwrap()["object"].take();
+        told.push(format!(
+            "{}:{}",
+            object["metadata"]["name"].as_str().unwrap(),
+            object["spec"]["color"].as_str().unwrap().len()
+        ));
     }
-    drop(events);
-    assert_eq!(each(&world.delete(THINGS, &Value::Null).await, "/items", "/metadata/name"), json!(names));
+    told.sort();
+    assert_eq!(told.join(" "), "t0:3 t0:3 t1:3 t1:3 t2:3 t2:3 t3:450000 t4:450000 t5:450000 t6:450000 t7:450000");
 }
