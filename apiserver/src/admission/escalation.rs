@@ -47,7 +47,8 @@ async fn role(
     }
     let question = Attributes {
         namespace: request.namespace,
-        name: object.name(),
+        // That of the path, as in every decision about a request: a POST has none.
+        name: &request.call.info.name,
         ..Attributes::resource(request.identity, "escalate", GROUP, &request.row.resource.plural)
     };
     if authorizer.authorize(&question).await == Decision::Allow {

@@ -168,6 +168,22 @@ async fn nobody_grants_what_they_do_not_hold() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_right_to_escalate_a_named_role_is_none_for_a_post() {
+    let cluster = rooted().await;
+    grant(&cluster, "rbac.authorization.k8s.io", &["roles"], &["create", "update"]).await;
+    let rules = json!({"rules": [
+        {"apiGroups": ["*"], "resources": ["roles"], "verbs": ["create", "update"]},
+        {"apiGroups": ["*"], "resources": ["roles"], "verbs": ["escalate"], "resourceNames": ["r"]},
+    ]});
+    cluster.world.merge(&format!("{RBAC}/clusterroles/ann-roles"), &rules).await.expect(200);
+    let roles = format!("{RBAC}/namespaces/a/roles");
+    let all = json!({"metadata": {"name": "r"}, "rules": [{"apiGroups": ["*"], "resources": ["*"], "verbs": ["*"]}]});
+    cluster.by(ann(), Method::POST, &roles, &all).await.expect(403);
+    cluster.world.post(&roles, &json!({"metadata": {"name": "r"}})).await.expect(201);
+    cluster.by(ann(), Method::PUT, &format!("{roles}/r"), &all).await.expect(200);
+}
+
 /// Gives ann `verbs` on `resources` of `group`, everywhere.
 async fn grant(cluster: &Rooted, group: &str, resources: &[&str], verbs: &[&str]) {
     let name = format!("ann-{}", resources.join("-"));
