@@ -121,8 +121,10 @@ impl Auditor {
             destinations.push(("log", Destination::File(Arc::new(file.into())), *delivery));
         }
         if let Some((webhook, delivery)) = &config.webhook {
+            // The last events are posted after the server has ended.
+            let (outbound, guard) = outbound.outliving();
             let (client, backoff) = (outbound.kubeconfig(&webhook.kubeconfig)?, webhook.initial_backoff);
-            destinations.push(("webhook", Destination::Webhook { client, backoff }, *delivery));
+            destinations.push(("webhook", Destination::Webhook { client, backoff, _connections: guard }, *delivery));
         }
         let make = Maker { registry, prefix: "apiserver_audit_" };
         let lost = make.counters("error_total", "Events that were lost.", &["plugin"])?;

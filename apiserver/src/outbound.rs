@@ -17,6 +17,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_env::{Env, Scope};
 use serde_json::Value;
+use tokio_util::sync::DropGuard;
 
 use crate::storage::Storage;
 pub use client::{Client, Reply};
@@ -64,6 +65,13 @@ impl Target {
 impl Outbound {
     pub fn new(storage: Storage, env: Env, scope: &Scope) -> Self {
         Self { storage, env, scope: scope.part("outbound") }
+    }
+
+    /// The same with connections that outlive the server, until the guard is dropped.
+    pub(crate) fn outliving(&self) -> (Self, DropGuard) {
+        let scope = Scope::root(self.scope.name());
+        let guard = scope.token().drop_guard();
+        (Self { scope, ..self.clone() }, guard)
     }
 
     /// A client of what the `clientConfig` of an admission or conversion webhook names.

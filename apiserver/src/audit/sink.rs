@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::file::Rotating;
 use super::queue::{Lines, Queue};
@@ -24,7 +24,7 @@ const LAST_CHANCE: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) enum Destination {
     File(Arc<Mutex<Rotating>>),
-    Webhook { client: Client, backoff: Duration },
+    Webhook { client: Client, backoff: Duration, _connections: DropGuard },
 }
 
 #[derive(Debug)]
@@ -125,7 +125,7 @@ impl Sink {
                 let (file, now) = (Arc::clone(file), self.env.clock.wall());
                 quorate_env::blocking(move || file.lock().append(&lines, now)).await.map_err(|error| error.to_string())
             }
-            Destination::Webhook { client, backoff } => self.post(client, *backoff, list(&lines)).await,
+            Destination::Webhook { client, backoff, .. } => self.post(client, *backoff, list(&lines)).await,
         }
     }
 

@@ -6,6 +6,7 @@ use http::{Method, Response};
 use quorate_apiserver::Config;
 use quorate_apiserver::audit::{self, Delivery, Log, Mode, Policy, Truncate, Webhook};
 use quorate_apiserver::body::Body;
+use quorate_env::Scope;
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote};
@@ -94,4 +95,17 @@ async fn a_sink_that_hangs_costs_events_and_only_a_strict_one_requests() {
     let refused = strict.config_map("c", &json!({})).await.expect(500);
     assert_eq!(refused.message(), "Internal error occurred: failed to store audit event");
     assert_eq!(strict.server.storage().store().head(), head);
+}
+
+#[tokio::test]
+async fn what_is_queued_at_shutdown_reaches_the_webhook() {
+    let (remote, dir, scope) = (Remote::json(Asked::json).await, tempfile::tempdir().unwrap(), Scope::root("test"));
+    let webhook = Webhook { kubeconfig: remote.kubeconfig(dir.path(), "/"), initial_backoff: Duration::from_secs(1) };
+    let webhook = Some((webhook, Delivery { mode: Mode::Batch, batch: 100, ..BLOCKING }));
+    let audit = Some(audit::Config { policy: Policy::parse(POLICY.as_bytes()).unwrap(), log: None, webhook });
+    let world = World::within(Config { audit, ..Config::default() }, &scope).await;
+    world.config_map("c", &json!({})).await.expect(201);
+    scope.close(Duration::from_secs(30)).await;
+    let batches: Vec<_> = remote.asked().iter().map(|post| post.json()["items"].as_array().unwrap().len()).collect();
+    assert_eq!(batches, [2]);
 }

@@ -64,8 +64,11 @@ impl World {
     }
 
     pub(crate) async fn with(config: Config) -> Self {
+        Self::within(config, &Scope::root("test")).await
+    }
+
+    pub(crate) async fn within(config: Config, scope: &Scope) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
-        let scope = Scope::root("test");
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
         let server = Server::open(config, store, env, scope.child("api")).unwrap();
         let world = Self::of(server);
