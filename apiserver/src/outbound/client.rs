@@ -24,6 +24,8 @@ use crate::body::{RequestBody, no_body, request_body};
 const REPLY_BYTES_MAX: usize = 16 << 20;
 /// Of a refusal's text that is repeated in a message.
 const QUOTED_BYTES_MAX: usize = 2048;
+/// Of a post whose server says when to come again.
+const REPEATS_MAX: usize = 10;
 const IDLE_CONNECTIONS_MAX: usize = 128;
 const IDLE_LIMIT: Duration = Duration::from_secs(90);
 /// A silent connection of HTTP/2 is asked for a sign of life after this long, and given up after as long again.
@@ -102,12 +104,27 @@ impl Client {
         Self { reply_bytes, ..self }
     }
 
-    /// Sends JSON to the client's URL. `limit` is for everything from dialling to the answer's last byte.
+    /// Sends JSON to the client's URL, and again if the server is busy and names a time that can be waited for. `limit` is
+    /// for everything from dialling to the last answer's last byte.
     pub fn post(&self, query: &str, json: Bytes, limit: Duration) -> BoxFuture<'_, Result<Reply, CallError>> {
-        let mut request = Request::new(request_body(Full::new(json)));
-        *request.method_mut() = Method::POST;
-        request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        Box::pin(self.exchange(with_query(&cleaned(&self.shared.path), query), request, limit))
+        let (path, clock) = (with_query(&cleaned(&self.shared.path), query), &self.shared.clock);
+        Box::pin(async move {
+            let (end, mut repeats) = (clock.now() + limit, 0);
+            loop {
+                let mut request = Request::new(request_body(Full::new(json.clone())));
+                *request.method_mut() = Method::POST;
+                request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+                let reply = self.exchange(path.clone(), request, end - clock.now()).await?;
+                let is_busy = reply.code == StatusCode::TOO_MANY_REQUESTS || reply.code.is_server_error();
+                match reply.retry_after().map(|seconds| Duration::from_secs(seconds.into())) {
+                    Some(pause) if is_busy && repeats < REPEATS_MAX && pause < end - clock.now() => {
+                        clock.sleep(pause).await
+                    }
+                    _ => return Ok(reply),
+                }
+                repeats += 1;
+            }
+        })
     }
 
     /// Reads the client's URL.
@@ -198,10 +215,14 @@ impl Reply {
         let told = serde_json::from_slice::<Status>(&self.body).ok();
         let told = told.filter(|status| status.code != 0 && !status.message.is_empty());
         let mut status = told.unwrap_or_else(|| self.status_of_code());
-        if let Some(seconds) = self.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok()) {
+        if let Some(seconds) = self.retry_after() {
             status.details.get_or_insert_default().retry_after_seconds = seconds;
         }
         Err(status)
+    }
+
+    fn retry_after(&self) -> Option<u32> {
+        self.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok())
     }
 
     fn status_of_code(&self) -> Status {

@@ -79,3 +79,17 @@ async fn what_is_slow_huge_or_absent_is_told() {
     assert_eq!(fault(by_service(1)).await, "no service port 1 found for service \"s\"");
     assert_eq!(fault(by_service(443)).await, "no endpoints available for service \"s\"");
 }
+
+#[tokio::test]
+async fn a_busy_server_is_asked_again_if_it_names_a_time_within_the_limit() {
+    let world = World::new().await;
+    for (code, after, posts) in [(429_u16, "0", 11), (503, "0", 11), (429, "60", 1), (503, "soon", 1), (403, "0", 1)] {
+        let answer = move |_| async move {
+            Response::builder().status(code).header("retry-after", after).body(Body::empty()).unwrap()
+        };
+        let remote = Remote::start(answer).await;
+        let client = world.server.outbound().webhook(&remote.client_config("/")).unwrap();
+        let reply = client.post("", "{}".into(), LIMIT).await.unwrap();
+        assert_eq!((reply.code.as_u16(), remote.asked().len()), (code, posts));
+    }
+}
