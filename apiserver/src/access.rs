@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use quorate_api::codec::{FieldValidation, yaml};
 use quorate_cel::{Environment, Program, Type};
-use quorate_env::Env;
+use quorate_env::{Env, Scope};
 use serde_json::Value;
 
 use crate::outbound::Outbound;
@@ -139,6 +139,8 @@ impl AccessError {
 #[derive(Clone, Debug)]
 pub(crate) struct Kit {
     pub(crate) env: Env,
+    /// Owns what must go on when the request that began it has gone.
+    pub(crate) scope: Scope,
     pub(crate) outbound: Outbound,
     pub(crate) metrics: Arc<metrics::Metrics>,
 }

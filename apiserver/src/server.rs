@@ -163,7 +163,12 @@ impl Server {
         let registry = Registry::built_in(quorate_api::resource::table(), config.legacy_apis);
         let definitions = Definitions::start(source, registry);
         let access_metrics = Arc::new(access::metrics::Metrics::register(&config.metrics)?);
-        let kit = Kit { env: env.clone(), outbound: outbound.clone(), metrics: Arc::clone(&access_metrics) };
+        let kit = Kit {
+            env: env.clone(),
+            scope: scope.clone(),
+            outbound: outbound.clone(),
+            metrics: Arc::clone(&access_metrics),
+        };
         let authenticator = Authenticator::start(&config, source, &kit)?;
         let authorizer = Authorizer::start(&config.access, source, &kit)?;
         let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);

@@ -9,12 +9,12 @@ use serde_json::Value;
 use tokio::sync::Semaphore;
 
 use super::{Kit, drop_nulls};
-use crate::outbound::Client;
+use crate::outbound::{Client, Fault};
 
 /// Strangers can cause calls; more wait for their turn, within their time.
 const MAX_CALLS: usize = 256;
 const MAX_REPLY_BYTES: usize = 1 << 20;
-/// Between attempts, while the webhook says that it is busy or broken.
+/// Between attempts, while the webhook says that it is busy or broken, or drops the connection.
 const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
 
 #[derive(Debug)]
@@ -51,10 +51,16 @@ impl Remote {
         let query = format!("timeout={:?}", self.limit);
         let mut pauses = self.pauses.into_iter();
         loop {
-            let reply = self.client.post(&query, review.clone(), self.limit).await.map_err(|why| why.to_string())?;
-            match pauses.next().filter(|_| matches!(reply.code.as_u16(), 429 | 500 | 504)) {
+            let reply = self.client.post(&query, review.clone(), self.limit).await;
+            let may_pass = match &reply {
+                Ok(reply) => matches!(reply.code.as_u16(), 429 | 500 | 504),
+                Err(error) => matches!(error.fault, Fault::Broken(_)),
+            };
+            match pauses.next().filter(|_| may_pass) {
                 Some(pause) => self.clock.sleep(pause).await,
-                None => return reply.success().map_err(|status| status.message.clone()),
+                None => {
+                    return reply.map_err(|why| why.to_string())?.success().map_err(|status| status.message.clone());
+                }
             }
         }
     }

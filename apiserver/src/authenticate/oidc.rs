@@ -88,14 +88,13 @@ impl Issuer {
         self.mapping.apply(&claims)
     }
 
-    async fn verify(&self, token: &Jws<'_>, keys: &KeySet) -> Result<(), String> {
+    async fn verify(&self, token: &Jws<'_>, keys: &Arc<KeySet>) -> Result<(), String> {
         let now = self.kit.env.clock.wall().duration_since(Timestamp::UNIX_EPOCH).as_secs_f64();
-        let time =
-            |claim: &str| token.claims.get(claim).and_then(|at| at.as_f64().or_else(|| at.as_str()?.parse().ok()));
-        if !time("exp").is_some_and(|end| end >= now) {
+        time(token, "iat")?;
+        if !time(token, "exp")?.is_some_and(|end| end >= now) {
             return Err("oidc: token is expired".to_owned());
         }
-        if time("nbf").is_some_and(|begin| begin > now + AHEAD_SECONDS) {
+        if time(token, "nbf")?.is_some_and(|begin| begin > now + AHEAD_SECONDS) {
             return Err("oidc: current time before the nbf (not before) time".to_owned());
         }
         if !self.algorithms.contains(&token.algorithm) {
@@ -124,11 +123,18 @@ impl Issuer {
         if token.issuer() == self.url() {
             self.verify(&token, &self.keys).await?;
         } else {
-            self.verify(&token, &KeySet::new(Origin::of(token.issuer(), &self.keys.origin.authority), &self.kit)?)
-                .await?;
+            let keys = KeySet::new(Origin::of(token.issuer(), &self.keys.origin.authority), &self.kit)?;
+            self.verify(&token, &Arc::new(keys)).await?;
         }
         token.claims.remove(name).ok_or_else(|| format!("the source's token lacks the claim {name}"))
     }
+}
+
+/// Some issuers write the seconds as a text. What cannot be read must not count as absent, or as for ever.
+fn time(token: &Jws<'_>, claim: &str) -> Result<Option<f64>, String> {
+    let Some(written) = token.claims.get(claim).filter(|written| !written.is_null()) else { return Ok(None) };
+    let seconds = written.as_f64().or_else(|| serde_json::from_str(written.as_str()?).ok());
+    seconds.map(Some).ok_or_else(|| format!("oidc: failed to unmarshal claims: {claim} is no number"))
 }
 
 fn plain_https(url: &str, field: &str) -> Result<(), String> {

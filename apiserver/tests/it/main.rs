@@ -20,6 +20,7 @@ mod full_disk;
 mod health;
 mod hostile;
 mod identity;
+mod issuers;
 mod list;
 mod member_certificates;
 mod members;

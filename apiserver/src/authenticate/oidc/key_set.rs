@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::sync::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::access::Kit;
@@ -18,6 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_secs(1);
 /// A key that its issuer has withdrawn is believed for so long, or while the issuer cannot be asked.
 const FRESH: Duration = Duration::from_mins(10);
+/// How long a token whose key is no longer fresh waits for the issuer's word.
+const PATIENCE: Duration = Duration::from_secs(2);
 const MAX_DOCUMENT_BYTES: usize = 1 << 20;
 /// A token that names no key is tried with each.
 const MAX_KEYS: usize = 128;
@@ -40,55 +41,80 @@ impl Origin {
 #[derive(Debug)]
 pub(super) struct KeySet {
     pub(super) origin: Origin,
-    keys: ArcSwap<Vec<PublicKey>>,
-    /// Held while the issuer is asked.
-    last: Mutex<Attempt>,
+    known: watch::Sender<Known>,
     kit: Kit,
 }
 
-#[derive(Debug, Default)]
-struct Attempt {
+#[derive(Clone, Debug, Default)]
+struct Known {
+    keys: Arc<Vec<PublicKey>>,
+    /// When the last attempt to fetch them ended.
     ended: Option<Instant>,
     failure: Option<String>,
+    is_fetching: bool,
+}
+
+impl Known {
+    fn verify(&self, token: &Jws<'_>) -> Result<(), String> {
+        if self.keys.iter().any(|key| key.has_signed(token)) {
+            return Ok(());
+        }
+        Err(self.failure.clone().unwrap_or_else(|| "failed to verify id token signature".to_owned()))
+    }
 }
 
 impl KeySet {
     pub(super) fn new(origin: Origin, kit: &Kit) -> Result<Self, String> {
         kit.outbound.url(&origin.discovery, origin.authority.as_bytes()).map_err(|why| why.to_string())?;
-        Ok(Self { origin, keys: ArcSwap::default(), last: Mutex::default(), kit: kit.clone() })
+        Ok(Self { origin, known: watch::Sender::default(), kit: kit.clone() })
     }
 
-    pub(super) async fn verify(&self, token: &Jws<'_>) -> Result<(), String> {
-        let is_signed = || self.keys.load().iter().any(|key| key.has_signed(token));
-        // Tokens of known keys do not wait for somebody else's question.
-        if let Ok(mut last) = self.last.try_lock() {
-            self.refresh(&mut last, FRESH).await;
-        }
-        if is_signed() {
-            return Ok(());
-        }
-        let failure = {
-            let mut last = self.last.lock().await;
-            self.refresh(&mut last, REST).await;
-            last.failure.clone()
-        };
-        if is_signed() {
-            Ok(())
-        } else {
-            Err(failure.unwrap_or_else(|| "failed to verify id token signature".to_owned()))
-        }
-    }
-
-    async fn refresh(&self, last: &mut Attempt, after: Duration) {
-        let clock = &self.kit.env.clock;
-        if last.ended.is_none_or(|ended| ended + after <= clock.now()) {
-            let outcome = self.published().await.map(|keys| self.keys.store(Arc::new(keys)));
-            let failure = outcome.err().map(|why| format!("fetching keys {why}"));
-            if failure.is_some() && failure != last.failure {
-                tracing::warn!(issuer = self.origin.issuer, failure, "the issuer's keys stay as they were");
+    pub(super) async fn verify(self: &Arc<Self>, token: &Jws<'_>) -> Result<(), String> {
+        let (clock, mut news) = (&self.kit.env.clock, self.known.subscribe());
+        let known = news.borrow_and_update().clone();
+        let verdict = known.verify(token);
+        let patience = match verdict {
+            Err(_) => REST + TIMEOUT * 2,
+            Ok(()) if known.failure.is_some() => {
+                self.refresh();
+                return verdict;
             }
-            *last = Attempt { ended: Some(clock.now()), failure };
+            Ok(()) if known.ended.is_some_and(|ended| clock.now() < ended + FRESH) => return verdict,
+            Ok(()) => PATIENCE,
+        };
+        self.refresh();
+        if clock.timeout(patience, news.changed()).await.is_err() {
+            return verdict;
         }
+        let known = news.borrow().clone();
+        known.verify(token)
+    }
+
+    /// In a task of its own: a caller who hangs up must neither keep a withdrawn key alive nor get round the rest.
+    fn refresh(self: &Arc<Self>) {
+        let mut was_fetching = false;
+        self.known.send_if_modified(|known| {
+            was_fetching = std::mem::replace(&mut known.is_fetching, true);
+            false
+        });
+        if !was_fetching {
+            self.kit.scope.spawn_until_cancelled("issuer's keys", Arc::clone(self).fetch_keys());
+        }
+    }
+
+    async fn fetch_keys(self: Arc<Self>) {
+        let (clock, before) = (&self.kit.env.clock, self.known.borrow().clone());
+        if let Some(ended) = before.ended {
+            clock.sleep_until(ended + REST).await;
+        }
+        let (keys, failure) = match self.published().await {
+            Ok(keys) => (Arc::new(keys), None),
+            Err(why) => (before.keys, Some(format!("fetching keys {why}"))),
+        };
+        if failure.is_some() && failure != before.failure {
+            tracing::warn!(issuer = self.origin.issuer, failure, "the issuer's keys stay as they were");
+        }
+        self.known.send_replace(Known { keys, ended: Some(clock.now()), failure, is_fetching: false });
     }
 
     async fn published(&self) -> Result<Vec<PublicKey>, String> {
