@@ -223,7 +223,9 @@ fn sealing(member: &Member) -> Option<String> {
     let sealing = member.sealing.as_ref()?;
     let key =
         sealing.key.as_ref().map_or_else(|| "nothing is sealed".to_owned(), |key| format!("sealed with key {key}"));
-    let state = if sealing.complete {
+    let state = if !member.alive {
+        "so it was when last heard of; keep all keys until it is back".to_owned()
+    } else if sealing.complete {
         "all that is stored is so, other keys are not needed any more".to_owned()
     } else {
         format!("on the way there, {} records so far; keep the other keys", sealing.resealed)
@@ -345,6 +347,13 @@ mod tests {
                         NODE     ZONE   STATE\n\
                         node-1   z      Ready\n";
         assert_eq!(render(&status), expected);
+    }
+
+    #[test]
+    fn a_dead_member_gives_no_key_free() {
+        let last = Some(Sealing { key: Some("01ab".to_owned()), complete: true, resealed: 7 });
+        let told = sealing(&Member { sealing: last, alive: false, ..member("a", Some(9000)) }).unwrap();
+        assert_eq!(told, "a: sealed with key 01ab: so it was when last heard of; keep all keys until it is back\n");
     }
 
     #[test]
