@@ -107,8 +107,8 @@ impl RequestInfo {
             rest => (rest, false),
         };
         info.place(rest);
-        let verb = resource_verb(method).map(|verb| info.refined(verb, query, watched));
-        info.action = verb.map_or(Action::Unknown, Action::Resource);
+        let verb = resource_verb(method).filter(|verb| !watched || *verb == Verb::Get);
+        info.action = verb.map_or(Action::Unknown, |verb| Action::Resource(info.refined(verb, query, watched)));
         info
     }
 

@@ -26,7 +26,8 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         "version" | ".well-known" | "openid" if call.parts.method != http::Method::GET => {
             Err(crate::verb::not_allowed())
         }
-        "version" => Ok(version(call)),
+        "version" if path.trim_end_matches('/') == "/version" => Ok(version(call)),
+        "version" => Err(Status::unknown_resource()),
         "statusz" if path == "/statusz" => zpages::status(call),
         "debug" => Ok(call.server.fairness().dump(call)),
         "flagz" if path == "/flagz" => zpages::flags(call),

@@ -34,6 +34,10 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if let Some(api) = call.server.aggregator().of_path(&call.info.path) {
         return Box::pin(crate::aggregate::proxy::handle(call, &api)).await;
     }
+    // Proxies that filter by path would not know these spellings of one.
+    if ["//", "/apis//"].iter().any(|start| call.info.path.starts_with(start)) {
+        return Ok(respond::unknown_path());
+    }
     if !call.info.is_resource {
         return paths::handle(call).await;
     }
@@ -53,6 +57,9 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         check_custom_route(call, &row)?;
     }
     check_scope(call, &row)?;
+    if !call.info.rest.is_empty() && call.info.subresource != "proxy" && row.custom.is_none() {
+        return Err(Status::unknown_resource());
+    }
     // It is authorized as GET, but only what is behind a proxy knows it.
     if call.parts.method == http::Method::HEAD && call.info.subresource != "proxy" {
         return Err(not_allowed());
@@ -138,8 +145,8 @@ fn check_scope(call: &mut Call, row: &Row) -> Result<(), Status> {
         if call.info.namespace.is_empty() {
             return Ok(());
         }
-        if row.is("", "namespaces") {
-            // The parser sets it for authorization only.
+        // A namespace is authorized as being within itself. Rights within one say nothing about any other.
+        if row.is("", "namespaces") && call.info.namespace == call.info.name {
             call.info.namespace.clear();
             return Ok(());
         }

@@ -186,3 +186,24 @@ async fn the_request_id_is_in_the_span_of_its_work() {
     let fields = fields.lock().unwrap();
     assert!(fields.iter().any(|field| field == "audit_id=\"mine-7\""), "{fields:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_reached_by_another_path_than_its_own() {
+    let world = World::new().await;
+    world.namespace("b").await;
+    for (method, path, code) in [
+        // These are authorized by rights within `a`.
+        (Method::GET, "/api/v1/namespaces/a/namespaces", 404),
+        (Method::POST, "/api/v1/namespaces/a/namespaces", 404),
+        (Method::DELETE, "/api/v1/namespaces/a/namespaces/b", 404),
+        (Method::PUT, "/api/v1/namespaces/a/namespaces/b/finalize", 404),
+        (Method::DELETE, "/api/v1/watch/namespaces/a/configmaps", 405),
+        (Method::GET, "/api/v1/namespaces/b/status/more", 404),
+        (Method::GET, "/apis//v1/namespaces/b", 404),
+        (Method::GET, "//api/v1/namespaces/b", 404),
+        (Method::GET, "/version/more", 404),
+        (Method::GET, "/api/v1/namespaces/b/status/", 200),
+    ] {
+        assert_eq!(world.call(method, path, &[], "").await.code, code, "{path}");
+    }
+}
