@@ -13,7 +13,7 @@ pub fn printed(value: &Value) -> String {
 }
 
 pub(crate) fn json(value: &Value) -> String {
-    value.to_string().replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
+    quorate_api::codec::json::escaped_as_go(&value.to_string())
 }
 
 /// Only custom objects have fractions.

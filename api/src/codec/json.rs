@@ -54,3 +54,19 @@ pub fn check(value: Value, schema: Option<&'static Type>, validation: FieldValid
 pub fn encode_canonical(value: &Value) -> Vec<u8> {
     value.to_string().into_bytes()
 }
+
+/// JSON text as Go writes it: with escapes for what HTML and scripts would take for their own.
+pub fn escaped_as_go(json: &str) -> String {
+    let mut out = String::with_capacity(json.len());
+    for letter in json.chars() {
+        match letter {
+            '<' => out.push_str("\\u003c"),
+            '>' => out.push_str("\\u003e"),
+            '&' => out.push_str("\\u0026"),
+            '\u{2028}' => out.push_str("\\u2028"),
+            '\u{2029}' => out.push_str("\\u2029"),
+            other => out.push(other),
+        }
+    }
+    out
+}

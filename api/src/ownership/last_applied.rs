@@ -1,13 +1,12 @@
 //! From client-side to server-side apply: what kubectl noted in an annotation is its own to apply.
 
-use std::fmt::Write;
-
 use serde_json::{Map, Value};
 
 use super::check::check;
 use super::collect::paths_of;
 use super::compare::Difference;
 use super::{Applied, FieldSet, Shape};
+use crate::codec::json::escaped_as_go;
 use crate::validate::ANNOTATIONS_MAX_BYTES;
 
 /// The only manager that the annotation speaks for.
@@ -44,7 +43,7 @@ pub(super) fn renew(applied: &mut Applied, live: &Map<String, Value>, config: &V
     if let Some(Value::Object(given)) = config.pointer_mut("/metadata/annotations") {
         given.remove(ANNOTATION);
     }
-    annotations.insert(ANNOTATION.to_owned(), Value::from(go_json(&config)));
+    annotations.insert(ANNOTATION.to_owned(), Value::from(escaped_as_go(&config.to_string()) + "\n"));
     if bytes(annotations) > ANNOTATIONS_MAX_BYTES {
         annotations.remove(ANNOTATION);
     }
@@ -55,20 +54,4 @@ pub(super) fn renew(applied: &mut Applied, live: &Map<String, Value>, config: &V
 
 fn bytes(annotations: &Map<String, Value>) -> usize {
     annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum()
-}
-
-/// As Go's encoder writes a line of it, with what HTML would take for its own escaped.
-fn go_json(value: &Value) -> String {
-    let mut out = String::new();
-    for c in value.to_string().chars() {
-        match c {
-            '<' | '>' | '&' | '\u{2028}' | '\u{2029}' => {
-                // Writing to a String cannot fail.
-                let _infallible = write!(out, "\\u{:04x}", u32::from(c));
-            }
-            other => out.push(other),
-        }
-    }
-    out.push('\n');
-    out
 }

@@ -94,7 +94,7 @@ impl Printer {
     fn print(of: &str, value: Option<&Value>, indented: bool) -> String {
         let mut printer = Self { text: String::new(), indented, depth: 0 };
         printer.value(of, value);
-        printer.text.replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
+        quorate_api::codec::json::escaped_as_go(&printer.text)
     }
 
     fn value(&mut self, of: &str, value: Option<&Value>) {

@@ -13,6 +13,7 @@ use std::fmt::Display;
 use std::ops::{Deref, Range};
 
 use bytes::Bytes;
+use quorate_api::codec::json::escaped_as_go;
 use quorate_api::object::Object;
 use quorate_raft_store::{KeyValue, Revision};
 use serde::de::DeserializeOwned;
@@ -92,6 +93,9 @@ fn write_body(out: &mut Vec<u8>, root: &Map<String, Value>, metadata: &Map<Strin
             let start = out.len();
             spans.splice = write_metadata(out, metadata);
             spans.metadata = (start, out.len());
+        } else if key == "data" && root.get("kind").is_some_and(|kind| kind == "ControllerRevision") {
+            // Upstream's controllers and kubectl know a revision by these very bytes.
+            out.extend(escaped_as_go(&value.to_string()).as_bytes());
         } else {
             write_value(out, value);
         }

@@ -47,3 +47,18 @@ async fn an_apply_in_cbor_is_the_same_apply() {
     let first = world.call(Method::PATCH, &path, &headers, cbor::encode(&secret())).await.expect(201);
     assert_eq!(world.patch(&path, "application/apply-patch+yaml", &secret()).await.expect(200).json(), first.json());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_data_of_a_revision_comes_back_as_go_wrote_it() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/a/controllerrevisions";
+    const DATA: &str = r#"{"args":["a \u0026\u0026 b \u003cc \u003ed \u2028\u2029"]}"#;
+    let world = World::new().await;
+    world
+        .call(Method::POST, REVISIONS, &[], format!(r#"{{"metadata":{{"name":"r"}},"data":{DATA}}}"#))
+        .await
+        .expect(201);
+    for encoding in [Encoding::Json, Encoding::Protobuf] {
+        let answer = world.call(Method::GET, REVISIONS, &[("accept", encoding.media_type())], "").await;
+        assert!(String::from_utf8_lossy(&answer.body).contains(DATA), "{:?}", answer.body);
+    }
+}

@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::EncodeError;
 use super::wire::Writer;
-use crate::codec::normal;
+use crate::codec::{json, normal};
 use crate::schema::{Field, FieldType, Presence, Shape, Target, Type};
 
 /// Writes the fields of `value`; those its type does not have are left out.
@@ -113,7 +113,9 @@ fn element(place: Place, number: u32, value: &Value, out: &mut Writer) -> Result
         FieldType::Duration => return Err(place.wrong("durations have no protobuf form in this API")),
         FieldType::Time | FieldType::MicroTime => return time(place, number, value, out),
         FieldType::IntOrString => return int_or_string(place, number, value, out),
-        FieldType::Raw | FieldType::Object => {
+        // Go clients keep these bytes, and compare them with what they would write.
+        FieldType::Object => out.nested(number, |out| out.bytes(1, json::escaped_as_go(&value.to_string()).as_bytes())),
+        FieldType::Raw => {
             out.nested(number, |out| out.bytes(1, value.to_string().as_bytes()));
         }
         FieldType::Strings => {

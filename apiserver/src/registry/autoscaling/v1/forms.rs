@@ -123,9 +123,7 @@ impl Form {
             (Nullable(form), _) => form.write(value).or_else(|| Some("null".to_owned())),
             (Amount, None) => Some("\"0\"".to_owned()),
             (_, None) => None,
-            (Optional | Amount, Some(value)) => {
-                Some(value.to_string().replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026"))
-            }
+            (Optional | Amount, Some(value)) => Some(quorate_api::codec::json::escaped_as_go(&value.to_string())),
             (Struct(members), Some(value)) => {
                 let write = |Member(name, place, form): &Member| {
                     Some(format!("\"{name}\":{}", form.write(value.pointer(place))?))
