@@ -46,7 +46,7 @@
 //!
 //! **Bounds.** Requests in flight and in queues `fairness/rules.rs`; bodies [`call::MAX_BODY_BYTES`]; connections, streams and time-outs in
 //! `serve.rs`; chunks in flight of one response `body::STREAM_CHUNKS`; lists in `verb/list.rs`; streams to nodes and their
-//! time-outs in `nodes.rs`, messages of clients in `nodes/websocket.rs`; retries beside each loop.
+//! time-outs in `nodes.rs`, messages of clients in `nodes/websocket.rs`; lost races in `verb/write/contest.rs`.
 
 pub mod access;
 pub mod admission;
@@ -96,6 +96,7 @@ mod socket;
 pub mod storage;
 mod subresource;
 pub mod table;
+mod turns;
 mod verb;
 pub mod warnings;
 mod watch;

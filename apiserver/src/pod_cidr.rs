@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::registry::guard::{GuardRequest, Guards};
 use crate::storage::record::{FORMAT, Record};
-use crate::storage::{Storage, StoredError, key, read_status, stored_status};
+use crate::storage::{Home, Storage, StoredError, key, read_status, stored_status};
 
 /// Joins that race for the same range try the next one, so often at most.
 const MAX_ATTEMPTS: u32 = 32;
@@ -118,14 +118,17 @@ async fn created(storage: &Storage, node: &mut Object) -> Result<Guards, Status>
 /// A range that the Node's creator chose.
 async fn claimed(storage: &Storage, node: &str, wish: &str) -> Result<Guards, Status> {
     let Ok(range) = wish.parse::<Ipv4Net>() else { return Ok(Guards::default()) };
-    match read(storage, range_key(range)).await? {
-        Some(owner) if owner.text == node => Ok(Guards::default()),
-        Some(owner) => {
-            let why = format!("pod CIDR {range} belongs to node {:?}", owner.text);
-            Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why))
+    let why = match (read(storage, range_key(range)).await?, read(storage, node_key(node)).await?) {
+        (None, None) => return Ok(taking(node, range)),
+        (Some(owner), _) if owner.text == node => return Ok(Guards::default()),
+        (Some(owner), _) => format!("pod CIDR {range} belongs to node {:?}", owner.text),
+        // The create is refused for its name.
+        (None, Some(_)) if storage.get(&Home::new("", "nodes"), "", node, Consistency::Local).await?.is_some() => {
+            return Ok(taking(node, range));
         }
-        None => Ok(taking(node, range)),
-    }
+        (None, Some(own)) => format!("it was given the pod CIDR {} when it joined", own.text),
+    };
+    Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why))
 }
 
 async fn returned(storage: &Storage, node: &str) -> Result<Guards, Status> {
@@ -235,6 +238,10 @@ mod tests {
         let transaction = Transaction { compares: Vec::new(), then: back.ops, numbering: Numbering::PerObject };
         storage.commit(transaction).await.unwrap();
         assert_eq!(reserve(&storage, "late").await.unwrap().to_string(), "10.244.9.0/24");
+        assert_eq!(
+            claimed(&storage, "late", "10.9.0.0/24").await.unwrap_err().message,
+            "nodes \"late\" is forbidden: it was given the pod CIDR 10.244.9.0/24 when it joined"
+        );
     }
 
     #[test]

@@ -38,6 +38,7 @@ use crate::registry::Registry;
 use crate::storage::Storage;
 use crate::storage::namespaces::Namespaces;
 use crate::storage::placed::Placed;
+use crate::turns::Turns;
 use crate::verb::list::Remainders;
 use crate::verb::watch::Pace;
 
@@ -145,6 +146,7 @@ struct Shared {
     openapi: Documents,
     encodings: Arc<Encodings>,
     remainders: Remainders,
+    turns: Turns,
     placed: Placed,
     pace: Pace,
     draining: AtomicBool,
@@ -199,6 +201,7 @@ impl Server {
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
+            turns: Turns::default(),
             placed: Placed::default(),
             pace: Pace::default(),
             draining: AtomicBool::new(false),
@@ -376,6 +379,10 @@ impl Server {
 
     pub(crate) fn remainders(&self) -> &Remainders {
         &self.0.remainders
+    }
+
+    pub(crate) fn turns(&self) -> &Turns {
+        &self.0.turns
     }
 
     pub(crate) fn fairness(&self) -> &Arc<Fairness> {

@@ -2,7 +2,6 @@
 //! commits that with the write. What is given back, the controller finds (docs/decisions/0019).
 
 pub(super) mod judge;
-mod turns;
 
 use quorate_api::object::Object;
 use quorate_api::quota::{Amounts, Devices, Measure, Metered, claiming_pod};
@@ -14,8 +13,8 @@ use super::timing::{Phase, Stopwatch};
 use super::{AdmissionRequest, Plugin, forbidden};
 use crate::storage::by_namespace::ByNamespace;
 use crate::storage::{Home, Storage, Stored, read_status, stored_status};
+use crate::turns::{Streak, Turns};
 use judge::Demand;
-use turns::{Streak, Turns};
 
 const DEVICES: &str = "resource.k8s.io";
 

@@ -20,11 +20,9 @@ use crate::registry::guard::Guards;
 use crate::storage::{Home, Stored, stored_status};
 use crate::verb::delete::Deletion;
 use crate::verb::options::{DeleteOptions, UNSAFE, WriteOptions};
-use crate::verb::write::{Step, Writer};
+use crate::verb::write::{Contest, Step, Writer};
 use crate::{decode, respond};
 
-/// Races with the disruption controller and other evictions are run again so often.
-const EVICTION_ATTEMPTS: u32 = 16;
 /// Budgets per read of the store.
 const BUDGET_PAGE: usize = 500;
 /// A budget whose evictions nobody has confirmed for so many pods allows no more.
@@ -55,12 +53,11 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     options.check()?;
     let dry_run = options.is_dry_run() || create.dry_run;
     let writer = Writer::of_path(call, row, dry_run);
-    for _attempt in 0..EVICTION_ATTEMPTS {
-        if let Step::Done(_deletion) = evict(&writer, &options).await? {
-            return Ok(respond::status(&Status::success(201)));
-        }
+    let mut contest = Contest::for_shared(&writer, "evict");
+    while let Step::Raced(_) = evict(&writer, &options).await? {
+        contest.lost().await?;
     }
-    Err(Status::too_many_requests("the disruption budget changes too often, try again", BUSY_RETRY_SECONDS))
+    Ok(respond::status(&Status::success(201)))
 }
 
 async fn evict(writer: &Writer<'_>, options: &DeleteOptions) -> Result<Step<Deletion>, Status> {

@@ -14,7 +14,7 @@ use quorate_raft_store::Consistency;
 
 use super::get::presenter;
 use super::options::{DeleteOptions, Preconditions};
-use super::write::{Refused, Step, Writer, Written};
+use super::write::{Contest, Refused, Step, Writer, Written};
 use crate::body::Body;
 use crate::call::Call;
 use crate::registry::Row;
@@ -27,8 +27,8 @@ const FINALIZER_ORPHAN: &str = "orphan";
 const FINALIZER_FOREGROUND: &str = "foregroundDeletion";
 /// A negative grace is taken for this, and one that is over already is cut to it.
 const LEAST_GRACE: i64 = 1;
-/// Races with other writers of the object are run again so often.
-const DELETE_ATTEMPTS: u32 = 16;
+/// The removal of an object that was just marked is tried so often.
+const REMOVE_ATTEMPTS: u32 = 16;
 
 pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
     let presenter = presenter(call, row)?;
@@ -89,18 +89,18 @@ impl Writer<'_> {
     pub(crate) async fn delete(&self, options: &DeleteOptions) -> Result<Deletion, Status> {
         // The member's own state is right nearly always; whoever is to be refused is judged by the newest.
         let mut consistency = Consistency::Local;
-        for _attempt in 0..DELETE_ATTEMPTS {
+        let mut contest = Contest::for_object(self, "delete");
+        loop {
             match self.try_delete(options, consistency).await {
                 // Likewise "nothing to do" is only said of the newest state.
                 Ok(Step::Done(Deletion::Pending(_))) if consistency == Consistency::Local => {}
                 Ok(Step::Done(deletion)) => return Ok(deletion),
-                Ok(Step::Raced(_)) => {}
+                Ok(Step::Raced(_)) => contest.lost().await?,
                 Err(Refused::ByState(_maybe_outdated)) if consistency == Consistency::Local => {}
                 Err(refused) => return Err(refused.into()),
             }
             consistency = Consistency::Linearizable;
         }
-        Err(self.contended("delete"))
     }
 
     async fn try_delete(&self, options: &DeleteOptions, consistency: Consistency) -> Result<Step<Deletion>, Refused> {
@@ -147,7 +147,7 @@ impl Writer<'_> {
 
     /// Any write to an object without grace or finalizers removes it, so a lost race may have done the work.
     async fn remove_marked(&self, mut stored: Stored, mut marked: Object) -> Result<Deletion, Refused> {
-        for _attempt in 0..DELETE_ATTEMPTS {
+        for _attempt in 0..REMOVE_ATTEMPTS {
             if let Step::Done(written) = self.remove(&stored, &marked, None).await? {
                 return Ok(Deletion::Gone(into_stored(written)));
             }

@@ -6,6 +6,7 @@
 mod admit;
 mod charged;
 mod commit;
+mod contest;
 mod metadata;
 pub(crate) mod owners;
 mod versions;
@@ -33,14 +34,10 @@ use crate::storage::{Stored, stored_status};
 use crate::subresource::door::Door;
 use commit::Race;
 pub(crate) use commit::{Refused, Step};
+pub(crate) use contest::Contest;
 pub(crate) use metadata::place;
 use owners::Owners;
 
-/// How often a write that lost a race for something beside its object runs again.
-const GUARD_ATTEMPTS: u32 = 16;
-/// How often a patch or an update without resourceVersion runs again on a newer object. Each lost race is another
-/// writer's success, so many writers of one object all get through; who names a version is told at once.
-const UPDATE_ATTEMPTS: u32 = 64;
 /// A client whose generated name was taken comes back after this.
 const GENERATE_RETRY_SECONDS: u32 = 1;
 /// The level of the schemas that objects are stored under. Since 2 the canonical form has the `null`s that Go writes.
@@ -148,7 +145,7 @@ impl<'a> Writer<'a> {
         if names_revision && !self.dry_run {
             return Err(super::apply::failed("resourceVersion should not be set on objects to be created".to_owned()));
         }
-        let mut guarded = 0;
+        let mut contest = Contest::for_shared(self, "create");
         loop {
             match self.try_create(&mut object).await? {
                 Step::Done(stored) => return self.answer(stored).await,
@@ -157,17 +154,16 @@ impl<'a> Writer<'a> {
                     let resource = &self.row.group_resource;
                     return Err(Status::generate_name_conflict(resource, object.name(), GENERATE_RETRY_SECONDS));
                 }
-                Step::Raced(Race::Namespace) => namespaces.forget(self.namespace).await?,
+                Step::Raced(Race::Namespace) => {
+                    contest.lost().await?;
+                    namespaces.forget(self.namespace).await?;
+                }
                 Step::Raced(Race::Guard) => {
+                    contest.lost().await?;
                     if let Some(sent) = &unallocated {
                         object = Box::pin(self.admitted_create(sent.clone())).await?.0;
                     }
                 }
-            }
-            self.count_retry("create");
-            guarded += 1;
-            if guarded == GUARD_ATTEMPTS {
-                return Err(self.contended("create"));
             }
         }
     }
@@ -275,7 +271,7 @@ impl<'a> Writer<'a> {
     ) -> Result<Written, Status> {
         // The member's own state is right nearly always; whoever is to be refused is judged by the newest.
         let mut consistency = Consistency::Local;
-        let mut attempts = 0;
+        let mut contest = Contest::for_object(self, "update");
         loop {
             match self.try_update(part, transform, create, consistency).await {
                 Ok(Step::Done(mut written)) => {
@@ -283,13 +279,7 @@ impl<'a> Writer<'a> {
                     *stored = self.answer(stored.clone()).await?;
                     return Ok(written);
                 }
-                Ok(Step::Raced(_)) => {
-                    attempts += 1;
-                    self.count_retry("update");
-                    if attempts == UPDATE_ATTEMPTS {
-                        return Err(Status::modified(&self.row.group_resource, self.name));
-                    }
-                }
+                Ok(Step::Raced(_)) => contest.lost().await?,
                 Err(Refused::ByState(_maybe_outdated)) if consistency == Consistency::Local => {}
                 Err(refused) => return Err(refused.into()),
             }

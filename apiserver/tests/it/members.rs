@@ -243,3 +243,27 @@ async fn a_member_that_shows_a_webhook_calls_it() {
     }
     assert_eq!(remote.asked().len(), NAMES.len());
 }
+
+#[tokio::test]
+async fn all_who_patch_one_object_at_once_get_through() {
+    const WRITERS: usize = 90;
+    let group = Group::new().await;
+    group.world(NAMES[0]).config_map("c", &json!({})).await.expect(201);
+    let path = format!("{CONFIG_MAPS}/c");
+    let patch = async |index: usize| {
+        group.world(NAMES[index % 3]).merge(&path, &json!({"data": {index.to_string(): ""}})).await.code
+    };
+    assert_eq!(futures::future::join_all((0..WRITERS).map(patch)).await, [200; WRITERS]);
+    assert_eq!(group.world(NAMES[0]).get(&path).await.field("/data").as_object().unwrap().len(), WRITERS);
+}
+
+#[tokio::test]
+async fn nodes_that_are_created_at_once_all_get_a_range() {
+    const NODES: usize = 45;
+    let group = Group::new().await;
+    let create = async |index: usize| {
+        let node = json!({"metadata": {"name": format!("n{index}")}});
+        group.world(NAMES[index % 3]).post("/api/v1/nodes", &node).await.expect(201).field("/spec/podCIDR").to_string()
+    };
+    assert_eq!(BTreeSet::from_iter(futures::future::join_all((0..NODES).map(create)).await).len(), NODES);
+}

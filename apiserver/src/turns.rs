@@ -1,4 +1,4 @@
-//! Writes that debit the quotas of one namespace take turns on each member: side by side, all but one would lose.
+//! Writes that contend for one thing take turns on each member: side by side, all but one would lose.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -22,11 +22,11 @@ pub(crate) struct Streak {
 
 /// A queue lives as long as a request is in it, so the seats of the server bound them.
 #[derive(Debug, Default)]
-pub(super) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<Streak>>>>);
+pub(crate) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<Streak>>>>);
 
 impl Turns {
-    pub(super) async fn take(&self, namespace: &str, clock: &Clock) -> OwnedMutexGuard<Streak> {
-        let mut streak = self.queue(namespace, clock.now()).lock_owned().await;
+    pub(crate) async fn take(&self, subject: &str, clock: &Clock) -> OwnedMutexGuard<Streak> {
+        let mut streak = self.queue(subject, clock.now()).lock_owned().await;
         if streak.turns == IN_A_ROW {
             clock.sleep((clock.now().saturating_duration_since(streak.began) / PAUSE_PART).min(MAX_PAUSE)).await;
             *streak = Streak { turns: 0, began: clock.now() };
@@ -35,12 +35,12 @@ impl Turns {
         streak
     }
 
-    fn queue(&self, namespace: &str, now: Instant) -> Arc<tokio::sync::Mutex<Streak>> {
+    fn queue(&self, subject: &str, now: Instant) -> Arc<tokio::sync::Mutex<Streak>> {
         let mut queues = self.0.lock();
-        queues.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
+        queues.get(subject).and_then(Weak::upgrade).unwrap_or_else(|| {
             queues.retain(|_, queue| queue.strong_count() > 0);
             let queue = Arc::new(tokio::sync::Mutex::new(Streak { turns: 0, began: now }));
-            queues.insert(namespace.to_owned(), Arc::downgrade(&queue));
+            queues.insert(subject.to_owned(), Arc::downgrade(&queue));
             queue
         })
     }
