@@ -87,8 +87,7 @@ enum Plan {
 
 impl Writer<'_> {
     pub(crate) async fn delete(&self, options: &DeleteOptions) -> Result<Deletion, Status> {
-        // The member's own state is right nearly always; whoever is to be refused is judged by the newest.
-        let mut consistency = Consistency::Local;
+        let mut consistency = self.first_read();
         let mut contest = Contest::for_object(self, "delete");
         loop {
             match self.try_delete(options, consistency).await {

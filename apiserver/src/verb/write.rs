@@ -269,8 +269,7 @@ impl<'a> Writer<'a> {
         transform: &Transform<'_>,
         create: Option<&Create<'_>>,
     ) -> Result<Written, Status> {
-        // The member's own state is right nearly always; whoever is to be refused is judged by the newest.
-        let mut consistency = Consistency::Local;
+        let mut consistency = self.first_read();
         let mut contest = Contest::for_object(self, "update");
         loop {
             match self.try_update(part, transform, create, consistency).await {
@@ -475,6 +474,12 @@ impl<'a> Writer<'a> {
     }
 
     // === shared ===
+
+    /// The member's own state is right nearly always: the transaction finds out if not, and whoever is to be refused is
+    /// judged again by the newest. A dry run has no transaction.
+    pub(super) fn first_read(&self) -> Consistency {
+        if self.dry_run { Consistency::Linearizable } else { Consistency::Local }
+    }
 
     pub(crate) async fn guards(&self, new: Option<&mut Object>, old: Option<&Object>) -> Result<Guards, Status> {
         if let (Some(custom), Some(new)) = (&self.row.custom, new.as_deref()) {

@@ -267,3 +267,17 @@ async fn nodes_that_are_created_at_once_all_get_a_range() {
     };
     assert_eq!(BTreeSet::from_iter(futures::future::join_all((0..NODES).map(create)).await).len(), NODES);
 }
+
+#[tokio::test]
+async fn a_dry_run_is_not_judged_by_an_old_state() {
+    let group = Group::new().await;
+    let leader = group.leader().await;
+    let behind = NAMES.into_iter().find(|name| *name != leader).unwrap();
+    let (world, path) = (group.world(behind), format!("{CONFIG_MAPS}/c"));
+    world.config_map("c", &json!({})).await.expect(201);
+    group.network.isolate(&address(behind));
+    group.world(leader).delete(&path, &json!({})).await.expect(200);
+    let (dry, change) = (format!("{path}?dryRun=All"), json!({"data": {"k": "v"}}));
+    let (patched, deleted) = tokio::join!(world.merge(&dry, &change), world.delete(&dry, &serde_json::Value::Null));
+    assert_eq!([patched.code, deleted.code], [503; 2]);
+}
