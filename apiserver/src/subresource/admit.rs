@@ -19,6 +19,8 @@ const STREAMS: [&str; 4] = ["stdin", "stdout", "stderr", "tty"];
 pub(super) async fn posted(call: &Call, row: &Row, object: &mut Object, dry_run: bool) -> Result<(), Status> {
     let name = if call.info.name.is_empty() { object.name() } else { &call.info.name }.to_owned();
     let request = AdmissionRequest { name: &name, ..AdmissionRequest::of_path(call, row, Operation::Create, dry_run) };
+    // To upstream these are new content, too. Nothing of them outlives the namespace, so no transaction compares.
+    call.server.namespaces().guard(request.namespace, &row.group_resource, &name).await?;
     object.set_namespace(Some(request.namespace));
     object.set_gvk(&request.kind());
     call.server.admission().admit(&request, Some(object)).await.map(drop)

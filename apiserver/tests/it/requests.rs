@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::Method;
 use http_body_util::BodyExt;
+use serde_json::json;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -205,5 +206,22 @@ async fn nothing_is_reached_by_another_path_than_its_own() {
         (Method::GET, "/api/v1/namespaces/b/status/", 200),
     ] {
         assert_eq!(world.call(method, path, &[], "").await.code, code, "{path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_posted_to_a_subresource_in_a_namespace_that_ends() {
+    let world = World::with_authority().await;
+    world.delete("/api/v1/namespaces/a", &json!({})).await.expect(200);
+    // The member knows of the end once a create has met it.
+    world.config_map("c", &json!({})).await.expect(403);
+    for (resource, subresource) in [("pods", "binding"), ("pods", "eviction"), ("serviceaccounts", "token")] {
+        let path = format!("/api/v1/namespaces/a/{resource}/x/{subresource}");
+        assert_eq!(
+            world.post(&path, &json!({"metadata": {"name": "x"}})).await.expect(403).message(),
+            format!(
+                "{resource} \"x\" is forbidden: unable to create new content in namespace a because it is being terminated"
+            )
+        );
     }
 }
