@@ -1,6 +1,9 @@
 //! `/healthz`, `/livez`, `/readyz`: whole or check by check.
 
+use std::collections::BTreeSet;
+
 use http::{Response, StatusCode};
+use quorate_api::quote::quote;
 
 use crate::body::Body;
 use crate::call::Call;
@@ -15,8 +18,7 @@ struct Check {
 /// Answers `PATH` or `PATH/CHECK`.
 pub(crate) fn handle(call: &Call, probe: &'static str) -> Response<Body> {
     let rest = call.info.path.trim_start_matches('/').strip_prefix(probe).unwrap_or_default().trim_matches('/');
-    let excluded: Vec<&str> = call.query.all("exclude").collect();
-    let checks: Vec<Check> = checks(call, probe).into_iter().filter(|check| !excluded.contains(&check.name)).collect();
+    let checks = checks(call, probe);
     if !rest.is_empty() {
         // A member must not be restarted for the want of a quorum, so this is no part of the whole; it can be asked for.
         let store = (probe == "livez" && rest == "etcd").then(|| Check { name: "etcd", failure: store_failure(call) });
@@ -28,11 +30,16 @@ pub(crate) fn handle(call: &Call, probe: &'static str) -> Response<Body> {
             Some(why) => respond::text(StatusCode::INTERNAL_SERVER_ERROR, format!("internal server error: {why}\n")),
         };
     }
-    let failed = checks.iter().any(|check| check.failure.is_some());
+    let mut excluded: BTreeSet<&str> = call.query.all("exclude").collect();
+    let failed = checks.iter().any(|check| check.failure.is_some() && !excluded.contains(check.name));
     if !failed && !call.query.has("verbose") {
         return respond::text(StatusCode::OK, "ok");
     }
-    let mut text: String = checks.iter().map(line).collect();
+    let mut text: String = checks.iter().map(|check| line(check, excluded.remove(check.name))).collect();
+    if !excluded.is_empty() {
+        let unknown = excluded.into_iter().map(quote).collect::<Vec<_>>().join(",");
+        text.extend(["warn: some health checks cannot be excluded: no matches for ", &unknown, "\n"]);
+    }
     text.extend([probe, " check ", if failed { "failed\n" } else { "passed\n" }]);
     let code = if failed { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK };
     respond::text(code, text)
@@ -55,8 +62,9 @@ pub(crate) fn indicators(call: &Call) -> Vec<u8> {
     text.into_bytes()
 }
 
-fn line(check: &Check) -> String {
+fn line(check: &Check, is_excluded: bool) -> String {
     match &check.failure {
+        _ if is_excluded => format!("[+]{} excluded: ok\n", check.name),
         None => format!("[+]{} ok\n", check.name),
         // Reasons may tell outsiders too much; they are in the log.
         Some(_) => format!("[-]{} failed: reason withheld\n", check.name),

@@ -11,6 +11,10 @@ async fn probes_tell_what_is_wrong() {
     }
     let verbose = String::from_utf8(world.get("/readyz?verbose").await.body.to_vec()).unwrap();
     assert!(verbose.starts_with("[+]ping ok\n") && verbose.ends_with("readyz check passed\n"), "{verbose}");
+    assert_eq!(
+        world.get("/livez?verbose&exclude=log&exclude=x").await.body,
+        "[+]ping ok\n[+]log excluded: ok\nwarn: some health checks cannot be excluded: no matches for \"x\"\nlivez check passed\n"
+    );
     world.get("/readyz/nothing").await.expect(404);
     world.server.set_start_check("poststarthook/example", Some("not yet".to_owned()));
     let waiting = world.get("/readyz").await.expect(500);
