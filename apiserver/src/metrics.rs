@@ -23,6 +23,22 @@ const SECONDS: &[f64] = &[
     10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
 ];
 const RESPONSE_BYTES: &[f64] = &[1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
+const WATCH_LIST_SECONDS: &[f64] = &[
+    0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
+    90.0, 120.0, 180.0, 300.0,
+];
+/// Labels, and the fields of `/version` that they show.
+const BUILD: [(&str, &str); 9] = [
+    ("build_date", "buildDate"),
+    ("compiler", "compiler"),
+    ("git_commit", "gitCommit"),
+    ("git_tree_state", "gitTreeState"),
+    ("git_version", "gitVersion"),
+    ("go_version", "goVersion"),
+    ("major", "major"),
+    ("minor", "minor"),
+    ("platform", "platform"),
+];
 const OUTCOME: &[&str] = &["result", "failure_type"];
 const EVENT_BYTES: &[f64] = &[1024.0, 2048.0, 4096.0, 8192.0, 16_384.0, 32_768.0, 65_536.0, 131_072.0];
 
@@ -42,6 +58,7 @@ pub struct Metrics {
     pub(crate) handshake_errors: IntCounter,
     pub(crate) watch_events: IntCounterVec,
     pub(crate) watch_event_sizes: HistogramVec,
+    pub(crate) watch_list_seconds: HistogramVec,
     pub(crate) terminated: IntCounterVec,
     pub(crate) conversions: IntCounterVec,
     pub(crate) conversion_seconds: HistogramVec,
@@ -52,6 +69,7 @@ pub struct Metrics {
     pub(crate) retries: IntCounterVec,
     pub(crate) unheard: IntCounter,
     pub(crate) ledger_differences: IntCounter,
+    build: IntGaugeVec,
     panics: IntGauge,
     /// Series are made anew for a scrape, and another must not find them missing.
     gathering: parking_lot::Mutex<()>,
@@ -85,6 +103,12 @@ impl Metrics {
             handshake_errors: make.counter("tls_handshake_errors_total", "Connections lost in their handshake.")?,
             watch_events: make.counters("watch_events_total", "Events sent to watchers.", WATCHED)?,
             watch_event_sizes: make.histograms("watch_events_sizes", "Their bytes.", WATCHED, EVENT_BYTES)?,
+            watch_list_seconds: make.histograms(
+                "watch_list_duration_seconds",
+                "Time to the bookmark that ends the initial events.",
+                &[WATCHED, &["scope"]].concat(),
+                WATCH_LIST_SECONDS,
+            )?,
             terminated: make.counters(
                 "terminated_watchers_total",
                 "Watches that were not read.",
@@ -107,6 +131,11 @@ impl Metrics {
                 "ledger_differences_total",
                 "Amounts in which a node's ledger differed from its pods, and was put right. Should stay 0.",
             )?,
+            build: Maker { registry, prefix: "kubernetes_" }.gauges(
+                "build_info",
+                "Always 1.",
+                &BUILD.map(|(label, _)| label),
+            )?,
             panics: own.registered(IntGauge::new("quorate_task_panics_total", "Tasks that panicked.")?)?,
             registry: registry.clone(),
             gathering: parking_lot::Mutex::default(),
@@ -116,6 +145,8 @@ impl Metrics {
     /// All metrics of the process, in Prometheus' text format.
     pub(crate) async fn text(&self, server: &Server) -> Result<Vec<u8>, MetricsError> {
         self.panics.set(i64::try_from(quorate_env::scope::panics()).unwrap_or(i64::MAX));
+        let version = crate::paths::version(server);
+        self.build.with_label_values(&BUILD.map(|(_, field)| version[field].as_str().unwrap_or_default())).set(1);
         let of_store = server.storage().store().metrics().gather();
         self.storage.refresh(server, &of_store).await;
         let _alone = self.gathering.lock();

@@ -26,7 +26,9 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         "version" | ".well-known" | "openid" if call.parts.method != http::Method::GET => {
             Err(crate::verb::not_allowed())
         }
-        "version" if path.trim_end_matches('/') == "/version" => Ok(version(call)),
+        "version" if path.trim_end_matches('/') == "/version" => {
+            Ok(respond::json(StatusCode::OK, &version(&call.server)))
+        }
         "version" => Err(Status::unknown_resource()),
         "statusz" if path == "/statusz" => zpages::status(call),
         "debug" => Ok(call.server.fairness().dump(call)),
@@ -90,26 +92,23 @@ fn index(call: &Call) -> Response<Body> {
     respond::json(StatusCode::OK, &json!({"paths": paths}))
 }
 
-fn version(call: &Call) -> Response<Body> {
-    let config = call.server.config();
-    respond::json(
-        StatusCode::OK,
-        &json!({
-            "major": MAJOR.to_string(),
-            "minor": MINOR.to_string(),
-            "emulationMajor": MAJOR.to_string(),
-            "emulationMinor": MINOR.to_string(),
-            "minCompatibilityMajor": MAJOR.to_string(),
-            "minCompatibilityMinor": (MINOR - 1).to_string(),
-            "gitVersion": level::build(env!("CARGO_PKG_VERSION")),
-            "gitCommit": config.git_commit,
-            "gitTreeState": if config.git_commit.ends_with("-dirty") { "dirty" } else { "clean" },
-            "buildDate": config.build_date,
-            "goVersion": "",
-            "compiler": "rustc",
-            "platform": format!("linux/{}", go_architecture()),
-        }),
-    )
+pub(crate) fn version(server: &Server) -> Value {
+    let config = server.config();
+    json!({
+        "major": MAJOR.to_string(),
+        "minor": MINOR.to_string(),
+        "emulationMajor": MAJOR.to_string(),
+        "emulationMinor": MINOR.to_string(),
+        "minCompatibilityMajor": MAJOR.to_string(),
+        "minCompatibilityMinor": (MINOR - 1).to_string(),
+        "gitVersion": level::build(env!("CARGO_PKG_VERSION")),
+        "gitCommit": config.git_commit,
+        "gitTreeState": if config.git_commit.ends_with("-dirty") { "dirty" } else { "clean" },
+        "buildDate": config.build_date,
+        "goVersion": "",
+        "compiler": "rustc",
+        "platform": format!("linux/{}", go_architecture()),
+    })
 }
 
 fn go_architecture() -> &'static str {

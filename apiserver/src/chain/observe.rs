@@ -212,7 +212,7 @@ fn metric_verb(call: &Call) -> &'static str {
     }
 }
 
-fn scope(info: &RequestInfo) -> &'static str {
+pub(crate) fn scope(info: &RequestInfo) -> &'static str {
     if !info.name.is_empty() || info.action == Action::Resource(Verb::Create) {
         "resource"
     } else if info.namespace.is_empty() {

@@ -25,6 +25,7 @@ use super::selection::Selection;
 use super::walk::{Sink, Walk};
 use crate::body::{Body, BodySender, Gone};
 use crate::call::Call;
+use crate::chain::observe;
 use crate::compress;
 use crate::fairness::Starting;
 use crate::present::{Chunk, typed};
@@ -80,6 +81,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         framer: Framer::new(presenter, client.is_some(), call.server.metrics()),
         selection,
         options,
+        scope: observe::scope(&call.info),
         deadline: call.server.env().clock.now() + limit,
         sender,
         out: Chunk::default(),
@@ -124,6 +126,8 @@ struct Stream {
     framer: Framer,
     selection: Arc<Selection>,
     options: WatchOptions,
+    /// As metrics name it.
+    scope: &'static str,
     deadline: Instant,
     sender: BodySender,
     out: Chunk,
@@ -199,6 +203,7 @@ impl Stream {
 
     /// Sends the selected objects as ADDED, then the bookmark that ends them.
     async fn send_state(&mut self, mut walk: Walk) -> Result<(), Stop> {
+        let began = self.server.env().clock.now();
         while walk.has_more() {
             let frames = Initial(self.framer.clone(), Chunk::default());
             Initial(self.framer, self.out) = walk.step(frames, INITIAL_STEP_BYTES).await?;
@@ -206,6 +211,9 @@ impl Stream {
         }
         if self.options.bookmarks {
             self.framer.push_bookmark(walk.revision(), true, &mut self.out)?;
+            let (row, time) = (&self.framer.presenter.row, self.server.env().clock.now() - began);
+            let labels = [&*row.resource.group, &row.version, &row.resource.plural, self.scope];
+            self.server.metrics().watch_list_seconds.with_label_values(&labels).observe(time.as_secs_f64());
         }
         self.flush().await
     }

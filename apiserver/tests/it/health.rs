@@ -41,9 +41,15 @@ async fn version_and_metrics_are_told() {
     assert_eq!((version.field("/major"), version.field("/minor")), ("1".into(), "37".into()));
     assert!(version.field("/gitVersion").as_str().unwrap().starts_with("v1.37.0+quorate"));
     world.get("/api/v1/namespaces/a/configmaps/absent").await.expect(404);
+    world.get("/api/v1/pods?watch=1&allowWatchBookmarks=1&timeoutSeconds=1").await.expect(200);
     let metrics = String::from_utf8(world.get("/metrics").await.expect(200).body.to_vec()).unwrap();
     let counted = "apiserver_request_total{code=\"404\",component=\"apiserver\",dry_run=\"\",group=\"\",\
                    resource=\"configmaps\",scope=\"resource\",subresource=\"\",verb=\"GET\",version=\"v1\"} 1";
     assert!(metrics.lines().any(|line| line == counted), "{metrics}");
+    let listed =
+        r#"apiserver_watch_list_duration_seconds_count{group="",resource="pods",scope="cluster",version="v1"} 1"#;
+    assert!(metrics.lines().any(|line| line == listed), "{metrics}");
+    let build = metrics.lines().find(|line| line.starts_with("kubernetes_build_info")).unwrap();
+    assert!(build.contains(&format!("git_version={}", version.field("/gitVersion"))), "{build}");
     assert!(metrics.contains("apiserver_request_duration_seconds_bucket"), "{metrics}");
 }
