@@ -76,6 +76,13 @@ pub(crate) struct Lifter {
 }
 
 impl Lifter {
+    pub(crate) async fn one(&self, mut version: Stored) -> Result<Stored, Status> {
+        if !is_current(&self.row, version.value()) {
+            self.some(std::slice::from_mut(&mut version)).await?;
+        }
+        Ok(version)
+    }
+
     /// Lifts the first of them, one at least, and drops the others. Gives the key to go on with, if there were others.
     pub(crate) async fn first(&self, versions: &mut Vec<Stored>) -> Result<Option<Bytes>, Status> {
         let done = self.some(versions).await?;

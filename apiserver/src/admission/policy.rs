@@ -168,7 +168,7 @@ async fn uses<'a>(
     if binding.criteria.matches(request, object).await.map_err(|status| of_binding(status.message))?.is_none() {
         return Ok(Vec::new());
     }
-    let parameters = binding.parameters(request, source.as_deref()).await.map_err(of_binding)?;
+    let parameters = binding.parameters(request, source.as_ref()).await.map_err(of_binding)?;
     let programs = compiler.get(&policy.programs).await;
     let with = |parameter| Use {
         policy: Arc::clone(policy),

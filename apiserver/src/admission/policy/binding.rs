@@ -1,5 +1,7 @@
 //! What puts a policy in force: for which requests, with which parameters, to what effect.
 
+use std::sync::Arc;
+
 use quorate_api::object::Object;
 use quorate_api::selector::LabelSelector;
 use quorate_api::status::Status;
@@ -8,12 +10,13 @@ use quorate_raft_store::Consistency;
 use super::{items, spec};
 use crate::admission::AdmissionRequest;
 use crate::admission::matching::Criteria;
+use crate::lift::Lifter;
+use crate::present;
 use crate::registry::Row;
 use crate::registry::display::field;
 use crate::server::Server;
 use crate::storage::stored_status;
 use crate::verb::selection::LabelsOf;
-use crate::{lift, present};
 
 /// What defaults that came later may add to all parameters of a binding, which are held at once.
 const MAX_DEFAULTS_BYTES: usize = 8 << 20;
@@ -71,7 +74,7 @@ impl Binding {
     pub(super) async fn parameters(
         &self,
         request: &AdmissionRequest<'_>,
-        source: Option<&Row>,
+        source: Option<&Arc<Row>>,
     ) -> Result<Vec<Option<Object>>, String> {
         let Some((reference, row)) = self.reference.as_ref().zip(source) else { return Ok(vec![None]) };
         let namespace = match (row.namespaced(), reference.namespace.as_str(), request.told_namespace()) {
@@ -90,7 +93,7 @@ impl Binding {
 }
 
 impl Reference {
-    async fn find(&self, server: &Server, row: &Row, namespace: &str) -> Result<Vec<Object>, Status> {
+    async fn find(&self, server: &Server, row: &Arc<Row>, namespace: &str) -> Result<Vec<Object>, Status> {
         let (storage, mut records) = (server.storage(), Vec::new());
         if self.name.is_empty() {
             let selector = self.selector.as_ref().map_err(Status::internal)?;
@@ -103,9 +106,10 @@ impl Reference {
             records.extend(storage.get(&row.home, namespace, &self.name, Consistency::Linearizable).await?);
         }
         let (mut objects, mut growth) = (Vec::new(), 0);
+        let lifter = Lifter { server: server.clone(), row: Arc::clone(row) };
         for record in records {
             let stored_bytes = record.value().len();
-            let record = lift::one(server, row, record).await?;
+            let record = lifter.one(record).await?;
             growth += record.value().len().saturating_sub(stored_bytes);
             if growth > MAX_DEFAULTS_BYTES {
                 return Err(Status::internal(format!(

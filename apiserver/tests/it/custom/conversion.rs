@@ -123,3 +123,25 @@ async fn a_wrong_answer_fails_only_those_who_need_it() {
         world.get(THINGS).await.expect(200);
     }
 }
+
+#[tokio::test]
+async fn the_parameter_of_a_policy_is_not_converted_for_each_write() {
+    let (world, remote) = converted().await;
+    world.post(THINGS, &thing("t", json!({"color": "red"}))).await.expect(201);
+    let rule = json!({"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
+    let policy = json!({
+        "paramKind": {"apiVersion": "x.io/v2", "kind": "Thing"}, "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": "object.metadata.name != params.spec.hue"}],
+    });
+    let reference = json!({"name": "t", "parameterNotFoundAction": "Deny"});
+    let binding = json!({"policyName": "p", "validationActions": ["Deny"], "paramRef": reference});
+    for (plural, spec) in [("policies", policy), ("policybindings", binding)] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/validatingadmission{plural}");
+        world.post(&path, &json!({"metadata": {"name": "p"}, "spec": spec})).await.expect(201);
+    }
+    world.config_map("red", &json!({})).await.expect(422);
+    world.config_map("blue", &json!({})).await.expect(201);
+    world.merge(&format!("{THINGS}/t"), &json!({"spec": {"color": "blue"}})).await.expect(200);
+    world.config_map("red", &json!({})).await.expect(201);
+    assert_eq!(remote.asked().len(), 2);
+}
