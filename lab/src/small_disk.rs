@@ -49,15 +49,22 @@ impl Drop for SmallDisk {
     }
 }
 
-/// For the beginning of a test that mounts: where this process may not, the test of that name is run in one that may, and
-/// this one has nothing left to do.
+/// For the beginning of a test that mounts: the test of that name is run in a process and with mounts of its own, and this one
+/// has nothing left to do. The stores of one process share RocksDB's threads, which sleep after they have met a full disk.
 pub fn is_done_elsewhere(test: &str) -> Result<bool> {
-    if nix::unistd::geteuid().is_root() {
+    const ALONE: &str = "QUORATE_TEST_ALONE";
+    if std::env::var_os(ALONE).is_some() {
         return Ok(false);
     }
     let mut unshare = Command::new("unshare");
-    unshare.args(["--map-root-user", "--mount"]).arg(std::env::current_exe()?);
-    let status = unshare.args(["--exact", test, "--nocapture"]).status().context("unshare of util-linux")?;
-    ensure!(status.success(), "{test} in a user namespace: {status}");
+    unshare.args((!nix::unistd::geteuid().is_root()).then_some("--map-root-user"));
+    unshare.env(ALONE, "1").arg("--mount").arg(std::env::current_exe()?);
+    let output = unshare.args(["--exact", test]).output().context("unshare of util-linux")?;
+    let [told, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    ensure!(
+        output.status.success() && told.contains(" 1 passed"),
+        "{test} by itself: {}\n{told}{errors}",
+        output.status
+    );
     Ok(true)
 }

@@ -163,7 +163,10 @@ impl StateMachine {
             let (disk, pool) = (Arc::clone(&self.0.disk), self.0.pool.clone());
             async move { pool.run(move || disk.flush()).await.unwrap_or_else(|_closed| Err(closed())) }.boxed()
         };
-        self.0.room.wait_async(&self.0.clock, flush).await.map_err(io::Error::other)?;
+        // A start must not wait: nobody makes room yet, or tells that there is none.
+        let may_wait = self.0.started.load(Ordering::Acquire);
+        let flushed = if may_wait { self.0.room.wait_async(&self.0.clock, flush).await } else { flush().await };
+        flushed.map_err(io::Error::other)?;
         self.0.kept.lock().take();
         Ok(meta)
     }

@@ -336,7 +336,11 @@ impl Opening {
             Some(Err(error)) => {
                 // The library keeps no more than the words of an error.
                 let text = error.to_string();
-                let source = if text.contains("damaged") { DiskError::Corrupt(text) } else { DiskError::Io(text) };
+                let source = match text {
+                    text if text.contains("damaged") => DiskError::Corrupt(text),
+                    text if text.contains("no space left") => DiskError::Full(text),
+                    text => DiskError::Io(text),
+                };
                 Err(OpenError::of_disk(&self.config.data_dir, source))
             }
             None => Err(OpenError::Stopped),

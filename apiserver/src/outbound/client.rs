@@ -118,7 +118,7 @@ impl Client {
                 let is_busy = reply.code == StatusCode::TOO_MANY_REQUESTS || reply.code.is_server_error();
                 match reply.retry_after().map(|seconds| Duration::from_secs(seconds.into())) {
                     Some(pause) if is_busy && repeats < REPEATS_MAX && pause < end - clock.now() => {
-                        clock.sleep(pause).await
+                        clock.sleep(pause).await;
                     }
                     _ => return Ok(reply),
                 }

@@ -97,6 +97,8 @@ impl Disks {
             // What was moved away as a whole is had from the other members.
             let comes_anew = !is_alone && RocksState::is_gone(&state).map_err(&disk)?;
             let state = RocksState::open(&state, is_new || comes_anew).map_err(&damaged)?;
+            // They have taken some themselves, and the start may need a flush yet.
+            Reserve::new(&root).give_way().map_err(&disk)?;
             directory::sync(&root).map_err(&disk)?;
             Ok((lock, log, state))
         });

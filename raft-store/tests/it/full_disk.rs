@@ -25,6 +25,10 @@ fn room(directory: &Path) -> u64 {
     disk.blocks_available() * disk.fragment_size()
 }
 
+fn reserve(directory: &Path) -> u64 {
+    std::fs::metadata(directory.join("store/RESERVE")).map_or(0, |file| file.len())
+}
+
 /// Another program, which takes each byte that gets free; it ends when this is dropped.
 struct Glutton(Child);
 
@@ -44,6 +48,19 @@ impl Drop for Glutton {
     }
 }
 
+/// RocksDB looks only every 5 s whether a disk that it found full has room: until then any flush stops the writes once more.
+async fn commit_in_the_end(store: &Store, transaction: Transaction) {
+    eventually("a write", async || store.commit(transaction.clone()).await.is_ok()).await;
+}
+
+/// Fill the disk. What the store lets go of meanwhile is taken, too, and given back at the end.
+fn fill_but_for_the_reserve(disk: &SmallDisk, directory: &Path) {
+    let free = room(directory);
+    disk.fill().unwrap();
+    let ballast = std::fs::File::options().write(true).open(disk.ballast()).unwrap();
+    ballast.set_len(free.min(ballast.metadata().unwrap().len())).unwrap();
+}
+
 /// What the reserve is for: an update that names the revision which it replaces, and a delete.
 async fn housekeeping_goes_on(store: &Store, spare: &str) {
     eventually("an update", async || {
@@ -53,7 +70,7 @@ async fn housekeeping_goes_on(store: &Store, spare: &str) {
         store.commit(Transaction { compares, ..then(vec![put(spare, "y")]) }).await.is_ok()
     })
     .await;
-    store.commit(then(vec![delete(spare)])).await.unwrap();
+    commit_in_the_end(store, then(vec![delete(spare)])).await;
     assert_eq!(store.commit(create("one/more", "x")).await, Err(CommitError::DiskFull));
 }
 
@@ -114,12 +131,17 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
     for round in 0..ROUNDS {
         let some = acknowledged + 40 * round;
         let spare = format!("spare/{round}");
-        store.commit(create(&spare, "x")).await.unwrap();
+        commit_in_the_end(&store, create(&spare, "x")).await;
+        for number in acknowledged..some {
+            commit_in_the_end(&store, create(&format!("{number:06}"), &"v".repeat(VALUE_BYTES))).await;
+        }
         let fill = async {
-            eventually("writes", async || store.head().0 >= some as u64).await;
-            disk.fill().unwrap();
+            eventually("the reserve", async || reserve(directory.path()) == u64::from(DISK_MB / 4) << 20).await;
+            fill_but_for_the_reserve(&disk, directory.path());
         };
-        (acknowledged, ()) = tokio::join!(write_until_refused(&store, acknowledged), fill);
+        (acknowledged, ()) = tokio::join!(write_until_refused(&store, some), fill);
+        // That refusal may have been a late one of the round before.
+        acknowledged = write_until_refused(&store, acknowledged).await;
         all_there(&store, acknowledged, Consistency::Local).await;
         newest_is_told_or_refused(&store).await;
         let page = store.range(Range { limit: 10, ..Range::default() }, Consistency::Local).await.unwrap();
@@ -135,10 +157,26 @@ async fn a_full_disk_refuses_writes_serves_reads_and_recovers_by_itself() {
     disk.fill().unwrap();
     let acknowledged = write_until_refused(&store, acknowledged).await;
     store.halt().await;
-    let full = Store::open(config(directory.path()), quorate_env::Env::real(), quorate_env::Scope::root("full")).await;
-    match full {
-        Err(error) => assert!(error.to_string().contains("free some, then start this member again"), "{error}"),
-        Ok(store) => store.halt().await,
+    // The databases open in so much, and leave too little for a flush.
+    let leave_little = || {
+        disk.fill().unwrap();
+        let ballast = std::fs::File::options().write(true).open(disk.ballast()).unwrap();
+        ballast.set_len(ballast.metadata().unwrap().len() - (26 << 20)).unwrap();
+    };
+    // With what is left of the reserve, and then without.
+    for _ in 0..2 {
+        let had_reserve = reserve(directory.path()) > 0;
+        leave_little();
+        let start = Store::open(config(directory.path()), quorate_env::Env::real(), quorate_env::Scope::root("full"));
+        match quorate_env::Clock::real().timeout(PATIENCE, start).await.expect("a start ends") {
+            Err(error) => {
+                assert!(
+                    !had_reserve && error.to_string().contains("free some, then start this member again"),
+                    "{error}"
+                );
+            }
+            Ok(store) => store.halt().await,
+        }
     }
     disk.free().unwrap();
     let store = open(config(directory.path())).await;
