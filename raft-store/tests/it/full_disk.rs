@@ -13,7 +13,7 @@ use quorate_raft_store::{
 };
 
 use crate::sealing::sealing;
-use crate::support::{PATIENCE, create, delete, eventually, logged, open, put, then};
+use crate::support::{PATIENCE, create, delete, eventually, logged, open, put, then, within};
 
 /// A quarter is the reserve, which must be more than RocksDB wants before it goes on.
 const DISK_MB: u32 = 256;
@@ -239,6 +239,8 @@ async fn fill_and_empty(test: &str, sealing: Sealing) {
     const SMALL_DISK_MB: u32 = 150;
     /// How many more do depends on what is flushed and cut by then.
     const SURE_TO_FIT: usize = 21;
+    /// It takes up to three rounds, and the store rests the longer between them the busier the machine is.
+    const RECLAIMED_IN: Duration = Duration::from_secs(90);
     logged();
     if is_done_elsewhere(test).unwrap() {
         return;
@@ -251,7 +253,7 @@ async fn fill_and_empty(test: &str, sealing: Sealing) {
     for round in 0..ROUNDS {
         let key = |number: usize| format!("{round}/{number:06}");
         for number in 0..SURE_TO_FIT {
-            eventually("room", async || store.commit(create(&key(number), &value)).await.is_ok()).await;
+            within(RECLAIMED_IN, "room", async || store.commit(create(&key(number), &value)).await.is_ok()).await;
         }
         let mut count = SURE_TO_FIT;
         let refused = loop {

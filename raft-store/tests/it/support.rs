@@ -68,9 +68,13 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 }
 
 /// Await a condition, with a deadline.
-pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub(crate) async fn eventually(what: &str, holds: impl AsyncFnMut() -> bool) {
+    within(PATIENCE, what, holds).await;
+}
+
+pub(crate) async fn within(limit: Duration, what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let clock = Clock::real();
-    let waited = clock.timeout(PATIENCE, async {
+    let waited = clock.timeout(limit, async {
         while !holds().await {
             clock.sleep(Duration::from_millis(5)).await;
         }
