@@ -6,7 +6,7 @@
 //! only the roots are files.
 
 pub mod authority;
-mod der;
+pub(crate) mod der;
 pub mod files;
 pub mod kubeconfig;
 pub(crate) mod possession;

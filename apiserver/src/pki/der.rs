@@ -3,7 +3,7 @@
 use x509_parser::asn1_rs::{Any, FromDer};
 
 /// The elements of a sequence, each with its header.
-pub(super) fn elements(sequence: &[u8]) -> Vec<&[u8]> {
+pub(crate) fn elements(sequence: &[u8]) -> Vec<&[u8]> {
     let mut content = Any::from_der(sequence).map(|(_, whole)| whole.data).unwrap_or_default();
     let mut all = Vec::new();
     while let Ok((rest, _)) = Any::from_der(content) {
@@ -13,7 +13,7 @@ pub(super) fn elements(sequence: &[u8]) -> Vec<&[u8]> {
     all
 }
 
-pub(super) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+pub(crate) fn element(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     const LONG_FORM: u8 = 0x80;
     let content = parts.concat();
     let digits: Vec<u8> = content.len().to_be_bytes().into_iter().skip_while(|digit| *digit == 0).collect();

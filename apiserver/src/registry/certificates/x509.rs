@@ -1,5 +1,7 @@
 //! Certificates and requests for them, as objects carry them.
 
+mod strict;
+
 use std::net::IpAddr;
 
 use base64::Engine;
@@ -88,11 +90,14 @@ impl Request {
     pub(crate) fn from_der(der: &[u8]) -> Option<Self> {
         let (_, request) = X509CertificationRequest::from_der(der).ok().filter(|(rest, _)| rest.is_empty())?;
         let info = &request.certification_request_info;
+        if !strict::is_unambiguous(info) {
+            return None;
+        }
         Some(Self {
             common_name: info.subject.iter_common_name().last().map(name_text).unwrap_or_default(),
             organizations: info.subject.iter_organization().map(name_text).collect(),
             key: info.subject_pki.subject_public_key.data.to_vec(),
-            subject_der: info.subject.as_raw().to_vec(),
+            subject_der: strict::subject(&info.subject),
             key_der: info.subject_pki.raw.to_vec(),
             names: request.requested_extensions().into_iter().flatten().flat_map(names).collect(),
             key_type: key_type(&info.subject_pki),
