@@ -78,12 +78,7 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if !call.info.name.is_empty() && !row.allows(Verb::Get) {
         return Err(Status::unknown_resource());
     }
-    let verb = call.info.action.verb().filter(|verb| row.allows(*verb)).ok_or_else(not_allowed)?;
-    // A collection is not replaced or changed as a whole, and nothing is created at a name.
-    let at_a_name = !call.info.name.is_empty();
-    if at_a_name == (verb == Verb::Create) && matches!(verb, Verb::Create | Verb::Update | Verb::Patch) {
-        return Err(not_allowed());
-    }
+    let verb = allowed_verb(call, &row)?;
     let response = match verb {
         Verb::Get | Verb::List if row.is("", "componentstatuses") => crate::components::handle(call, &row).await,
         Verb::Get => get::handle(call, &row).await,
@@ -104,6 +99,16 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
         negotiate::check_number(&call.parts.headers, &row.resource, verb == Verb::List)?;
     }
     Ok(response)
+}
+
+fn allowed_verb(call: &Call, row: &Row) -> Result<Verb, Status> {
+    let verb = call.info.action.verb().filter(|verb| row.allows(*verb)).ok_or_else(not_allowed)?;
+    // A collection is not replaced or changed as a whole, and nothing is created at a name.
+    let at_a_name = !call.info.name.is_empty();
+    if at_a_name == (verb == Verb::Create) && matches!(verb, Verb::Create | Verb::Update | Verb::Patch) {
+        return Err(not_allowed());
+    }
+    Ok(verb)
 }
 
 /// `None` where not even the group is a built-in one.
