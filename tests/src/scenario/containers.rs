@@ -120,19 +120,21 @@ fn check_attach(cluster: &Cluster) -> Result<()> {
         Ok(state(&cluster.kubectl.get(&["pod", "reading"])?) == "Running, Ready")
     })?;
     let mut command = cluster.kubectl.command(&["attach", "-i", "reading"]);
-    let output = command.stdin(std::process::Stdio::piped()).stdout(std::process::Stdio::piped());
-    let mut attached = output.stderr(std::process::Stdio::piped()).spawn()?;
+    let heard = cluster.lab.dir.join("attached.log");
+    let file = std::fs::File::create(&heard)?;
+    let mut attached = command.stdin(std::process::Stdio::piped()).stdout(file.try_clone()?).stderr(file).spawn()?;
     let mut input = attached.stdin.take().context("its input")?;
-    std::io::Write::write_all(&mut input, b"word\n")?;
-    await_true("an echo in the log", PODS_DEADLINE, || {
-        Ok(cluster.kubectl.run(&["logs", "reading"])?.contains("got word"))
-    })?;
-    drop(input);
+    // The runtime may connect the input before the output, so the word is said until it comes back.
+    let echoed = await_true("an echo", PODS_DEADLINE, || {
+        std::io::Write::write_all(&mut input, b"word\n")?;
+        Ok(std::fs::read_to_string(&heard)?.contains("got word"))
+    });
     attached.kill()?;
-    let output = attached.wait_with_output()?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(said.contains("got word"), "attached, and heard {said:?}");
-    Ok(())
+    attached.wait()?;
+    echoed?;
+    await_true("the echo in the log", PODS_DEADLINE, || {
+        Ok(cluster.kubectl.run(&["logs", "reading"])?.contains("got word"))
+    })
 }
 
 /// Ignores SIGTERM.
@@ -157,15 +159,17 @@ fn crashing() -> Value {
 }
 
 fn check_back_off(kubectl: &Kubectl) -> Result<()> {
-    let status = await_until("a third crash", PODS_DEADLINE, || {
+    let (restarts, status) = await_until("a third crash, or a later one", PODS_DEADLINE, || {
         let pod = kubectl.get(&["pod", "crashing"])?;
         let status = pod.pointer("/status/containerStatuses/0").cloned().unwrap_or_default();
-        let thrice = status.pointer("/restartCount") == Some(&json!(2));
+        let restarts = status["restartCount"].as_u64().unwrap_or_default();
         let waits = text(&status, "/state/waiting/reason") == "CrashLoopBackOff";
-        Ok((thrice && waits).then_some(status))
+        Ok((restarts >= 2 && waits).then_some((restarts, status)))
     })?;
     let message = text(&status, "/state/waiting/message");
-    ensure!(message.starts_with("back-off 20s restarting failed container=c pod=crashing_default("), "{message}");
+    let pause = ["20s", "40s", "1m20s", "2m40s"].get(usize::try_from(restarts)? - 2).unwrap_or(&"5m0s");
+    let wanted = format!("back-off {pause} restarting failed container=c pod=crashing_default(");
+    ensure!(message.starts_with(&wanted), "after {restarts} restarts: {message}");
     ensure!(status.pointer("/lastState/terminated/exitCode") == Some(&json!(7)), "{status}");
     let last = seconds(text(&status, "/lastState/terminated/startedAt"))?;
     let first = seconds(text(&kubectl.get(&["pod", "crashing"])?, "/status/startTime"))?;
@@ -180,39 +184,47 @@ fn seconds(stamp: &str) -> Result<i64> {
     time.split(':').try_fold(0, |sum, part| Ok(sum * 60 + part.parse::<i64>()?))
 }
 
-/// Numbered lines beyond the limit of one file, then one more now and then.
+/// A line, then on a sign more filler than one file takes, then a numbered line now and then. The filler has no numbers
+/// because a runtime that changes files in the middle of a flood may cut a line in two.
 fn talkative() -> Value {
+    let filler = "x".repeat(100);
     let script = format!(
-        "i=0; while [ $i -lt {LINES} ]; do printf '%0100d\\n' $i; i=$((i+1)); done; \
-         while true; do printf '%0100d\\n' $i; i=$((i+1)); sleep 0.2; done"
+        "echo 0; until [ -f /tmp/heard ]; do sleep 0.2; done; \
+         i=0; while [ $i -lt {LINES} ]; do echo {filler}; i=$((i+1)); done; \
+         i=1; while true; do sleep 0.2; echo $i; i=$((i+1)); done"
     );
     pod("talkative", json!({"containers": [shell("c", &script)]}))
 }
 
 /// A follower hears every line once, over the rotation; the old file is kept beside the new one.
 fn check_rotation(cluster: &Cluster) -> Result<()> {
-    let command = cluster.kubectl.command(&["logs", "-f", "talkative"]);
-    let mut follower = Process::spawn("follower", &cluster.lab.dir, command)?;
-    let uid = text(&cluster.kubectl.get(&["pod", "talkative"])?, "/metadata/uid").to_owned();
+    let kubectl = &cluster.kubectl;
+    await_true("the container to run", PODS_DEADLINE, || {
+        Ok(state(&kubectl.get(&["pod", "talkative"])?) == "Running, Ready")
+    })?;
+    let mut follower = Process::spawn("follower", &cluster.lab.dir, kubectl.command(&["logs", "-f", "talkative"]))?;
+    await_true("the follower to read the first file", PODS_DEADLINE, || Ok(numbers(&follower.log)? == [0]))?;
+    kubectl.run(&["exec", "talkative", "--", "touch", "/tmp/heard"])?;
+    let uid = text(&kubectl.get(&["pod", "talkative"])?, "/metadata/uid").to_owned();
     let directory = cluster.lab.dir.join(&cluster.nodes[0].name);
     let directory = directory.join("node/logs").join(format!("default_talkative_{uid}")).join("c");
     await_true("a rotated log", ROTATION_DEADLINE, || Ok(files(&directory)?.len() > 1))?;
     let last: usize = await_until("a line in the new file", PODS_DEADLINE, || {
-        Ok(cluster.kubectl.run(&["logs", "talkative", "--tail=1"])?.trim().parse().ok())
+        Ok(kubectl.run(&["logs", "talkative", "--tail=1"])?.trim().parse().ok())
     })?;
-    ensure!(last >= LINES, "the newest line is {last}");
     let heard = await_until("the follower to hear of it", PODS_DEADLINE, || {
-        let text = std::fs::read_to_string(&follower.log)?;
-        let whole = text.rsplit_once('\n').map_or("", |(whole, _partial)| whole);
-        let numbers: Vec<usize> = whole.lines().map(|line| Ok(line.parse()?)).collect::<Result<_>>()?;
-        Ok((numbers.last() >= Some(&(last + 5))).then_some(numbers))
+        let heard = numbers(&follower.log)?;
+        Ok((heard.last() > Some(&last)).then_some(heard))
     })?;
     follower.kill()?;
-    let first = heard.first().copied().unwrap_or_default();
-    let gap = heard.windows(2).find(|pair| pair[1] != pair[0] + 1);
-    ensure!(gap.is_none(), "the follower heard {gap:?} one after the other");
-    ensure!(first < last, "{first}");
+    ensure!(heard.iter().copied().eq(0..heard.len()), "the follower heard {heard:?}");
     Ok(())
+}
+
+fn numbers(log: &Path) -> Result<Vec<usize>> {
+    let text = std::fs::read_to_string(log)?;
+    let whole = text.rsplit_once('\n').map_or("", |(whole, _partial)| whole);
+    whole.lines().filter(|line| line.contains(|letter| letter != 'x')).map(|line| Ok(line.parse()?)).collect()
 }
 
 fn files(directory: &Path) -> Result<Vec<PathBuf>> {
