@@ -1,11 +1,12 @@
-//! `GET /quorate/v1/snapshot`: the whole store, as a file to restore it from. Everybody's secrets are in it, so no role but
-//! the administrators' leads here.
+//! `GET /quorate/v1/snapshot`: the whole store, as a file to restore it from. Everybody's secrets are in it, so it is for
+//! those who may list everything.
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Response};
 use quorate_api::status::Status;
 use quorate_raft_store::backup::Snapshot;
 
+use crate::attributes::Attributes;
 use crate::body::{Body, BodySender};
 use crate::call::Call;
 use crate::storage::read_status;
@@ -16,6 +17,7 @@ pub(crate) async fn snapshot(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method != Method::GET {
         return Err(crate::verb::not_allowed());
     }
+    crate::paths::require(call, &Attributes::resource(&call.identity, "list", "*", "*")).await?;
     let snapshot = call.server.storage().store().snapshot().await.map_err(read_status)?;
     tracing::info!(by = call.identity.user, "a snapshot is taken");
     let (sender, body) = Body::channel();

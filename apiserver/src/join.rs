@@ -12,9 +12,10 @@ use quorate_raft_store::{Consistency, Figures, MemberStatus, Role, SealingStatus
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::attributes::Attributes;
 use crate::body::Body;
 use crate::call::Call;
-use crate::identity::Peer;
+use crate::identity::{BOOTSTRAPPERS, Peer};
 use crate::pki::PkiError;
 use crate::pki::authority::Name;
 use crate::storage::{Home, Storage, stored_status};
@@ -38,6 +39,11 @@ struct JoinRequest {
 pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
     if call.parts.method != http::Method::POST {
         return Err(crate::verb::not_allowed());
+    }
+    if call.identity.node_name().is_none() && !call.identity.in_group(BOOTSTRAPPERS) {
+        let requests =
+            Attributes::resource(&call.identity, "create", "certificates.k8s.io", "certificatesigningrequests");
+        crate::paths::require(call, &Attributes { subresource: "nodeclient", ..requests }).await?;
     }
     let body = call.read_body().await?;
     let request: JoinRequest = serde_json::from_slice(&body).map_err(|_other| {

@@ -1,10 +1,11 @@
-//! `POST /quorate/v1/members`: changes of who the members are, by whoever may post there.
+//! `POST /quorate/v1/members`: changes of who the members are, by whoever may do everything.
 
 use http::{Response, StatusCode};
 use quorate_api::status::{Reason, Status};
 use quorate_raft_store::{MemberError, MemberId, Store};
 use serde::Deserialize;
 
+use crate::attributes::Attributes;
 use crate::body::Body;
 use crate::call::Call;
 use crate::{join, respond};
@@ -40,6 +41,7 @@ enum Change {
 
 /// Answers with what `GET /quorate/v1/status` would say then.
 pub(crate) async fn change(call: &mut Call) -> Result<Response<Body>, Status> {
+    crate::paths::require(call, &Attributes::resource(&call.identity, "*", "*", "*")).await?;
     let body = call.read_body().await?;
     let change: Change = serde_json::from_slice(&body)
         .map_err(|error| Status::bad_request(format!("the body must hold an action on a member: {error}")))?;

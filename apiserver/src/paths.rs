@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use futures::FutureExt;
 use http::{Response, StatusCode};
 use quorate_api::level::{self, MAJOR, MINOR};
 use quorate_api::status::Status;
 use serde_json::{Value, json};
 
+use crate::attributes::{Attributes, Decision};
 use crate::authenticate::keys::PublicKey;
+use crate::authorize::message;
 use crate::body::Body;
 use crate::call::Call;
 use crate::server::Server;
@@ -49,6 +52,15 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         }
         "quorate" if path == join::MEMBERS_PATH => join::members(call),
         _ => Ok(respond::unknown_path()),
+    }
+}
+
+/// Roles are written for upstream, where no path gives much away, and many grant all paths. So those of ours that do also want
+/// the right to resources that would give as much.
+pub(crate) async fn require(call: &Call, right: &Attributes<'_>) -> Result<(), Status> {
+    match call.server.authorizer().authorize(right).boxed().await {
+        Decision::Allow => Ok(()),
+        Decision::Deny { reason } => Err(message::forbidden(right, &reason)),
     }
 }
 

@@ -146,6 +146,33 @@ async fn a_granted_right_can_be_used_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_right_to_all_paths_opens_neither_store_nor_membership() {
+    let cluster = rooted().await;
+    let grant = async |name: &str, rule: Value| {
+        let role = json!({"metadata": {"name": name}, "rules": [rule]});
+        cluster.world.post(&format!("{RBAC}/clusterroles"), &role).await.expect(201);
+        let binding = json!({
+            "metadata": {"name": name},
+            "roleRef": {"kind": "ClusterRole", "name": name}, "subjects": [{"kind": "User", "name": "ann"}],
+        });
+        cluster.world.post(&format!("{RBAC}/clusterrolebindings"), &binding).await.expect(201);
+    };
+    // Who gets as far as the empty body is told 400.
+    for (name, rule, snapshot, change) in [
+        ("paths", json!({"verbs": ["*"], "nonResourceURLs": ["*"]}), 403, 403),
+        ("reader", json!({"verbs": ["list"], "apiGroups": ["*"], "resources": ["*"]}), 200, 403),
+        ("all", json!({"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}), 200, 400),
+    ] {
+        grant(name, rule).await;
+        cluster.by(ann(), Method::GET, "/quorate/v1/status", &Value::Null).await.expect(200);
+        cluster.by(ann(), Method::GET, SNAPSHOT_PATH, &Value::Null).await.expect(snapshot);
+        for path in ["/quorate/v1/members", "/quorate/v1/join"] {
+            cluster.by(ann(), Method::POST, path, &json!({})).await.expect(change);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn nobody_grants_what_they_do_not_hold() {
     let cluster = rooted().await;
     let grant = |role: &str| {
