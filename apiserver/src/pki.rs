@@ -38,6 +38,8 @@ const SERVER_NAMES: [&str; 6] = [
     "kubernetes.default.svc.cluster.local",
     "kubernetes.default.svc.cluster",
 ];
+/// How the names of Services end. Who joins chooses the node's name.
+const SERVICE_DOMAINS: [&str; 3] = [".svc", ".svc.cluster", ".svc.cluster.local"];
 /// A name that all peer certificates carry, so that members can verify each other whatever address they dial.
 pub const PEER_NAME: &str = "quorate-member";
 
@@ -228,7 +230,9 @@ impl Pki {
         let user = format!("system:node:{node}");
         let subject = Subject { common_name: &user, organization: Some(identity::NODES) };
         let keep = |name: &authority::Name<'_>| match name {
-            authority::Name::Dns(name) => *name == node && !SERVER_NAMES.contains(name),
+            authority::Name::Dns(name) => {
+                *name == node && !SERVER_NAMES.contains(name) && !SERVICE_DOMAINS.iter().any(|end| name.ends_with(*end))
+            }
             authority::Name::Ip(ip) => {
                 // Some clients take `::ffff:10.96.0.1` for `10.96.0.1`.
                 let ip = ip.to_canonical();

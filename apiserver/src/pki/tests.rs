@@ -180,3 +180,15 @@ async fn a_leaf_is_renewed_while_the_process_runs() {
     env.clock.sleep(day).await;
     assert_ne!(renewed.get().certificate, second.certificate);
 }
+
+#[test]
+fn a_node_that_is_named_like_a_service_does_not_pass_as_it() {
+    let (_home, pki) = made();
+    let key = rcgen::KeyPair::generate().unwrap();
+    for (name, granted) in [("n1.svc.example", true), ("hook.a.svc", false), ("hook.a.svc.cluster.local", false)] {
+        let wish = rcgen::CertificateParams::new(vec![name.to_owned()]).unwrap();
+        let request = wish.serialize_request(&key).unwrap().pem().unwrap();
+        let certificate = pki.sign_node_server(name, &request, "10.96.0.0/16".parse().unwrap(), |_| true).unwrap();
+        assert_eq!(client_accepts(pki.cluster(), &certificate, name, at("2026-06-01T12:00:00Z")), granted, "{name}");
+    }
+}
