@@ -25,7 +25,7 @@ use quorate_raft_store::Store;
 use quorate_raft_store::etcd::{API_VERSION, Etcd};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -133,6 +133,9 @@ fn configured(cert: &str, key: &str, ca: Option<&str>) -> anyhow::Result<ServerC
         None => builder.with_no_client_auth(),
     };
     let mut config = builder.with_single_cert(chain, key).context("--cert-file and --key-file")?;
+    // A resumed session would go on with the certificate that it began with, also after that one's end.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }
@@ -414,5 +417,13 @@ mod tests {
         assert!(alone.contains("of_the_process") && alone.contains("store_revision"), "{alone}");
         assert!(!beside.contains("of_the_process") && beside.contains("store_revision"), "{beside}");
         store.close().await;
+    }
+
+    #[test]
+    fn no_session_is_kept_to_be_resumed() {
+        let key = rcgen::KeyPair::generate().unwrap();
+        let pem = rcgen::CertificateParams::default().self_signed(&key).unwrap().pem();
+        let config = configured(&pem, &key.serialize_pem(), Some(&pem)).unwrap();
+        assert!(!config.session_storage.can_cache() && !config.ticketer.enabled());
     }
 }

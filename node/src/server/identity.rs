@@ -35,17 +35,25 @@ const YES_KEPT: Duration = Duration::from_secs(120);
 const NO_KEPT: Duration = Duration::from_secs(5);
 const KEPT_MAX: usize = 1024;
 
+/// Whom a client's certificate names, and until which second: a connection may outlive it.
+#[derive(Clone)]
+pub(super) struct Certified {
+    user: UserInfo,
+    not_after: i64,
+}
+
 /// The subject of the client's certificate, if it has shown one.
-pub(super) fn of(stream: &TlsStream<TcpStream>) -> Option<UserInfo> {
+pub(super) fn of(stream: &TlsStream<TcpStream>) -> Option<Certified> {
     let (_, certificate) = X509Certificate::from_der(stream.get_ref().1.peer_certificates()?.first()?).ok()?;
     let subject = certificate.subject();
     let user = subject.iter_common_name().last()?.as_str().ok()?;
     let groups = subject.iter_organization().filter_map(|name| name.as_str().ok()).chain(["system:authenticated"]);
-    Some(UserInfo {
+    let user = UserInfo {
         username: Some(user.to_owned()),
         groups: Some(groups.map(str::to_owned).collect()),
         ..UserInfo::default()
-    })
+    };
+    Some(Certified { user, not_after: certificate.validity().not_after.timestamp() })
 }
 
 pub(super) struct Gate {
@@ -81,7 +89,7 @@ enum ReviewError {
 
 pub(super) async fn authorize(
     State(gate): State<Arc<Gate>>,
-    Extension(certified): Extension<Option<UserInfo>>,
+    Extension(certified): Extension<Option<Certified>>,
     Extension(guest): Extension<Arc<Guest>>,
     request: Request,
     next: Next,
@@ -104,7 +112,8 @@ impl Gate {
         Self { node, client, clock, kept: Mutex::default() }
     }
 
-    async fn refusal(&self, mut known: Option<UserInfo>, head: &Parts) -> Result<Option<Refusal>, ReviewError> {
+    async fn refusal(&self, shown: Option<Certified>, head: &Parts) -> Result<Option<Refusal>, ReviewError> {
+        let mut known = shown.filter(|shown| self.clock.wall().as_second() <= shown.not_after).map(|shown| shown.user);
         let bearer = head.headers.get(AUTHORIZATION).and_then(|line| line.to_str().ok()?.split_once(' '));
         if let Some((_, token)) = bearer.filter(|(scheme, _)| known.is_none() && scheme.eq_ignore_ascii_case("bearer"))
         {
@@ -196,6 +205,17 @@ mod tests {
             }
         };
         Ok(http::Response::new(json!({"status": status}).to_string().into_bytes().into()))
+    }
+
+    #[tokio::test]
+    async fn a_certificate_counts_until_its_end() {
+        let gate = Gate::new("n1".into(), kube::Client::new(tower::service_fn(api), "default"), Clock::real());
+        let (head, ()) = http::Request::get("/pods").body(()).unwrap().into_parts();
+        for (left, code) in [(3600, None), (-60, Some(StatusCode::UNAUTHORIZED))] {
+            let user = UserInfo { groups: Some(vec![ADMINISTRATORS.to_owned()]), ..UserInfo::default() };
+            let shown = Certified { user, not_after: gate.clock.wall().as_second() + left };
+            assert_eq!(gate.refusal(Some(shown), &head).await.unwrap().map(|refusal| refusal.0), code);
+        }
     }
 
     #[tokio::test(start_paused = true)]

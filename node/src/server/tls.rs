@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_env::Scope;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
@@ -57,6 +57,9 @@ fn present(tls: &mut ServerTls) -> Result<TlsAcceptor, TlsError> {
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(verifier.build()?)
         .with_single_cert(certificates(&leaf.cert_pem, "certificate")?, key)?;
+    // A resumed session would go on with the certificate that it began with, also after that one's end.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
     // Streams take over the connection, which only version 1.1 allows.
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
