@@ -264,7 +264,8 @@ async fn connection(
 /// The common name of the certificate that a client has shown, as far as it was asked for one.
 fn certified_user(connection: &rustls::ServerConnection) -> Option<String> {
     let (_rest, leaf) = X509Certificate::from_der(connection.peer_certificates()?.first()?).ok()?;
-    let name = leaf.subject().iter_common_name().next()?;
+    // The last of several, as etcd reads it, and every signer that is written in Go.
+    let name = leaf.subject().iter_common_name().last()?;
     name.as_str().ok().map(str::to_owned)
 }
 

@@ -32,7 +32,9 @@ impl Authority {
     fn leaf(&self, name: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, name);
+        // Two common names, of which the last counts.
+        params.distinguished_name.push(DnType::CommonName, "root");
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 3]), name);
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
