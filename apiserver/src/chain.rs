@@ -10,6 +10,7 @@ pub(crate) mod observe;
 pub(crate) mod stages;
 
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -31,6 +32,7 @@ use crate::fence::Fence;
 use crate::identity::Identity;
 use crate::query::Query;
 use crate::route::{Action, PathMethod, RequestInfo};
+use crate::serve::Seen;
 use crate::server::Server;
 use crate::{compress, pretty, respond, verb};
 use observe::Observation;
@@ -70,6 +72,9 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
         call.log_refusal(403, &status.message);
     }
     let response = result.unwrap_or_else(|status| respond::status(&status));
+    if let Some(seen) = call.parts.extensions.get::<Arc<Seen>>() {
+        seen.note_answer(call.parts.version, response.status());
+    }
     let mut response = call.audit.close(&call, response).await;
     respond::negotiate_status(&mut response, accept.as_ref());
     finish(&mut response, &mut call);
@@ -81,7 +86,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     if is_long {
         response = compress::compressed(response, call.server.encodings());
     }
-    let response = observation.end(if is_head { without_body(response) } else { response });
+    let response = observation.end(&call.identity, if is_head { without_body(response) } else { response });
     if !waits_for_us && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         unread.discard(&clock).await;
     }

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -25,7 +25,7 @@ use nix::sys::socket::{setsockopt, sockopt};
 use quorate_env::{Clock, Scope};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio_rustls::TlsAcceptor;
 
 use crate::body::{Body, request_body};
@@ -43,6 +43,12 @@ const RESET_STREAMS: usize = 1_000;
 /// What upstream's server takes of a request's head.
 const HEADER_BYTES: u32 = 1 << 20;
 const MAX_HEADERS: usize = 1_000;
+/// In HTTP/2 a header costs its sender one byte, and us seventy. This leaves room for all that may be impersonated.
+const MAX_PACKED_HEADERS: usize = 1_200;
+/// After so many requests by HTTP/2 without credentials a client is asked to leave; upstream asks after the first.
+const STRANGER_REQUESTS: u32 = 32;
+/// After so many it is left: a dozen bytes make a request, and its answer is kept for as long as it is not read.
+const MAX_STRANGER_REQUESTS: u32 = 128;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for a client to send a request's head.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -124,11 +130,27 @@ impl Server {
 pub(crate) struct Seen {
     request: AtomicBool,
     credentials: AtomicBool,
+    stranger_requests: AtomicU32,
+    enough: Notify,
+    too_much: Notify,
 }
 
 impl Seen {
     pub(crate) fn note_credentials(&self) {
         self.credentials.store(true, Ordering::Relaxed);
+    }
+
+    /// A member that is unavailable has not looked at credentials.
+    pub(crate) fn note_answer(&self, version: Version, code: StatusCode) {
+        let is_known = self.credentials.load(Ordering::Relaxed);
+        if is_known || version != Version::HTTP_2 || code == StatusCode::SERVICE_UNAVAILABLE {
+            return;
+        }
+        match self.stranger_requests.fetch_add(1, Ordering::Relaxed) + 1 {
+            STRANGER_REQUESTS => self.enough.notify_one(),
+            MAX_STRANGER_REQUESTS => self.too_much.notify_one(),
+            _ => {}
+        }
     }
 }
 
@@ -148,6 +170,7 @@ impl Connection {
             () = overdue::until_due(clock.clone(), self.speak(stream, &seen).boxed()) => {}
             true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
             true = unknown => tracing::debug!(address = %self.address, "a connection without credentials makes room"),
+            () = seen.too_much.notified() => tracing::debug!(address = %self.address, "a stranger has asked too much"),
         }
     }
 
@@ -186,9 +209,15 @@ impl Connection {
         let builder = builder(&self.server.env().clock);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
         let mut connection = std::pin::pin!(connection);
+        let farewell = async {
+            tokio::select! {
+                () = self.server.closing().cancelled() => {}
+                () = seen.enough.notified() => {}
+            }
+        };
         let ended = tokio::select! {
             ended = stream.drive(connection.as_mut()) => ended,
-            () = self.server.closing().cancelled() => {
+            () = farewell => {
                 connection.as_mut().graceful_shutdown();
                 stream.drive(connection).await
             }
@@ -205,6 +234,11 @@ impl Connection {
 async fn answer(server: Server, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     // In HTTP/1.1 the task still has the deadline of the answer before.
     overdue::set(None);
+    if request.headers().len() > MAX_PACKED_HEADERS {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        return Ok(response);
+    }
     let response = match misplaced(&request) {
         Some(why) => bad_request(why),
         None => server.handle(request.map(request_body)).await,

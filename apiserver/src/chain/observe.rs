@@ -16,6 +16,7 @@ use tracing::Span;
 use super::stages::{Stage, Stages};
 use crate::body::{Body, BoxError};
 use crate::call::Call;
+use crate::identity::{ANONYMOUS, Identity};
 use crate::registry::Row;
 use crate::route::{Action, PathMethod, RequestInfo};
 use crate::server::Server;
@@ -40,6 +41,8 @@ pub(crate) struct Observation {
     /// None until there is an answer; dropped without one the request counts as aborted.
     code: Option<StatusCode>,
     sent_bytes: usize,
+    /// Anybody can be slow on purpose, and with a long URI.
+    is_of_stranger: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,6 +74,7 @@ impl Observation {
             audit_id: call.audit_id.clone(),
             code: None,
             sent_bytes: 0,
+            is_of_stranger: true,
         };
         observation.in_flight().inc();
         observation
@@ -96,7 +100,8 @@ impl Observation {
     }
 
     /// Counts the answer; its time and size are counted when its body ends.
-    pub(crate) fn end(mut self, response: Response<Body>) -> Response<Body> {
+    pub(crate) fn end(mut self, caller: &Identity, response: Response<Body>) -> Response<Body> {
+        self.is_of_stranger = caller.user.is_empty() || caller.user == ANONYMOUS;
         let code = response.status();
         self.code = Some(code);
         let (metrics, about) = (self.server.metrics(), self.about());
@@ -123,7 +128,7 @@ impl Observation {
             metrics.response_sizes.with_label_values(&about).observe(bytes.into());
         }
         // Time in a queue is left to the metrics: a flood must not flood the log too.
-        if worked >= SLOW_REQUEST {
+        if worked >= SLOW_REQUEST && !self.is_of_stranger {
             tracing::warn!(
                 audit_id = self.audit_id,
                 verb = self.verb,

@@ -118,6 +118,33 @@ async fn silent_connections_and_idle_watches_keep_nobody_out() {
 }
 
 #[tokio::test]
+async fn a_stranger_gets_few_streams_and_nobody_countless_headers() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let config = Config { request_timeout: 10 * DEADLINE, ..Config::default() };
+    let (pki, address, scope, _world) = served_with(&home.path().join("pki"), env.clone(), config).await;
+    let mut crowded = request("");
+    for _ in 0..2000 {
+        crowded.headers_mut().append("via", http::HeaderValue::from_static("a"));
+    }
+    assert_eq!(http2(&pki, address, &scope).await.send_request(crowded).await.unwrap().status(), 431);
+
+    // Settings that leave no room for answers, and then `GET /` on each stream. It answers no ping, and so hears no farewell.
+    let mut frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    frames.extend([0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0]);
+    for index in 0..200_u32 {
+        frames.extend([0, 0, 6, 1, 5]);
+        frames.extend((2 * index + 1).to_be_bytes());
+        frames.extend([0x82, 0x87, 0x84, 1, 1, b'a']);
+    }
+    let mut stream = connect_as(&pki, address, None, &["h2"]).await;
+    stream.write_all(&frames).await.unwrap();
+    // Sooner than for the pings that keep a connection alive.
+    let (limit, mut received) = (Duration::from_secs(40), Vec::new());
+    drop(env.clock.timeout(limit, stream.read_to_end(&mut received)).await.expect("the server closes it"));
+    scope.cancel();
+}
+
+#[tokio::test]
 async fn queued_bodies_leave_room_on_their_connection() {
     const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
