@@ -239,7 +239,8 @@ impl Executor {
     /// Looks an object up, as the reader: not every controller may get what it may create.
     async fn find(&self, target: &Target) -> Result<Option<Answer>, Failure> {
         let path = target.resource.path(target.namespace.as_deref());
-        let request = Request::get(format!("{path}?fieldSelector=metadata.name%3D{}", target.name)).body(Vec::new());
+        let request =
+            Request::get(format!("{path}?fieldSelector=metadata.name%3D{}", escaped(&target.name))).body(Vec::new());
         let request = request.map_err(|error| Failure::Refused(error.to_string()))?;
         let found: Found = self.answer(&self.reader, request).await?;
         Ok(found.items.into_iter().find(|found| found.metadata.name == target.name))
@@ -450,7 +451,16 @@ fn managed(path: &str) -> String {
 
 pub(crate) fn object_path(target: &Target, subresource: Option<&str>) -> String {
     let below = subresource.map(|name| format!("/{name}")).unwrap_or_default();
-    format!("{}/{}{below}", target.resource.path(target.namespace.as_deref()), target.name)
+    format!("{}/{}{below}", target.resource.path(target.namespace.as_deref()), escaped(&target.name))
+}
+
+/// Names of roles, events and owners may hold `?`, `#` and spaces. No escape helps against a slash: the API reads it as one.
+fn escaped(name: &str) -> String {
+    let spell = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b':' | b'_' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    name.bytes().map(spell).collect()
 }
 
 /// The kind by which the cache will show the object, if it will.

@@ -39,6 +39,15 @@ pub struct Token {
     pub expires: Timestamp,
 }
 
+/// A volume may name any text, and the client puts it into the path as it is: `tls?` would mount `tls`, past every policy
+/// that guards that name.
+fn may_exist(kind: &'static str, name: &str) -> Result<(), ObjectError> {
+    if quorate_api::validate::dns1123_subdomain(name).is_empty() {
+        return Ok(());
+    }
+    Err(ObjectError::NotFound { kind, name: name.to_owned() })
+}
+
 #[derive(Clone)]
 pub struct Objects {
     client: kube::Client,
@@ -79,11 +88,13 @@ impl Objects {
     }
 
     pub async fn config_map(&self, namespace: &str, name: &str) -> Result<ConfigMap, ObjectError> {
+        may_exist("configmap", name)?;
         let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), namespace);
         api.get(name).await.map_err(|source| object_error("configmap", name, source))
     }
 
     pub async fn secret(&self, namespace: &str, name: &str) -> Result<Secret, ObjectError> {
+        may_exist("secret", name)?;
         let api: Api<Secret> = Api::namespaced(self.client.clone(), namespace);
         api.get(name).await.map_err(|source| object_error("secret", name, source))
     }
@@ -142,5 +153,18 @@ fn object_error(kind: &'static str, name: &str, source: kube::Error) -> ObjectEr
     match source {
         kube::Error::Api(status) if status.is_not_found() => ObjectError::NotFound { kind, name: name.to_owned() },
         source => ObjectError::Api { kind, name: name.to_owned(), source: Box::new(source) },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_other_spelling_names_an_object() {
+        may_exist("secret", "tls.a-1").unwrap();
+        for name in ["tls?", "tls#", "tls/", "tl%73"] {
+            assert_eq!(may_exist("secret", name).unwrap_err().to_string(), format!("secret {name:?} not found"));
+        }
     }
 }

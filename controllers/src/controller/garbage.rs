@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use quorate_api::name::ObjectKey;
+use quorate_api::validate::name_is_path_segment;
 use quorate_env::{Env, Scope};
 use serde::Deserialize;
 
@@ -163,6 +164,10 @@ impl GarbageCollector {
                 "a cluster-wide object names {} {} as its owner",
                 reference.kind, reference.name
             )));
+        }
+        // Anybody writes this name, and the collector may get everything: `n1/proxy/…` would lead it into a node.
+        if reference.name.is_empty() || !name_is_path_segment(&reference.name, false).is_empty() {
+            return Err(PassError(format!("no {} can have the name {:?}", reference.kind, reference.name)));
         }
         let namespace = item.key.namespace.clone().filter(|_| resource.namespaced);
         let target = Target { resource, namespace, name: reference.name.clone() };

@@ -209,3 +209,16 @@ fn a_deleted_owner_is_remembered_beyond_its_kind_but_not_beyond_its_dependents()
     graph.depart("dependent");
     assert_eq!(["deleted", "dependent"].map(|uid| graph.has_departed(uid)), [false; 2]);
 }
+
+#[tokio::test]
+async fn the_name_of_an_owner_leads_nowhere_else() {
+    let shared = Shared { kinds: Mutex::new(vec![Kind::ConfigMap.resource()]), ..Shared::default() };
+    let collector = GarbageCollector { client: crate::testing::Fake::default().client(), shared: Arc::new(shared) };
+    for name in ["n/proxy/pods", "n%2Fproxy", "..", ""] {
+        let own = item("x", &[(name, false)], &[], false);
+        let refusal = collector.owner(&own, &own.owners[0]).await.unwrap_err();
+        assert_eq!(refusal.0, format!("no ConfigMap can have the name {name:?}"));
+    }
+    let odd = Target::namespaced(Kind::ConfigMap.resource(), "a", "?watch=1#a:b c");
+    assert_eq!(object_path(&odd, None), "/api/v1/namespaces/a/configmaps/%3Fwatch%3D1%23a:b%20c");
+}
