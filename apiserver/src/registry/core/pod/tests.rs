@@ -87,6 +87,14 @@ fn old_annotations_become_fields() {
 }
 
 #[test]
+fn the_annotations_of_a_template_name_no_containers() {
+    let note = json!({"pod.beta.kubernetes.io/init-containers": r#"[{"name":"first","image":"i"}]"#});
+    let owners = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": "u"}]);
+    let owned = with(&with(&pod(), "/metadata/annotations", note), "/metadata/ownerReferences", owners);
+    assert_eq!(stored(&STRATEGY, owned)["spec"].get("initContainers"), None);
+}
+
+#[test]
 fn label_values_join_the_selectors() {
     let spread = json!([{"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule",
         "labelSelector": {}, "matchLabelKeys": ["app"]}]);
