@@ -94,12 +94,20 @@ impl Call {
         let lists = matches!(verb, Some(Verb::List | Verb::Watch));
         let with_selectors = lists || verb == Some(Verb::DeleteCollection);
         let selector = |name| if with_selectors { self.query.get(name) } else { "" };
+        // Rights to a removed API are nothing upstream, and no rule of audit or denial names one.
+        let (group, version, resource) =
+            match crate::registry::legacy::successor(&info.group, &info.version, &info.resource) {
+                Some(today) if self.server.config().legacy_apis => {
+                    (&today.group, &today.storage.version, &today.plural)
+                }
+                _ => (&info.group, &info.version, &info.resource),
+            };
         Attributes {
             identity: &self.identity,
             verb: info.action.as_str(),
-            group: &info.group,
-            version: &info.version,
-            resource: &info.resource,
+            group,
+            version,
+            resource,
             subresource: &info.subresource,
             namespace: &info.namespace,
             // A list or watch of a single object is a question about that object.

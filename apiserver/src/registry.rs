@@ -112,8 +112,15 @@ impl Row {
         self.resource.subresource(name)
     }
 
+    /// The resource whose rules, rights and limits hold here: for an old API, its successor.
+    pub(crate) fn today(&self) -> &Resource {
+        let own: &Resource = &self.resource;
+        if own.legacy { legacy::successor(&own.group, &self.version, &own.plural).unwrap_or(own) } else { own }
+    }
+
+    /// Whether the status is out of the reach of a write to the object itself.
     pub fn has_status(&self) -> bool {
-        self.subresource("status").is_some()
+        self.today().subresource("status").is_some()
     }
 
     /// What every user of this version is told, whatever the verb: that the version or the kind is on its way out.

@@ -123,7 +123,7 @@ impl Rule {
     /// All but group and version.
     fn fits(&self, request: &AdmissionRequest<'_>) -> bool {
         let mut resources = self.resources.iter().map(|both| both.split_once('/').unwrap_or((both, "")));
-        resources.any(|(plural, part)| covers(plural, &request.resource().plural) && covers(part, request.subresource))
+        resources.any(|(plural, part)| covers(plural, &request.row.today().plural) && covers(part, request.subresource))
             && self.operations.iter().any(|operation| covers(operation, request.operation.as_str()))
             && self.namespaced.is_none_or(|namespaced| namespaced == request.row.namespaced())
             && (self.names.is_empty() || self.names.iter().any(|name| name == request.name))

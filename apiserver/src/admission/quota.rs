@@ -51,7 +51,7 @@ impl Quotas {
         request: &'a AdmissionRequest<'a>,
         new: &'a Object,
     ) -> Result<Option<Box<Charge<'a>>>, Status> {
-        let (group, plural) = (&request.resource().storage.group, &request.resource().plural);
+        let (group, plural) = (&request.resource().storage.group, &request.row.today().plural);
         let metered = Metered::of(group, plural).filter(|metered| may_grow(request, metered.measure, new));
         let Some(metered) = metered.filter(|_| request.row.namespaced() && request.meets(Plugin::ResourceQuota)) else {
             return Ok(None);

@@ -25,6 +25,14 @@ pub(crate) fn conversion(group: &str, version: &str, plural: &str) -> Option<&'s
     }
 }
 
+/// The resource whose objects are reached by a path of an old API.
+pub(crate) fn successor(group: &str, version: &str, plural: &str) -> Option<&'static Resource> {
+    let table = quorate_api::resource::table();
+    // This is asked of every request, and the old ones stand last.
+    let mut old = table.rows().iter().rev().take_while(|row| row.legacy);
+    table.storage_of(old.find(|row| row.plural == plural && row.group == group && row.version(version).is_some())?)
+}
+
 static IMPLIED_SELECTOR: Conversion = Conversion {
     to_storage: |workload| {
         fill_template(workload);

@@ -111,3 +111,26 @@ async fn the_status_warns_of_what_the_kind_does_not_have() {
     );
     scope.close(Duration::from_secs(5)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_old_name_of_a_kind_passes_neither_quota_nor_policy() {
+    let (world, path) = (World::new().await, "/apis/apps/v1alpha1/namespaces/a/petsets");
+    let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
+    let set = json!({"metadata": {"name": "s"}, "spec": {"serviceName": "s", "template": template}});
+    let count = "count/statefulsets.apps";
+    crate::plugins::quota(&world, count, "0").await;
+    assert_eq!(
+        world.post(path, &set).await.expect(403).message(),
+        format!(
+            "petsets.apps \"s\" is forbidden: exceeded quota: q, requested: {count}=1, used: {count}=0, limited: {count}=0"
+        )
+    );
+    let rule =
+        json!({"apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["*"], "resources": ["statefulsets"]});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false", "message": "no"}]});
+    install(&world, "validating", policy, json!({"validationActions": ["Deny"]})).await;
+    assert_eq!(
+        world.post(path, &set).await.expect(422).message(),
+        "petsets.apps \"s\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: no"
+    );
+}

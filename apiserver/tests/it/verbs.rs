@@ -522,3 +522,22 @@ async fn unknown_fields_warn_or_refuse() {
     let strict = world.post(&format!("{CONFIG_MAPS}?fieldValidation=Strict"), &object).await.expect(400);
     assert!(strict.message().contains("unknown field \"dada\""), "{}", strict.message());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_old_version_needs_todays_rights_and_writes_no_status() {
+    let (world, path) = (World::new().await, "/apis/extensions/v1beta1/namespaces/a/ingresses");
+    let status = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
+    let spec = json!({"backend": {"serviceName": "s", "servicePort": 80}});
+    let ingress = json!({"metadata": {"name": "i"}, "spec": spec, "status": status});
+    let ann = quorate_apiserver::Identity::new("ann", &[]);
+    assert_eq!(
+        world.by(ann, Method::POST, path, &ingress).await.expect(403).message(),
+        "ingresses.networking.k8s.io is forbidden: User \"ann\" cannot create resource \"ingresses\" in API group \
+         \"networking.k8s.io\" in the namespace \"a\""
+    );
+    let created = world.post(path, &ingress).await.expect(201);
+    let patched = world.merge(&format!("{path}/i"), &ingress).await.expect(200);
+    for answer in [created, patched] {
+        assert_eq!(answer.json().pointer("/status/loadBalancer/ingress"), None);
+    }
+}

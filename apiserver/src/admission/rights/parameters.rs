@@ -36,16 +36,10 @@ pub(super) async fn validate(
 /// Group and resource of a `paramKind`; `*` for what is not known, which only the widest right covers.
 fn resolve(request: &AdmissionRequest<'_>, kind: Option<&Value>) -> (String, String) {
     match kind.and_then(|kind| Gvk::from_type_fields(field(kind, "apiVersion"), field(kind, "kind")).ok()) {
-        Some(gvk) => (
-            gvk.group.clone(),
-            request
-                .call
-                .server
-                .registry()
-                .by_kind(&gvk.api_version(), &gvk.kind)
-                .map_or("*", |row| row.resource.plural.as_str())
-                .to_owned(),
-        ),
+        Some(gvk) => match request.call.server.registry().by_kind(&gvk.api_version(), &gvk.kind) {
+            Some(row) => (row.today().group.clone(), row.today().plural.clone()),
+            None => (gvk.group.clone(), "*".to_owned()),
+        },
         None => ("*".to_owned(), "*".to_owned()),
     }
 }
