@@ -81,6 +81,11 @@ impl Identity {
         (!name.is_empty() && self.in_group(NODES)).then_some(name)
     }
 
+    /// It has what is bound to nodes, and no name that could confine it.
+    pub(crate) fn is_nameless_node(&self) -> bool {
+        self.user == NODE_PREFIX && self.in_group(NODES)
+    }
+
     /// Namespace and name, where this is a service account.
     pub fn service_account_name(&self) -> Option<(&str, &str)> {
         self.user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')

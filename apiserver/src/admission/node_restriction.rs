@@ -45,6 +45,10 @@ pub(super) async fn validate(
     storage: &Storage,
     authorizer: &Authorizer,
 ) -> Result<(), Status> {
+    if request.identity.is_nameless_node() {
+        let why = format!("could not determine node from user {}", quote(&request.identity.user));
+        return Err(super::forbidden(request, object, &why));
+    }
     let Some(node) = request.identity.node_name() else { return Ok(()) };
     let verdict = match (request.row.resource.group.as_str(), request.row.resource.plural.as_str(), request.subresource)
     {

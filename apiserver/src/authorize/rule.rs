@@ -165,8 +165,7 @@ fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {
     }
     match rule.split_once('/') {
         None => subresource.is_empty() && rule == resource,
-        Some((ALL, sub)) => !subresource.is_empty() && sub == subresource,
-        Some((main, sub)) => main == resource && sub == subresource,
+        Some((main, sub)) => !subresource.is_empty() && sub == subresource && [ALL, resource].contains(&main),
     }
 }
 
@@ -210,7 +209,8 @@ mod tests {
 
     #[test]
     fn resource_rules() {
-        let cases: [Case<'_>; 14] = [
+        let cases: [Case<'_>; 15] = [
+            (("core", "pods/", "", "get"), ("get", "", "pods", "", "a"), false),
             (("core", "pods", "", "get,list"), ("get", "", "pods", "", "a"), true),
             (("core", "pods", "", "get,list"), ("delete", "", "pods", "", "a"), false),
             (("core", "pods", "", "get"), ("get", "apps", "pods", "", "a"), false),

@@ -142,3 +142,14 @@ async fn a_nodes_tokens_are_for_its_pods_audiences() {
     assert!(refused.message().ends_with("node may only request 0 or 1 audiences"), "{}", refused.message());
     ask(json!([])).await.expect(403);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_name_writes_nothing() {
+    let world = World::new().await;
+    let nameless = Identity::new("system:node:", &["system:nodes", "system:masters"]);
+    let answer = world.by(nameless, Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await;
+    assert_eq!(
+        answer.expect(403).message(),
+        r#"nodes "n1" is forbidden: could not determine node from user "system:node:""#
+    );
+}
