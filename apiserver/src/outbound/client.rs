@@ -22,6 +22,9 @@ use crate::body::{RequestBody, no_body, request_body};
 
 /// Of an answer that is read whole, unless the caller says otherwise.
 const REPLY_BYTES_MAX: usize = 16 << 20;
+/// An answer may always be so many times its question, or a user could make a webhook fail, and fail open. Many send the
+/// question back, Go writes six bytes for a `<`, and eight more for one in a patch.
+const REPLY_GROWTH_MAX: usize = 16;
 /// Of a refusal's text that is repeated in a message.
 const QUOTED_BYTES_MAX: usize = 2048;
 /// Of a post whose server says when to come again.
@@ -108,13 +111,14 @@ impl Client {
     /// for everything from dialling to the last answer's last byte.
     pub fn post(&self, query: &str, json: Bytes, limit: Duration) -> BoxFuture<'_, Result<Reply, CallError>> {
         let (path, clock) = (with_query(&cleaned(&self.shared.path), query), &self.shared.clock);
+        let bytes_max = self.reply_bytes.max(json.len().saturating_mul(REPLY_GROWTH_MAX));
         Box::pin(async move {
             let (end, mut repeats) = (clock.now() + limit, 0);
             loop {
                 let mut request = Request::new(request_body(Full::new(json.clone())));
                 *request.method_mut() = Method::POST;
                 request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-                let reply = self.exchange(path.clone(), request, end - clock.now()).await?;
+                let reply = self.exchange(path.clone(), request, end - clock.now(), bytes_max).await?;
                 let is_busy = reply.code == StatusCode::TOO_MANY_REQUESTS || reply.code.is_server_error();
                 match reply.retry_after().map(|seconds| Duration::from_secs(seconds.into())) {
                     Some(pause) if is_busy && repeats < REPEATS_MAX && pause < end - clock.now() => {
@@ -136,7 +140,7 @@ impl Client {
     pub fn fetch(&self, path: &str, headers: HeaderMap, limit: Duration) -> BoxFuture<'_, Result<Reply, CallError>> {
         let mut request = Request::new(no_body());
         *request.headers_mut() = headers;
-        Box::pin(self.exchange(path.to_owned(), request, limit))
+        Box::pin(self.exchange(path.to_owned(), request, limit, self.reply_bytes))
     }
 
     /// Sends a request as it is to `path`, and gives the answer as it begins. The caller bounds the time.
@@ -161,11 +165,12 @@ impl Client {
         path: String,
         mut request: Request<RequestBody>,
         limit: Duration,
+        bytes_max: usize,
     ) -> Result<Reply, CallError> {
         let verb = if request.method() == Method::POST { "Post" } else { "Get" };
         request.headers_mut().entry(ACCEPT).or_insert(HeaderValue::from_static("application/json, */*"));
         request.headers_mut().insert(USER_AGENT, HeaderValue::from_static("kube-apiserver"));
-        let whole = async { Reply::read(self.send(&path, request).await?, self.reply_bytes).await };
+        let whole = async { Reply::read(self.send(&path, request).await?, bytes_max).await };
         let outcome = self.shared.clock.timeout(limit, whole).await.unwrap_or(Err(Fault::Late));
         outcome.map_err(|fault| CallError { verb, url: self.url_of(&path), fault })
     }

@@ -93,3 +93,12 @@ async fn a_busy_server_is_asked_again_if_it_names_a_time_within_the_limit() {
         assert_eq!((reply.code.as_u16(), remote.asked().len()), (code, posts));
     }
 }
+
+#[tokio::test]
+async fn the_bound_on_an_answer_grows_with_its_question() {
+    let (world, remote) = (World::new().await, Remote::json(|_| "x".repeat(40).into()).await);
+    let client = world.server.outbound().webhook(&remote.client_config("/")).unwrap().bounded(5);
+    assert_eq!(client.post("", "[1]".into(), LIMIT).await.unwrap().body.len(), 42);
+    let refused = client.post("", "[]".into(), LIMIT).await.unwrap_err();
+    assert_eq!(refused.fault.to_string(), "the response is larger than 32 bytes");
+}
