@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_env::Clock;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use tokio::sync::Semaphore;
 
 use super::{Kit, drop_nulls};
@@ -40,10 +40,16 @@ impl Remote {
     pub(crate) async fn ask(&self, review: String) -> Result<Value, String> {
         let answer = self.clock.timeout(self.limit, self.post(review.into())).await;
         let body = answer.map_err(|_elapsed| "context deadline exceeded")??;
-        let mut review: Value =
+        let mut review: Map<String, Value> =
             serde_json::from_slice(&body).map_err(|why| format!("the answer is no review: {why}"))?;
-        drop_nulls(&mut review);
-        Ok(review.get_mut("status").map_or_else(|| serde_json::json!({}), Value::take))
+        let mut status = review.remove("status").unwrap_or_default();
+        drop_nulls(&mut status);
+        match status {
+            Value::Null => Ok(Value::Object(Map::new())),
+            Value::Object(_) => Ok(status),
+            // serde would fill a struct from a list, and read `[true]` as a yes.
+            _ => Err("the answer is no review: its status is no object".to_owned()),
+        }
     }
 
     async fn post(&self, review: Bytes) -> Result<Bytes, String> {
@@ -53,7 +59,7 @@ impl Remote {
         loop {
             let reply = self.client.post(&query, review.clone(), self.limit).await;
             let may_pass = match &reply {
-                Ok(reply) => matches!(reply.code.as_u16(), 429 | 500 | 504),
+                Ok(reply) => matches!(reply.code.as_u16(), 429 | 500..=502 | 504..),
                 Err(error) => matches!(error.fault, Fault::Broken(_)),
             };
             match pauses.next().filter(|_| may_pass) {

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use http::{Method, Response};
 use quorate_apiserver::Config;
+use quorate_apiserver::admission::Plugins;
 use quorate_apiserver::audit::{self, Delivery, Log, Mode, Policy, Truncate, Webhook};
 use quorate_apiserver::body::Body;
 use quorate_env::Scope;
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote};
+use crate::webhooks::register;
 use crate::world::{CONFIG_MAPS, World};
 
 const POLICY: &str = "
@@ -108,4 +110,70 @@ async fn what_is_queued_at_shutdown_reaches_the_webhook() {
     scope.close(Duration::from_secs(30)).await;
     let batches: Vec<_> = remote.asked().iter().map(|post| post.json()["items"].as_array().unwrap().len()).collect();
     assert_eq!(batches, [2]);
+}
+
+/// Creates a pod of each image. Of each event the code, and the annotations whose keys begin with `prefix`.
+async fn annotated(config: Config, prepare: impl AsyncFnOnce(&World), images: &[&str], prefix: &str) -> Vec<String> {
+    const PODS_ONLY: &str = "
+apiVersion: audit.k8s.io/v1
+kind: Policy
+omitStages: [RequestReceived]
+rules: [{level: Metadata, resources: [{resources: [pods]}]}]";
+    let (sink, dir, scope) = (Remote::json(Asked::json).await, tempfile::tempdir().unwrap(), Scope::root("test"));
+    let webhook = Webhook { kubeconfig: sink.kubeconfig(dir.path(), "/"), initial_backoff: Duration::from_secs(1) };
+    let webhook = Some((webhook, Delivery { mode: Mode::Batch, batch: 100, ..BLOCKING }));
+    let audit = Some(audit::Config { policy: Policy::parse(PODS_ONLY.as_bytes()).unwrap(), log: None, webhook });
+    let world = World::within(Config { audit, ..config }, &scope).await;
+    world.default_account("a").await;
+    prepare(&world).await;
+    for image in images {
+        let pod = json!({"metadata": {"name": image}, "spec": {"containers": [{"name": "c", "image": image}]}});
+        world.post("/api/v1/namespaces/a/pods", &pod).await;
+    }
+    scope.close(Duration::from_secs(30)).await;
+    let line = |event: &Value| {
+        let all = event["annotations"].as_object().into_iter().flatten();
+        let own: Value = all.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?, value.clone()))).collect();
+        format!("{} {own}", event["responseStatus"]["code"])
+    };
+    let batch = sink.asked()[0].json();
+    batch["items"].as_array().unwrap().iter().map(line).collect()
+}
+
+#[tokio::test]
+async fn images_that_pass_unchecked_are_recorded_so() {
+    const OPEN: &str = r#"201 {"failed-open":"true"}"#;
+    // The image, the answer's code and body, how often it is asked for, and the record.
+    const CASES: [(&str, u16, &str, usize, &str); 5] = [
+        ("no", 200, r#"{"status":{"auditAnnotations":{"a":"b","c/d":"e"}}}"#, 1, r#"403 {"a":"b"}"#),
+        ("list", 200, "[]", 1, OPEN),
+        ("listed-status", 200, r#"{"status":[true]}"#, 1, OPEN),
+        ("gateway", 502, "", 3, OPEN),
+        ("unavailable", 503, "", 1, OPEN),
+    ];
+    fn is_about(asked: &Asked, image: &str) -> bool {
+        asked.json()["spec"]["containers"][0]["image"] == image
+    }
+    let remote = Remote::start(|asked: Asked| {
+        let (_, code, body, ..) = CASES.into_iter().find(|case| is_about(&asked, case.0)).unwrap();
+        std::future::ready(Response::builder().status(code).body(Body::full(body)).unwrap())
+    });
+    let (remote, dir) = (remote.await, tempfile::tempdir().unwrap());
+    let settings =
+        json!({"kubeConfigFile": remote.kubeconfig(dir.path(), "/"), "defaultAllow": true, "retryBackoff": 1});
+    let mut plugins = Plugins::choose(&["ImagePolicyWebhook".to_owned()], &[]).unwrap();
+    plugins.configure("ImagePolicyWebhook", json!({"imagePolicy": settings})).unwrap();
+    let (config, images) = (Config { plugins, ..Config::default() }, CASES.map(|case| case.0));
+    let records = annotated(config, async |_: &World| {}, &images, "imagepolicywebhook.image-policy.k8s.io/").await;
+    assert_eq!(records, CASES.map(|case| case.4));
+    let posts = images.map(|image| remote.asked().iter().filter(|asked| is_about(asked, image)).count());
+    assert_eq!(posts, CASES.map(|case| case.3));
+}
+
+#[tokio::test]
+async fn a_webhook_that_was_not_given_its_time_is_recorded() {
+    let remote = Remote::start(|_| std::future::pending()).await;
+    let config = Config { webhook_budget: Duration::from_millis(1), ..Config::default() };
+    let prepare = async |world: &World| register(world, &remote, "validating", "late", json!({})).await;
+    assert_eq!(annotated(config, prepare, &["i"], "late.example.com/").await, [r#"500 {"cut-short-by":"budget"}"#]);
 }
