@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::pod_security::policy::Settings;
 use super::quota::judge::Limited;
 use super::{event_rate, image_policy, node_selector, toleration_restriction};
+use crate::access::drop_nulls;
 use crate::outbound::{ConfigError, Credentials};
 
 macro_rules! plugins {
@@ -144,6 +145,7 @@ impl Plugins {
         if let Some(fields) = configuration.as_object_mut() {
             fields.retain(|field, _| field != "kind" && field != "apiVersion");
         }
+        drop_nulls(&mut configuration);
         match plugin {
             Plugin::PodSecurity => self.pod_security = Settings::deserialize(&configuration)?,
             Plugin::ResourceQuota => self.limited = QuotaConfiguration::deserialize(&configuration)?.limited_resources,
@@ -152,7 +154,12 @@ impl Plugins {
             Plugin::EventRateLimit => self.event_rate = Deserialize::deserialize(&configuration)?,
             Plugin::ImagePolicyWebhook => self.image_policy = Deserialize::deserialize(&configuration["imagePolicy"])?,
             Plugin::PodNodeSelector => self.node_selector = Deserialize::deserialize(&configuration)?,
-            Plugin::PodTolerationRestriction => self.tolerations = Deserialize::deserialize(&configuration)?,
+            Plugin::PodTolerationRestriction => {
+                self.tolerations = Deserialize::deserialize(&configuration)?;
+                if let Some(fault) = self.tolerations.first_fault() {
+                    return Err(PluginError::Invalid(fault.to_string()));
+                }
+            }
             _ => return Err(PluginError::Unconfigurable(name.to_owned())),
         }
         Ok(())

@@ -1,13 +1,15 @@
 //! PodTolerationRestriction: a namespace, or else the cluster, says what its pods tolerate at least and at most.
 
+use quorate_api::field::{FieldError, FieldPath};
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::matching::namespace_object;
 use super::{AdmissionRequest, Operation, forbidden, put};
-use crate::registry::core::pod_spec::qos;
+use crate::registry::core::pod_spec::{qos, scheduling};
+use crate::registry::rules::{At, Errors};
 use crate::subresource::without_reason;
 
 const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";
@@ -23,6 +25,17 @@ pub(super) struct Settings {
     whitelist: Vec<Toleration>,
 }
 
+impl Settings {
+    /// A faulty default would get every pod refused.
+    pub(super) fn first_fault(&self) -> Option<FieldError> {
+        let mut errors = Errors::default();
+        for (name, list) in [("default", json!(self.default)), ("whitelist", json!(self.whitelist))] {
+            scheduling::tolerations(&At::with_path(Some(&list), FieldPath::new(name)), &mut errors);
+        }
+        errors.into_vec().into_iter().next()
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default)]
 struct Toleration {
@@ -34,7 +47,7 @@ struct Toleration {
     value: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     effect: String,
-    #[serde(rename = "tolerationSeconds", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "tolerationSeconds", alias = "tolerationseconds", skip_serializing_if = "Option::is_none")]
     seconds: Option<i64>,
 }
 
@@ -100,7 +113,17 @@ fn of_pod(request: &AdmissionRequest<'_>, pod: &Object, added: Vec<Toleration>) 
 async fn of_namespace(request: &AdmissionRequest<'_>, annotation: &str) -> Result<Option<Vec<Toleration>>, Status> {
     match namespace_object(request).await?.as_ref().and_then(|namespace| namespace.annotation(annotation)) {
         None => Ok(None),
-        Some("" | "null") => Ok(Some(Vec::new())),
-        Some(text) => serde_json::from_str(text).map_err(|why| without_reason(format!("{annotation}: {why}"))),
+        Some("") => Ok(Some(Vec::new())),
+        Some(text) => parse(text).map(Some).map_err(|why| without_reason(format!("{annotation}: {why}"))),
     }
+}
+
+/// As Go reads it, with names in any case: to overlook a `Key` would allow every key.
+fn parse(text: &str) -> serde_json::Result<Vec<Toleration>> {
+    let written: Option<Vec<Map<String, Value>>> = serde_json::from_str(text)?;
+    let one = |fields: Map<String, Value>| {
+        let given = fields.into_iter().filter(|(_, value)| !value.is_null());
+        serde_json::from_value::<Toleration>(given.map(|(name, value)| (name.to_lowercase(), value)).collect())
+    };
+    written.into_iter().flatten().map(one).collect()
 }

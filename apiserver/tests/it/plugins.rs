@@ -197,3 +197,26 @@ async fn a_plugin_without_defaults_needs_settings_and_always_deny_denies() {
     let refused = world.post("/api/v1/namespaces", &json!({"metadata": {"name": "a"}})).await;
     assert_eq!(why(refused), "admission control is denying all modifications");
 }
+
+#[tokio::test]
+async fn tolerations_are_held_against_the_namespaces_list_or_else_the_clusters() {
+    const NAME: &str = "PodTolerationRestriction";
+    let faulty = json!({"kind": "Configuration", "default": [{"key": "a", "operator": "exists"}]});
+    assert_eq!(
+        choose(NAME, "").unwrap().configure(NAME, faulty).unwrap_err().to_string(),
+        r#"default[0].operator: Unsupported value: "exists": supported values: "Equal", "Exists""#
+    );
+    let of_key = |key: &str| json!({"key": key, "operator": "Exists"});
+    let usual = json!({"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300});
+    let settings = json!({"kind": "Configuration", "default": null, "whitelist": [usual, of_key("a")]});
+    let world = world(NAME, Some((NAME, settings))).await;
+    let create = async |key: &str| world.post(PODS, &pod(key, json!({"tolerations": [of_key(key)]}))).await;
+    let conflict = "pod tolerations (possibly merged with namespace default tolerations) conflict with its";
+    create("a").await.expect(201);
+    assert_eq!(create("b").await.message(), format!("{conflict} cluster whitelist"));
+    let own = json!([usual, {"Key": "b", "operator": "Exists", "value": null}]).to_string();
+    let annotations = json!({"scheduler.alpha.kubernetes.io/tolerationsWhitelist": own});
+    world.merge("/api/v1/namespaces/a", &json!({"metadata": {"annotations": annotations}})).await.expect(200);
+    create("b").await.expect(201);
+    assert_eq!(create("c").await.message(), format!("{conflict} namespace whitelist"));
+}
