@@ -164,4 +164,11 @@ mod tests {
         };
         assert_eq!([with_uses(2), with_uses(100)], [true, false]);
     }
+
+    #[test]
+    fn a_deep_extension_is_not_indented() {
+        let deep = (0..100).fold(json!([0, 0]), |inner, _| json!({"a": inner}));
+        let converted = Converted::of(&json!({"definitions": {"Thing": {"x-deep": deep}}})).unwrap();
+        assert!(converted.protobuf.ends_with(deep.to_string().as_bytes()));
+    }
 }

@@ -8,6 +8,9 @@ use serde_json::Value;
 use super::Dialect;
 use Form::{Choice, Each, Integer, Message, Named, Scalar, Within, Yaml};
 
+/// A deeper value is written as JSON, which is YAML too: indented, it could be a hundred times as large.
+const MAX_INDENTED_LEVELS: usize = 8;
+
 /// How a JSON value becomes a field.
 enum Form {
     /// A string, a boolean or a double.
@@ -230,6 +233,7 @@ fn field(number: u32, form: &Form, value: &Value, out: &mut Writer) {
         (Each(form), Value::Array(items)) => items.iter().for_each(|item| field(number, form, item, out)),
         (Scalar | Each(_), _) => {}
         (Integer, _) => out.varint(number, value.as_i64().unwrap_or_default().cast_unsigned()),
+        (Yaml, _) if levels(value) > MAX_INDENTED_LEVELS => out.bytes(number, value.to_string().as_bytes()),
         (Yaml, _) => out.bytes(number, &yaml::encode(value)),
         (Within(inner, form), _) => out.nested(number, |out| field(*inner, form, value, out)),
         (Named(inner, form), _) => out.nested(number, |out| pairs(*inner, form, value, "", out)),
@@ -239,4 +243,13 @@ fn field(number: u32, form: &Form, value: &Value, out: &mut Writer) {
             field(number, &Within(inner, form), value, out);
         }
     }
+}
+
+fn levels(value: &Value) -> usize {
+    let below = match value {
+        Value::Array(items) => items.iter().map(levels).max(),
+        Value::Object(fields) => fields.values().map(levels).max(),
+        _ => None,
+    };
+    below.map_or(0, |deepest| deepest + 1)
 }
