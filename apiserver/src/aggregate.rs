@@ -162,7 +162,8 @@ impl Aggregator {
 
     /// The document at a path of OpenAPI v3, if it is made here for another server.
     pub(crate) fn converted(&self, path: &str) -> Option<Converted> {
-        self.remote_at(path.strip_prefix("/openapi/v3")?)?.finding()?.described.converted
+        let (_group, version) = path.strip_prefix("/openapi/v3/apis/")?.split_once('/')?;
+        self.remote_at(path).filter(|api| api.version == version)?.finding()?.described.converted
     }
 
     fn remote_at(&self, path: &str) -> Option<Arc<ApiService>> {

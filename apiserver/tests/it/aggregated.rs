@@ -146,5 +146,10 @@ async fn a_server_with_openapi_v2_only_is_described_in_v3_too() {
     let url = url.as_str().unwrap();
     assert_eq!(world.get(url).await.json(), document("v3"));
     assert_eq!(world.get(&format!("{url}0")).await.expect(301).headers["location"], url);
+    let protobuf = [("accept", "application/com.github.proto-openapi.spec.v3.v1.0+protobuf")];
+    let encoded = world.call(Method::GET, url, &protobuf, "").await.expect(200);
+    assert!(encoded.body.starts_with(b"\x0a\x053.0.0\x12\x0b\x0a\x06Things"));
+    let below = "/openapi/v3/apis/example.com/v1/x";
+    assert_eq!(world.get(below).await.json(), json!(["GET", below, ""]));
     assert_eq!(world.get("/openapi/v2").await.field("/parameters/strict"), document("v2")["parameters"]["strict"]);
 }
