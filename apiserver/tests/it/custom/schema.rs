@@ -96,3 +96,31 @@ async fn objects_that_a_later_default_makes_huge_are_read_a_few_at_a_time() {
     told.sort();
     assert_eq!(told.join(" "), "t0:3 t0:3 t1:3 t1:3 t2:3 t2:3 t3:450000 t4:450000 t5:450000 t6:450000 t7:450000");
 }
+
+#[tokio::test]
+async fn later_defaults_of_a_policys_parameters_are_bounded() {
+    let world = World::new().await;
+    define(&world).await;
+    for number in 0..19 {
+        world.post(THINGS, &thing(&format!("t{number}"), json!({}))).await.expect(201);
+    }
+    redefine(&world, &[(&format!("{FIELDS}/color/default"), "x".repeat(450_000).into())]).await;
+    let rule = json!({"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
+    let policy = json!({
+        "paramKind": {"apiVersion": "x.io/v1", "kind": "Thing"}, "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": "has(params.spec.color)"}],
+    });
+    let reference = json!({"selector": {}, "parameterNotFoundAction": "Deny"});
+    let binding = json!({"policyName": "p", "validationActions": ["Deny"], "paramRef": reference});
+    for (plural, spec) in [("policies", policy), ("policybindings", binding)] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/validatingadmission{plural}");
+        world.post(&path, &json!({"metadata": {"name": "p"}, "spec": spec})).await.expect(201);
+    }
+    assert_eq!(
+        world.config_map("c", &json!({})).await.expect(422).message(),
+        "configmaps \"c\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'p' denied request: failed to configure \
+         binding: Internal error occurred: the defaults of the params take more than 8388608 bytes"
+    );
+    world.delete(&format!("{THINGS}/t0"), &Value::Null).await.expect(200);
+    world.config_map("c", &json!({})).await.expect(201);
+}
