@@ -18,10 +18,14 @@ use crate::world::{CONFIG_MAPS, World};
 const NAMES: [&str; 3] = ["m1", "m2", "m3"];
 /// Time within which whatever a test waits for must have happened.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// For tests that wait until a member gives up. A crowd of writers takes longer than this on a busy machine.
+const SOON: Duration = Duration::from_secs(1);
 
 /// Members on simulated disks that outlive them, in one process.
 struct Group {
     env: Env,
+    /// Of commits and of reads.
+    deadline: Duration,
     network: SimulatedNetwork,
     disks: BTreeMap<&'static str, SimulatedDisk>,
     members: BTreeMap<&'static str, (World, Scope)>,
@@ -34,9 +38,13 @@ fn address(name: &str) -> String {
 impl Group {
     /// Three members, and the namespace `a`.
     async fn new() -> Self {
+        Self::giving_up_after(PATIENCE).await
+    }
+
+    async fn giving_up_after(deadline: Duration) -> Self {
         let env = Env::real();
         let disks = NAMES.map(|name| (name, SimulatedDisk::default())).into();
-        let mut group = Self { env, network: SimulatedNetwork::default(), disks, members: BTreeMap::new() };
+        let mut group = Self { env, deadline, network: SimulatedNetwork::default(), disks, members: BTreeMap::new() };
         let opened = futures::future::join_all(NAMES.map(|name| group.open(name))).await;
         group.members = NAMES.into_iter().zip(opened).collect();
         group.world(group.leader().await).namespace("a").await;
@@ -48,13 +56,13 @@ impl Group {
             initial_members: NAMES.map(|name| (name.to_owned(), address(name))).into(),
             disk: Disk::Simulated(self.disks[name].clone()),
             network: Network::Simulated(self.network.clone()),
-            // Test machines are busy; these still elect within a second, and an unknown fate is known to be so soon.
+            // Test machines are busy; these still elect within a second.
             timers: Timers {
                 heartbeat: Duration::from_millis(50),
                 election_min: Duration::from_millis(300),
                 election_max: Duration::from_millis(600),
-                commit_deadline: Duration::from_secs(1),
-                read_deadline: Duration::from_secs(1),
+                commit_deadline: self.deadline,
+                read_deadline: self.deadline,
                 ..Timers::default()
             },
             ..StoreConfig::in_memory(name)
@@ -99,7 +107,7 @@ impl Group {
 
 #[tokio::test]
 async fn a_write_of_unknown_fate_is_not_made_again() {
-    let group = Group::new().await;
+    let group = Group::giving_up_after(SOON).await;
     let leader = group.leader().await;
     let world = group.world(leader);
     world.config_map("c", &json!({"k": "v"})).await.expect(201);
@@ -154,7 +162,7 @@ async fn members_that_allocate_at_once_give_nothing_out_twice_and_leak_nothing()
 
 #[tokio::test]
 async fn a_member_that_has_not_caught_up_says_nothing_old() {
-    let mut group = Group::new().await;
+    let mut group = Group::giving_up_after(SOON).await;
     let leader = group.leader().await;
     let behind = NAMES.into_iter().find(|name| *name != leader).unwrap();
     group.world(leader).config_map("c", &json!({"k": "old"})).await.expect(201);
@@ -270,7 +278,7 @@ async fn nodes_that_are_created_at_once_all_get_a_range() {
 
 #[tokio::test]
 async fn a_dry_run_is_not_judged_by_an_old_state() {
-    let group = Group::new().await;
+    let group = Group::giving_up_after(SOON).await;
     let leader = group.leader().await;
     let behind = NAMES.into_iter().find(|name| *name != leader).unwrap();
     let (world, path) = (group.world(behind), format!("{CONFIG_MAPS}/c"));
