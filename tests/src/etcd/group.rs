@@ -25,6 +25,10 @@ pub const SCENARIOS: [(&str, Scenario); 4] = [
 
 /// Who leads, as `endpoint status` tells it: the index of the member and its number, then the numbers of all.
 pub(super) fn leader(etcd: &Etcd) -> Result<(usize, Vec<u64>)> {
+    await_until("a leader whom all know", FAILOVER_DEADLINE, || present_leader(etcd).map(Some))
+}
+
+fn present_leader(etcd: &Etcd) -> Result<(usize, Vec<u64>)> {
     let statuses: Value = serde_json::from_str(&etcd.run(&["endpoint", "status", "-w", "json"])?)?;
     let number = |status: &Value, pointer: &str| status.pointer(pointer).and_then(Value::as_u64).unwrap_or_default();
     let statuses = statuses.as_array().cloned().unwrap_or_default();
@@ -166,8 +170,11 @@ fn members_come_and_go(programs: &Path, directory: &Path) -> Result<()> {
     let log = removed.process.log_tail();
     ensure!(!ended.success() && log.contains("was removed from its cluster"), "{ended}:\n{log}");
     ensure!(etcd.run(&["get", "first"])? == "first\n1\n", "the first key is lost");
-    let list = etcd.run(&["member", "list"])?;
-    ensure!(list.lines().count() == 3 && !list.contains(&first), "{list}");
+    await_until("the removed member to leave the list", FAILOVER_DEADLINE, || {
+        let list = etcd.run(&["member", "list"])?;
+        ensure!(list.lines().count() == 3 && !list.contains(&first), "{list}");
+        Ok(Some(()))
+    })?;
     hashes_are_equal(&etcd)?;
     etcd.stop()
 }

@@ -81,11 +81,13 @@ fn check_probes(kubectl: &Kubectl) -> Result<()> {
     ensure!(status("/ready")? == json!(false), "{}", status("")?);
     let previous = kubectl.run(&["logs", "probed", "--previous"])?;
     ensure!(previous.contains("last-wish"), "the preStop hook has not run: {previous:?}");
-    let events = kubectl.run(&["events", "--for", "pod/probed"])?;
-    for wanted in ["Liveness probe failed", "Container c failed liveness probe, will be restarted"] {
-        ensure!(events.contains(wanted), "no {wanted:?} in\n{events}");
-    }
-    Ok(())
+    await_until("the events of the restart", PODS_DEADLINE, || {
+        let events = kubectl.run(&["events", "--for", "pod/probed"])?;
+        for wanted in ["Liveness probe failed", "Container c failed liveness probe, will be restarted"] {
+            ensure!(events.contains(wanted), "no {wanted:?} in\n{events}");
+        }
+        Ok(Some(()))
+    })
 }
 
 fn init_fails() -> Value {

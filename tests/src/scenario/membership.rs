@@ -28,7 +28,8 @@ fn add(cluster: &Cluster, more: &[&str]) -> Result<Member> {
     let address = cluster.lab.member_address(index)?.to_string();
     let told = cluster.quorate(&["member", "add", "d", "--peer", &format!("{address}:2380")])?;
     ensure!(told.contains("quorate server --name d --listen-peer") && told.contains("--join"), "{told}");
-    ensure!(is(cluster, "d", "not started")?, "{:?}", row(cluster, "d")?);
+    // The balancer may lead to a member that has not heard of it yet.
+    await_true("the new member to be listed as not started", DEADLINE, || is(cluster, "d", "not started"))?;
     cluster.join_member(index, &address, more)
 }
 
@@ -37,7 +38,7 @@ fn remove(cluster: &Cluster, mut member: Member) -> Result<()> {
     let ended = await_until("the removed member to end", DEADLINE, || member.process.ended())?;
     let log = member.process.log_tail();
     ensure!(!ended.success() && log.contains("was removed from its cluster"), "{ended}:\n{log}");
-    ensure!(row(cluster, &member.name)?.is_none(), "it is still listed");
+    await_true("the removed member to leave the list", DEADLINE, || Ok(row(cluster, &member.name)?.is_none()))?;
     std::fs::remove_dir_all(cluster.lab.dir.join(&member.name)).context("its directory")
 }
 

@@ -28,19 +28,24 @@ pub fn deploy(cluster: &mut Cluster) -> Result<()> {
     for column in ["READY", "STATUS", "RESTARTS", "AGE", "IP", "NODE", "NOMINATED NODE", "READINESS GATES"] {
         ensure!(table.lines().next().is_some_and(|head| head.contains(column)), "column {column} is missing: {table}");
     }
-    let deployment = cluster.kubectl.run(&["get", "deployment", "nginx-deployment"])?;
-    ensure!(deployment.contains("3/3"), "{deployment}");
-    Ok(())
+    await_until("the Deployment to count its pods", PODS_DEADLINE, || {
+        let deployment = cluster.kubectl.run(&["get", "deployment", "nginx-deployment"])?;
+        ensure!(deployment.contains("3/3"), "{deployment}");
+        Ok(Some(()))
+    })
 }
 
 pub fn look_inside(cluster: &mut Cluster) -> Result<()> {
     let pods = await_running(&cluster.kubectl, "app=nginx", 3)?;
     for pod in &pods {
         let name = text(pod, "/metadata/name");
-        let described = cluster.kubectl.run(&["describe", "pod", name])?;
-        for wanted in ["Scheduled", "Pulled", "Created", "Started", "nginx:1.7.9"] {
-            ensure!(described.contains(wanted), "describe of {name} lacks {wanted}:\n{described}");
-        }
+        await_until("the events of the pod", PODS_DEADLINE, || {
+            let described = cluster.kubectl.run(&["describe", "pod", name])?;
+            for wanted in ["Scheduled", "Pulled", "Created", "Started", "nginx:1.7.9"] {
+                ensure!(described.contains(wanted), "describe of {name} lacks {wanted}:\n{described}");
+            }
+            Ok(Some(()))
+        })?;
         let answer = cluster.kubectl.run(&["exec", name, "--", "cat", "/etc/hostname"])?;
         ensure!(answer.trim() == name, "exec in {name} answered {answer:?}");
         let logs = await_until("logs of the pod", PODS_DEADLINE, || {
