@@ -272,7 +272,7 @@ async fn story(api: Api, machine: &Machine) {
     assert!(ip.starts_with("10.244.1."), "{ip}");
     check_inside(&api, machine.root()).await;
     check_server(machine).await;
-    check_ends(&api).await;
+    check_ends(&api, machine).await;
     check_volumes(&api).await;
     check_restart(&api).await;
     let began = Clock::real().now();
@@ -403,10 +403,16 @@ async fn check_server(machine: &Machine) {
     assert!(told.contains("hello") && told.contains("\"status\":\"Success\""), "{told:?}");
 }
 
-async fn check_ends(api: &Api) {
-    let mut hog = shell("oom", "dd if=/dev/zero of=/dev/null bs=200M count=1");
+async fn check_ends(api: &Api, machine: &Machine) {
+    // containerd listens for the kernel's kills only once a container has started, so the hog waits for a sign.
+    let mut hog =
+        shell("oom", "until cat /data/go; do sleep 0.1; done; exec dd if=/dev/zero of=/dev/null bs=200M count=1");
+    hog["volumeMounts"] = json!([{"name": "data", "mountPath": "/data"}]);
     hog["resources"] = json!({"limits": {"memory": "32Mi"}});
-    api.put("pods", pod("oom", json!({"restartPolicy": "Never", "containers": [hog]})));
+    let volumes = json!([{"name": "data", "emptyDir": {}}]);
+    api.put("pods", pod("oom", json!({"restartPolicy": "Never", "containers": [hog], "volumes": volumes})));
+    api.until("oom", "Running", |pod| phase(pod) == "Running").await;
+    std::fs::write(machine.volume("uid-oom", "data").join("go"), "").unwrap();
     let oom = api.until("oom", "Failed", |pod| phase(pod) == "Failed").await;
     let end = &oom["status"]["containerStatuses"][0]["state"]["terminated"];
     assert_eq!((&end["reason"], &end["exitCode"]), (&json!("OOMKilled"), &json!(137)));
