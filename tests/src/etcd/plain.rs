@@ -23,6 +23,8 @@ const OWN: [&str; 14] = [
 ];
 /// Random numbers are printed as hexadecimal ones of about so many digits.
 const ID_DIGITS: std::ops::RangeInclusive<usize> = 12..=16;
+/// What may be left of a lease of ten minutes, a few commands after its grant.
+const FRESH_LEASE_SECONDS: std::ops::RangeInclusive<u32> = 580..=600;
 
 pub(super) fn plain(etcd: &Etcd, told: &Told) -> Told {
     Told { code: told.code, output: text(etcd, &told.output), errors: text(etcd, &told.errors) }
@@ -32,6 +34,9 @@ fn text(etcd: &Etcd, text: &str) -> String {
     let mut text = text.to_owned();
     for (index, member) in etcd.members.iter().enumerate() {
         text = text.replace(&member.client, &format!("CLIENT{index}")).replace(&member.peer, &format!("PEER{index}"));
+    }
+    for seconds in FRESH_LEASE_SECONDS {
+        text = text.replace(&format!("remaining({seconds}s)"), "remaining(nearly all)");
     }
     let lines: Vec<String> = text.lines().map(line).collect();
     lines.join("\n")
