@@ -17,6 +17,7 @@ pub mod authority;
 pub mod await_until;
 pub mod interrupt;
 pub mod lab;
+pub mod port;
 pub mod process;
 pub mod programs;
 pub mod small_disk;

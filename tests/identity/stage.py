@@ -104,7 +104,9 @@ def tls(side=ssl.PROTOCOL_TLS_CLIENT):
 
 
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as held:
+    """Kept from others as lab/src/port.rs tells."""
+    with socket.create_server(("127.0.0.1", 0)) as held, socket.create_connection(held.getsockname()):
+        held.accept()[0].close()
         return held.getsockname()[1]
 
 

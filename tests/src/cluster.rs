@@ -9,6 +9,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use crate::await_until::{await_true, await_until};
 use crate::kubectl::{Kubectl, text};
 use crate::lab::{self, Lab};
+use crate::port::free_port;
 use crate::process::{Process, run};
 use crate::tools::Tools;
 
@@ -299,10 +300,6 @@ impl Cluster {
         }
         Ok(())
     }
-}
-
-fn free_port() -> Result<u16> {
-    Ok(std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }
 
 fn member_name(index: usize) -> String {

@@ -10,7 +10,7 @@ mod plain;
 pub mod python;
 pub mod transcript;
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -19,6 +19,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::authority::Authority;
 use crate::await_until::{await_true, await_until};
+use crate::port::free_port;
 use crate::process::Process;
 use crate::tools;
 
@@ -116,7 +117,7 @@ impl Etcd {
         authority: Option<Authority>,
         prepare: impl Fn(&str, &Path, &[String]) -> Result<()>,
     ) -> Result<Self> {
-        let ports = free_ports(2 * count)?;
+        let ports: Vec<u16> = (0..2 * count).map(|_| free_port()).collect::<Result<_, _>>()?;
         let scheme = if authority.is_some() { "https" } else { "http" };
         let places: Vec<Place> = (0..)
             .zip(ports.chunks_exact(2))
@@ -252,10 +253,4 @@ impl Etcd {
 /// Of etcd's client library.
 fn is_logged(line: &str) -> bool {
     line.starts_with("{\"level\"")
-}
-
-/// Ports that were free just now, all different.
-pub fn free_ports(count: usize) -> Result<Vec<u16>> {
-    let held: Vec<TcpListener> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
-    Ok(held.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?.iter().map(|at| at.port()).collect())
 }

@@ -27,4 +27,4 @@ pub mod scenario;
 pub mod script;
 pub mod tools;
 
-pub use quorate_lab::{answer, authority, await_until, interrupt, lab, process};
+pub use quorate_lab::{answer, authority, await_until, interrupt, lab, port, process};

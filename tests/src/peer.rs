@@ -1,7 +1,6 @@
 //! Upstream's own programs, built by `tests/peers/build`, and the two servers that stand side by side: kube-apiserver on
 //! etcd, and `quorate up`, each on loopback with a directory of its own.
 
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use crate::await_until::await_until;
 use crate::cluster::Runtime;
 use crate::kubectl::Kubectl;
 use crate::lab;
+use crate::port::free_port;
 use crate::process::Process;
 use crate::tools;
 
@@ -88,9 +88,4 @@ impl Server {
             Err(error) => Err(error).with_context(|| self.process.log_tail()),
         }
     }
-}
-
-/// A port that was free just now.
-pub fn free_port() -> Result<u16> {
-    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
 }

@@ -36,7 +36,7 @@ pub(crate) fn refusal(mut command: Command) -> String {
 
 /// An address that nobody listens on just now.
 pub(crate) fn free_address() -> String {
-    std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    format!("127.0.0.1:{}", quorate_lab::port::free_port().unwrap())
 }
 
 /// A process that runs, until it has said `line`; ended when dropped.

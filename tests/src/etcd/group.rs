@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::backup::saved_and_restored;
-use super::{Etcd, Place, Program, free_ports};
+use super::{Etcd, Place, Program};
 use crate::await_until::{await_true, await_until};
+use crate::port::free_port;
 
 /// A write after the leader's death, on a busy machine.
 const FAILOVER_DEADLINE: Duration = Duration::from_secs(30);
@@ -120,8 +121,7 @@ fn the_leader_dies(etcd: &mut Etcd) -> Result<()> {
 
 /// Start a member as `member add` says, with `more` flags of our own.
 fn join(etcd: &mut Etcd, name: &str, more: &[&str]) -> Result<()> {
-    let [client, peer] = free_ports(2)?[..] else { bail!("no ports") };
-    let [client, peer] = [client, peer].map(|port| format!("http://127.0.0.1:{port}"));
+    let [client, peer] = [free_port()?, free_port()?].map(|port| format!("http://127.0.0.1:{port}"));
     let told = etcd.run(&["member", "add", name, &format!("--peer-urls={peer}")])?;
     ensure!(told.starts_with("Member ") && told.contains(" added to cluster "), "{told}");
     let list = told.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER=")).context("no list")?;
