@@ -17,6 +17,9 @@ const LABEL: &str = "history";
 /// How long a writer waits for one answer before it calls the outcome unknown.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(1500);
 const WATCH_TIMEOUT_SECONDS: u32 = 290;
+const CATCH_UP_POLL: Duration = Duration::from_millis(20);
+/// A dead member refuses at once: a writer does not spin on it.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(5);
 
 /// One attempt to write an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,6 +77,16 @@ impl History {
             found.extend(self.watch_violations(watcher, seen));
         }
         found
+    }
+
+    /// A write that nobody waited for may happen after the last look at what is stored, which was at `revision`.
+    fn forget_late_writes(&mut self, revision: u64) {
+        let writes = &self.writes;
+        let is_unknown =
+            |name: &str| writes.iter().any(|write| write.name == name && matches!(write.outcome, Outcome::Unknown(_)));
+        for seen in self.watchers.values_mut() {
+            seen.retain(|(at, name, _)| *at <= revision || self.stored.contains_key(name) || !is_unknown(name));
+        }
     }
 
     fn lost_or_doubled_writes(&self) -> Vec<String> {
@@ -205,11 +218,12 @@ impl Recorder {
         let give_up = Instant::now() + deadline;
         for (watcher, task, seen) in self.watchers {
             while lock(&seen).len() < list.items.len() && Instant::now() < give_up {
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                tokio::time::sleep(CATCH_UP_POLL).await;
             }
             task.abort();
             history.watchers.insert(watcher, lock(&seen).clone());
         }
+        history.forget_late_writes(list.metadata.resource_version.context("a list without a revision")?.parse()?);
         if history.stored.is_empty() {
             bail!("the history is empty: nothing was written");
         }
@@ -230,8 +244,7 @@ async fn create(api: &Api<ConfigMap>, run: &str, object_name: &str, started: Ins
         }
         Ok(Err(kube::Error::Api(status))) if status.is_already_exists() => Outcome::Repeated,
         Ok(Err(error)) => {
-            // A dead member refuses at once: do not spin on it.
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            tokio::time::sleep(REFUSAL_PAUSE).await;
             Outcome::Unknown(error.to_string())
         }
         Err(_elapsed) => Outcome::Unknown("no answer in time".to_owned()),
@@ -280,6 +293,16 @@ mod tests {
         let at = Duration::from_millis;
         assert_eq!(good().gap_around(&(at(10)..at(10))), at(1));
         assert_eq!(good().gap_around(&(at(12)..at(13))), Duration::ZERO);
+    }
+
+    #[test]
+    fn only_a_write_of_unknown_fate_may_come_after_the_last_look() {
+        for (name, looked_at, violations) in [("c", 11, 0), ("c", 12, 1), ("x", 11, 1)] {
+            let mut history = good();
+            seen(&mut history).push((12, name.into(), "3".into()));
+            history.forget_late_writes(looked_at);
+            assert_eq!(history.violations().len(), violations, "{name} after {looked_at}");
+        }
     }
 
     #[test]
