@@ -33,6 +33,7 @@ use serde::de::DeserializeOwned;
 use crate::{answer, interrupt, tools};
 use cache::Cache;
 use case::{Case, Effect, Script};
+use difference::Difference;
 use kinds::Kind;
 use report::Report;
 use side::{Peer, Side};
@@ -146,10 +147,26 @@ impl Run<'_> {
             let wanted: Vec<bool> = script.cases.iter().zip(keys.iter().map(String::as_str)).map(is_wanted).collect();
             let (theirs, ours) =
                 tokio::try_join!(self.peer.play(&script, &wanted, &mut answers), self.ours.play(&script, &wanted))?;
-            for (at, case) in script.cases.iter().enumerate() {
-                let (Some(theirs), Some(ours), true) = (&theirs[at], &ours[at], wanted[at]) else { continue };
-                let has_passed = self.judge(&script, case, theirs, ours)?;
-                passed.insert(&keys[at], has_passed.to_string());
+            let mut replayed: Option<side::Answers> = None;
+            for (at, (case, theirs)) in script.cases.iter().zip(&theirs).enumerate() {
+                let (Some(ours), true) = (&ours[at], wanted[at]) else { continue };
+                let mut compared =
+                    theirs.as_deref().map(|theirs| Compared::new(&script, case, theirs, ours)).transpose()?;
+                let name = script.name_of(case);
+                let fails = compared.as_ref().is_some_and(|compared| !compared.passes(&name, self.report));
+                // The peer's informers may have lagged. Ours is never asked again, which would hide its own races.
+                if fails && replayed.is_none() && self.peer.may_replay() {
+                    answer::say(format_args!("{name}: differs; kube-apiserver is asked again, slowly"))?;
+                    replayed = Some(self.peer.replay(&script, &wanted).await?);
+                }
+                let second = replayed.as_ref().and_then(|all| all[at].as_deref());
+                if let Some(second) = second.filter(|_| fails || theirs.is_none()) {
+                    answers.insert(&keys[at], second.to_owned());
+                    compared = Some(Compared::new(&script, case, second, ours)?);
+                }
+                if let Some(compared) = compared {
+                    passed.insert(&keys[at], self.judge(&script, case, compared, ours)?.to_string());
+                }
             }
         }
         answers.save()?;
@@ -157,28 +174,46 @@ impl Run<'_> {
         self.report.summarize(subject)
     }
 
-    fn judge(&mut self, script: &Script, case: &Case, theirs: &str, ours: &str) -> Result<bool> {
+    fn judge(&mut self, script: &Script, case: &Case, compared: Compared, ours: &str) -> Result<bool> {
+        let Compared { theirs, refusal, found } = compared;
         let name = script.name_of(case);
         if self.options.verbose {
             let (method, path, body) = (&case.method, &case.path, String::from_utf8_lossy(&case.body));
             answer::say(format_args!("{name}\n  {method} {path} {body}\n  theirs {theirs}\n  ours   {ours}"))?;
         }
-        if case.must_succeed
-            && let Some(refusal) = exchange::refusal(&theirs.parse()?)
-        {
+        if let Some(refusal) = refusal {
             self.report.fault(format!("{name}: kube-apiserver refuses it: {refusal}"));
             return Ok(false);
         }
         if case.effect == Effect::Fixture {
             return Ok(true);
         }
-        let (theirs, ours) = (normal::masked(theirs, script, case), normal::masked(ours, script, case));
-        let found = if theirs == ours {
+        Ok(self.report.record(&script.subject, &name, found))
+    }
+}
+
+/// An answer of the peer, held against ours.
+struct Compared {
+    theirs: String,
+    /// Of what must succeed.
+    refusal: Option<String>,
+    found: Vec<Difference>,
+}
+
+impl Compared {
+    fn new(script: &Script, case: &Case, theirs: &str, ours: &str) -> Result<Self> {
+        let refusal = if case.must_succeed { exchange::refusal(&theirs.parse()?) } else { None };
+        let [wanted, given] = [theirs, ours].map(|answer| normal::masked(answer, script, case));
+        let found = if case.effect == Effect::Fixture || wanted == given {
             Vec::new()
         } else {
-            difference::differences(normal::comparable(&theirs)?, normal::comparable(&ours)?)
+            difference::differences(normal::comparable(&wanted)?, normal::comparable(&given)?)
         };
-        Ok(self.report.record(&script.subject, &name, found))
+        Ok(Self { theirs: theirs.to_owned(), refusal, found })
+    }
+
+    fn passes(&self, name: &str, report: &Report) -> bool {
+        self.refusal.is_none() && report.explains(name, &self.found)
     }
 }
 

@@ -52,6 +52,10 @@ impl Report {
         self.faults.insert(fault);
     }
 
+    pub(super) fn explains(&self, case: &str, found: &[Difference]) -> bool {
+        found.iter().all(|difference| self.known.iter().any(|(known, _)| known.explains(case, difference)))
+    }
+
     /// Counts one request; true if nothing is left unexplained.
     pub(super) fn record(&mut self, subject: &str, case: &str, found: Vec<Difference>) -> bool {
         let (differs, mut is_explained) = (!found.is_empty(), true);

@@ -22,6 +22,10 @@ const READY_POLL: Duration = Duration::from_millis(200);
 const INFORMER_LAG: Duration = Duration::from_millis(200);
 /// Controllers inside the server answer writes of these with writes of their own, which are given that time, too.
 const RECONCILED: [&str; 3] = ["/apiservices", "/customresourcedefinitions", "/flowschemas"];
+/// What the peer is given after every write when a script is played again.
+const LONG_LAG: Duration = Duration::from_secs(1);
+/// Each takes up to minutes, and so many differences are no accident.
+const MAX_REPLAYS: usize = 4;
 const ESTABLISHED_POLLS: usize = 25;
 const REQUESTS_IN_FLIGHT: usize = 4;
 
@@ -66,6 +70,15 @@ impl Side {
 
     /// Sends the wanted cases and, if there is one, all that have an effect.
     pub(super) async fn play(&mut self, script: &Script, wanted: &[bool]) -> Result<Answers> {
+        self.play_pausing(script, wanted, |case| is_followed_up(case).then_some(INFORMER_LAG)).await
+    }
+
+    async fn play_pausing(
+        &mut self,
+        script: &Script,
+        wanted: &[bool],
+        pause_after: fn(&Case) -> Option<Duration>,
+    ) -> Result<Answers> {
         let mut answers = vec![None; wanted.len()];
         if !wanted.contains(&true) {
             return Ok(answers);
@@ -89,8 +102,10 @@ impl Side {
                     Effect::Create | Effect::Write => chosen.note(&mut answer),
                     Effect::Fixture | Effect::None => {}
                 }
-                if is_followed_up(case) && refusal(&answer).is_none() {
-                    tokio::time::sleep(INFORMER_LAG).await;
+                if let Some(pause) = pause_after(case)
+                    && refusal(&answer).is_none()
+                {
+                    tokio::time::sleep(pause).await;
                     self.await_established(&answer["body"]).await;
                 }
                 answers[at] = Some(normal::without_present_times(&answer.to_string()));
@@ -139,6 +154,7 @@ pub(super) struct Peer {
     flags: String,
     is_fresh: bool,
     side: Option<Side>,
+    replays: usize,
 }
 
 impl Peer {
@@ -151,7 +167,7 @@ impl Peer {
              --enable-priority-and-fairness=true --feature-gates=CBORServingAndStorage=true,ShardedListAndWatch=true \
              --service-cluster-ip-range={service_cidr}"
         );
-        Ok(Self { version, programs, directory, flags, is_fresh, side: None })
+        Ok(Self { version, programs, directory, flags, is_fresh, side: None, replays: 0 })
     }
 
     pub(super) fn cache(&self, subject: &str) -> Result<Cache> {
@@ -169,6 +185,20 @@ impl Peer {
             }
         }
         Ok(keys.iter().map(|key| cache.get(key).filter(|answer| !answer.is_empty()).map(str::to_owned)).collect())
+    }
+
+    /// Whether a difference is worth a [`Peer::replay`]. A run from the cache alone is to stay quick.
+    pub(super) fn may_replay(&self) -> bool {
+        self.side.is_some() && self.replays < MAX_REPLAYS
+    }
+
+    /// Plays slowly, and on a new server, since scripts leave objects in their namespaces.
+    pub(super) async fn replay(&mut self, script: &Script, wanted: &[bool]) -> Result<Answers> {
+        self.replays += 1;
+        self.side = None;
+        std::fs::remove_dir_all(&self.directory).with_context(|| self.directory.display().to_string())?;
+        let side = self.started().await?;
+        side.play_pausing(script, wanted, |case| (case.effect != Effect::None).then_some(LONG_LAG)).await
     }
 
     async fn started(&mut self) -> Result<&mut Side> {
