@@ -45,7 +45,7 @@
 //! `subresource/door.rs`, or a file beside it. Add an authenticator or an admission plugin: see those modules' heads.
 //!
 //! **Bounds.** Requests in flight and in queues `fairness/rules.rs`; bodies [`call::MAX_BODY_BYTES`]; connections, streams and time-outs in
-//! `serve.rs`; chunks in flight of one response `body::STREAM_CHUNKS`; lists in `verb/list.rs`; streams to nodes and their
+//! `serve.rs`; chunks in flight of one response `body::STREAM_CHUNKS`; lists in `verb/list.rs`; streams to nodes in `nodes/shares.rs`, their
 //! time-outs in `nodes.rs`, messages of clients in `nodes/websocket.rs`; lost races in `verb/write/contest.rs`.
 
 pub mod access;

@@ -7,6 +7,7 @@
 mod channels;
 mod endpoint;
 mod error;
+mod shares;
 mod tls;
 mod tunnel;
 pub(crate) mod websocket;
@@ -25,7 +26,6 @@ use hyper_util::rt::TokioIo;
 use quorate_env::{Env, Scope};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
@@ -34,10 +34,9 @@ use crate::pki::{Pki, PkiError};
 pub(crate) use channels::{Channel, Channels};
 pub(crate) use endpoint::Endpoint;
 pub(crate) use error::NodeError;
+use shares::{Shares, Slot};
 use tls::Tls;
 
-/// Streams to nodes that one member carries at once; more are refused.
-const STREAMS_MAX: usize = 4096;
 /// For TCP and TLS together.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 /// Until the head of the node's answer: the node may have to ask its runtime first.
@@ -60,7 +59,7 @@ pub(crate) struct Nodes {
     env: Env,
     scope: Scope,
     closing: CancellationToken,
-    slots: Arc<Semaphore>,
+    shares: Shares,
 }
 
 /// How the node's certificate is looked at.
@@ -105,7 +104,7 @@ pub(crate) enum Passage {
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) response: Response<Incoming>,
-    pub(crate) slot: Arc<OwnedSemaphorePermit>,
+    pub(crate) slot: Arc<Slot>,
 }
 
 /// A connection, whatever it is made of.
@@ -123,24 +122,18 @@ impl Nodes {
     ) -> Result<Self, PkiError> {
         let tls = pki.map(Tls::new).transpose()?;
         let nameless = Arc::new(crate::pki::tls::unverified_client()?);
-        Ok(Self {
-            tls,
-            nameless,
-            env,
-            scope: scope.child("nodes"),
-            closing,
-            slots: Arc::new(Semaphore::new(STREAMS_MAX)),
-        })
+        Ok(Self { tls, nameless, env, scope: scope.child("nodes"), closing, shares: Shares::default() })
     }
 
-    /// A place among the streams.
-    pub(crate) fn slot(&self) -> Result<Arc<OwnedSemaphorePermit>, NodeError> {
-        Arc::clone(&self.slots).try_acquire_owned().map(Arc::new).map_err(|_none_left| NodeError::Busy)
+    /// A place among the streams; `node` is given for those to a node's own server.
+    pub(crate) fn slot(&self, user: &str, node: Option<SocketAddr>) -> Result<Arc<Slot>, NodeError> {
+        self.shares.take(user, node).map(Arc::new)
     }
 
     /// Sends one request over a connection of its own. Any answer is returned, refusals too.
     pub(crate) async fn send<B>(
         &self,
+        user: &str,
         endpoint: &Endpoint,
         request: Request<B>,
         transport: Transport,
@@ -149,7 +142,7 @@ impl Nodes {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<BoxError>,
     {
-        let slot = self.slot()?;
+        let slot = self.slot(user, matches!(transport, Transport::Tls(_)).then(|| endpoint.address()))?;
         let connecting = self.env.clock.timeout(CONNECT_LIMIT, self.connect(endpoint, transport));
         let stream = connecting.await.map_err(|_elapsed| endpoint.late("connecting", CONNECT_LIMIT))??;
         let (mut sender, connection) =

@@ -36,8 +36,8 @@ mod tls;
 
 pub use tls::TlsError;
 
-/// Connections open at the same time; more take a stranger's place, or wait.
-const CONNECTIONS_MAX: usize = 512;
+/// Connections open at the same time; more take a stranger's place, or wait. Each member lets one user have 384.
+const CONNECTIONS_MAX: usize = 2048;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// For the head of the next request: longer than scrapers usually pause.
 const IDLE_LIMIT: Duration = Duration::from_secs(90);

@@ -35,7 +35,7 @@ pub(crate) async fn handle(call: &mut Call, api: &ApiService) -> Result<Response
     }
     let Some(clients) = api.finding().and_then(|finding| finding.clients) else { return unavailable() };
     let upgrade = call.parts.extensions.remove::<OnUpgrade>();
-    let slot = upgrade.as_ref().map(|_| server.nodes().slot()).transpose()?;
+    let slot = upgrade.as_ref().map(|_| server.nodes().slot(&call.identity.user, None)).transpose()?;
     let client = if upgrade.is_some() { clients.upgrading } else { clients.usual };
     let mut request = relay::request(call, upgrade.is_some());
     request.headers_mut().extend(identity_headers(&call.identity)?);

@@ -97,6 +97,7 @@ impl Nodes {
     pub(crate) fn serve(
         &self,
         client: OnUpgrade,
+        user: String,
         endpoint: Endpoint,
         request: Request<Empty<Bytes>>,
         channels: Channels,
@@ -111,7 +112,7 @@ impl Nodes {
             };
             let mut socket = websocket::open(client).await;
             let code = tokio::select! {
-                () = this.converse(&mut socket, &endpoint, request, &channels) => CloseCode::Normal,
+                () = this.converse(&mut socket, &user, &endpoint, request, &channels) => CloseCode::Normal,
                 () = this.closing.cancelled() => CloseCode::Away,
             };
             if clock.timeout(FAREWELL_LIMIT, websocket::close(&mut socket, code)).await.is_err() {
@@ -123,6 +124,7 @@ impl Nodes {
     async fn converse<C: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: &mut WebSocketStream<C>,
+        user: &str,
         endpoint: &Endpoint,
         request: Request<Empty<Bytes>>,
         channels: &Channels,
@@ -130,7 +132,7 @@ impl Nodes {
         // Clients take the first message for the sign that they are connected.
         let greeted = socket.send(channels.first_output().message(&[])).await;
         let outcome = match greeted {
-            Ok(()) => self.run(socket, endpoint, request, channels).await,
+            Ok(()) => self.run(socket, user, endpoint, request, channels).await,
             Err(error) => return tracing::debug!(%error, "a client left at once"),
         };
         if let Err(status) = outcome {
@@ -144,11 +146,12 @@ impl Nodes {
     async fn run<C: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: &mut WebSocketStream<C>,
+        user: &str,
         endpoint: &Endpoint,
         request: Request<Empty<Bytes>>,
         channels: &Channels,
     ) -> Result<(), Status> {
-        let mut answer = self.send(endpoint, request, Transport::Tls(Trust::Verified)).await?;
+        let mut answer = self.send(user, endpoint, request, Transport::Tls(Trust::Verified)).await?;
         if answer.response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(match self.refusal(answer).await {
                 NodeError::Refused { text, .. } => Status::internal(format!("unable to upgrade connection: {text}")),

@@ -37,7 +37,12 @@ pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         return Ok(root);
     }
     let request = outgoing(call, &endpoint, client.is_some())?;
-    let answer = call.server.nodes().send(&endpoint, request, transport).await.map_err(unreachable_status)?;
+    let answer = call
+        .server
+        .nodes()
+        .send(&call.identity.user, &endpoint, request, transport)
+        .await
+        .map_err(unreachable_status)?;
     if let Some(client) = client.filter(|_| answer.response.status() == StatusCode::SWITCHING_PROTOCOLS) {
         return Ok(relay::switched(&call.server, client, answer));
     }

@@ -7,6 +7,9 @@ use std::sync::{Arc, Weak};
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+/// Also while places are free: each costs memory.
+const STRANGERS_MAX: usize = 512;
+
 pub(super) struct Places {
     free: Arc<Semaphore>,
     /// The oldest first; no more than there are places.
@@ -37,7 +40,7 @@ impl Places {
 
     pub(super) async fn take(&mut self) -> Option<(OwnedSemaphorePermit, Arc<Guest>)> {
         self.strangers.retain(|guest| guest.upgrade().is_some_and(|guest| !guest.is_known.load(Ordering::Relaxed)));
-        if self.free.available_permits() == 0
+        if (self.free.available_permits() == 0 || self.strangers.len() >= STRANGERS_MAX)
             && let Some(oldest) = self.strangers.pop_front().and_then(|guest| guest.upgrade())
         {
             oldest.dismissal.notify_one();
@@ -54,6 +57,14 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn strangers_do_not_get_all_places() {
+        let mut places = Places::new(2 * STRANGERS_MAX);
+        let taken: Vec<_> = (0..=STRANGERS_MAX).map(|_| places.take().now_or_never().flatten().unwrap()).collect();
+        let dismissed = [&taken[0], &taken[1]].map(|(_, guest)| guest.dismissed().now_or_never().is_some());
+        assert_eq!(dismissed, [true, false]);
+    }
 
     #[test]
     fn the_oldest_stranger_makes_room() {

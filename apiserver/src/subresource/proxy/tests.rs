@@ -116,12 +116,12 @@ async fn a_workload_is_spoken_to_in_the_clear() {
         asked.send(String::from_utf8(text).unwrap()).unwrap();
     });
     let request = Request::builder().method("POST").uri("/x?y=1").header(HOST, "w").body(Full::from("ping")).unwrap();
-    let sending = env.clock.timeout(Duration::from_secs(60), nodes.send(&endpoint, request, Transport::Plain));
+    let sending = env.clock.timeout(Duration::from_secs(60), nodes.send("ann", &endpoint, request, Transport::Plain));
     let answer = sending.await.unwrap().unwrap();
     assert_eq!(answer.response.status(), 201);
     assert_eq!(answer.response.into_body().collect().await.unwrap().to_bytes(), "pong");
     assert!(question.await.unwrap().starts_with("POST /x?y=1 HTTP/1.1\r\n"));
-    let refused = nodes.send(&endpoint, Request::new(Full::from("")), Transport::Tls(Trust::Verified)).await;
+    let refused = nodes.send("ann", &endpoint, Request::new(Full::from("")), Transport::Tls(Trust::Verified)).await;
     assert_eq!(refused.unwrap_err().to_string(), "this server has no certificate to show to nodes");
     scope.cancel();
 }

@@ -31,7 +31,7 @@ pub(super) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let path = target::path("containerLogs", &pod, Some(&container), &options.query());
     let request = target::request(&endpoint, &Method::GET, &path)?;
     let nodes = call.server.nodes();
-    let answer = nodes.send(&endpoint, request, Transport::Tls(options.trust)).await?;
+    let answer = nodes.send(&call.identity.user, &endpoint, request, Transport::Tls(options.trust)).await?;
     if !answer.response.status().is_success() {
         return Err(nodes.refusal(answer).await.into());
     }

@@ -59,10 +59,10 @@ pub(super) async fn handle(call: &mut Call, row: &Arc<Row>, kind: Kind) -> Resul
     let nodes = call.server.nodes();
     let Joint::Spliced(passage) = joint else {
         let response = websocket::accepted(&call.parts.headers, speech::CHANNELS)?;
-        nodes.serve(client, endpoint, request, streams.channels());
+        nodes.serve(client, call.identity.user.clone(), endpoint, request, streams.channels());
         return Ok(response);
     };
-    let answer = nodes.send(&endpoint, request, Transport::Tls(Trust::Verified)).await?;
+    let answer = nodes.send(&call.identity.user, &endpoint, request, Transport::Tls(Trust::Verified)).await?;
     if answer.response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(nodes.refusal(answer).await.into());
     }
