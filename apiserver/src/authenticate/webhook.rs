@@ -1,14 +1,17 @@
 //! Tokens that nobody here knows are shown to a webhook, as a TokenReview.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_env::Clock;
 use serde::Deserialize;
 use serde_json::json;
+use tokio::sync::OnceCell;
 
 use super::{Proof, Refusal, common};
-use crate::access::expiring::{self, Expiring};
+use crate::access::expiring::{self, Expiring, Key};
 use crate::access::remote::Remote;
 use crate::access::{AccessError, Kit, TokenWebhook};
 use crate::identity::Identity;
@@ -22,7 +25,20 @@ pub(super) struct Webhook {
     /// Apart, so that a flood of bad tokens pushes no good one out.
     accepted: Expiring<Answer>,
     refused: Expiring<Answer>,
+    pending: Pending,
     clock: Clock,
+}
+
+/// Reviews under way, whose outcome all share who bring the same token. If the one who asks hangs up, the next asks.
+type Pending = Mutex<BTreeMap<Key, Arc<OnceCell<Result<Answer, String>>>>>;
+
+/// The first request to end, however it does, takes the review off the list: so requests bound that.
+struct Waiting<'a>(&'a Pending, Key);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -51,6 +67,7 @@ impl Webhook {
             settings: settings.clone(),
             accepted: Expiring::default(),
             refused: Expiring::default(),
+            pending: Pending::default(),
             clock: kit.env.clock.clone(),
         })
     }
@@ -77,6 +94,13 @@ impl Webhook {
         if let Some(known) = self.accepted.get(&key, now).or_else(|| self.refused.get(&key, now)) {
             return Ok(known);
         }
+        let outcome = Arc::clone(self.pending.lock().entry(key).or_default());
+        let _waiting = Waiting(&self.pending, key);
+        outcome.get_or_init(|| self.ask_anew(key, review)).await.clone()
+    }
+
+    async fn ask_anew(&self, key: Key, review: String) -> Result<Answer, String> {
+        let now = self.clock.now();
         let answer: Answer = serde_json::from_value(self.remote.ask(review).await?).map_err(|why| why.to_string())?;
         if answer.error.is_empty() {
             let known = if answer.authenticated { &self.accepted } else { &self.refused };

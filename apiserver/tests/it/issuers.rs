@@ -134,10 +134,27 @@ async fn a_webhook_that_drops_a_review_is_asked_again() {
         }
         json!({"status": {"authenticated": true, "user": {"username": "ann"}}})
     });
-    let (remote, dir) = (remote.await, tempfile::tempdir().unwrap());
-    let kubeconfig = remote.kubeconfig(dir.path(), "/");
-    let token_webhook = Some(TokenWebhook { kubeconfig, version: "v1".to_owned(), cache_ttl: Duration::ZERO });
-    let world =
-        World::with(Config { access: Access { token_webhook, ..Access::default() }, ..Config::default() }).await;
+    let remote = remote.await;
+    let world = asking(&remote, Duration::ZERO).await;
     assert_eq!((is_good(&world, "token").await, remote.asked().len()), (true, 2));
+    assert_eq!((is_good(&world, "token").await, remote.asked().len()), (true, 3), "no answer outlives its time");
+}
+
+#[tokio::test]
+async fn requests_with_the_same_new_token_share_one_review() {
+    let remote = Remote::json(|asked| {
+        let is_known = asked.json()["spec"]["token"] == "good";
+        json!({"status": {"authenticated": is_known, "user": {"username": "ann"}}})
+    });
+    let remote = remote.await;
+    let world = asking(&remote, Duration::from_mins(10)).await;
+    let verdicts = futures::future::join_all(["good", "bad", "good", "bad"].map(|token| is_good(&world, token))).await;
+    assert_eq!((verdicts, remote.asked().len()), (vec![true, false, true, false], 2));
+}
+
+async fn asking(webhook: &Remote, cache_ttl: Duration) -> World {
+    let dir = tempfile::tempdir().unwrap();
+    let kubeconfig = webhook.kubeconfig(dir.path(), "/");
+    let token_webhook = Some(TokenWebhook { kubeconfig, version: "v1".to_owned(), cache_ttl });
+    World::with(Config { access: Access { token_webhook, ..Access::default() }, ..Config::default() }).await
 }
