@@ -16,7 +16,7 @@ use crate::discovery::hash;
 use crate::identity::{Identity, MASTERS};
 use crate::openapi::{Converted, Foreign};
 use crate::outbound::service::Resolved;
-use crate::outbound::{Believed, Client, ConfigError, Outbound, ServiceReference, Shown, Target};
+use crate::outbound::{Believed, Client, ConfigError, Outbound, Reply, ServiceReference, Shown, Target};
 use crate::pki::renew::Renewed;
 use crate::storage::Storage;
 
@@ -206,12 +206,22 @@ impl Probe {
         Ok(Clients { usual: client(true)?, upgrading: client(false)? })
     }
 
+    /// News of a document: itself, or that there is none. A server that is busy or broken has told neither.
+    async fn document(&self, client: &Client, path: &str, headers: HeaderMap) -> Option<Reply> {
+        let error = match client.fetch(path, headers, ANSWER_LIMIT).await {
+            Ok(reply) if reply.code == StatusCode::NOT_MODIFIED => return None,
+            Ok(reply) if matches!(reply.code.as_u16(), 429 | 500..) => reply.code.to_string(),
+            Ok(reply) => return Some(reply),
+            Err(error) => error.to_string(),
+        };
+        tracing::debug!(api = self.path(), %error, "an aggregated API does not describe itself");
+        None
+    }
+
     /// A server need not describe itself; what it does not answer stays as it was.
     async fn describe(&self, client: &Client, described: &mut Described) {
         let path = self.path();
-        let silent = |error: &dyn std::fmt::Display| tracing::debug!(api = path, %error, "an aggregated API does not describe itself");
-        if let Ok(reply) = client.fetch("/openapi/v3", headers(), ANSWER_LIMIT).await.inspect_err(|error| silent(error))
-        {
+        if let Some(reply) = self.document(client, "/openapi/v3", headers()).await {
             let index: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
             let url = index["paths"][path.trim_start_matches('/')]["serverRelativeURL"].as_str();
             if url.is_some() != described.v3.is_some() {
@@ -221,8 +231,7 @@ impl Probe {
         }
         let mut conditional = headers();
         conditional.extend(described.v2_tag.clone().map(|tag| (IF_NONE_MATCH, tag)));
-        let v2 = client.fetch("/openapi/v2", conditional, ANSWER_LIMIT).await.inspect_err(|error| silent(error));
-        if let Some(reply) = v2.ok().filter(|reply| reply.code != StatusCode::NOT_MODIFIED) {
+        if let Some(reply) = self.document(client, "/openapi/v2", conditional).await {
             described.v2_tag = reply.headers.get(ETAG).cloned();
             let (group, lacks_v3) = (format!("/apis/{}/", self.backend.group), described.v3.is_none());
             (described.v2, described.converted) = quorate_env::blocking(move || {

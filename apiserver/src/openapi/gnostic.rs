@@ -60,13 +60,16 @@ static V2_PATH: Form = Message(&[
 ]);
 static V2_OPERATION: Form = Message(&[
     ("tags", 1, &TEXTS),
+    ("summary", 2, &Scalar),
     ("description", 3, &Scalar),
+    ("externalDocs", 4, &LINK),
     ("operationId", 5, &Scalar),
     ("produces", 6, &TEXTS),
     ("consumes", 7, &TEXTS),
     ("parameters", 8, &V2_PARAMETERS),
     ("responses", 9, &Named(1, &Within(1, &V2_RESPONSE))),
     ("schemes", 10, &TEXTS),
+    ("deprecated", 11, &Scalar),
     ("x-", 13, &ANY),
 ]);
 static V2_RESPONSE: Form = Message(&[("description", 1, &Scalar), ("schema", 2, &Within(1, &V2_SCHEMA))]);
@@ -117,6 +120,7 @@ static V2_SCHEMA: Form = Message(&[
     ("type", 22, &Within(1, &Scalar)),
     ("items", 23, &Within(1, &V2_SCHEMA)),
     ("properties", 25, &Named(1, &V2_SCHEMA)),
+    ("readOnly", 27, &Scalar),
     ("externalDocs", 29, &LINK),
     ("example", 30, &ANY),
     ("x-", 31, &ANY),
@@ -144,11 +148,14 @@ static V3_PATH: Form = Message(&[
 ]);
 static V3_OPERATION: Form = Message(&[
     ("tags", 1, &TEXTS),
+    ("summary", 2, &Scalar),
     ("description", 3, &Scalar),
+    ("externalDocs", 4, &LINK),
     ("operationId", 5, &Scalar),
     ("parameters", 6, &Each(&Within(1, &V3_PARAMETER))),
     ("requestBody", 7, &Within(1, &Message(&[("content", 2, &V3_CONTENT), ("required", 3, &Scalar)]))),
     ("responses", 8, &Named(2, &Within(1, &Message(&[("description", 1, &Scalar), ("content", 3, &V3_CONTENT)])))),
+    ("deprecated", 10, &Scalar),
     ("x-", 13, &ANY),
 ]);
 static V3_CONTENT: Form = Named(1, &Message(&[("schema", 1, &V3_SCHEMA)]));
@@ -162,6 +169,7 @@ static V3_PARAMETER: Form = Message(&[
 static V3_SCHEMA: Form = Choice(|schema| if schema["$ref"].is_null() { (1, &V3_INLINE) } else { (2, &REFERENCE) });
 static V3_INLINE: Form = Message(&[
     ("nullable", 1, &Scalar),
+    ("readOnly", 3, &Scalar),
     ("externalDocs", 6, &LINK),
     ("example", 7, &ANY),
     ("title", 9, &Scalar),

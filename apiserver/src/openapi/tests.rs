@@ -71,6 +71,17 @@ fn the_protobuf_form_has_the_numbers_of_openapi_v2() {
     assert_eq!(gnostic::encode(Dialect::V2, &document), expected);
 }
 
+#[test]
+fn the_protobuf_form_has_members_that_only_aggregated_servers_use() {
+    let paths = json!({"paths": {"/": {"get": {"summary": "s", "deprecated": true}}}});
+    assert_eq!(gnostic::encode(Dialect::V2, &paths), b"\x42\x0e\x12\x0c\x0a\x01/\x12\x07\x12\x05\x12\x01s\x58\x01");
+    assert_eq!(gnostic::encode(Dialect::V3, &paths), b"\x22\x0e\x0a\x0c\x0a\x01/\x12\x07\x22\x05\x12\x01s\x50\x01");
+    let schemas = json!({"D": {"readOnly": true}});
+    let both = json!({"definitions": schemas, "components": {"schemas": schemas}});
+    assert_eq!(gnostic::encode(Dialect::V2, &both), b"\x4a\x0a\x0a\x08\x0a\x01D\x12\x03\xd8\x01\x01");
+    assert_eq!(gnostic::encode(Dialect::V3, &both), b"\x2a\x0d\x0a\x0b\x0a\x09\x0a\x01D\x12\x04\x0a\x02\x18\x01");
+}
+
 #[tokio::test]
 async fn a_document_is_made_once_and_named_by_its_build() {
     let documents = Documents::default();

@@ -1,5 +1,7 @@
 //! Groups that another server serves.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use http::{Method, Response};
 use http_body_util::BodyExt;
 use quorate_api::codec::{FieldValidation, yaml};
@@ -152,4 +154,29 @@ async fn a_server_with_openapi_v2_only_is_described_in_v3_too() {
     let below = "/openapi/v3/apis/example.com/v1/x";
     assert_eq!(world.get(below).await.json(), json!(["GET", below, ""]));
     assert_eq!(world.get("/openapi/v2").await.field("/parameters/strict"), document("v2")["parameters"]["strict"]);
+}
+
+#[tokio::test]
+async fn documents_stay_while_their_server_fails_to_give_them() {
+    let given = AtomicUsize::new(0);
+    let remote = Remote::start(move |asked| {
+        let fails = asked.uri.starts_with("/openapi/") && given.fetch_add(1, Ordering::Relaxed) >= 2;
+        std::future::ready(if fails {
+            Response::builder().status(500).body(Body::empty()).unwrap()
+        } else {
+            things(&asked)
+        })
+    });
+    let (world, remote) = (World::with_authority().await, remote.await);
+    register(&world, &remote).await;
+    let looks = || remote.asked().iter().filter(|asked| asked.uri == "/openapi/v2").count();
+    // A server that has moved is asked at once; by the second time, what came of the first is published.
+    for name in ["127.0.0.1", "localhost"] {
+        let before = looks();
+        world.merge("/api/v1/namespaces/a/services/remote", &json!({"spec": {"externalName": name}})).await.expect(200);
+        world.await_field("/version", "", |_| looks() > before).await;
+    }
+    let url = world.get("/openapi/v3").await.field("/paths/apis~1example.com~1v1/serverRelativeURL");
+    assert_eq!(url, "/openapi/v3/apis/example.com/v1?hash=1");
+    assert_eq!(world.get("/openapi/v2").await.field("/definitions/Thing"), json!({"type": "object"}));
 }
