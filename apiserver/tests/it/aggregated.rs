@@ -5,13 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use http::{Method, Response};
 use http_body_util::BodyExt;
 use quorate_api::codec::{FieldValidation, yaml};
-use quorate_apiserver::Identity;
+use quorate_apiserver::admission::Plugins;
 use quorate_apiserver::body::Body;
+use quorate_apiserver::{Config, Identity};
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote, json_response};
 use crate::requests::{await_metric, metric};
-use crate::world::World;
+use crate::rights;
+use crate::world::{CONFIG_MAPS, World};
 
 pub(crate) const THINGS: &str = "/apis/example.com/v1/things";
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
@@ -179,4 +181,24 @@ async fn documents_stay_while_their_server_fails_to_give_them() {
     let url = world.get("/openapi/v3").await.field("/paths/apis~1example.com~1v1/serverRelativeURL");
     assert_eq!(url, "/openapi/v3/apis/example.com/v1?hash=1");
     assert_eq!(world.get("/openapi/v2").await.field("/definitions/Thing"), json!({"type": "object"}));
+}
+
+#[tokio::test]
+async fn an_aggregated_owner_is_held_back_only_by_who_may_set_its_finalizers() {
+    let plugins = Plugins::choose(&["OwnerReferencesPermissionEnforcement".to_owned()], &[]).unwrap();
+    let world = World::bootstrapped(Config { plugins, ..Config::default() }).await;
+    let remote = Remote::start(|asked| async move { things(&asked) }).await;
+    register(&world, &remote).await;
+    rights::grant(&world, "create", "configmaps", &[]).await;
+    rights::grant(&world, "update", "things/finalizers", &["hers"]).await;
+    let [his, hers] = ["his", "hers"].map(|name| {
+        let owner = json!({"apiVersion": "example.com/v1", "kind": "Thing", "name": name, "uid": "1", "blockOwnerDeletion": true});
+        json!({"metadata": {"name": name, "ownerReferences": [owner]}})
+    });
+    rights::ann(&world, Method::POST, CONFIG_MAPS, &hers).await.expect(201);
+    assert_eq!(
+        rights::ann(&world, Method::POST, CONFIG_MAPS, &his).await.expect(403).message(),
+        "configmaps \"his\" is forbidden: cannot set blockOwnerDeletion if an ownerReference refers to a resource you \
+         can't set finalizers on: , <nil>"
+    );
 }

@@ -14,7 +14,7 @@ const CERTIFICATES: &str = "/apis/certificates.k8s.io/v1";
 const POD_REQUESTS: &str = "/apis/certificates.k8s.io/v1/namespaces/n/podcertificaterequests";
 const SIGNER: &str = "example.com/signer";
 
-async fn grant(world: &World, verb: &str, resource: &str, names: &[&str]) {
+pub(crate) async fn grant(world: &World, verb: &str, resource: &str, names: &[&str]) {
     const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
     let rule = json!({"verbs": [verb], "apiGroups": ["*"], "resources": [resource], "resourceNames": names});
     let role = json!({"metadata": {"generateName": "r"}, "rules": [rule]});
@@ -26,7 +26,7 @@ async fn grant(world: &World, verb: &str, resource: &str, names: &[&str]) {
     world.post(&format!("{RBAC}/clusterrolebindings"), &binding).await.expect(201);
 }
 
-async fn ann(world: &World, method: Method, path: &str, body: &Value) -> Answer {
+pub(crate) async fn ann(world: &World, method: Method, path: &str, body: &Value) -> Answer {
     world.by(Identity::new("ann", &[]).authenticated(), method, path, body).await
 }
 

@@ -78,12 +78,15 @@ impl World {
 
     /// The same, bootstrapped and with certificate authorities.
     pub(crate) async fn with_authority() -> Self {
+        Self::bootstrapped(Config::default()).await
+    }
+
+    pub(crate) async fn bootstrapped(config: Config) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let (scope, home) = (Scope::root("test"), tempfile::tempdir().unwrap());
         let pki = Some(quorate_apiserver::pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-        let world =
-            Self::of(Server::open(Config { pki, ..Config::default() }, store, env, scope.child("api")).unwrap());
+        let world = Self::of(Server::open(Config { pki, ..config }, store, env, scope.child("api")).unwrap());
         quorate_apiserver::bootstrap::start(&world.server, &scope);
         world.await_field("/version", "", |_| world.server.ready()).await;
         world.namespace("a").await;
