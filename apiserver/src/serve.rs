@@ -27,6 +27,7 @@ use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::body::{Body, request_body};
 use crate::chain::deadline::ReadWithin;
@@ -166,15 +167,19 @@ impl Connection {
         let seen = Arc::new(Seen::default());
         let silent = clock.sleep(self.server.config().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
         let unknown = displaced.map(|_dropped| !seen.credentials.load(Ordering::Relaxed));
+        let closed = CancellationToken::new();
+        let open = closed.clone().drop_guard();
         tokio::select! {
-            () = overdue::until_due(clock.clone(), self.speak(stream, &seen).boxed()) => {}
+            () = overdue::until_due(clock.clone(), self.speak(stream, &seen, open).boxed()) => {}
             true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
             true = unknown => tracing::debug!(address = %self.address, "a connection without credentials makes room"),
             () = seen.too_much.notified() => tracing::debug!(address = %self.address, "a stranger has asked too much"),
         }
+        // One that was upgraded lives on in another task, and keeps its place: else such could take all open files.
+        self.server.closing().run_until_cancelled(closed.cancelled()).await;
     }
 
-    async fn speak(&self, stream: TcpStream, seen: &Arc<Seen>) {
+    async fn speak(&self, stream: TcpStream, seen: &Arc<Seen>, open: DropGuard) {
         if let Err(error) = set_options(&stream) {
             tracing::debug!(address = %self.address, %error, "setting socket options");
         }
@@ -191,7 +196,7 @@ impl Connection {
         let mut chain = chain.iter().map(|certificate| certificate.clone().into_owned());
         let peer = Peer { address: Some(self.address), certificate: chain.next(), intermediates: chain.collect() };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        let stream = cork::Corked::new(stream, is_http2);
+        let stream = cork::Corked::new(stream, is_http2, open);
         let (server, socket) = (self.server.clone(), stream.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {
             let (server, socket) = (server.clone(), socket.clone());

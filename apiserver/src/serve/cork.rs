@@ -11,6 +11,7 @@ use std::task::{Context, Poll, ready};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::sync::DropGuard;
 
 use crate::audit::Trail;
 
@@ -30,6 +31,8 @@ struct Inner<S> {
     failure: Option<io::Error>,
     /// Of the request that has taken the connection over, and ends with it.
     upgraded: Option<Trail>,
+    /// Tells when the stream is closed, whoever had it last.
+    _open: DropGuard,
 }
 
 impl<S> Clone for Corked<S> {
@@ -40,8 +43,16 @@ impl<S> Clone for Corked<S> {
 
 impl<S: AsyncWrite + Unpin> Corked<S> {
     /// Unless it `holds`, all is passed on at once: a connection of HTTP/1.1 may be upgraded and outlive its task.
-    pub(super) fn new(stream: S, holds: bool) -> Self {
-        Self(Arc::new(Mutex::new(Inner { stream, holds, held: Vec::new(), written: 0, failure: None, upgraded: None })))
+    pub(super) fn new(stream: S, holds: bool, open: DropGuard) -> Self {
+        Self(Arc::new(Mutex::new(Inner {
+            stream,
+            holds,
+            held: Vec::new(),
+            written: 0,
+            failure: None,
+            upgraded: None,
+            _open: open,
+        })))
     }
 
     pub(super) fn keep(&self, upgraded: Trail) {
@@ -154,7 +165,7 @@ mod tests {
     #[tokio::test]
     async fn a_turn_is_sent_at_its_end_and_a_narrow_pipe_loses_nothing() {
         let (near, mut far) = tokio::io::duplex(1_000);
-        let cork = Corked::new(near, true);
+        let cork = Corked::new(near, true, tokio_util::sync::CancellationToken::new().drop_guard());
         let mut stream = cork.clone();
         let turns = async {
             let mut first = [0; 2];

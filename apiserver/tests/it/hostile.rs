@@ -216,3 +216,19 @@ async fn a_small_role_of_too_many_combinations_is_not_spelled_out() {
          held: split the role, or have somebody grant it who may escalate and bind"
     );
 }
+
+#[tokio::test]
+async fn an_upgraded_connection_counts_until_it_ends() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let config = Config { max_connections: 1, ..Config::default() };
+    let (pki, address, scope, _world) = served_with(&home.path().join("pki"), env.clone(), config).await;
+    let admin = pki.admin().unwrap();
+    let stream = connect(&pki, address, Some(&admin)).await;
+    let socket =
+        tokio_tungstenite::client_async(format!("wss://kubernetes{CONFIG_MAPS}?watch=1"), stream).await.unwrap();
+    let mut next = Box::pin(get(&pki, address, Some(&admin), CONFIG_MAPS));
+    assert!(env.clock.timeout(Duration::from_secs(1), &mut next).await.is_err(), "there is no place for it");
+    drop(socket);
+    assert_eq!(env.clock.timeout(DEADLINE, next).await.unwrap().0, 200);
+    scope.cancel();
+}
