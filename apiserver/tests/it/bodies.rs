@@ -186,3 +186,18 @@ async fn options_and_patches_that_cannot_be_read_are_refused_without_a_change() 
     assert_eq!(world.get(&path).await.expect(200).field("/data/k"), "v");
     world.call(Method::DELETE, &path, &[("content-type", "application/json")], "null").await.expect(200);
 }
+
+#[tokio::test(start_paused = true)]
+async fn what_would_be_read_as_something_else_is_not_stored() {
+    let world = World::new().await;
+    let (path, key) = ("/apis/apps/v1/namespaces/default/controllerrevisions", "$serde_json::private::RawValue");
+    let headers = [("content-type", "application/json")];
+    let body = |data: serde_json::Value| {
+        json!({"metadata": {"name": "r"}, "revision": 1, "data": data}).to_string().into_bytes()
+    };
+    for data in [json!({key: "{}"}), json!({"a": [{key: 1}]})] {
+        let refused = world.call(Method::POST, path, &headers, body(data)).await.expect(400);
+        assert_eq!(refused.message(), format!("the key {key:?} is reserved"));
+    }
+    assert_eq!(world.call(Method::POST, path, &headers, body(json!({"a": key}))).await.code, 201);
+}
