@@ -47,7 +47,8 @@ struct Hierarchy {
 impl Cgroups {
     /// `root` is the node's own cgroup, so that nodes that share a machine do not share pods' cgroups.
     pub async fn find(root: &str, clock: Clock) -> Result<Self, CgroupError> {
-        let table = tokio::fs::read_to_string(MOUNTS).await;
+        // Pods choose some of the names in it.
+        let table = tokio::fs::read(MOUNTS).await.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let table = table.map_err(|source| CgroupError { path: format!("mounts in {MOUNTS}"), source })?;
         let root = Path::new("/").join(root.trim_start_matches('/')).join(PODS);
         let hierarchies: Vec<Hierarchy> = table.lines().filter_map(hierarchy).collect();

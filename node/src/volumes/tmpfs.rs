@@ -34,12 +34,29 @@ pub(super) fn unmount_below(path: &Path) -> Result<(), VolumeError> {
 
 fn mounts_below(path: &Path) -> Result<Vec<PathBuf>, VolumeError> {
     let table = Path::new("/proc/self/mountinfo");
-    let text = std::fs::read_to_string(table).map_err(|source| VolumeError::io(table, source))?;
-    Ok(text.lines().filter_map(mount_point).filter(|mount| mount.starts_with(path)).collect())
+    let bytes = std::fs::read(table).map_err(|source| VolumeError::io(table, source))?;
+    Ok(listed_below(&bytes, path))
+}
+
+/// The table also names the directories that pods have as `subPath`, and those names are any bytes.
+fn listed_below(table: &[u8], path: &Path) -> Vec<PathBuf> {
+    String::from_utf8_lossy(table).lines().filter_map(mount_point).filter(|mount| mount.starts_with(path)).collect()
 }
 
 /// The fifth column; the kernel writes white space in it as octal escapes.
 fn mount_point(line: &str) -> Option<PathBuf> {
     let text = line.split(' ').nth(4)?;
     Some(PathBuf::from(text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_is_no_text_hides_no_mount() {
+        let table = b"73 52 254:0 /a/v/\xff /a/0 rw - ext4 /dev/vda rw\n74 52 0:9 / /b/v rw - tmpfs tmpfs rw\n";
+        assert_eq!(listed_below(table, Path::new("/a")), [PathBuf::from("/a/0")]);
+        assert_eq!(listed_below(table, Path::new("/b")), [PathBuf::from("/b/v")]);
+    }
 }
