@@ -23,6 +23,7 @@ mod content;
 mod host;
 mod key;
 mod mounts;
+mod remove;
 mod subpath;
 mod tmpfs;
 mod trust_bundle;
@@ -275,10 +276,7 @@ fn nested_in(pod: &Pod, volume: &str) -> Vec<PathBuf> {
 async fn remove_tree(directory: PathBuf) -> Result<(), VolumeError> {
     blocking(move || {
         tmpfs::unmount_below(&directory)?;
-        match std::fs::remove_dir_all(&directory) {
-            Err(source) if source.kind() != std::io::ErrorKind::NotFound => Err(VolumeError::io(&directory, source)),
-            Ok(()) | Err(_) => Ok(()),
-        }
+        remove::tree(&directory).map_err(|source| VolumeError::io(&directory, source))
     })
     .await
 }

@@ -92,7 +92,7 @@ fn safe(path: &str) -> Option<PathBuf> {
 
 fn holds(data: &Path, files: &BTreeMap<String, File>, group: Option<i64>) -> bool {
     let mut found = BTreeSet::new();
-    if !list(data, Path::new(""), &mut found) {
+    if !list(data, &mut found) {
         return false;
     }
     let wanted: BTreeSet<PathBuf> = files.keys().filter_map(|path| safe(path)).collect();
@@ -106,17 +106,20 @@ fn holds(data: &Path, files: &BTreeMap<String, File>, group: Option<i64>) -> boo
 }
 
 /// Whether all of the tree could be read.
-fn list(base: &Path, below: &Path, found: &mut BTreeSet<PathBuf>) -> bool {
-    let Ok(entries) = std::fs::read_dir(base.join(below)) else { return false };
-    entries.flatten().all(|entry| {
-        let path = below.join(entry.file_name());
-        if entry.path().is_dir() {
-            list(base, &path, found)
-        } else {
-            found.insert(path);
-            true
+fn list(base: &Path, found: &mut BTreeSet<PathBuf>) -> bool {
+    let mut open = vec![PathBuf::new()];
+    while let Some(below) = open.pop() {
+        let Ok(entries) = std::fs::read_dir(base.join(&below)) else { return false };
+        for entry in entries.flatten() {
+            let path = below.join(entry.file_name());
+            if entry.path().is_dir() {
+                open.push(path);
+            } else {
+                found.insert(path);
+            }
         }
-    })
+    }
+    true
 }
 
 /// One link per name at the top of the volume; names that are gone lose theirs.
