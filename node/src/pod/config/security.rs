@@ -42,6 +42,10 @@ pub enum ConfigError {
         "container has runAsNonRoot and image has non-numeric user ({user}), cannot verify user is non-root (pod: \"{pod}\", container: {container})"
     )]
     UnknownUser { user: String, pod: String, container: String },
+    #[error(
+        "container has runAsNonRoot and image has an invalid user id ({user}). (Must be 1-(2147483647)): must be between 0 and 2147483647, inclusive (pod: \"{pod}\", container: {container})"
+    )]
+    InvalidUser { user: i64, pod: String, container: String },
     #[error("can't set `spec.hostUsers: false`, runtime does not support user namespaces")]
     NoUserNamespace,
 }
@@ -140,8 +144,8 @@ pub(super) fn container(
         |paths: &[&str]| if unmasked { Vec::new() } else { paths.iter().map(|path| (*path).to_owned()).collect() };
     let group = own.run_as_group.or(of_pod.run_as_group);
     // A group alone is refused by the interface: the image's own user is made explicit then.
-    let user_value = user.or_else(|| group.and(Some(image.uid.unwrap_or(0))));
-    let named = if user_value.is_none() && image.uid.is_none() { image.username.clone() } else { String::new() };
+    let user_value = user.or(image.uid).or_else(|| (group.is_some() && image.username.is_empty()).then_some(0));
+    let named = if user_value.is_none() { image.username.clone() } else { String::new() };
     Ok(LinuxContainerSecurityContext {
         capabilities: own.capabilities.map(|capabilities| Capability {
             add_capabilities: capabilities.add.unwrap_or_default(),
@@ -149,7 +153,7 @@ pub(super) fn container(
         }),
         privileged,
         namespace_options: Some(namespaces(pod)),
-        run_as_user: user_value.or(image.uid).map(|value| Int64Value { value }),
+        run_as_user: user_value.map(|value| Int64Value { value }),
         run_as_username: named,
         run_as_group: group.map(|value| Int64Value { value }),
         readonly_rootfs: own.read_only_root_filesystem.unwrap_or(false),
@@ -173,8 +177,42 @@ fn not_root(pod: &Pod, container: &ContainerSpec, user: Option<i64>, image: &Ima
         (Some(0), _) => Err(ConfigError::UserIsRoot { pod: described, container: name }),
         (Some(_), _) => Ok(()),
         (None, Some(0)) => Err(ConfigError::RunsAsRoot { pod: described, container: name }),
+        // Runtimes cut it to 32 bits, which may leave 0.
+        (None, Some(user)) if !(1..=i64::from(i32::MAX)).contains(&user) => {
+            Err(ConfigError::InvalidUser { user, pod: described, container: name })
+        }
         (None, Some(_)) => Ok(()),
         (None, None) if image.username.is_empty() => Err(ConfigError::RunsAsRoot { pod: described, container: name }),
         (None, None) => Err(ConfigError::UnknownUser { user: image.username.clone(), pod: described, container: name }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    fn user(context: Value, uid: Option<i64>, name: &str) -> Result<(Option<i64>, String), ConfigError> {
+        let spec: ContainerSpec = from_value(json!({"name": "c", "securityContext": context})).unwrap();
+        let image = Image { uid, username: name.to_owned(), ..Image::default() };
+        let made = container(&Pod::default(), &spec, &image, Path::new("/"))?;
+        Ok((made.run_as_user.map(|user| user.value), made.run_as_username))
+    }
+
+    #[test]
+    fn a_user_that_wraps_to_root_is_refused() {
+        let of = |uid| user(json!({"runAsNonRoot": true}), Some(uid), "");
+        assert_eq!(of(7), Ok((Some(7), String::new())));
+        for uid in [1 << 32, -(1 << 32)] {
+            assert!(matches!(of(uid), Err(ConfigError::InvalidUser { .. })), "{uid}");
+        }
+    }
+
+    #[test]
+    fn a_group_alone_leaves_the_user_of_the_image() {
+        assert_eq!(user(json!({"runAsGroup": 5}), None, "web"), Ok((None, "web".to_owned())));
+        assert_eq!(user(json!({"runAsGroup": 5}), Some(7), ""), Ok((Some(7), String::new())));
+        assert_eq!(user(json!({"runAsGroup": 5}), None, ""), Ok((Some(0), String::new())));
     }
 }
