@@ -51,6 +51,8 @@ pub enum VolumeError {
     HostPath { path: String, expected: &'static str },
     #[error("no plug-in for this kind of volume on this node")]
     Unsupported,
+    #[error("its content is larger than {0} bytes")]
+    TooLarge(usize),
     #[error(transparent)]
     TrustBundle(#[from] TrustBundleError),
     #[error(transparent)]

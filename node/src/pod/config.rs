@@ -6,7 +6,7 @@ use std::path::Path;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, ResourceRequirements};
 use quorate_api::quantity::Quantity;
 
-use super::expansion::expand;
+use super::expansion::{Budget, expand};
 use super::{ContainerKind, PodKey, Qos, host_network};
 use crate::runtime::proto;
 use crate::runtime::{
@@ -157,7 +157,10 @@ pub fn container_config(
 ) -> Result<proto::ContainerConfig, ConfigError> {
     let key = PodKey::of(pod);
     let known: BTreeMap<String, String> = context.environment.iter().cloned().collect();
-    let words = |words: &Option<Vec<String>>| words.iter().flatten().map(|word| expand(word, &known)).collect();
+    let mut budget = Budget::default();
+    let mut words = |words: &Option<Vec<String>>| {
+        words.iter().flatten().map(|word| expand(word, &known, &mut budget)).collect::<Result<Vec<_>, _>>()
+    };
     let named = container.image.clone().unwrap_or_default();
     let mut labels: BTreeMap<String, String> = labels_of(&key).into();
     labels.insert(LABEL_CONTAINER_NAME.into(), container.name.clone());
@@ -186,8 +189,8 @@ pub fn container_config(
             user_specified_image: named,
             ..Default::default()
         }),
-        command: words(&container.command),
-        args: words(&container.args),
+        command: words(&container.command)?,
+        args: words(&container.args)?,
         working_dir: container.working_dir.clone().unwrap_or_default(),
         envs: context
             .environment

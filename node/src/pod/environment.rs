@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, EnvFromSource, EnvVarSource, FileKeySelector, Pod};
 
-use super::expansion::expand;
+use super::expansion::{Budget, TooLong, expand};
 use super::fields::{self, Addresses, Allocatable, FieldError};
 use crate::objects::{ObjectError, Objects, PlainService};
 use crate::volumes::{ReadError, Volumes};
@@ -18,6 +18,8 @@ pub enum EnvironmentError {
     Object(#[from] ObjectError),
     #[error(transparent)]
     Field(#[from] FieldError),
+    #[error(transparent)]
+    TooLong(#[from] TooLong),
     #[error("couldn't find key {key} in {kind} {namespace}/{name}")]
     Key { key: String, kind: &'static str, namespace: String, name: String },
     #[error("invalid utf-8 in key {key} of {kind} {name}")]
@@ -54,38 +56,46 @@ pub async fn environment(
     let services = sources.objects.services(namespace);
     let service_values = service_variables(&services, links);
     let mut known: BTreeMap<String, String> = service_values.iter().cloned().collect();
-    known.extend(values.0.iter().cloned());
+    known.extend(values.list.iter().cloned());
     for variable in container.env.iter().flatten() {
         let value = match &variable.value_from {
-            None => Some(expand(variable.value.as_deref().unwrap_or_default(), &known)),
+            None => Some(expand(variable.value.as_deref().unwrap_or_default(), &known, &mut Budget::default())?),
             Some(from) => value_from(pod, container, from, sources).await?,
         };
         if let Some(value) = value {
             known.insert(variable.name.clone(), value.clone());
-            values.set(variable.name.clone(), value);
+            values.set(variable.name.clone(), value)?;
         }
     }
     for (name, value) in service_values {
         if !values.has(&name) {
-            values.set(name, value);
+            values.set(name, value)?;
         }
     }
-    Ok(values.0)
+    Ok(values.list)
 }
 
 #[derive(Default)]
-struct Ordered(Vec<(String, String)>);
+struct Ordered {
+    list: Vec<(String, String)>,
+    /// Where each name is in the list.
+    places: BTreeMap<String, usize>,
+    budget: Budget,
+}
 
 impl Ordered {
-    fn set(&mut self, name: String, value: String) {
-        match self.0.iter_mut().find(|(known, _)| *known == name) {
+    fn set(&mut self, name: String, value: String) -> Result<(), TooLong> {
+        self.budget.spend(name.len() + value.len())?;
+        let place = *self.places.entry(name.clone()).or_insert(self.list.len());
+        match self.list.get_mut(place) {
             Some((_, old)) => *old = value,
-            None => self.0.push((name, value)),
+            None => self.list.push((name, value)),
         }
+        Ok(())
     }
 
     fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|(known, _)| known == name)
+        self.places.contains_key(name)
     }
 }
 
@@ -100,14 +110,14 @@ async fn from_object(
     if let Some(reference) = &source.config_map_ref {
         let found = sources.objects.config_map(namespace, &reference.name).await;
         if let Some(object) = optional(found, reference.optional)? {
-            object.data.unwrap_or_default().into_iter().for_each(|(key, value)| add(&key, value));
+            object.data.unwrap_or_default().into_iter().try_for_each(|(key, value)| add(&key, value))?;
         }
     }
     if let Some(reference) = &source.secret_ref {
         let found = sources.objects.secret(namespace, &reference.name).await;
         if let Some(object) = optional(found, reference.optional)? {
             for (key, value) in object.data.unwrap_or_default() {
-                add(&key, text(value.0, &key, "Secret", &reference.name)?);
+                add(&key, text(value.0, &key, "Secret", &reference.name)?)?;
             }
         }
     }
@@ -271,5 +281,15 @@ mod tests {
             ]
         );
         assert_eq!(service_variables(&services, false), []);
+    }
+
+    #[test]
+    fn variables_keep_their_places_and_are_bounded_in_sum() {
+        let mut values = Ordered::default();
+        for (name, value) in [("B", "1"), ("A", "2"), ("B", "3")] {
+            values.set(name.to_owned(), value.to_owned()).unwrap();
+        }
+        assert_eq!(values.list, [("B".to_owned(), "3".to_owned()), ("A".to_owned(), "2".to_owned())]);
+        assert_eq!(["C", "D"].map(|name| values.set(name.to_owned(), "a".repeat(5 << 20))), [Ok(()), Err(TooLong)]);
     }
 }

@@ -2,19 +2,44 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+/// More than the 6 MiB that the kernel gives a program for arguments and variables at most.
+const BYTES_MAX: usize = 8 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("variables or arguments are longer than {BYTES_MAX} bytes")]
+pub struct TooLong;
+
+/// Counts what is made of a specification: forty variables that each name the last one twice are a terabyte.
+#[derive(Debug, Default)]
+pub struct Budget(usize);
+
+impl Budget {
+    pub fn spend(&mut self, bytes: usize) -> Result<(), TooLong> {
+        self.0 = self.0.saturating_add(bytes);
+        if self.0 > BYTES_MAX { Err(TooLong) } else { Ok(()) }
+    }
+}
+
 /// Replace each `$(NAME)` that `values` knows; unknown ones stay as they are, and `$$` stands for one dollar sign.
-pub fn expand(text: &str, values: &BTreeMap<String, String>) -> String {
+pub fn expand(text: &str, values: &BTreeMap<String, String>, budget: &mut Budget) -> Result<String, TooLong> {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
+    // Where no bracket closes any more, none is looked for again and again.
+    let unclosed = text.rsplit_once(')').map_or(text.len(), |(_, end)| end.len());
     while let Some(position) = rest.find('$') {
         out.push_str(&rest[..position]);
         rest = &rest[position + 1..];
         if let Some(after) = rest.strip_prefix('$') {
             out.push('$');
             rest = after;
-        } else if let Some((name, after)) = rest.strip_prefix('(').and_then(|inner| inner.split_once(')')) {
+        } else if let Some((name, after)) =
+            rest.strip_prefix('(').filter(|inner| inner.len() > unclosed).and_then(|inner| inner.split_once(')'))
+        {
             match values.get(name) {
-                Some(value) => out.push_str(value),
+                Some(value) => {
+                    budget.spend(value.len())?;
+                    out.push_str(value);
+                }
                 None => out.extend(["$(", name, ")"]),
             }
             rest = after;
@@ -23,7 +48,7 @@ pub fn expand(text: &str, values: &BTreeMap<String, String>) -> String {
         }
     }
     out.push_str(rest);
-    out
+    Ok(out)
 }
 
 /// The names that a text refers to and that have no value, each once.
@@ -59,7 +84,15 @@ mod tests {
             ("$A ${A} $(A", "$A ${A} $(A"),
         ];
         for (text, expected) in cases {
-            assert_eq!(expand(text, &values), expected, "{text}");
+            assert_eq!(expand(text, &values, &mut Budget::default()).unwrap(), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn all_that_is_put_in_counts() {
+        let values = BTreeMap::from([("A".to_owned(), "a".repeat(BYTES_MAX / 2))]);
+        let mut budget = Budget::default();
+        let lengths = ["$(A)$(A)", "$(A)"].map(|text| expand(text, &values, &mut budget).map(|made| made.len()));
+        assert_eq!(lengths, [Ok(BYTES_MAX), Err(TooLong)]);
     }
 }

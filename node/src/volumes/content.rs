@@ -12,6 +12,8 @@ use crate::objects::ObjectError;
 use crate::pod::PodKey;
 use crate::pod::fields::{self, Addresses};
 
+/// Of one volume, which is gathered in memory. An object has 1 MiB at most, but a pod may name it any number of times.
+const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 const DEFAULT_MODE: i32 = 0o644;
 /// Life of a token that names none, in seconds.
 const DEFAULT_TOKEN_SECONDS: i64 = 3600;
@@ -33,11 +35,17 @@ pub struct Payload {
     pub files: BTreeMap<String, File>,
     /// Must not reach a disk.
     pub secret: bool,
+    size: usize,
 }
 
 impl Payload {
-    fn put(&mut self, path: &str, bytes: Vec<u8>, mode: i32) {
+    fn put(&mut self, path: &str, bytes: Vec<u8>, mode: i32) -> Result<(), VolumeError> {
+        self.size += path.len() + bytes.len();
+        if self.size > PAYLOAD_BYTES_MAX {
+            return Err(VolumeError::TooLarge(PAYLOAD_BYTES_MAX));
+        }
         self.files.insert(path.to_owned(), File { bytes, mode: mode.unsigned_abs() & 0o777 });
+        Ok(())
     }
 }
 
@@ -128,7 +136,7 @@ impl Volumes {
             }
         }
         if let Some(source) = &projection.cluster_trust_bundle {
-            payload.put(&source.path, trust_bundle::read(self.objects.client(), source).await?.into_bytes(), mode);
+            payload.put(&source.path, trust_bundle::read(self.objects.client(), source).await?.into_bytes(), mode)?;
         }
         if let Some(source) = &projection.pod_certificate {
             let slot = (PodKey::of(pod).uid, volume.to_owned(), index);
@@ -139,7 +147,7 @@ impl Volumes {
                 (&source.certificate_chain_path, issued.chain),
             ] {
                 if let Some(path) = path {
-                    payload.put(path, text.into_bytes(), mode);
+                    payload.put(path, text.into_bytes(), mode)?;
                 }
             }
         }
@@ -148,7 +156,7 @@ impl Volumes {
         }
         if let Some(source) = &projection.service_account_token {
             let token = self.token(pod, volume, source).await?;
-            payload.put(&source.path, token.into_bytes(), mode);
+            payload.put(&source.path, token.into_bytes(), mode)?;
         }
         Ok(())
     }
@@ -166,7 +174,7 @@ impl Volumes {
             (None, Some(selector)) => fields::resource(pod, "", selector, &self.node)?,
             (None, None) => String::new(),
         };
-        payload.put(&item.path, text.into_bytes(), item.mode.unwrap_or(mode));
+        payload.put(&item.path, text.into_bytes(), item.mode.unwrap_or(mode))?;
         Ok(())
     }
 
@@ -234,13 +242,13 @@ fn select(
 ) -> Result<(), VolumeError> {
     let Some(items) = items.filter(|items| !items.is_empty()) else {
         for (key, bytes) in data {
-            payload.put(&key, bytes, mode);
+            payload.put(&key, bytes, mode)?;
         }
         return Ok(());
     };
     for item in items {
         match data.get(&item.key) {
-            Some(bytes) => payload.put(&item.path, bytes.clone(), item.mode.unwrap_or(mode)),
+            Some(bytes) => payload.put(&item.path, bytes.clone(), item.mode.unwrap_or(mode))?,
             None if optional == Some(true) => {}
             None => return Err(VolumeError::Key { kind, key: item.key.clone() }),
         }
@@ -260,5 +268,14 @@ mod tests {
             renew_at(began + life, life, began).as_second() - began.as_second()
         };
         assert_eq!([due(600), due(3600), due(365 * 24 * 3600)], [480, 2880, 24 * 3600]);
+    }
+
+    #[test]
+    fn one_key_under_many_paths_is_bounded() {
+        let data = BTreeMap::from([("k".to_owned(), vec![0; 1 << 20])]);
+        let item = |number: u8| KeyToPath { key: "k".to_owned(), path: number.to_string(), ..Default::default() };
+        let items: Vec<KeyToPath> = (0..65).map(item).collect();
+        let outcome = select("secret", data, Some(&items), None, DEFAULT_MODE, &mut Payload::default());
+        assert_eq!(outcome.unwrap_err().to_string(), "its content is larger than 67108864 bytes");
     }
 }

@@ -9,7 +9,7 @@ use quorate_env::blocking;
 use super::subpath::{self, SubPathError};
 use super::{Volumes, content};
 use crate::pod::PodKey;
-use crate::pod::expansion::{expand, missing};
+use crate::pod::expansion::{Budget, TooLong, expand, missing};
 use crate::runtime::proto::{Mount, MountPropagation};
 
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +20,8 @@ pub enum MountError {
     RecursiveReadOnly { volume: String },
     #[error("missing value for {names}")]
     Missing { names: String },
+    #[error(transparent)]
+    TooLong(#[from] TooLong),
     #[error("subPath \"{path}\" must stay below volume \"{volume}\"")]
     Outside { path: String, volume: String },
     #[error("failed to prepare subPath for volumeMount \"{volume}\" of container \"{container}\"")]
@@ -79,7 +81,7 @@ impl Volumes {
                 if !names.is_empty() {
                     return Err(MountError::Missing { names });
                 }
-                Some(expand(text, known))
+                Some(expand(text, known, &mut Budget::default())?)
             }
             (_, Some(text)) if !text.is_empty() => Some(text.clone()),
             (_, _) => None,

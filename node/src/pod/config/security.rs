@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
     AppArmorProfile, Container as ContainerSpec, Pod, PodSecurityContext, SeccompProfile,
 };
 
+use crate::pod::expansion::TooLong;
 use crate::pod::host_network;
 use crate::runtime::Image;
 use crate::runtime::proto::{
@@ -48,6 +49,8 @@ pub enum ConfigError {
     InvalidUser { user: i64, pod: String, container: String },
     #[error("can't set `spec.hostUsers: false`, runtime does not support user namespaces")]
     NoUserNamespace,
+    #[error(transparent)]
+    TooLong(#[from] TooLong),
 }
 
 fn pod_context(pod: &Pod) -> PodSecurityContext {
