@@ -154,7 +154,9 @@ impl Plan {
                 self.front(Key::ClusterIp(address, port.protocol, port.port), &inside);
             }
         }
-        for address in service.external_ips.iter().chain(&service.ingress_ips) {
+        // Cluster IPs are looked up first, but that of DNS is in no map: any Service could take it.
+        let external = service.external_ips.iter().chain(&service.ingress_ips);
+        for address in external.filter(|address| from.own_dns != Some(**address)) {
             self.front(Key::External(*address, port.protocol, port.port), &everyone);
             if let Some(outside) = &outside {
                 self.front(Key::ExternalLocal(*address, port.protocol, port.port), outside);

@@ -156,3 +156,10 @@ fn endpoints_beyond_the_bound_are_counted() {
     let largest = plan.pools.values().map(|pool| pool.backends.len()).max();
     assert_eq!((largest, plan.left_out), (Some(MAX_BACKENDS), 3));
 }
+
+#[test]
+fn the_address_of_dns_is_no_external_one() {
+    let (plain, dns) = (service("web", "10.96.0.5"), from_n1().own_dns.unwrap());
+    let greedy = Service { external_ips: vec![dns], ingress_ips: vec![dns], ..service("web", "10.96.0.5") };
+    assert_eq!(describe(&greedy, &[]), describe(&plain, &[]));
+}
