@@ -10,6 +10,9 @@ use crate::pod::host_network;
 use crate::runtime::proto::Mount;
 
 const DEFAULT_MESSAGE_PATH: &str = "/dev/termination-log";
+/// What containers can write to in their pod's directory beside volumes.
+pub(super) const HOSTS_FILE: &str = "etc-hosts";
+pub(super) const MESSAGES_DIR: &str = "containers";
 const HOSTS_PATH: &str = "/etc/hosts";
 
 #[derive(Debug, thiserror::Error)]
@@ -33,14 +36,14 @@ pub(super) fn make(
     if let Some(directory) = log.parent() {
         create_dir(directory)?;
     }
-    let own = runner.config.pod_dir(&key.uid).join("containers").join(&spec.name);
+    let own = runner.config.pod_dir(&key.uid).join(MESSAGES_DIR).join(&spec.name);
     create_dir(&own)?;
     let message_file = own.join(format!("{attempt}.message"));
     write(&message_file, b"", 0o666)?;
     let message_path = spec.termination_message_path.clone().filter(|path| !path.is_empty());
     mounts.push(file_mount(&message_path.unwrap_or_else(|| DEFAULT_MESSAGE_PATH.into()), &message_file));
     if !mounts.iter().any(|mount| mount.container_path == HOSTS_PATH) {
-        let hosts = runner.config.pod_dir(&key.uid).join("etc-hosts");
+        let hosts = runner.config.pod_dir(&key.uid).join(HOSTS_FILE);
         write(&hosts, hosts_text(runner, at).as_bytes(), 0o644)?;
         mounts.push(file_mount(HOSTS_PATH, &hosts));
     }

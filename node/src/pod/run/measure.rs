@@ -1,5 +1,6 @@
 //! Looking at what a pod has on the disk.
 
+use super::files::{HOSTS_FILE, MESSAGES_DIR};
 use super::{Outcome, Runner, Situation};
 use crate::events::Level;
 use crate::pod::config::log_directory;
@@ -27,6 +28,10 @@ impl Runner {
         let volumes = own.into_iter().map(|name| (name.clone(), host.volumes.volume_dir(&key.uid, &name))).collect();
         let mut usage = Usage { volumes: walk(volumes).await, containers: Sizes::new() };
         if with_containers {
+            // Under names that no volume can have.
+            let files =
+                [HOSTS_FILE, MESSAGES_DIR].map(|name| (format!("/{name}"), self.config.pod_dir(&key.uid).join(name)));
+            usage.volumes.extend(walk(files.into()).await);
             let logs = log_directory(&self.config.pod_logs_dir(), &key);
             let names = super::super::containers(&at.pod).into_iter().map(|(_, container)| container.name.clone());
             usage.containers = walk(names.map(|name| (name.clone(), logs.join(name))).collect()).await;
