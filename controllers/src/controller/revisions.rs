@@ -51,6 +51,12 @@ pub fn template_of(revision: &ControllerRevision) -> Value {
     if let Some(fields) = template.as_object_mut() {
         fields.remove("$patch");
     }
+    // Nobody validates a revision's data, and to set a field of what is no object is a panic.
+    for pointer in ["/spec", "/metadata/labels"] {
+        if let Some(odd) = template.pointer_mut(pointer).filter(|part| !part.is_object()) {
+            *odd = json!({});
+        }
+    }
     template
 }
 
@@ -156,4 +162,16 @@ fn create<O: Projected>(owner: &Owner<'_, O>, history: &History, data: Value, nu
             "revision": number,
         }),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forged_template_has_objects_where_fields_are_set() {
+        let forged = json!({"data": {"spec": {"template": {"metadata": {"labels": 1}, "spec": "x"}}}});
+        let revision: ControllerRevision = serde_json::from_value(forged).unwrap();
+        assert_eq!(template_of(&revision), json!({"metadata": {"labels": {}}, "spec": {}}));
+    }
 }
