@@ -190,7 +190,7 @@ async fn options_and_patches_that_cannot_be_read_are_refused_without_a_change() 
 #[tokio::test(start_paused = true)]
 async fn what_would_be_read_as_something_else_is_not_stored() {
     let world = World::new().await;
-    let (path, key) = ("/apis/apps/v1/namespaces/default/controllerrevisions", "$serde_json::private::RawValue");
+    let (path, key) = ("/apis/apps/v1/namespaces/a/controllerrevisions", "$serde_json::private::RawValue");
     let headers = [("content-type", "application/json")];
     let body = |data: serde_json::Value| {
         json!({"metadata": {"name": "r"}, "revision": 1, "data": data}).to_string().into_bytes()
