@@ -1,5 +1,6 @@
 //! Names of the cluster domain. Pure: the catalog, a name and a type in; records out.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
@@ -11,6 +12,8 @@ use crate::network::catalog::{Catalog, Endpoint, Group, Kind, Service, ServiceKe
 pub const TTL_SECONDS: u32 = 5;
 /// Version of the naming scheme, answered as TXT record of `dns-version`.
 const SCHEMA_VERSION: &str = "1.1.0";
+/// More than fit into a message. A Service has as many as its ports times its endpoints.
+const MAX_SRV_TARGETS: usize = 4096;
 const SOA_REFRESH_SECONDS: i32 = 7200;
 const SOA_RETRY_SECONDS: i32 = 1800;
 const SOA_EXPIRE_SECONDS: i32 = 86_400;
@@ -162,7 +165,7 @@ impl Zone {
             self.endpoint_targets(catalog, service, &is_wanted)
         } else {
             let ports = service.ports.iter().filter(|port| is_wanted(&port.name, port.protocol.lower()));
-            ports.flat_map(|port| self.service_targets(service, port)).collect()
+            ports.flat_map(|port| self.service_targets(service, port)).take(MAX_SRV_TARGETS).collect()
         };
         if targets.is_empty() {
             return if wanted.is_none() || headless { Answer::empty() } else { Answer::NoSuchName };
@@ -172,14 +175,15 @@ impl Zone {
         }
         let mut answers: Vec<Record> = Vec::new();
         let mut additionals: Vec<Record> = Vec::new();
+        let (mut seen_ports, mut seen_addresses) = (BTreeSet::new(), BTreeSet::new());
         for (target, port, address) in targets {
             let weight = 100;
             let answer = record(name, RData::SRV(SRV::new(0, weight, port, target.clone())));
-            if !answers.contains(&answer) {
+            if seen_ports.insert((target.clone(), port)) {
                 answers.push(answer);
             }
             let additional = address_record(&target, address);
-            if !additionals.contains(&additional) {
+            if seen_addresses.insert((target, address)) {
                 additionals.push(additional);
             }
         }
@@ -206,6 +210,7 @@ impl Zone {
                     .filter(|port| is_wanted(&port.name, port.protocol.lower()))
                     .filter_map(move |port| Some((target.clone()?, port.port?, endpoint.address)))
             })
+            .take(MAX_SRV_TARGETS)
             .collect()
     }
 
@@ -302,7 +307,7 @@ fn addresses(name: &Name, kind: RecordType, all: impl IntoIterator<Item = IpAddr
         RecordType::ANY => true,
         _ => false,
     };
-    let unique: std::collections::BTreeSet<IpAddr> = all.into_iter().filter(asked).collect();
+    let unique: BTreeSet<IpAddr> = all.into_iter().filter(asked).collect();
     unique.into_iter().map(|address| address_record(name, address)).collect()
 }
 

@@ -264,6 +264,10 @@ impl Owner {
             if wanted.left_out > 0 {
                 tracing::warn!(service = %key, left_out = wanted.left_out, "endpoints beyond the bound get no traffic");
             }
+            if wanted.addresses_left_out > 0 {
+                let left_out = wanted.addresses_left_out;
+                tracing::warn!(service = %key, left_out, "external addresses beyond the bound are not served");
+            }
             self.model.set_service(key, &wanted);
         }
     }

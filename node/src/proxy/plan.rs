@@ -11,6 +11,8 @@ use crate::network::catalog::{Group, Kind, Protocol, Service, ServicePort};
 
 /// Endpoints of one port that are programmed; the rest gets no traffic from this node.
 pub const MAX_BACKENDS: usize = 4096;
+/// External addresses times ports of one Service that are programmed: one object can ask for hundreds of millions.
+const MAX_EXTERNAL_FRONTS: usize = 1 << 16;
 
 /// From where a service is looked at.
 #[derive(Debug, Clone, Default)]
@@ -32,6 +34,8 @@ pub struct Plan {
     pub cluster_addresses: BTreeSet<Ipv4Addr>,
     /// Endpoints of the port with the most that get no traffic from this node.
     pub left_out: usize,
+    /// External addresses that are not served.
+    pub addresses_left_out: usize,
 }
 
 /// Names a pool for good: its id in the kernel derives from it.
@@ -68,6 +72,7 @@ pub fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from
     for port in &service.ports {
         plan.add_port(service, port, &Endpoints::of(&groups, port, from), from);
     }
+    plan.drop_unused_pools();
     plan
 }
 
@@ -154,8 +159,10 @@ impl Plan {
                 self.front(Key::ClusterIp(address, port.protocol, port.port), &inside);
             }
         }
+        let most = (MAX_EXTERNAL_FRONTS / service.ports.len()).max(1);
+        self.addresses_left_out = (service.external_ips.len() + service.ingress_ips.len()).saturating_sub(most);
         // Cluster IPs are looked up first, but that of DNS is in no map: any Service could take it.
-        let external = service.external_ips.iter().chain(&service.ingress_ips);
+        let external = service.external_ips.iter().chain(&service.ingress_ips).take(most);
         for address in external.filter(|address| from.own_dns != Some(**address)) {
             self.front(Key::External(*address, port.protocol, port.port), &everyone);
             if let Some(outside) = &outside {
@@ -170,7 +177,6 @@ impl Plan {
         }
         let hairpins = endpoints.all.iter().map(|backend| backend.address);
         self.hairpin.extend(hairpins.filter(|address| from.local_pods.is_some_and(|pods| pods.contains(address))));
-        self.drop_unused_pools();
     }
 
     fn target(&mut self, service: &Service, port: &ServicePort, scope: &str, backends: &BTreeSet<Backend>) -> Target {

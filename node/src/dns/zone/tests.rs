@@ -178,3 +178,12 @@ fn nothing_is_denied_before_everything_is_known() {
     catalog.apply(Change::Services(vec![service("db", "10.96.0.7")]));
     assert_eq!(unknown(&catalog), [Err("no such name"), Err("not ours")]);
 }
+
+#[test]
+fn a_service_of_many_ports_gets_a_bounded_answer() {
+    let (mut catalog, mut wide) = (catalog(), service("wide", "10.96.0.8"));
+    wide.ports = (1..=5000).map(|port| ServicePort { port, ..wide.ports[0].clone() }).collect();
+    catalog.apply(Change::Service(wide));
+    let records = ask_in(&catalog, "wide.default.svc.cluster.local.", RecordType::SRV).unwrap();
+    assert_eq!(records.len(), MAX_SRV_TARGETS + 1, "and one address");
+}

@@ -163,3 +163,12 @@ fn the_address_of_dns_is_no_external_one() {
     let greedy = Service { external_ips: vec![dns], ingress_ips: vec![dns], ..service("web", "10.96.0.5") };
     assert_eq!(describe(&greedy, &[]), describe(&plain, &[]));
 }
+
+#[test]
+fn external_addresses_times_ports_are_bounded() {
+    let mut wide = service("wide", "10.96.0.5");
+    wide.ports = (1..=512).map(|port| ServicePort { port, node_port: None, ..wide.ports[0].clone() }).collect();
+    wide.external_ips = (1..=130).map(|last| Ipv4Addr::new(192, 0, 2, last)).collect();
+    let plan = plan(&wide, std::iter::empty(), &from_n1());
+    assert_eq!((plan.fronts.len(), plan.addresses_left_out), (512 + MAX_EXTERNAL_FRONTS, 2));
+}
