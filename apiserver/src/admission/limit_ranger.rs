@@ -6,6 +6,7 @@ use quorate_api::object::Object;
 use quorate_api::quantity::Quantity;
 use quorate_api::quota::{Amounts, Side};
 use quorate_api::status::Status;
+use quorate_api::validate::ANNOTATIONS_MAX_BYTES;
 use serde_json::{Value, json};
 
 use super::{AdmissionRequest, Plugin, forbidden};
@@ -17,6 +18,7 @@ const CLAIM: &str = "PersistentVolumeClaim";
 const LISTS: [(&str, &str); 2] = [("containers", "container"), ("initContainers", "init container")];
 /// A refusal names no more faults than these.
 const MAX_FAULTS: usize = 256;
+const TOO_MANY_DEFAULTS: &str = "the limit ranges have too many defaults for its containers";
 
 async fn governing(request: &AdmissionRequest<'_>, ranges: &ByNamespace) -> Result<Vec<Object>, Status> {
     let sizes_a_pod = (request.is("", "pods") && request.old.is_none()) || request.subresource == "resize";
@@ -33,15 +35,18 @@ pub(super) async fn mutate(
     pod: &mut Object,
     ranges: &ByNamespace,
 ) -> Result<(), Status> {
+    // Defaults times containers can be gigabytes. What is set is told in an annotation, and so has its bound anyway.
+    let mut room = ANNOTATIONS_MAX_BYTES;
     for range in governing(request, ranges).await? {
         if let Some(defaults) = items_at(&range, "/spec/limits").iter().find(|limit| limit["type"] == "Container") {
-            fill_in(pod, defaults);
+            room = fill_in(pod, defaults, room).ok_or_else(|| forbidden(request, Some(&*pod), TOO_MANY_DEFAULTS))?;
         }
     }
     Ok(())
 }
 
-fn fill_in(pod: &mut Object, defaults: &Value) {
+/// Gives what is left of `room`, the bytes for the names of what it sets, if that was enough.
+fn fill_in(pod: &mut Object, defaults: &Value, mut room: usize) -> Option<usize> {
     let mut told = Vec::new();
     for (list, called) in LISTS {
         for container in pod.get_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut).into_iter().flatten() {
@@ -53,6 +58,7 @@ fn fill_in(pod: &mut Object, defaults: &Value) {
                 }
                 if !missing.is_empty() {
                     let names = missing.names().collect::<Vec<_>>().join(", ");
+                    room = room.checked_sub(names.len())?;
                     told.push(format!("{names} {} for {called} {}", word(side), field(container, "name")));
                 }
             }
@@ -61,6 +67,7 @@ fn fill_in(pod: &mut Object, defaults: &Value) {
     if !told.is_empty() {
         pod.set_annotation("kubernetes.io/limit-ranger", &format!("LimitRanger plugin set: {}", told.join("; ")));
     }
+    Some(room)
 }
 
 pub(super) async fn validate(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_api::object::Object;
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
+use quorate_api::validate::DNS1123_LABEL_MAX_LENGTH;
 use quorate_env::Env;
 use quorate_raft_store::Consistency;
 use serde_json::{Value, json};
@@ -115,7 +116,8 @@ pub(super) async fn account(
 /// Mounts the access volume into each container that has nothing at its path.
 fn mount(pod: &mut Object, env: &Env) -> Result<(), Status> {
     let existing = pod.get("/spec/volumes").and_then(Value::as_array).into_iter().flatten().find_map(|volume| {
-        let name = volume.get("name").and_then(Value::as_str)?;
+        // Validation refuses a longer name, but only after it would have been copied into every container.
+        let name = volume.get("name").and_then(Value::as_str).filter(|name| name.len() <= DNS1123_LABEL_MAX_LENGTH)?;
         (name.starts_with(VOLUME_PREFIX) && volume.get("projected").is_some()).then(|| name.to_owned())
     });
     let known = existing.is_some();
@@ -202,5 +204,15 @@ mod tests {
         let before = pod.clone();
         mount(&mut pod, &Env::simulated(jiff::Timestamp::UNIX_EPOCH, 2)).unwrap();
         assert_eq!(pod, before, "a second pass changes nothing");
+    }
+
+    #[test]
+    fn an_overlong_name_is_not_copied() {
+        for (length, mounted) in [(63, 63), (64, 21)] {
+            let own = volume(&format!("{VOLUME_PREFIX:x<length$}"));
+            let mut pod = Object::from_value(json!({"spec": {"containers": [{}], "volumes": [own]}})).unwrap();
+            mount(&mut pod, &Env::simulated(jiff::Timestamp::UNIX_EPOCH, 1)).unwrap();
+            assert_eq!(text(&pod, "/spec/containers/0/volumeMounts/0/name").len(), mounted);
+        }
     }
 }

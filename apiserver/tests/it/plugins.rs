@@ -220,3 +220,15 @@ async fn tolerations_are_held_against_the_namespaces_list_or_else_the_clusters()
     create("b").await.expect(201);
     assert_eq!(create("c").await.message(), format!("{conflict} namespace whitelist"));
 }
+
+#[tokio::test]
+async fn defaults_of_limit_ranges_are_bounded_in_sum() {
+    let world = world("", None).await;
+    let defaults: Value = (0..100).map(|index| (format!("a.io/{index:060}"), "1")).collect();
+    let range = json!({"metadata": {"name": "l"}, "spec": {"limits": [{"type": "Container", "default": defaults}]}});
+    world.post("/api/v1/namespaces/a/limitranges", &range).await.expect(201);
+    world.post(PODS, &pod("few", json!({}))).await.expect(201);
+    let many: Value = (0..30).map(|index| json!({"name": format!("c{index}"), "image": "i"})).collect();
+    let refused = world.post(PODS, &pod("many", json!({"initContainers": many}))).await;
+    assert_eq!(why(refused), "the limit ranges have too many defaults for its containers");
+}
