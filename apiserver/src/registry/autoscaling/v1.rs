@@ -33,7 +33,12 @@ static CARRIED: [Carried; 4] = [
 impl Carried {
     /// Upstream ignores an annotation that it cannot decode.
     fn read(&self, scaler: &Object) -> Option<Value> {
-        let given = serde_json::from_str(scaler.annotation(&format!("{PREFIX}{}", self.annotation))?).ok()?;
+        let text = scaler.annotation(&format!("{PREFIX}{}", self.annotation))?;
+        // The bound on the objects of a body has not looked into its texts. Each item of a list but one needs a comma.
+        if text.matches(',').count() >= codec::MAX_OBJECTS {
+            return None;
+        }
+        let given = serde_json::from_str(text).ok()?;
         let mut alone = json!({self.part: {self.field: self.form.read(&given)}});
         codec::canonicalize(schema::for_version_kind("autoscaling/v2", "HorizontalPodAutoscaler")?, &mut alone).ok()?;
         remove(alone.get_mut(self.part)?, self.field).filter(|value| *value != json!({}))
@@ -150,5 +155,16 @@ mod tests {
         from_v2(&mut scaler);
         assert_eq!(scaler.get("/spec"), Some(&v1["spec"]));
         assert_eq!(scaler.get("/status"), Some(&v1["status"]));
+    }
+
+    #[test]
+    fn an_annotation_holds_no_more_than_a_body() {
+        for (more, is_read) in [(1, true), (codec::MAX_OBJECTS, false)] {
+            let mut scaler = Object::from_value(json!({"metadata": {"name": "h"}})).unwrap();
+            let metrics = vec![r#"{"type":"Pods"}"#; more + 1].join(",");
+            scaler.set_annotation(&format!("{PREFIX}metrics"), &format!("[{metrics}]"));
+            to_v2(&mut scaler);
+            assert_eq!(scaler.get("/spec/metrics").is_some(), is_read);
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Annotations that have become fields of the pod spec. A field that is set wins.
 
+use quorate_api::validate::ANNOTATIONS_MAX_BYTES;
 use serde_json::Value;
 
 use super::super::defaulting::{set, text};
@@ -19,7 +20,11 @@ pub(crate) fn to_fields(metadata: Option<&Value>, spec: &mut Value) {
     if !unset {
         return;
     }
-    let listed = INIT_CONTAINERS.iter().find_map(|key| serde_json::from_str::<Vec<Value>>(text(notes, key)).ok());
+    // Validation refuses a longer text, which could hold more containers than a body may.
+    let texts = INIT_CONTAINERS.iter().map(|key| text(notes, key));
+    let listed = texts
+        .filter(|note| note.len() <= ANNOTATIONS_MAX_BYTES)
+        .find_map(|note| serde_json::from_str::<Vec<Value>>(note).ok());
     if let Some(containers) = listed.filter(|list| !list.is_empty() && list.iter().all(Value::is_object)) {
         set(spec, "initContainers", containers);
     }
@@ -70,6 +75,14 @@ mod tests {
         let metadata = json!({"annotations": {"pod.beta.kubernetes.io/init-containers": "[1]"}});
         let mut spec = json!({});
         to_fields(Some(&metadata), &mut spec);
+        assert_eq!(spec, json!({}));
+    }
+
+    #[test]
+    fn an_overlong_annotation_is_not_read() {
+        let note = format!("[{{}}]{}", " ".repeat(ANNOTATIONS_MAX_BYTES));
+        let mut spec = json!({});
+        to_fields(Some(&json!({"annotations": {"pod.beta.kubernetes.io/init-containers": note}})), &mut spec);
         assert_eq!(spec, json!({}));
     }
 }
