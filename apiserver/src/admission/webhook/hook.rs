@@ -10,7 +10,7 @@ use quorate_api::object::Object;
 use quorate_api::validate::qualified_name;
 use serde_json::Value;
 
-use super::patience::{self, Breaker};
+use super::patience::Breaker;
 use super::review::{self, Failure, Verdict, Version};
 use crate::admission::deferred::Deferred;
 use crate::admission::expressions::{Conditions, environment};
@@ -109,7 +109,8 @@ impl Hook {
         let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
         let (begun, before) = (clock.now(), call.admission.waited.lock().unwrap_or_default());
         let granted = self.breaker.lock().grant(self.timeout, begun);
-        let limit = granted.min(patience::left(server.config().webhook_budget, before));
+        let least = self.breaker.lock().least();
+        let limit = granted.min(server.config().webhook_budget.saturating_sub(before).max(least));
         let query = format!("timeout={}s", limit.as_millis().div_ceil(1000));
         let reply = client.post(&query, question, limit).await;
         let now = clock.now();
@@ -117,7 +118,7 @@ impl Hook {
         let mut waited = call.admission.waited.lock();
         *waited = (*waited).max(Some(before + (now - begun)));
         match &reply {
-            Ok(_) => self.breaker.lock().answered(),
+            Ok(_) => self.breaker.lock().answered(now - begun),
             Err(error) if !error.is_timeout() => {}
             Err(_) if limit == self.timeout => self.breaker.lock().timed_out(now),
             Err(_) => {
