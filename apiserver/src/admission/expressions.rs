@@ -72,8 +72,8 @@ pub(crate) fn bindings<'a>(shown: &'a Shown<'a>, namespace: Option<&'a Object>) 
     let value = |object: Option<&'a Object>| object.map_or(Value::Null, |object| Value::object(object.as_map()));
     let request = shown.request;
     let resource = Question {
-        group: request.resource().group.clone(),
-        resource: request.resource().plural.clone(),
+        group: request.row.today().group.clone(),
+        resource: request.row.today().plural.clone(),
         subresource: request.subresource.to_owned(),
         namespace: request.told_namespace().to_owned(),
         name: request.told_name().to_owned(),

@@ -100,7 +100,8 @@ impl<'a> AdmissionRequest<'a> {
 
     /// Whether this is about `resource` of `group` itself (no subresource).
     pub fn is(&self, group: &str, resource: &str) -> bool {
-        self.subresource.is_empty() && self.row.is(group, resource)
+        let today = self.row.today();
+        self.subresource.is_empty() && today.group == group && today.plural == resource
     }
 
     /// Of the object as its client sent it.

@@ -56,8 +56,10 @@ impl<'a> Shown<'a> {
             let mut attributes = json!({"operation": request.operation.as_str(), "dryRun": request.dry_run});
             attributes["kind"] = kind(&self.kind);
             attributes["resource"] = resource(self.row);
-            attributes["requestKind"] = kind(&request.kind());
-            attributes["requestResource"] = resource(request.row);
+// Some webhooks choose their rules by these two, and have none for a removed API.
+let (sent, at) = if request.resource().legacy { (self.kind.clone(), self.row) } else { (request.kind(), request.row) };
+attributes["requestKind"] = kind(&sent);
+attributes["requestResource"] = resource(at);
             attributes["userInfo"] = review::user_info(request.identity);
             attributes["options"] = options(request);
             let texts = [

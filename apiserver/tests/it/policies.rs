@@ -134,3 +134,29 @@ async fn the_old_name_of_a_kind_passes_neither_quota_nor_policy() {
         "petsets.apps \"s\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: no"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn admission_sees_nothing_of_an_old_group() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1/namespaces/a";
+    let (world, today, named) = (World::new().await, "networking.k8s.io", json!({"name": "n"}));
+    let role = json!({"metadata": named, "rules": [{"apiGroups": [today], "resources": ["*"], "verbs": ["*"]}]});
+    world.post(&format!("{RBAC}/roles"), &role).await.expect(201);
+    let subjects = json!([{"kind": "User", "name": "ann"}]);
+    let binding = json!({"metadata": named, "roleRef": {"kind": "Role", "name": "n"}, "subjects": subjects});
+    world.post(&format!("{RBAC}/rolebindings"), &binding).await.expect(201);
+    let metadata = json!({"name": "usual", "annotations": {"ingressclass.kubernetes.io/is-default-class": "true"}});
+    let class = json!({"metadata": metadata, "spec": {"controller": "example.com/c"}});
+    world.post("/apis/networking.k8s.io/v1/ingressclasses", &class).await.expect(201);
+    let rule = json!({"apiGroups": [today], "apiVersions": ["v1"], "operations": ["*"], "resources": ["ingresses"]});
+    let is_old = "request.requestKind.group == 'extensions' || request.requestResource.group == 'extensions' \
+        || !has(object.spec.ingressClassName) || !authorizer.requestResource.check('get').allowed()";
+    let validations = json!([{"expression": is_old, "message": "no"}]);
+    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": validations});
+    install(&world, "validating", policy, json!({"validationActions": ["Deny"]})).await;
+    let ingress = json!({"metadata": named, "spec": {"backend": {"serviceName": "s", "servicePort": 80}}});
+    let (ann, path) = (quorate_apiserver::Identity::new("ann", &[]), "/apis/extensions/v1beta1/namespaces/a/ingresses");
+    assert_eq!(
+        world.by(ann, http::Method::POST, path, &ingress).await.expect(422).message(),
+        "ingresses.extensions \"n\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' denied request: no"
+    );
+}
