@@ -138,7 +138,7 @@ pub(crate) struct ApiFlags {
     /// The deadline of each request that is not a watch or a stream; its answer must be read within as long.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = crate::flags::duration)]
     pub request_timeout: std::time::Duration,
-    /// How long a request waits for all its admission webhooks together; beyond it each gets half a second.
+    /// How long a request waits for all its admission webhooks together; beyond it each gets a short time.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::flags::duration)]
     pub admission_webhook_budget: std::time::Duration,
     #[command(flatten)]
