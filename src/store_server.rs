@@ -13,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use axum::Router;
 use axum::extract::State;
-use axum::response::{IntoResponse, Json, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::{StatusCode, header};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -178,14 +178,14 @@ pub(crate) fn full_front(
 }
 
 async fn version() -> Response {
-    Json(serde_json::json!({"etcdserver": API_VERSION, "etcdcluster": API_VERSION, "storage": API_VERSION}))
-        .into_response()
+    let versions = serde_json::json!({"etcdserver": API_VERSION, "etcdcluster": API_VERSION, "storage": API_VERSION});
+    gateway::json_response(StatusCode::OK, &versions)
 }
 
 /// What `quorate status` shows, as the API server tells it.
 async fn status(State(seen): State<Seen>) -> Response {
     match seen.opened.borrow().as_ref() {
-        Some(store) => Json(join::status_answer(&store.status())).into_response(),
+        Some(store) => gateway::json_response(StatusCode::OK, &join::status_answer(&store.status())),
         None => (StatusCode::SERVICE_UNAVAILABLE, "the store is not open yet").into_response(),
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Path, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use hyper::server::conn::http1;
@@ -200,7 +200,10 @@ fn router(node: Node) -> Router {
 
 async fn pods(State(node): State<Node>) -> Response {
     let items = node.pods.all().iter().map(|pod| pod.as_ref().clone()).collect();
-    axum::Json(List::<Pod> { items, ..Default::default() }).into_response()
+    match serde_json::to_vec(&List::<Pod> { items, ..Default::default() }) {
+        Ok(list) => ([(header::CONTENT_TYPE, "application/json")], list).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
 }
 
 /// The pod a path names.

@@ -3,7 +3,7 @@
 
 use axum::Router;
 use axum::extract::{Path, Query, State};
-use axum::response::{IntoResponse, Json, Response};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use http::StatusCode;
 use quorate_raft_store::{Consistency, Role, Store, StoreStatus, etcd};
@@ -117,7 +117,7 @@ async fn health(State(opened): State<Opened>, Query(words): Words) -> Response {
         None => (StatusCode::OK, "true"),
         Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "false"),
     };
-    (status, Json(json!({"health": health, "reason": reason.unwrap_or_default()}))).into_response()
+    super::gateway::json_response(status, &json!({"health": health, "reason": reason.unwrap_or_default()}))
 }
 
 /// What another member says of itself does not count: unlike in etcd, this one goes on without it.

@@ -199,11 +199,17 @@ fn sources(call: &Call) -> Vec<IpAddr> {
 
 /// The event in a line, without its bodies.
 pub(super) fn truncated(line: &[u8]) -> Option<Vec<u8>> {
-    // Raw, because a body may be nested as deeply as a parser allows, and is one level deeper here.
-    let mut members: std::collections::BTreeMap<&str, &serde_json::value::RawValue> =
-        serde_json::from_slice(line).ok()?;
-    members.retain(|key, _| !matches!(*key, "requestObject" | "responseObject"));
-    let mut event = serde_json::to_value(members).ok()?;
+    // Passed over, because a body may be nested as deeply as a parser allows, and is one level deeper here.
+    #[derive(serde::Deserialize)]
+    struct Parts {
+        #[serde(rename = "requestObject")]
+        _request: Option<serde::de::IgnoredAny>,
+        #[serde(rename = "responseObject")]
+        _response: Option<serde::de::IgnoredAny>,
+        #[serde(flatten)]
+        rest: Value,
+    }
+    let mut event = serde_json::from_slice::<Parts>(line).ok()?.rest;
     event["annotations"][TRUNCATED] = json!("true");
     Some(format!("{event}\n").into_bytes())
 }

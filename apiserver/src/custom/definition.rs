@@ -61,10 +61,9 @@ pub(crate) struct Entry {
 }
 
 #[derive(Deserialize)]
-struct Written<'a> {
+struct Written {
     metadata: Metadata,
-    #[serde(borrow)]
-    spec: Spec<'a>,
+    spec: Spec,
     #[serde(default)]
     status: Standing,
 }
@@ -81,13 +80,12 @@ struct Metadata {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Spec<'a> {
+struct Spec {
     group: String,
     scope: String,
     names: Names,
     conversion: Value,
-    #[serde(borrow)]
-    versions: Vec<version::Written<'a>>,
+    versions: Vec<version::Written>,
 }
 
 impl Entry {

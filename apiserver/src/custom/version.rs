@@ -11,7 +11,6 @@ use quorate_api::structural::Structural;
 use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 use serde_json::Value;
-use serde_json::value::RawValue;
 
 use crate::pki::hex;
 use crate::registry::display::field;
@@ -53,7 +52,7 @@ pub(crate) struct ScalePaths {
 /// An element of `spec.versions`.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Written<'a> {
+pub(super) struct Written {
     name: String,
     served: bool,
     storage: bool,
@@ -62,13 +61,12 @@ pub(super) struct Written<'a> {
     subresources: Value,
     additional_printer_columns: Vec<Value>,
     selectable_fields: Vec<Value>,
-    #[serde(borrow)]
-    schema: Option<&'a RawValue>,
+    schema: Option<Value>,
 }
 
 impl VersionSpec {
-    pub(super) fn new(written: Written<'_>, group: &str, kind: &str) -> io::Result<Self> {
-        let text = written.schema.map_or("{}", RawValue::get);
+    pub(super) fn new(written: Written, group: &str, kind: &str) -> io::Result<Self> {
+        let text = written.schema.map_or_else(|| "{}".to_owned(), |schema| schema.to_string());
         let mut deflated = Vec::new();
         DeflateEncoder::new(text.as_bytes(), COMPRESSION).read_to_end(&mut deflated)?;
         let selectable: Vec<String> =

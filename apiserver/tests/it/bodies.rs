@@ -188,16 +188,13 @@ async fn options_and_patches_that_cannot_be_read_are_refused_without_a_change() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_would_be_read_as_something_else_is_not_stored() {
-    let world = World::new().await;
-    let (path, key) = ("/apis/apps/v1/namespaces/a/controllerrevisions", "$serde_json::private::RawValue");
-    let headers = [("content-type", "application/json")];
-    let body = |data: serde_json::Value| {
-        json!({"metadata": {"name": "r"}, "revision": 1, "data": data}).to_string().into_bytes()
-    };
-    for data in [json!({key: "{}"}), json!({"a": [{key: 1}]})] {
-        let refused = world.call(Method::POST, path, &headers, body(data)).await.expect(400);
-        assert_eq!(refused.message(), format!("the key {key:?} is reserved"));
+async fn no_key_has_a_meaning_to_the_json_library() {
+    let (world, path) = (World::new().await, "/apis/apps/v1/namespaces/a/controllerrevisions");
+    // With the features of these names it reads the text as JSON, and counts its depth from nothing again.
+    for (name, key) in [("raw", "$serde_json::private::RawValue"), ("number", "$serde_json::private::Number")] {
+        let data = json!({"a": [{key: "1"}, {key: 1}]});
+        world.post(path, &json!({"metadata": {"name": name}, "revision": 1, "data": data})).await.expect(201);
+        let patched = world.merge(&format!("{path}/{name}"), &json!({"revision": 2})).await.expect(200);
+        assert_eq!(patched.json()["data"], data);
     }
-    assert_eq!(world.call(Method::POST, path, &headers, body(json!({"a": key}))).await.code, 201);
 }

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_raft_store::MAX_TRANSACTION_BYTES;
-use serde_json::{Map, Value};
 
 use super::owners::{MANAGED_FIELDS, Owners, managers_of};
 use super::{Writer, open};
@@ -15,27 +14,6 @@ use crate::storage::{Stored, stored_status};
 
 /// The largest record that keeps its managers; the rest of a transaction is for keys, compares and guards.
 const MAX_MANAGED_RECORD_BYTES: usize = MAX_TRANSACTION_BYTES - (64 << 10);
-/// `serde_json` takes an object that begins with this key for the JSON in its text, or fails. Stored, it would be read as
-/// something that was never admitted, or stop every list of its kind.
-const RESERVED_KEY: &str = "$serde_json::private::RawValue";
-
-fn has_reserved_key(fields: &Map<String, Value>) -> bool {
-    fn within(value: &Value) -> bool {
-        match value {
-            Value::Object(fields) => has_reserved_key(fields),
-            Value::Array(elements) => elements.iter().any(within),
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
-        }
-    }
-    fields.iter().any(|(key, value)| key == RESERVED_KEY || within(value))
-}
-
-fn readable(object: &Object) -> Result<&Object, Status> {
-    if has_reserved_key(object.as_map()) {
-        return Err(Status::bad_request(format!("the key {RESERVED_KEY:?} is reserved")));
-    }
-    Ok(object)
-}
 
 impl Writer<'_> {
     /// With today's defaults and form, so that an update is not taken to change them.
@@ -54,9 +32,8 @@ impl Writer<'_> {
 
     /// The record to store of an object in the version of the write.
     pub(super) async fn lowered(&self, object: &Object) -> Result<Bytes, Status> {
-        let Some(custom) = &self.row.custom else { return Ok(self.encode(readable(object)?)) };
-        let lowered = Box::pin(custom.lowered(&self.call.server, object.clone())).await?;
-        Ok(self.encode(readable(&lowered)?))
+        let Some(custom) = &self.row.custom else { return Ok(self.encode(object)) };
+        Ok(self.encode(&Box::pin(custom.lowered(&self.call.server, object.clone())).await?))
     }
 
     /// The record of an object in the stored version. As upstream, one too large for the store loses its managers, but not
