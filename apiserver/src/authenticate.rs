@@ -154,7 +154,7 @@ impl Authenticator {
         };
         metrics.authenticated.took(clock.now() - began);
         if let Some(seen) = call.parts.extensions.get::<Arc<Seen>>().filter(|_| identity.user != ANONYMOUS) {
-            seen.note_credentials();
+            seen.note_credentials(&identity)?;
         }
         bearer::remove(&mut call.parts.headers);
         front_proxy::remove(&call.server.config().access.front_proxy, &mut call.parts.headers);

@@ -5,12 +5,13 @@
 
 mod cork;
 mod overdue;
+mod shares;
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -22,6 +23,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::sys::socket::{setsockopt, sockopt};
+use quorate_api::status::Status;
 use quorate_env::{Clock, Scope};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
@@ -31,9 +33,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::body::{Body, request_body};
 use crate::chain::deadline::ReadWithin;
-use crate::identity::Peer;
+use crate::identity::{Identity, MASTERS, Peer};
 use crate::respond;
 use crate::server::Server;
+use shares::{Place, Shares};
 
 /// The default of [`crate::Config::max_connections`].
 pub const MAX_CONNECTIONS: u32 = 32_768;
@@ -79,6 +82,7 @@ impl Server {
             let scope = self.requests().child("connections");
             let most = self.config().max_connections as usize;
             let slots = Arc::new(Semaphore::new(most));
+            let shares = Shares::of(most);
             // Only the latest connections may be without credentials, so that strangers never fill more than half.
             #[expect(clippy::collection_is_never_read, reason = "a connection notices when its entry is dropped")]
             let mut latest = VecDeque::new();
@@ -96,11 +100,12 @@ impl Server {
                 match accepted {
                     Ok((stream, address)) => {
                         let connection = Connection { server: self.clone(), acceptor: acceptor.clone(), address };
+                        let seen = Arc::new(Seen { shares: shares.clone(), ..Seen::default() });
                         let (place, displaced) = oneshot::channel();
                         latest.push_front(place);
                         latest.truncate(most.div_ceil(2));
                         scope.spawn_until_cancelled("connection", async move {
-                            connection.run(stream, displaced).await;
+                            connection.run(stream, seen, displaced).await;
                             drop(slot);
                         });
                     }
@@ -131,14 +136,23 @@ impl Server {
 pub(crate) struct Seen {
     request: AtomicBool,
     credentials: AtomicBool,
+    shares: Shares,
+    /// In the share of the first user who has asked.
+    place: OnceLock<Place>,
     stranger_requests: AtomicU32,
     enough: Notify,
     too_much: Notify,
 }
 
 impl Seen {
-    pub(crate) fn note_credentials(&self) {
+    /// Beyond the user's share the request is refused, and the connection stays a stranger's.
+    pub(crate) fn note_credentials(&self, identity: &Identity) -> Result<(), Status> {
+        if !self.credentials.load(Ordering::Relaxed) && !identity.in_group(MASTERS) {
+            let place = self.shares.take(&identity.user)?;
+            self.place.get_or_init(|| place);
+        }
         self.credentials.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// A member that is unavailable has not looked at credentials.
@@ -162,9 +176,8 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run(self, stream: TcpStream, displaced: oneshot::Receiver<Infallible>) {
+    async fn run(self, stream: TcpStream, seen: Arc<Seen>, displaced: oneshot::Receiver<Infallible>) {
         let clock = &self.server.env().clock;
-        let seen = Arc::new(Seen::default());
         let silent = clock.sleep(self.server.config().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
         let unknown = displaced.map(|_dropped| !seen.credentials.load(Ordering::Relaxed));
         let closed = CancellationToken::new();

@@ -232,3 +232,22 @@ async fn an_upgraded_connection_counts_until_it_ends() {
     assert_eq!(env.clock.timeout(DEADLINE, next).await.unwrap().0, 200);
     scope.cancel();
 }
+
+#[tokio::test]
+async fn no_user_holds_all_connections() {
+    let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
+    let config = Config { max_connections: 6, ..Config::default() };
+    let (pki, address, scope, _world) = served_with(&home.path().join("pki"), env.clone(), config).await;
+    let (admin, ann) = (pki.admin().unwrap(), pki.client("ann", None).unwrap());
+    let (watch, mut held) = (format!("wss://kubernetes{CONFIG_MAPS}?watch=1"), Vec::new());
+    for _ in 0..2 {
+        let stream = connect(&pki, address, Some(&admin)).await;
+        held.push(tokio_tungstenite::client_async(watch.as_str(), stream).await.unwrap());
+    }
+    assert_eq!(get(&pki, address, Some(&admin), "/version").await.0, 429);
+    assert_eq!(get(&pki, address, Some(&ann), "/version").await.0, 200);
+    drop(held.pop());
+    let served = async { while get(&pki, address, Some(&admin), "/version").await.0 != 200 {} };
+    env.clock.timeout(DEADLINE, Box::pin(served)).await.unwrap();
+    scope.cancel();
+}
