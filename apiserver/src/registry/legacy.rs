@@ -4,6 +4,7 @@
 //! fields. Everything else passes as it is and gets today's defaults.
 
 pub(crate) mod annotations;
+mod disruption_budget;
 mod ingress;
 
 use quorate_api::object::Object;
@@ -20,6 +21,7 @@ pub(crate) fn conversion(group: &str, version: &str, plural: &str) -> Option<&'s
         | ("apps", "v1beta1", "deployments" | "statefulsets")
         | ("apps", "v1alpha1", "petsets") => Some(&IMPLIED_SELECTOR),
         ("extensions" | "networking.k8s.io", "v1beta1", "ingresses") => Some(&ingress::CONVERSION),
+        ("policy", "v1beta1" | "v1alpha1", "poddisruptionbudgets") => Some(&disruption_budget::CONVERSION),
         ("autoscaling", "v2beta1", "horizontalpodautoscalers") => Some(&super::autoscaling::v2beta1::CONVERSION),
         _ => None,
     }
