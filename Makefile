@@ -5,7 +5,7 @@ CARGO ?= cargo
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 BUILT = $(TARGET)/release
 # Tests are compiled without optimisation, in a fifth of the time, on the same dependencies. Their clusters are of the programs in BUILT.
-TEST = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) test --release --workspace --config .cargo/quick.toml --target-dir $(TARGET)/quick
+TEST = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) test --release --workspace --no-fail-fast --config .cargo/quick.toml --target-dir $(TARGET)/quick
 
 .PHONY: help root build setup demo test format lint unit cluster-tests simulation seeded-bugs chaos-short chaos failover calm test-peers peer-servers peer-clients diff-api conformance bench bench-api bench-store fuzz deny clean
 
