@@ -135,7 +135,7 @@ impl Entry {
 }
 
 impl Definition {
-    fn new(metadata: Metadata, spec: Spec<'_>, kind: &str, since: Revision) -> io::Result<Self> {
+    fn new(metadata: Metadata, spec: Spec, kind: &str, since: Revision) -> io::Result<Self> {
         let versions =
             spec.versions.into_iter().map(|written| VersionSpec::new(written, &spec.group, kind).map(Arc::new));
         let mut versions = versions.collect::<io::Result<Vec<_>>>()?;

@@ -236,7 +236,7 @@ fn fits(object: &Value, query: &BTreeMap<String, String>) -> bool {
 fn refuse(code: StatusCode, reason: &str, message: &str) -> Response {
     let status =
         json!({"kind": "Status", "status": "Failure", "code": code.as_u16(), "message": message, "reason": reason});
-    (code, axum::Json(status)).into_response()
+    (code, as_json(&status)).into_response()
 }
 
 async fn handle(
@@ -253,9 +253,8 @@ async fn handle(
     match (method, target.subresource.as_str(), found) {
         (Method::POST, "token", _) => {
             let expires = quorate_env::Clock::real().wall() + jiff::SignedDuration::from_secs(3600);
-            axum::Json(json!({"metadata": {}, "spec": {"audiences": []},
+            as_json(&json!({"metadata": {}, "spec": {"audiences": []},
                 "status": {"token": "the-token", "expirationTimestamp": expires.to_string()}}))
-            .into_response()
         }
         (Method::POST, _, _) => {
             let mut object = sent;
@@ -265,11 +264,11 @@ async fn handle(
                 return refuse(StatusCode::CONFLICT, "AlreadyExists", "already exists");
             }
             object["metadata"]["uid"] = json!(format!("uid-{name}"));
-            axum::Json(api.write(key, Some(object))).into_response()
+            as_json(&api.write(key, Some(object)))
         }
         (Method::GET, _, _) if target.name.is_empty() => list(&api, &target, query),
         (_, _, None) => refuse(StatusCode::NOT_FOUND, "NotFound", "not found"),
-        (Method::GET, _, Some(object)) => axum::Json(object).into_response(),
+        (Method::GET, _, Some(object)) => as_json(&object),
         (Method::PATCH, _, Some(mut object)) => {
             if api.takes_conflict(&key) {
                 return refuse(StatusCode::CONFLICT, "Conflict", "the object has been modified");
@@ -278,12 +277,12 @@ async fn handle(
                 return refuse(StatusCode::CONFLICT, "Conflict", "another uid");
             }
             merge(&mut object, sent);
-            axum::Json(api.write(key, Some(object))).into_response()
+            as_json(&api.write(key, Some(object)))
         }
         (Method::DELETE, _, Some(_)) if api.takes_conflict(&format!("deletion of {key}")) => {
             refuse(StatusCode::CONFLICT, "Conflict", "the object has been modified")
         }
-        (Method::DELETE, _, Some(_)) => axum::Json(api.write(key, None)).into_response(),
+        (Method::DELETE, _, Some(_)) => as_json(&api.write(key, None)),
         (_, _, Some(_)) => refuse(StatusCode::METHOD_NOT_ALLOWED, "MethodNotAllowed", "not here"),
     }
 }
@@ -301,8 +300,9 @@ fn list(api: &Api, target: &Target, query: BTreeMap<String, String>) -> Response
     let inner = api.0.inner.lock();
     let chosen = inner.objects.iter().filter(|(key, object)| key.starts_with(&prefix) && fits(object, &query));
     let items: Vec<Value> = chosen.map(|(_, object)| object.clone()).collect();
-    axum::Json(json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": inner.revision.to_string()}, "items": items}))
-        .into_response()
+    as_json(
+        &json!({"kind": "List", "apiVersion": "v1", "metadata": {"resourceVersion": inner.revision.to_string()}, "items": items}),
+    )
 }
 
 fn follow(api: Api, prefix: String, query: BTreeMap<String, String>, after: u64) -> Response {
@@ -365,4 +365,8 @@ fn merge_conditions(into: &mut Value, patch: Value) {
             }
         }
     }
+}
+
+fn as_json(value: &Value) -> Response {
+    ([("content-type", "application/json")], value.to_string()).into_response()
 }
