@@ -104,8 +104,9 @@ chaos-federation: root build ## The long forms of the federation scenarios
 bench-federation: root build ## The figures of federation: placement, 100 simulated clusters, services, at-most-one (needs openssl)
 	$(TEST_OPTIMISED) --test federation -- --bench
 
-failover: root build ## Write outage after losing the leader, beside etcd: TIMES=N of each fault, KILLS=N, ETCD_EVERY=N (needs Go)
-	$(BUILT)/quorate-chaos failover --etcd --times $(or $(TIMES),20) $(if $(KILLS),--kills $(KILLS)) $(if $(ETCD_EVERY),--etcd-every $(ETCD_EVERY))
+ALL_ROUND_TRIPS := 0,2,20,40,80
+failover: root build ## Write outage after losing the leader, beside etcd: TIMES=N of each fault, KILLS=N, ETCD_EVERY=N, ROUND_TRIPS=MS,MS (needs Go)
+	$(BUILT)/quorate-chaos failover --etcd --round-trips $(or $(ROUND_TRIPS),$(ALL_ROUND_TRIPS)) --times $(or $(TIMES),20) $(if $(KILLS),--kills $(KILLS)) $(if $(ETCD_EVERY),--etcd-every $(ETCD_EVERY))
 
 calm: root build ## Needless elections in MINUTES=N under twofold CPU overload, beside etcd
 	$(BUILT)/quorate-chaos calm --etcd --minutes $(or $(MINUTES),1)

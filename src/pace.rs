@@ -14,10 +14,10 @@ const LONGEST_ELECTION_MS: u64 = 50_000;
 /// The same on all members.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Pace {
-    /// The interval of the leader's heartbeats, in milliseconds; at least twice the round trip between members.
+    /// The interval of the leader's heartbeats, in milliseconds; another value fixes the timers.
     #[arg(long, value_name = "MS", default_value_t = 30)]
     pub heartbeat_interval: u64,
-    /// Milliseconds without a heartbeat after which a member starts an election [default: ten heartbeats].
+    /// Milliseconds without a heartbeat after which a member starts an election [default: ten heartbeats, plus measured delays].
     #[arg(long, value_name = "MS")]
     pub election_timeout: Option<u64>,
 }

@@ -185,7 +185,7 @@ async fn version() -> Response {
 /// What `quorate status` shows, as the API server tells it.
 async fn status(State(seen): State<Seen>) -> Response {
     match seen.opened.borrow().as_ref() {
-        Some(store) => gateway::json_response(StatusCode::OK, &join::status_answer(&store.status())),
+        Some(store) => gateway::json_response(StatusCode::OK, &join::store_answer(store)),
         None => (StatusCode::SERVICE_UNAVAILABLE, "the store is not open yet").into_response(),
     }
 }

@@ -8,7 +8,7 @@ use quorate_api::object::Object;
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
 use quorate_api::validate;
-use quorate_raft_store::{Consistency, Figures, MemberStatus, Role, SealingStatus, StoreStatus, zone_warning};
+use quorate_raft_store::{Consistency, Figures, MemberStatus, Role, SealingStatus, Store, StoreStatus, zone_warning};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -156,10 +156,28 @@ pub(crate) fn status(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method != http::Method::GET {
         return Err(crate::verb::not_allowed());
     }
-    Ok(respond::json(StatusCode::OK, &status_answer(&call.server.storage().store().status())))
+    Ok(respond::json(StatusCode::OK, &store_answer(call.server.storage().store())))
 }
 
-/// A `quorate store` answers the same.
+/// [`status_answer`] with each member's round trips, timers (in microseconds) and progress. A `quorate store` answers the same.
+pub fn store_answer(store: &Store) -> Value {
+    let (status, timings) = (store.status(), store.timings());
+    let mut answer = status_answer(&status);
+    let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    for (place, member) in status.members.iter().enumerate() {
+        let Some(timing) = timings.get(&member.id) else { continue };
+        let trip =
+            |other: &MemberStatus| Some((other.name.clone(), json!(micros(*timing.round_trips.get(&other.id)?))));
+        let trips: serde_json::Map<String, Value> = status.members.iter().filter_map(trip).collect();
+        answer["members"][place]["timing"] = json!({
+            "roundTrips": trips, "sync": micros(timing.sync), "heartbeat": micros(timing.heartbeat),
+            "electionTimeout": micros(timing.election_timeout), "ready": timing.ready, "appliedIndex": timing.applied_index,
+        });
+    }
+    answer
+}
+
+/// The members and the leader as one member sees them.
 pub fn status_answer(status: &StoreStatus) -> Value {
     let members: Vec<Value> = status
         .members

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_api::resource::Resource;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::Store;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::access::refusals::Refusals;
@@ -183,6 +184,7 @@ struct Shared {
     warns_of_unsupported: AtomicBool,
     draining: AtomicBool,
     closing: CancellationToken,
+    cut_off: Arc<Notify>,
     key_services: Mutex<Option<Result<(), String>>>,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
 }
@@ -225,6 +227,9 @@ impl Server {
         let closing = scope.token().child_token();
         let requests = scope.part("requests");
         let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;
+        let cut_off = Arc::new(Notify::new());
+        let reporting = chain::gate::report_cut_off(storage.store().clone(), env.clock.clone(), cut_off.clone());
+        scope.spawn_until_cancelled("cut-off", reporting);
         Ok(Self(Arc::new(Shared {
             binding_guards: BindingGuards::start(options.binding_guards, source),
             config,
@@ -255,6 +260,7 @@ impl Server {
             warns_of_unsupported: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             closing,
+            cut_off,
             key_services: Mutex::default(),
             start_checks: Mutex::default(),
             env,
@@ -340,6 +346,11 @@ impl Server {
     /// Cancelled when streams should end.
     pub(crate) fn closing(&self) -> &CancellationToken {
         &self.0.closing
+    }
+
+    /// Resolves when this member is found cut off from its quorum.
+    pub(crate) async fn cut_off(&self) {
+        self.0.cut_off.notified().await;
     }
 
     pub fn config(&self) -> &Config {

@@ -26,7 +26,8 @@ use host::Group;
 pub use plan::Plan;
 
 /// The kinds of faults that plans have.
-const FAULTS: [FaultKind; 14] = [
+const FAULTS: [FaultKind; 15] = [
+    FaultKind::Kill,
     FaultKind::PowerCut,
     FaultKind::Restart,
     FaultKind::Pause,

@@ -102,6 +102,10 @@ impl Admission {
         self.open.store(true, Ordering::Release);
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        self.open.load(Ordering::Acquire)
+    }
+
     /// Listen to nobody any more.
     pub(crate) fn close(&self) {
         self.open.store(false, Ordering::Release);
@@ -180,7 +184,7 @@ impl Admission {
 
     /// Whether a message with this tag is listened to.
     pub(crate) fn check(&self, theirs: u64) -> Result<(), Refusal> {
-        if !self.open.load(Ordering::Acquire) {
+        if !self.is_open() {
             return Err(Refusal::NotAdmitted);
         }
         let own = self.tag();

@@ -26,6 +26,8 @@ use crate::propose::{Proposer, Refused};
 
 /// After a refusal the next try comes after a leader change, or after this.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// A new leader takes writes a moment after it is known, so the pauses begin at this and double.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(1);
 
 /// See the module. Clones share the request numbers.
 #[derive(Clone)]
@@ -141,6 +143,7 @@ impl Committer {
         let deadline = started + self.deadline;
         let mut submission = self.submission(proposal);
         let mut maybe_applied = false;
+        let mut pause = FIRST_RETRY_PAUSE;
         loop {
             let mut changes = self.leader.subscribe();
             let before = *changes.borrow_and_update();
@@ -176,11 +179,10 @@ impl Committer {
                     CommitError::Unavailable("no leader was found in time".to_owned())
                 });
             }
-            let pause = self.clock.sleep(RETRY_PAUSE);
-            tokio::select! {
-                _changed = changes.changed() => {}
-                () = pause => {}
-            }
+            pause = tokio::select! {
+                _changed = changes.changed() => FIRST_RETRY_PAUSE,
+                () = self.clock.sleep(pause) => RETRY_PAUSE.min(pause * 2),
+            };
         }
     }
 

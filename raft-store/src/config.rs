@@ -29,7 +29,8 @@ pub enum Network {
     Simulated(SimulatedNetwork),
 }
 
-/// Times that govern leadership, deadlines and history.
+/// Times that govern leadership, deadlines and history. At the default heartbeat and election times, the election timeout grows
+/// with the measured round trip and scheduling delay; other values are used as they are.
 #[derive(Clone, Debug)]
 pub struct Timers {
     pub heartbeat: Duration,
@@ -73,6 +74,11 @@ impl Timers {
             expire_every: Duration::from_secs(1),
             scrub_every: Duration::from_hours(6),
         }
+    }
+
+    /// Whether the election timeout follows what is measured.
+    pub(crate) fn is_adaptive(&self) -> bool {
+        self.heartbeat == USUAL_HEARTBEAT && self.election() == USUAL_ELECTION
     }
 
     /// Without a leader for so long a member may call an election.

@@ -50,6 +50,7 @@ pub(crate) fn restoring(path: &Path) -> PathBuf {
 /// Make the directory, lock it, and check or write its format.
 pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
     let disk = |error| OpenError::of_disk(path, io_error(error));
+    expect_no_etcd_data(path)?;
     std::fs::create_dir_all(path).map_err(disk)?;
     let file = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE)).map_err(disk)?;
     match file.try_lock() {
@@ -84,6 +85,19 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
         Err(error) => return Err(disk(error)),
     }
     Ok(Lock(file))
+}
+
+/// An empty store in the place of etcd's would tell its clients that all their objects are gone.
+fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
+    let holds_etcd = ["member/snap", "member/wal"].iter().any(|inside| path.join(inside).is_dir());
+    if !holds_etcd || path.join(FORMAT_FILE).exists() {
+        return Ok(());
+    }
+    Err(OpenError::Config(format!(
+        "data directory {path} holds etcd's data, which quorate does not read in place; import it with `quorate snapshot \
+         restore {path}/member/snap/db --data-dir NEW` (docs/migration.md), or give this member an empty directory",
+        path = path.display()
+    )))
 }
 
 /// Whether the log is somebody's already.

@@ -252,7 +252,12 @@ impl Forming {
         let calls = others.iter().flat_map(|(id, addresses)| addresses.iter().map(move |address| (*id, address)));
         let calls = calls.map(async |(id, address)| {
             let mut link = self.routes.links().kept(address, Purpose::Pulse);
-            (id, address, link.meet(own.clone(), limit).await)
+            let (timing, started) = (self.routes.links().timing(), self.clock.now());
+            let meeting = link.meet(own.clone(), timing.stretch(limit)).await;
+            if meeting.is_ok() {
+                timing.note_round_trip(id, self.clock.now().saturating_duration_since(started));
+            }
+            (id, address, meeting)
         });
         let mut meetings = Vec::new();
         let mut strangers = 0;

@@ -18,7 +18,7 @@ use crate::raft::Raft;
 use crate::routes::Routes;
 use crate::status::{Leadership, Role};
 
-/// A hand-over of leadership that takes longer has failed.
+/// A hand-over of leadership that takes longer has failed, within one rack.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(1);
 
 /// Follows the leader and keeps a link to each member that has led. Clones share it.
@@ -44,6 +44,11 @@ impl LeaderLink {
 
     pub(crate) fn clock(&self) -> &Clock {
         &self.clock
+    }
+
+    /// A time limit that suffices within one rack, extended by what is measured.
+    pub(crate) fn stretch(&self, base: Duration) -> Duration {
+        self.routes.links().timing().stretch(base)
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Leadership> {
@@ -94,7 +99,7 @@ impl LeaderLink {
                 return false;
             }
             let moved = changes.wait_for(|now| !now.is_self && now.leader.is_some());
-            matches!(self.clock.timeout(TRANSFER_LIMIT, moved).await, Ok(Ok(_)))
+            matches!(self.clock.timeout(self.stretch(TRANSFER_LIMIT), moved).await, Ok(Ok(_)))
         })
     }
 
@@ -106,7 +111,7 @@ impl LeaderLink {
                 return false;
             }
             let moved = changes.wait_for(|now| now.leader == Some(to));
-            matches!(self.clock.timeout(TRANSFER_LIMIT, moved).await, Ok(Ok(_)))
+            matches!(self.clock.timeout(self.stretch(TRANSFER_LIMIT), moved).await, Ok(Ok(_)))
         })
     }
 

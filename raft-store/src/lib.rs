@@ -9,6 +9,7 @@
 //! `machine` → `engine`: `apply` on an overlay of the `disk`, one write with the applied index in it → the `watch` ring
 //! → the caller. A read: `read_index` (one confirmation for all that wait) → `read` → `mvcc` on a view of the disk.
 //! A change of the members: `membership::ask` → the leader's `judge` → `change` → the log; `group` is what came of it.
+//! An election: `timing` measures, `election` decides when, openraft decides who.
 //! A watch: `watch::ring` → dispatcher → queues; whoever is behind reads the ring, then the disk, by itself.
 //!
 //! Invariants, and who checks them:
@@ -19,6 +20,7 @@
 //! - a reply follows durability on a quorum, visibility here and the watchers' ring, in this order (`engine::apply`);
 //! - the log is cut only up to a flushed state (`machine::build_snapshot`, `tests/it/rocks.rs`);
 //! - whoever lost its directory, or brings another cluster's, takes no part in raft (`admission`, `tests/it/strangers.rs`);
+//! - a member whose log ends before what it acknowledged neither votes nor counts (`rollback`, `tests/it/distance.rs`);
 //! - members come and go while the others serve; one votes only once it has caught up, and no number is used twice
 //!   (`membership`, `tests/it/membership.rs`);
 //! - nobody who cannot win deposes a leader that the quorum hears (`tests/it/membership.rs`);
@@ -55,6 +57,7 @@ mod commit;
 mod config;
 mod directory;
 mod disk;
+mod election;
 mod engine;
 mod entry;
 mod envelope;
@@ -83,12 +86,14 @@ mod read;
 mod read_index;
 mod rebuild;
 mod record;
+mod rollback;
 mod room;
 mod routes;
 mod runtime;
 mod seal;
 mod status;
 mod store;
+mod timing;
 mod upkeep;
 mod watch;
 
@@ -108,7 +113,7 @@ pub use model::{
 pub use mvcc::scan::{Scan, Scanned, Visitor};
 pub use peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
 pub use seal::{KeyId, NoSealKey, ResealError, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing};
-pub use status::{Figures, Leadership, MemberId, MemberStatus, Role, SealingStatus, StoreStatus};
+pub use status::{Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role, SealingStatus, StoreStatus};
 pub use store::Store;
 pub use watch::{Batch, Facet, Watcher};
 

@@ -94,6 +94,18 @@ impl LogStore {
         self.cache.lock().next_index().saturating_sub(1)
     }
 
+    /// The highest index that the log has held since the start.
+    pub(crate) fn highest(&self) -> u64 {
+        let cache = self.cache.lock();
+        cache.next_index().saturating_sub(1).max(cache.truncated_from)
+    }
+
+    /// The vote on disk and the last entry.
+    pub(crate) fn position(&self) -> (Option<Vote>, Option<LogId>) {
+        let cache = self.cache.lock();
+        (cache.vote, cache.last)
+    }
+
     /// The entries of `[from, to)`, a prefix of them if they are many.
     pub(crate) async fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
         let (to, mut entries, cached_from) = {
@@ -218,6 +230,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let index = last_log_id.map_or(0, |last| last.index + 1);
+        let highest = self.highest();
+        self.cache.lock().truncated_from = highest;
         self.cache.lock().truncate(index, last_log_id);
         self.writer.unflush(index);
         self.writer.run(vec![LogOp::RemoveFrom { index }]).await

@@ -14,6 +14,7 @@ use crate::error::{OpenError, ReadError};
 use crate::peer::proto;
 use crate::read::Reader;
 use crate::status::MemberId;
+use crate::timing::Timing;
 
 /// Members introduce themselves this often.
 pub(crate) const MEET_EVERY: Duration = Duration::from_millis(1000);
@@ -27,6 +28,7 @@ pub(crate) struct Members {
     /// Set once the group has told that this member is none of it any more.
     dismissed: tokio::sync::watch::Sender<Option<Arc<OpenError>>>,
     reader: Reader,
+    pub(crate) timing: Arc<Timing>,
     clock: Clock,
 }
 
@@ -38,9 +40,9 @@ pub(crate) struct Met {
 }
 
 impl Members {
-    pub(crate) fn new(own: proto::Member, reader: Reader, clock: Clock) -> Arc<Self> {
+    pub(crate) fn new(own: proto::Member, reader: Reader, timing: Arc<Timing>, clock: Clock) -> Arc<Self> {
         let dismissed = tokio::sync::watch::Sender::new(None);
-        Arc::new(Self { own: Mutex::new(own), met: Mutex::default(), dismissed, reader, clock })
+        Arc::new(Self { own: Mutex::new(own), met: Mutex::default(), dismissed, reader, timing, clock })
     }
 
     /// How this member introduces itself.
@@ -64,7 +66,7 @@ impl Members {
 
     /// Whether a member was heard of lately.
     pub(crate) fn is_alive(&self, met: &Met) -> bool {
-        self.clock.now().saturating_duration_since(met.at) < ALIVE_WITHIN
+        self.clock.now().saturating_duration_since(met.at) < ALIVE_WITHIN + self.timing.farthest() * 4
     }
 
     /// The entry before which the log is archived, as far as any leader has told; 0 where none archives it.
@@ -88,6 +90,7 @@ impl Members {
     /// Removed members are not heard of again.
     pub(crate) fn keep(&self, belongs: impl Fn(MemberId) -> bool) {
         self.met.lock().retain(|id, _| belongs(*id));
+        self.timing.keep(belongs);
     }
 
     pub(crate) fn dismiss(&self, why: OpenError) {

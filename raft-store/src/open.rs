@@ -21,6 +21,7 @@ use crate::config::{Config, Network};
 use crate::directory::{self, Identity, Lock};
 use crate::disk::DiskError;
 use crate::disk::rocks_state::io_error;
+use crate::election::{self, Elections};
 use crate::engine::{self, Engine};
 use crate::envelope;
 use crate::error::OpenError;
@@ -48,6 +49,7 @@ use crate::raft::Raft;
 use crate::read::Reader;
 use crate::read_index::ReadIndexer;
 use crate::rebuild::{self, Rebuilding};
+use crate::rollback::{self, Acknowledged};
 use crate::room::Room;
 use crate::routes::Routes;
 use crate::seal::disks::SealedDisks;
@@ -85,6 +87,7 @@ pub(crate) struct Parts {
     pub(crate) changer: Changer,
     routes: Routes,
     admission: Arc<Admission>,
+    elections: Arc<Elections>,
     pub(crate) readiness: Arc<Readiness>,
     pub(crate) swept: watch::Sender<Swept>,
     pub(crate) metrics: Arc<Metrics>,
@@ -175,6 +178,7 @@ impl Opening {
     async fn run(self, listening: Option<Listening>) -> Result<Option<Parts>, OpenError> {
         let path = self.config.data_dir.clone();
         let identity = directory::identify(&*self.disks.log, &path, &self.config.name, &self.env.random)?;
+        rollback::expect_unmarked(&*self.disks.log, &path)?;
         let restored = directory::restored(&*self.disks.log).map_err(disk_error(&path))?;
         let metrics = Metrics::new();
         let writer = self.start_writer(&metrics)?;
@@ -189,13 +193,16 @@ impl Opening {
         let (machine, hub, points) = self.open_machine(&metrics, &room, &fence)?;
         let keeper = self.disks.keeper.clone();
         let log = LogStore::open(self.disks.log.clone(), writer.clone(), keeper).map_err(disk_error(&path))?;
-        let readiness = Readiness::new(self.env.clock.clone(), log.last());
+        let (timing, clock) = (self.links.timing(), &self.env.clock);
+        let readiness = Readiness::new(clock.clone(), log.last(), timing.clone());
+        let elections = self.elections(id, &log, &machine);
         let reader = |fence| Reader::new(self.disks.state.clone(), self.disks.pool.clone(), fence);
         let connector = Connector {
             own_id: id,
             routes: routes.clone(),
             place: self.disks.place(),
             admission: admission.clone(),
+            elections: elections.clone(),
             peers: metrics.peers.clone(),
             env: self.env.clone(),
         };
@@ -207,22 +214,13 @@ impl Opening {
             restored,
             ..self.introduction(&identity, &machine, &admission)
         };
-        let members = Members::new(own, reader(None), self.env.clock.clone());
+        let members = Members::new(own, reader(None), timing.clone(), clock.clone());
         let group = Group { id, raft, machine, members };
         let reader = reader(Some(fence.clone()));
         let integrity = (points, fence);
-        let parts = self.assemble(Assembled {
-            group,
-            readiness,
-            routes,
-            hub,
-            reader,
-            admission,
-            metrics,
-            room,
-            writer,
-            integrity,
-        });
+        let consensus = (admission, elections);
+        let made = Assembled { group, readiness, routes, hub, reader, consensus, metrics, room, writer, integrity };
+        let parts = self.assemble(made);
         parts.start(listening, &self.disks);
         let formed = parts.form(self.config.joins || number.is_some()).await;
         if !matches!(formed, Ok(Formed::Belongs)) {
@@ -239,6 +237,11 @@ impl Opening {
             parts.archive(archive, log);
         }
         Ok(Some(parts))
+    }
+
+    fn elections(&self, id: MemberId, log: &LogStore, machine: &StateMachine) -> Arc<Elections> {
+        let log = (log.clone(), Acknowledged::new(log.clone(), machine.clone()));
+        Elections::new(id, self.config.timers.clone(), self.links.timing().clone(), log, self.env.clock.clone())
     }
 
     fn open_machine(&self, metrics: &Arc<Metrics>, room: &Arc<Room>, fence: &Fence) -> Result<Opened, OpenError> {
@@ -310,23 +313,17 @@ impl Opening {
     }
 
     async fn start_raft(&self, connector: Connector, log: LogStore, machine: StateMachine) -> Result<Raft, OpenError> {
-        let timers = &self.config.timers;
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
         let config = openraft::Config {
             cluster_name: "quorate".to_owned(),
-            heartbeat_interval: millis(timers.heartbeat),
-            election_timeout_min: millis(timers.election_min),
-            election_timeout_max: millis(timers.election_max),
             // Checkpoints are made by log bytes, not by entries.
             snapshot_policy: SnapshotPolicy::Never,
             // `upkeep::checkpoints` cuts the log, by bytes, too.
             max_in_snapshot_log_to_keep: u64::MAX,
             max_payload_entries: REPLICATE_ENTRIES,
             install_snapshot_timeout: CHECKPOINT_TRANSFER_MS,
-            enable_pre_vote: Some(true),
             // A restarted leader's state may be older than what it has answered: it must win an election first.
             enable_leader_restore: Some(false),
-            ..openraft::Config::default()
+            ..election::without_timers()
         };
         let config = config.validate().map_err(|error| OpenError::Config(error.to_string()))?;
         let started = Raft::new(connector.own_id, Arc::new(config), connector, log, machine);
@@ -371,17 +368,7 @@ impl Opening {
         }
     }
 
-    fn assemble(&self, made: Assembled) -> Parts {
-        let Assembled { group, readiness, routes, hub, reader, admission, metrics, room, writer, integrity } = made;
-        let Group { id, raft, machine, members } = group.clone();
-        let (points, fence) = integrity;
-        let clock = self.env.clock.clone();
-        let space = (writer.clone(), room.clone());
-        let proposer = Proposer::new(raft.clone(), space, fence.clone(), clock.clone(), &machine);
-        let leader = LeaderLink::new(raft.clone(), routes.clone(), admission.clone(), clock.clone());
-        let deadline = self.config.timers.commit_deadline;
-        let request = (&self.env.random, deadline);
-        let committer = Committer::new(proposer.clone(), leader.clone(), machine.clone(), metrics.clone(), request);
+    fn watch_space(&self, room: &Arc<Room>, metrics: &Arc<Metrics>) {
         if !self.disks.simulated {
             let watch = upkeep::space::Watch {
                 path: self.config.data_dir.clone(),
@@ -389,11 +376,25 @@ impl Opening {
                 room: room.clone(),
                 metrics: metrics.clone(),
                 pool: self.disks.keeper.clone(),
-                clock: clock.clone(),
+                clock: self.env.clock.clone(),
             };
             self.scope.spawn_until_cancelled("disk-space", watch.run());
         }
-        let read_indexer = ReadIndexer::new(raft.clone(), metrics.clone());
+    }
+
+    fn assemble(&self, made: Assembled) -> Parts {
+        let Assembled { group, readiness, routes, hub, reader, consensus, metrics, room, writer, integrity } = made;
+        let Group { id, raft, machine, members } = group.clone();
+        let ((points, fence), (admission, elections)) = (integrity, consensus);
+        let clock = self.env.clock.clone();
+        let space = (writer.clone(), room.clone());
+        let proposer = Proposer::new(raft.clone(), space, fence.clone(), clock.clone(), &machine, elections.clone());
+        let leader = LeaderLink::new(raft.clone(), routes.clone(), admission.clone(), clock.clone());
+        let deadline = self.config.timers.commit_deadline;
+        let request = (&self.env.random, deadline);
+        let committer = Committer::new(proposer.clone(), leader.clone(), machine.clone(), metrics.clone(), request);
+        self.watch_space(&room, &metrics);
+        let read_indexer = ReadIndexer::new(raft.clone(), metrics.clone(), elections.timing.clone());
         let lessor = Lessor::new(leader.clone(), read_indexer.clone(), machine.clone(), reader.clone());
         let changer = Changer {
             group: group.clone(),
@@ -425,6 +426,7 @@ impl Opening {
             changer,
             routes,
             admission,
+            elections,
             backups: backup::Metrics::register(&metrics.registry()),
             metrics,
             room,
@@ -447,7 +449,7 @@ struct Assembled {
     routes: Routes,
     hub: Arc<Hub>,
     reader: Reader,
-    admission: Arc<Admission>,
+    consensus: (Arc<Admission>, Arc<Elections>),
     metrics: Arc<Metrics>,
     room: Arc<Room>,
     writer: Writer,

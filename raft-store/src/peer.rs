@@ -2,6 +2,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod convert;
+mod dial;
 pub(crate) mod link;
 pub(crate) mod network;
 pub(crate) mod server;

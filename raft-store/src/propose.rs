@@ -11,6 +11,7 @@ use quorate_env::{Clock, Scope};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
 use crate::apply::{Reply, Scalars};
+use crate::election::Elections;
 use crate::entry::{self, FRUGAL_FROM_LEVEL, SEVERAL_FROM_LEVEL, Submission};
 use crate::error::CommitError;
 use crate::fence::Fence;
@@ -39,6 +40,7 @@ pub(crate) struct Proposer {
     room: Arc<Room>,
     in_flight: InFlight,
     fence: Fence,
+    elections: Arc<Elections>,
     clock: Clock,
     scalars: watch::Receiver<Scalars>,
     waiting: mpsc::Sender<Waiting>,
@@ -129,6 +131,7 @@ impl Proposer {
         fence: Fence,
         clock: Clock,
         machine: &StateMachine,
+        elections: Arc<Elections>,
     ) -> Self {
         let (waiting, receiver) = mpsc::channel(MAX_IN_FLIGHT);
         Self {
@@ -137,6 +140,7 @@ impl Proposer {
             room,
             in_flight: InFlight::default(),
             fence,
+            elections,
             clock,
             scalars: machine.subscribe_scalars(),
             waiting,
@@ -193,7 +197,7 @@ impl Proposer {
 
     async fn enter(&self, body: Bytes) -> Result<(u64, Reply), Refused> {
         // Another member is about to lead.
-        if self.fence.is_raised() {
+        if self.fence.is_raised() || self.elections.leads_in_vain() {
             return Err(Refused::NotLeader);
         }
         let place = self.in_flight.place(body.len()).ok_or(Refused::Overloaded)?;

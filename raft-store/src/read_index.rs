@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ReadPolicy;
+use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
 use tokio::sync::{mpsc, oneshot};
@@ -12,19 +12,16 @@ use crate::error::ReadError;
 use crate::leader::LeaderLink;
 use crate::metrics::Metrics;
 use crate::raft::Raft;
+use crate::timing::Timing;
 
 /// So many reads may wait for a confirmation; further ones wait for a place.
 const WAITING_READS: usize = 8192;
-/// One round of a confirmation.
+/// One round of a confirmation, within one rack.
 const ROUND_LIMIT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Where a waiting read gets its index; `None` if no leader confirmed one.
 type Waiting = oneshot::Sender<Option<u64>>;
-
-/// How often a leader says that it confirms no read. openraft waits one heartbeat interval for a heartbeat's answer, so over a
-/// slower link it keeps its followers and serves nothing.
-const UNCONFIRMED_NOTICE: Duration = Duration::from_secs(10);
 
 /// Gives out log indexes such that a state that has applied them shows all writes acknowledged before.
 #[derive(Clone)]
@@ -33,17 +30,19 @@ pub(crate) struct ReadIndexer {
     waiting: mpsc::Sender<Waiting>,
     receiver: Arc<Mutex<Option<mpsc::Receiver<Waiting>>>>,
     metrics: Arc<Metrics>,
+    timing: Arc<Timing>,
 }
 
 impl ReadIndexer {
-    pub(crate) fn new(raft: Raft, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(raft: Raft, metrics: Arc<Metrics>, timing: Arc<Timing>) -> Self {
         let (waiting, receiver) = mpsc::channel(WAITING_READS);
-        Self { raft, waiting, receiver: Arc::new(Mutex::new(Some(receiver))), metrics }
+        Self { raft, waiting, receiver: Arc::new(Mutex::new(Some(receiver))), metrics, timing }
     }
 
     /// Confirm with the quorum that this member leads; `None` if it does not.
     pub(crate) async fn local(&self) -> Option<u64> {
-        let linearizer = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
+        let round = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(self.timing.stretch(ROUND_LIMIT));
+        let linearizer = self.raft.get_read_linearizer(round).await.ok()?;
         Some(linearizer.read_log_id().index())
     }
 
@@ -51,7 +50,6 @@ impl ReadIndexer {
     pub(crate) async fn run(self, leader: LeaderLink, scope: Scope) {
         let Some(mut receiver) = self.receiver.lock().take() else { return };
         let mut batch = Vec::new();
-        let mut quiet_until = leader.clock().now() + UNCONFIRMED_NOTICE;
         while !scope.is_cancelled() {
             let received = tokio::select! {
                 received = receiver.recv_many(&mut batch, WAITING_READS) => received,
@@ -62,15 +60,6 @@ impl ReadIndexer {
             }
             let started = leader.clock().now();
             let index = self.round(&leader).await;
-            if index.is_some() {
-                quiet_until = started + UNCONFIRMED_NOTICE;
-            } else if leader.is_self() && started >= quiet_until {
-                quiet_until = started + UNCONFIRMED_NOTICE;
-                tracing::warn!(
-                    "this member leads, but no quorum answers its heartbeats in time; if the others are up, \
-                     set --heartbeat-interval on all members to twice the round trip between them"
-                );
-            }
             self.metrics.latencies.read_index.observe(started.elapsed().as_secs_f64());
             for waiting in batch.drain(..) {
                 // The reader may have gone.
@@ -80,10 +69,11 @@ impl ReadIndexer {
     }
 
     async fn round(&self, leader: &LeaderLink) -> Option<u64> {
+        let limit = self.timing.stretch(ROUND_LIMIT);
         if leader.is_self() {
-            return leader.clock().timeout(ROUND_LIMIT, self.local()).await.ok().flatten();
+            return leader.clock().timeout(limit, self.local()).await.ok().flatten();
         }
-        leader.read_index(ROUND_LIMIT).await
+        leader.read_index(limit).await
     }
 
     /// An index to wait for, confirmed after this call began.

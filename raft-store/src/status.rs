@@ -1,5 +1,6 @@
 //! What a member can tell about itself and its group.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::model::Revision;
@@ -55,6 +56,37 @@ pub struct MemberStatus {
     pub sealing: Option<SealingStatus>,
     /// Not before it has run for a while.
     pub figures: Option<Figures>,
+}
+
+/// What a member last reported about its distances, its timers and its progress.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberTiming {
+    /// To each other member that has answered it.
+    pub round_trips: BTreeMap<MemberId, Duration>,
+    /// The usual time of a synced write of its log.
+    pub sync: Duration,
+    pub heartbeat: Duration,
+    /// It starts an election after so long without a heartbeat.
+    pub election_timeout: Duration,
+    /// It has applied what a quorum confirmed in the last seconds, or has only just started.
+    pub ready: bool,
+    pub applied_index: u64,
+}
+
+impl MemberTiming {
+    /// `None` for a member that reports none: one of an earlier version, or one that is still starting.
+    pub(crate) fn of(member: &proto::Member) -> Option<Self> {
+        let trips = member.round_trips.iter().map(|trip| (trip.member, Duration::from_micros(trip.micros)));
+        (member.heartbeat != 0).then(|| Self {
+            round_trips: trips.collect(),
+            sync: Duration::from_micros(member.usual_sync),
+            heartbeat: Duration::from_micros(member.heartbeat),
+            election_timeout: Duration::from_micros(member.election_timeout),
+            ready: !member.unready,
+            applied_index: member.applied,
+        })
+    }
 }
 
 /// How values are sealed on the disk of this member.

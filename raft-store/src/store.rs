@@ -22,7 +22,7 @@ use crate::peer::proto::change_member_request::Change;
 use crate::peer::proto::{AddMember, RemoveMember, ReplaceMember, UpdateMember};
 use crate::seal::disks::SealedDisks;
 use crate::seal::{ResealError, Sealing};
-use crate::status::{Leadership, MemberId, MemberStatus, Role, StoreStatus};
+use crate::status::{Leadership, MemberId, MemberStatus, MemberTiming, Role, StoreStatus};
 use crate::upkeep::meeting::cluster_id;
 use crate::watch::interest::Interest;
 use crate::watch::{Facet, Watcher};
@@ -206,6 +206,14 @@ impl Store {
             sealing: self.0.sealed.as_ref().map(SealedDisks::status),
             feature_level: scalars.feature_level,
         }
+    }
+
+    /// Round trips, timers and progress of the members that were heard of lately, this one included.
+    pub fn timings(&self) -> BTreeMap<MemberId, MemberTiming> {
+        let mut own = self.0.members.own();
+        (own.unready, own.applied) = (self.0.readiness.is_stuck(), self.0.machine.applied_index());
+        let members = self.0.members.alive().into_iter().chain([own]);
+        members.filter_map(|member| Some((member.id, MemberTiming::of(&member)?))).collect()
     }
 
     /// Seal so from now on; what is stored follows in the background, as [`StoreStatus::sealing`] tells.

@@ -1,5 +1,6 @@
 //! `quorate status`: the members as one of them sees them, and the nodes.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -70,6 +71,21 @@ pub(crate) struct Member {
     pub(crate) joined: bool,
     #[serde(default)]
     pub(crate) figures: Option<Figures>,
+    /// None from earlier versions.
+    #[serde(default)]
+    pub(crate) timing: Option<Timing>,
+}
+
+/// What a member measures and the timers that it uses, in microseconds, and how far it is.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Timing {
+    round_trips: BTreeMap<String, u64>,
+    sync: u64,
+    heartbeat: u64,
+    election_timeout: u64,
+    ready: bool,
+    applied_index: u64,
 }
 
 /// Members of earlier versions have all joined.
@@ -172,6 +188,7 @@ fn render(status: &Status) -> String {
     );
     text.push_str(&members(status));
     text.push('\n');
+    render_timings(&mut text, &status.members);
     render_figures(&mut text, &status.members);
     if let Some(warning) = quorum_warning(status) {
         text.push_str(&warning);
@@ -256,11 +273,27 @@ fn state(status: &Status, member: &Member) -> &'static str {
         _ if !member.joined => "not started",
         _ if !member.alive => "dead",
         _ if member.fenced => "fenced",
+        Role::Voter | Role::Learner if member.timing.as_ref().is_some_and(|timing| !timing.ready) => "not ready",
         _ if status.leader.as_deref() == Some(&member.name) => "leader",
         Role::Joining => "catching up",
         Role::Learner => "learner",
         Role::Voter if member.witness => "witness",
         Role::Voter => "follower",
+    }
+}
+
+fn render_timings(text: &mut String, members: &[Member]) {
+    let row = |member: &Member| {
+        let timing = member.timing.as_ref().filter(|timing| !timing.round_trips.is_empty())?;
+        let trips = timing.round_trips.iter().map(|(other, trip)| format!("{other} {}", milliseconds(*trip)));
+        let trips = trips.collect::<Vec<_>>().join(", ");
+        let [sync, heartbeat, election] = [timing.sync, timing.heartbeat, timing.election_timeout].map(milliseconds);
+        Some([member.name.clone(), timing.applied_index.to_string(), sync, heartbeat, election, trips])
+    };
+    let rows: Vec<_> = members.iter().filter_map(row).collect();
+    if !rows.is_empty() {
+        super::table(text, ["TIMERS", "APPLIED", "SYNC", "HEARTBEAT", "ELECTION", "ROUND TRIPS"], rows);
+        text.push('\n');
     }
 }
 
@@ -347,6 +380,23 @@ mod tests {
                         NODE     ZONE   STATE\n\
                         node-1   z      Ready\n";
         assert_eq!(render(&status), expected);
+    }
+
+    #[test]
+    fn a_member_that_answers_but_applies_nothing_is_not_shown_as_healthy() {
+        let round_trips = [("a".to_owned(), 40_200)].into();
+        let timing = Timing {
+            round_trips,
+            sync: 900,
+            heartbeat: 30_000,
+            election_timeout: 380_400,
+            ready: false,
+            applied_index: 7,
+        };
+        let status = status(Some("a"), vec![Member { timing: Some(timing), ..member("b", Some(0)) }]);
+        assert_eq!(state(&status, &status.members[0]), "not ready");
+        let text = render(&status);
+        assert!(text.contains("b        7         0.9 ms   30.0 ms     380.4 ms   a 40.2 ms\n"), "{text}");
     }
 
     #[test]

@@ -1,8 +1,12 @@
 //! Who is let in: nobody before this member has caught up.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::status::Status;
+use quorate_env::Clock;
+use quorate_raft_store::Store;
+use tokio::sync::Notify;
 
 use crate::backup::SNAPSHOT_PATH;
 use crate::call::Call;
@@ -15,6 +19,7 @@ const CATCHING_UP: Duration = Duration::from_secs(5);
 /// confirmation comes at once, after a cut nobody knows when.
 const REGAINING: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(10);
+const CUT_OFF_LOOK: Duration = Duration::from_millis(500);
 const RETRY_AFTER_SECONDS: u32 = 1;
 
 /// Paths that tell how this member is; they are answered in whatever state it is.
@@ -45,6 +50,23 @@ pub(crate) async fn caught_up(call: &Call) -> Result<(), Status> {
         return Ok(());
     }
     Err(unavailable("this member has no leader, or has not caught up with it yet"))
+}
+
+/// Wakes the open watches while this member is cut off from its quorum: they would stay silent while other members take
+/// writes, and their clients would not go there.
+pub(crate) async fn report_cut_off(store: Store, clock: Clock, cut_off: Arc<Notify>) {
+    let confirmed = store.confirmed();
+    loop {
+        clock.sleep(CUT_OFF_LOOK).await;
+        let was_ready = *confirmed.borrow();
+        // A member that was only paused is confirmed again at once.
+        if was_ready && !store.is_ready() {
+            clock.sleep(REGAINING).await;
+            if !store.is_ready() {
+                cut_off.notify_waiters();
+            }
+        }
+    }
 }
 
 /// Refuses a request whose identity cannot be judged yet.

@@ -164,6 +164,7 @@ impl Stream {
                 tokio::select! {
                     () = clock.sleep_until(due) => Ok(()),
                     () = server.closing().cancelled() => Err(Stop::Quiet),
+                    () = server.cut_off() => Err(Stop::Quiet),
                     () = selection.lifter.retired() => Err(Stop::Quiet),
                     () = gone => Err(Stop::Quiet),
                 }

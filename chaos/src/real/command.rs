@@ -5,13 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_env::answer;
+use quorate_env::{Random, Scope, answer};
 use quorate_lab::interrupt;
 use quorate_lab::lab::{self, Lab};
 use tokio::runtime::Handle;
 
 use super::cluster::Places;
 use super::failover::{self, System, Times, calm};
+use super::network::link::Link;
+use super::network::switch::{Switch, Weather};
 use super::run::{self, Plan};
 
 #[derive(Debug, Subcommand)]
@@ -75,6 +77,15 @@ struct Beside {
     #[arg(long, value_name = "FILE")]
     #[expect(clippy::option_option, reason = "a flag that can stand alone")]
     etcd: Option<Option<PathBuf>>,
+    /// Round trips between the members, in milliseconds; each gets a table.
+    #[arg(long, value_name = "MS", value_delimiter = ',', default_value = "0")]
+    round_trips: Vec<u32>,
+    /// Each frame between the members takes up to so many milliseconds more.
+    #[arg(long, value_name = "MS", default_value_t = 0)]
+    jitter: u64,
+    /// Of a thousand frames between the members so many are lost.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    lost: u64,
 }
 
 impl Command {
@@ -111,16 +122,29 @@ fn disturb(flags: &RunFlags) -> anyhow::Result<usize> {
 /// Prints a table of what members do, ours and those of others.
 fn measure<T: Display>(
     beside: Beside,
-    figure: impl FnOnce(&Places, &[System], &Handle) -> anyhow::Result<T>,
+    figure: impl Fn(&Places, &[System], &Handle) -> anyhow::Result<T>,
 ) -> anyhow::Result<usize> {
     let systems = failover::systems(beside.etcd)?;
     let lab = Lab::enter(std::env::var_os("QUORATE_KEEP").is_some())?;
     interrupt::watch()?;
     let mut places = Places::new(lab, failover::MEMBERS)?;
-    let runtime = tokio::runtime::Runtime::new()?;
-    let table = figure(&places, &systems, runtime.handle())?;
+    let (runtime, scope) = (tokio::runtime::Runtime::new()?, Scope::root("switch"));
+    let switch = {
+        let _context = runtime.enter();
+        Switch::start(failover::MEMBERS, &Random::seeded(1), &scope)?
+    };
+    for round_trip in beside.round_trips {
+        let (delay, jitter) = (Duration::from_millis(round_trip.into()) / 2, Duration::from_millis(beside.jitter));
+        let link = Link { delay, jitter, lost: beside.lost, doubled: 0 };
+        if link == Link::default() {
+            switch.straight()?;
+        } else {
+            switch.detour(Weather { link, around: None })?;
+        }
+        let table = figure(&places, &failover::tuned_for(&systems, round_trip), runtime.handle())?;
+        answer::print(&format!("Round trip {round_trip} ms:\n\n{table}\n"))?;
+    }
     places.lab.ended_in_order();
-    answer::print(&table.to_string())?;
     Ok(0)
 }
 

@@ -54,6 +54,19 @@ pub fn systems(etcd: Option<Option<PathBuf>>) -> Result<Vec<System>> {
     Ok(systems)
 }
 
+/// The same systems, with etcd's short timers as short as its documentation allows at this round trip in milliseconds: a
+/// heartbeat of one round trip and an election timeout of ten.
+pub fn tuned_for(systems: &[System], round_trip: u32) -> Vec<System> {
+    let tune = |system: &System| match &system.program {
+        Program::Etcd { binary, timers: Some((heartbeat, _)) } if round_trip > *heartbeat => {
+            let timers = Some((round_trip, round_trip.saturating_mul(10)));
+            System { name: "etcd r/10r", program: Program::Etcd { binary: binary.clone(), timers } }
+        }
+        Program::Etcd { .. } | Program::Quorate => system.clone(),
+    };
+    systems.iter().map(tune).collect()
+}
+
 /// How many blows there are to be.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {

@@ -78,6 +78,9 @@ impl Group {
         let address = |name: &str| format!("{name}:2380");
         let initial_members: BTreeMap<String, String> =
             NAMES.iter().map(|name| ((*name).to_owned(), address(name))).collect();
+        for (one, other) in [("a", "b"), ("a", "c"), ("b", "c")] {
+            network.set_round_trip(&address(one), &address(other), plan.round_trip());
+        }
         let host = |name: &&str| {
             let random = random(&format!("host {name}"));
             let disk = SimulatedDisk::default();

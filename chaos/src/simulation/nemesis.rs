@@ -48,6 +48,14 @@ impl Nemesis<'_> {
         let start = self.recorder.now();
         let lasts = planned.lasts;
         let (kind, member, evidence) = match planned.disturbance {
+            // Every other time the host stays up: it resets the member's connections and refuses new ones.
+            Disturbance::PowerCut(target) if planned.at.as_micros().is_multiple_of(2) => {
+                let host = self.host(target);
+                if host.machine.try_lock().is_ok_and(|machine| machine.running.is_some()) {
+                    self.group.network.kill(&host.address);
+                }
+                (FaultKind::Kill, Some(host), self.stop(&[host], false, lasts).await?)
+            }
             Disturbance::PowerCut(target) => {
                 let host = self.host(target);
                 (FaultKind::PowerCut, Some(host), self.stop(&[host], false, lasts).await?)
@@ -192,6 +200,12 @@ impl Nemesis<'_> {
                 .sum()
         };
         let before = counted();
+        // A bad link breaks connections too, and the next dial succeeds.
+        if links == Links::Loss {
+            for host in hosts {
+                network.reset(&host.address);
+            }
+        }
         for [from, to] in &ways {
             network.disturb(from, to, faults);
         }

@@ -85,6 +85,8 @@ pub enum Links {
 
 /// How many kinds [`draw`] knows.
 const KINDS: u64 = 16;
+/// Of so many seeds one has its members far apart.
+const DISTANT_EVERY: u64 = 4;
 
 fn draw(kind: u64, random: &Random) -> Disturbance {
     // The leader is worth more than its share.
@@ -116,6 +118,17 @@ fn draw(kind: u64, random: &Random) -> Disturbance {
 }
 
 impl Plan {
+    /// Between any two members, on top of `network_delay`.
+    pub(super) fn round_trip(&self) -> Duration {
+        let milliseconds = match self.seed % (3 * DISTANT_EVERY) {
+            3 => 20,
+            7 => 40,
+            11 => 80,
+            _ => 0,
+        };
+        Duration::from_millis(milliseconds)
+    }
+
     pub fn of(seed: u64) -> Self {
         let random = Random::seeded(seed);
         let between = |from: u64, to: u64| from + random.below(to - from + 1);

@@ -15,6 +15,8 @@ pub(super) struct Cache {
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
+    /// The last index before any truncation since the start.
+    pub(super) truncated_from: u64,
 }
 
 /// About what an entry costs to keep.
@@ -28,7 +30,7 @@ pub(super) fn weight(entry: &Entry) -> usize {
 
 impl Cache {
     pub(super) fn new(purged: Option<LogId>, last: Option<LogId>, vote: Option<Vote>) -> Self {
-        Self { entries: VecDeque::new(), bytes: 0, purged, last, vote }
+        Self { entries: VecDeque::new(), bytes: 0, purged, last, vote, truncated_from: 0 }
     }
 
     /// The index after the last entry of the log.

@@ -18,6 +18,7 @@ const WEIGHT: u32 = 64;
 pub(super) struct Pace {
     began: Option<Instant>,
     usual: Duration,
+    last: Duration,
 }
 
 impl Pace {
@@ -31,6 +32,7 @@ impl Pace {
         let took = self.began.take().map_or(Duration::ZERO, |began| now.saturating_duration_since(began));
         // One stall must not make the next one usual.
         let counted = took.min(self.limit());
+        self.last = counted;
         self.usual = match self.usual {
             // Others would take a beginning from nothing for a quick disk.
             Duration::ZERO => counted,
@@ -41,6 +43,11 @@ impl Pace {
 
     pub(super) fn usual(&self) -> Duration {
         self.usual
+    }
+
+    /// Follows a disk that turns slow at once.
+    pub(super) fn recent(&self) -> Duration {
+        self.usual.max(self.last)
     }
 
     fn limit(&self) -> Duration {

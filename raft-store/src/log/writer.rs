@@ -99,6 +99,11 @@ impl Writer {
         self.0.pace.lock().is_stalled(self.0.clock.now())
     }
 
+    /// The usual time of a synced write, or that of the last one if it took longer.
+    pub(crate) fn recent_sync(&self) -> Duration {
+        self.0.pace.lock().recent()
+    }
+
     /// How long a synced write takes of late.
     pub(crate) fn usual_sync(&self) -> Duration {
         self.0.pace.lock().usual()

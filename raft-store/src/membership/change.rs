@@ -133,7 +133,7 @@ impl Changer {
         let clock = self.leader.clock();
         let asked = clock.now();
         while !self.group.view().has_heard_of_others(removed, asked) {
-            if clock.now().saturating_duration_since(asked) > HEAR_WITHIN {
+            if clock.now().saturating_duration_since(asked) > self.leader.stretch(HEAR_WITHIN) {
                 return Err(MemberError::QuorumAtRisk.into());
             }
             clock.sleep(HEAR_PAUSE).await;

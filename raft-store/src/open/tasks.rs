@@ -9,6 +9,8 @@ use super::disks::Disks;
 use super::{Opening, Parts};
 use crate::backup::{Archive, Archiver};
 use crate::config::Network;
+use crate::election::campaign::Campaign;
+use crate::election::heartbeat::Heartbeats;
 use crate::error::OpenError;
 use crate::etcd::lessor;
 use crate::fatal;
@@ -18,6 +20,7 @@ use crate::peer::checkpoint::arrival::Arrivals;
 use crate::peer::link::Purpose;
 use crate::peer::server::{self, Listening};
 use crate::peer::service::PeerService;
+use crate::rollback;
 use crate::upkeep;
 use crate::upkeep::checkpoints::Checkpoints;
 use crate::upkeep::comparison::Comparison;
@@ -42,6 +45,7 @@ impl Parts {
             read_indexer: self.read_indexer.clone(),
             changer: self.changer.clone(),
             admission: self.admission.clone(),
+            elections: self.elections.clone(),
             lessor: self.lessor.clone(),
             points: self.points.clone(),
             fence: self.fence.clone(),
@@ -66,6 +70,23 @@ impl Parts {
         self.scope.spawn("watch-dispatch", fatal::or_abort("watch dispatch", dispatch));
         let hub = self.hub.clone();
         self.scope.spawn_until_cancelled("watch-ring", async move { hub.age().await });
+        self.start_elections();
+    }
+
+    fn start_elections(&self) {
+        let Self { elections, raft, routes, admission, .. } = self;
+        let shared = || (elections.clone(), raft.clone(), routes.clone(), admission.clone());
+        let (elections, raft, routes, admission) = shared();
+        let heartbeats = Heartbeats { elections, raft, routes, admission };
+        self.lane.spawn(&self.scope, "heartbeats", fatal::or_abort("heartbeats", Box::pin(heartbeats.run())));
+        let (elections, raft, routes, admission) = shared();
+        let (fence, random) = (self.fence.clone(), self.random.clone());
+        let campaign = Campaign { elections, raft, routes, admission, fence, random };
+        self.lane.spawn(&self.scope, "campaign", fatal::or_abort("campaign", Box::pin(campaign.run())));
+        let (elections, admission) = (self.elections.clone(), self.admission.clone());
+        let (writer, members, path) = (self.writer.clone(), self.members.clone(), self.config.data_dir.clone());
+        let dismissal = rollback::dismiss_when_behind(elections, admission, writer, members, path);
+        self.lane.spawn(&self.scope, "rollback", dismissal);
     }
 
     pub(super) async fn form(&self, joins: bool) -> Result<Formed, OpenError> {
@@ -105,7 +126,8 @@ impl Parts {
             scalars: scalars(),
             random: opening.env.random.clone(),
             peers: self.metrics.peers.clone(),
-            confirmed: self.readiness.subscribe(),
+            readiness: self.readiness.clone(),
+            elections: self.elections.clone(),
         };
         spawn("meeting", Box::pin(meeting.run()));
         let (members, metrics) = (self.members.clone(), self.metrics.clone());
@@ -145,12 +167,7 @@ impl Parts {
         let tending = upkeep::membership::run(self.changer.clone());
         spawn("membership", Box::pin(tending));
         self.keep_sound(&opening.disks, spawn);
-        if !opening.disks.simulated && self.config.peer_listen.is_some() {
-            let patience = timers.heartbeat * 4;
-            let (raft, fence) = (self.raft.clone(), self.fence.clone());
-            let lateness = upkeep::lateness::run(raft, fence, clock, timers.heartbeat * 2, patience);
-            spawn("lateness", Box::pin(lateness));
-        }
+        spawn("placement", Box::pin(upkeep::placement::run(leader, self.group.clone())));
     }
 
     fn keep_sound(&self, disks: &Disks, spawn: impl Fn(&str, BoxFuture<'static, ()>)) {

@@ -46,6 +46,7 @@ pub(crate) fn append(request: AppendEntriesRequest<TypeConfig>, stamp: Stamp) ->
         commit: request.leader_commit.map(log_id),
         cluster_tag: stamp.cluster,
         receiver: stamp.receiver,
+        ..proto::AppendRequest::default()
     }
 }
 
@@ -109,6 +110,7 @@ pub(crate) fn vote_request(request: &VoteRequest<TypeConfig>, stamp: Stamp) -> p
         transfer: request.leadership_transfer,
         cluster_tag: stamp.cluster,
         receiver: stamp.receiver,
+        acknowledged: 0,
     }
 }
 

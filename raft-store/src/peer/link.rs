@@ -9,27 +9,35 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryFutureExt};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_env::Clock;
+use tokio::sync::broadcast;
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, Endpoint};
 
+use super::dial::{self, Watched};
 use super::proto;
 use super::proto::peer_client::PeerClient;
 use super::simulated::{SimulatedNetwork, Trip};
 use super::tls::{self, PeerTls};
 use crate::config::Network;
+use crate::timing::Timing;
 
 /// Requests between members are at most so large: a replication batch and one transaction above its bound.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 32 << 20;
 /// What a forwarded transaction answers, such as all values that it deleted, is bounded as etcd bounds its answers.
 pub(crate) const MAX_ANSWER_BYTES: usize = (2 << 30) - 1;
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Before any round trip is measured; it grows with them.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(700);
+/// HTTP/2's flow control windows: 50 MB/s at a round trip of 300 ms.
+pub(super) const WINDOW_BYTES: u32 = 16 << 20;
+/// So many reports of closed connections wait; a listener that misses some assumes the worst.
+pub(super) const CLOSED_BACKLOG: usize = 64;
 /// A peer that answers no ping for so long is dropped and dialled again.
 const PING_EVERY: Duration = Duration::from_millis(500);
-const PING_TIMEOUT: Duration = Duration::from_millis(1000);
+const PING_TIMEOUT: Duration = Duration::from_millis(2000);
 
 /// Why a call has no answer. The other side may have acted on it.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -116,12 +124,38 @@ pub(crate) struct Links {
     own_address: String,
     /// One for each member and purpose.
     kept: Arc<Mutex<BTreeMap<(String, Purpose), Link>>>,
+    /// The address of each connection that has ended.
+    closed: broadcast::Sender<String>,
+    timing: Arc<Timing>,
     clock: Clock,
 }
 
 impl Links {
     pub(crate) fn new(network: Network, tls: Option<PeerTls>, own_address: &str, clock: Clock) -> Self {
-        Self { network, tls, own_address: own_address.to_owned(), kept: Arc::default(), clock }
+        let closed = match &network {
+            Network::Grpc => broadcast::Sender::new(CLOSED_BACKLOG),
+            Network::Simulated(network) => network.closed_at(own_address),
+        };
+        let own_address = own_address.to_owned();
+        Self { network, tls, own_address, kept: Arc::default(), closed, timing: Arc::default(), clock }
+    }
+
+    pub(crate) fn timing(&self) -> &Arc<Timing> {
+        &self.timing
+    }
+
+    /// Follow the addresses to which a connection has ended.
+    pub(crate) fn subscribe_closed(&self) -> broadcast::Receiver<String> {
+        self.closed.subscribe()
+    }
+
+    /// Whether a new dial shows that no process listens at `address`.
+    pub(crate) async fn is_refused(&self, address: &str) -> bool {
+        let limit = self.timing.stretch(CONNECT_TIMEOUT);
+        match &self.network {
+            Network::Grpc => dial::is_refused(address, limit, &self.clock).await,
+            Network::Simulated(network) => network.is_refused(&self.own_address, address, &self.clock).await,
+        }
     }
 
     /// The one link for this purpose. Meetings go over each in turn, so that whoever becomes leader has both connected.
@@ -157,17 +191,26 @@ impl Links {
     fn channel(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
         // Where there is TLS it is below what the endpoint knows of: it would show one certificate for ever.
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-            .tcp_nodelay(true)
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
             .http2_keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_TIMEOUT)
             .keep_alive_while_idle(true);
-        let Some(tls) = self.tls.clone() else {
-            return Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy());
+        let (address, closed) = (address.to_owned(), self.closed.clone());
+        let (timing, clock, dialled) = (self.timing.clone(), self.clock.clone(), address.clone());
+        let connect = move || -> BoxFuture<'static, std::io::Result<Watched>> {
+            let (limit, clock) = (timing.stretch(CONNECT_TIMEOUT), clock.clone());
+            let connecting = Watched::connect(dialled.clone(), closed.clone());
+            Box::pin(async move { clock.timeout(limit, connecting).await.map_err(std::io::Error::other)? })
         };
-        let (address, clock) = (address.to_owned(), self.clock.clone());
+        let Some(tls) = self.tls.clone() else {
+            let dial = move |_uri: Uri| connect().map_ok(TokioIo::new);
+            return Ok(endpoint.connect_with_connector_lazy(tower::service_fn(dial)));
+        };
+        let clock = self.clock.clone();
         let dial = move |_uri: Uri| {
-            let dialled = tls::dial(tls.clone(), address.clone(), clock.clone());
-            async move { dialled.await.map(TokioIo::new) }
+            let (connecting, tls, address, clock) = (connect(), tls.clone(), address.clone(), clock.clone());
+            async move { tls::secure(connecting.await?, tls, &address, clock).await.map(TokioIo::new) }
         };
         Ok(endpoint.connect_with_connector_lazy(tower::service_fn(dial)))
     }

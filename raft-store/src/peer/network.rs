@@ -25,6 +25,7 @@ use super::link::{Failure, Link, Purpose};
 use super::proto;
 use crate::admission::{Admission, Stamp};
 use crate::disk::Checkpoint;
+use crate::election::Elections;
 use crate::envelope;
 use crate::metrics::Peers;
 use crate::raft::{Peer, Snapshot, TypeConfig, Vote};
@@ -32,6 +33,8 @@ use crate::routes::Routes;
 
 /// After a peer was unreachable the next try comes after this.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
+/// A heartbeat of openraft's, or the opening of a stream, may take so long within one rack.
+const ANSWER_LIMIT: Duration = Duration::from_millis(500);
 
 type Error = RPCError<TypeConfig>;
 
@@ -42,6 +45,7 @@ pub(crate) struct Connector {
     pub(crate) routes: Routes,
     pub(crate) place: Place,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) peers: Peers,
     pub(crate) env: Env,
 }
@@ -56,6 +60,7 @@ impl Connector {
             heartbeats,
             place: self.place.clone(),
             admission: self.admission.clone(),
+            elections: self.elections.clone(),
             sent_bytes: self.peers.sent_to(target),
             env: self.env.clone(),
         }
@@ -88,6 +93,7 @@ pub(crate) struct Connection {
     heartbeats: bool,
     place: Place,
     admission: Arc<Admission>,
+    elections: Arc<Elections>,
     sent_bytes: IntCounter,
     env: Env,
 }
@@ -100,6 +106,10 @@ impl Connection {
 
     fn stamp(&self) -> Stamp {
         self.admission.stamp(self.target)
+    }
+
+    fn limit(&self) -> Duration {
+        self.elections.timing.stretch(ANSWER_LIMIT)
     }
 
     fn error(&self, failure: Failure, kind: RPCTypes) -> Error {
@@ -127,24 +137,25 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Error> {
-        let answer = self.append_one(rpc, option.soft_ttl()).await;
+        let answer = self.append_one(rpc).await;
         let answer = answer.map_err(|failure| self.error(failure, RPCTypes::AppendEntries))?;
         Ok(convert::read_appended(answer).map_err(malformed)?.into())
     }
 
-    fn stream_append<S>(&mut self, input: S, option: RPCOption) -> BoxFuture<'_, Result<Appended<'_>, Error>>
+    fn stream_append<S>(&mut self, input: S, _option: RPCOption) -> BoxFuture<'_, Result<Appended<'_>, Error>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         if self.heartbeats {
-            return Box::pin(std::future::ready(Ok(self.append_singly(input, option))));
+            return Box::pin(std::future::ready(Ok(self.append_singly(input))));
         }
         Box::pin(async move {
             let (admission, target, sent_bytes) = (self.admission.clone(), self.target, self.sent_bytes.clone());
+            let elections = self.elections.clone();
             let append = move |request| {
-                let request = convert::append(request, admission.stamp(target));
+                let request = elections.complete(convert::append(request, admission.stamp(target)));
                 sent_bytes.inc_by(request.encoded_len() as u64);
                 request
             };
@@ -154,7 +165,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             let Some(first) = requests.next().await else { return Ok(futures::stream::empty().boxed()) };
             let requests = futures::stream::iter([first]).chain(requests).boxed();
             let answers = match self.link(Purpose::Log) {
-                Ok(mut log) => log.append(requests, option.soft_ttl()).await,
+                Ok(mut log) => log.append(requests, self.limit()).await,
                 Err(failure) => Err(failure),
             };
             let answers = answers.map_err(|failure| self.error(failure, RPCTypes::AppendEntries))?;
@@ -172,21 +183,10 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
+        let acknowledged = self.elections.acknowledged.by(self.target);
+        let request = proto::VoteRequest { acknowledged, ..convert::vote_request(&rpc, self.stamp()) };
         let answer = match self.link(Purpose::Pulse) {
-            Ok(mut pulse) => pulse.vote(convert::vote_request(&rpc, self.stamp()), option.soft_ttl()).await,
-            Err(failure) => Err(failure),
-        };
-        let answer = answer.map_err(|failure| self.error(failure, RPCTypes::Vote))?;
-        convert::read_vote_response(answer).map_err(malformed)
-    }
-
-    async fn pre_vote(
-        &mut self,
-        rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Error> {
-        let answer = match self.link(Purpose::Pulse) {
-            Ok(mut pulse) => pulse.pre_vote(convert::vote_request(&rpc, self.stamp()), option.soft_ttl()).await,
+            Ok(mut pulse) => pulse.vote(request, option.soft_ttl()).await,
             Err(failure) => Err(failure),
         };
         let answer = answer.map_err(|failure| self.error(failure, RPCTypes::Vote))?;
@@ -230,6 +230,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, Error> {
+        self.elections.abdicate(*req.from_leader());
         let request = convert::transfer(&req, self.admission.tag());
         let answer = match self.link(Purpose::Pulse) {
             Ok(mut pulse) => pulse.transfer_leader(request, option.soft_ttl()).await,
@@ -245,22 +246,18 @@ impl RaftNetworkV2<TypeConfig> for Connection {
 }
 
 impl Connection {
-    async fn append_one(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-        limit: Duration,
-    ) -> Result<proto::AppendResponse, Failure> {
-        self.link(Purpose::Pulse)?.append_one(convert::append(request, self.stamp()), limit).await
+    async fn append_one(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<proto::AppendResponse, Failure> {
+        let request = self.elections.complete(convert::append(request, self.stamp()));
+        self.link(Purpose::Pulse)?.append_one(request, self.limit()).await
     }
 
-    fn append_singly<S>(&mut self, input: S, option: RPCOption) -> Appended<'_>
+    fn append_singly<S>(&mut self, input: S) -> Appended<'_>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let limit = option.soft_ttl();
         let answers = futures::stream::unfold((self, input), move |(this, mut input)| async move {
             let request = input.next().await?;
-            let answer = this.append_one(request, limit).await;
+            let answer = this.append_one(request).await;
             let answer = answer.map_err(|failure| this.error(failure, RPCTypes::AppendEntries));
             let read = answer.and_then(|answer| convert::read_appended(answer).map_err(malformed));
             Some((read, (this, input)))

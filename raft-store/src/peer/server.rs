@@ -11,7 +11,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::link::{MAX_ANSWER_BYTES, MAX_MESSAGE_BYTES};
+use super::link::{MAX_ANSWER_BYTES, MAX_MESSAGE_BYTES, WINDOW_BYTES};
 use super::proto;
 use super::proto::peer_server::{Peer, PeerServer};
 use super::service::PeerService;
@@ -49,7 +49,10 @@ pub(crate) async fn serve(
     let service = PeerServer::new(Grpc(service))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_ANSWER_BYTES);
-    let server = Server::builder().add_service(service);
+    let server = Server::builder()
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(WINDOW_BYTES)
+        .add_service(service);
     let incoming = select_all(listening.listeners.into_iter().map(incoming));
     let served = match listening.tls {
         Some(tls) => server.serve_with_incoming_shutdown(tls::accepted(incoming, tls, clock), stop).await,

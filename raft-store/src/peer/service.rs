@@ -19,6 +19,7 @@ use super::proto;
 use crate::admission::{Admission, Refusal, Stamp};
 use crate::apply::Reply;
 use crate::chain::{Divergence, Points};
+use crate::election::Elections;
 use crate::entry::{self, Proposal, RequestId, Submission};
 use crate::envelope;
 use crate::error::{OpenError, ReadError};
@@ -48,6 +49,7 @@ pub(crate) struct PeerService {
     pub(crate) read_indexer: ReadIndexer,
     pub(crate) changer: Changer,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) elections: Arc<Elections>,
     pub(crate) lessor: Arc<Lessor>,
     pub(crate) points: Arc<Mutex<Points>>,
     pub(crate) fence: Fence,
@@ -80,6 +82,10 @@ type Appended = Result<StreamAppendResult<TypeConfig>, Status>;
 impl PeerService {
     pub(crate) async fn append_one(&self, request: proto::AppendRequest) -> Result<proto::AppendResponse, Status> {
         self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
+        self.elections.acknowledged.check_append(&request)?;
+        if self.elections.hear(&request) && request.keepalive {
+            return Ok(proto::AppendResponse::default());
+        }
         let request = convert::read_append(request)?;
         let previous = request.prev_log_id;
         let last = request.entries.last().map(|entry| entry.log_id).or(previous);
@@ -101,7 +107,7 @@ impl PeerService {
             };
             return requests.map(pretend).boxed();
         }
-        let (admission, peers) = (self.admission.clone(), self.peers.clone());
+        let (admission, elections, peers) = (self.admission.clone(), self.elections.clone(), self.peers.clone());
         // The library's answers end with the requests, so what ended them is told after the answers.
         let refused = Arc::new(Mutex::new(None));
         let refusing = refused.clone();
@@ -109,6 +115,8 @@ impl PeerService {
             .map(move |request| {
                 let request = request?;
                 admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
+                elections.acknowledged.check_append(&request)?;
+                elections.hear(&request);
                 let leader = request.vote.map(|vote| vote.member).unwrap_or_default();
                 peers.received_from(leader).inc_by(request.encoded_len() as u64);
                 Ok(convert::read_append(request)?)
@@ -128,16 +136,22 @@ impl PeerService {
 
     pub(crate) async fn vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
         self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
-        let request = convert::read_vote_request(request)?;
+        self.elections.acknowledged.check(request.acknowledged)?;
+        let mut request = convert::read_vote_request(request)?;
+        if let Some(refusal) = self.elections.refuse_vote(&request) {
+            return Ok(convert::vote_response(&refusal));
+        }
+        // This skips openraft's own lease, which is far longer than the one just checked, and nothing else.
+        request.leadership_transfer = true;
         let answer = self.raft.vote(request).await.map_err(stopped)?;
         Ok(convert::vote_response(&answer))
     }
 
+    #[expect(clippy::unused_async, reason = "as all calls of a member are")]
     pub(crate) async fn pre_vote(&self, request: proto::VoteRequest) -> Result<proto::VoteResponse, Status> {
         self.admission.check_stamp(Stamp { cluster: request.cluster_tag, receiver: request.receiver })?;
-        let request = convert::read_vote_request(request)?;
-        let answer = self.raft.pre_vote(request).await.map_err(stopped)?;
-        Ok(convert::vote_response(&answer))
+        self.elections.acknowledged.check(request.acknowledged)?;
+        Ok(convert::vote_response(&self.elections.pre_vote(&convert::read_vote_request(request)?)))
     }
 
     pub(crate) async fn transfer_leader(

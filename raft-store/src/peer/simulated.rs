@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_env::{Clock, Pause, Random};
+use tokio::sync::broadcast;
 
-use super::link::Failure;
+use super::link::{CLOSED_BACKLOG, Failure};
 use super::service::PeerService;
 
 /// A connection that gets nothing through for so long is given up, as one that answers no ping is.
@@ -56,6 +57,12 @@ struct Links {
     members: BTreeMap<String, Host>,
     isolated: BTreeSet<String>,
     unplugged: BTreeSet<String>,
+    /// Their processes are gone, but their hosts answer.
+    killed: BTreeSet<String>,
+    /// Where each member learns of connections that have ended.
+    closed: BTreeMap<String, broadcast::Sender<String>>,
+    /// The least time that a message takes, by sender and receiver.
+    distances: BTreeMap<(String, String), Duration>,
     usual: LinkFaults,
     faults: BTreeMap<(String, String), LinkFaults>,
     random: Option<Random>,
@@ -123,9 +130,50 @@ impl SimulatedNetwork {
         links.unplugged.insert(address.to_owned());
     }
 
+    /// As [`Self::unplug`], but only the process dies: its host resets its connections and refuses new ones.
+    pub fn kill(&self, address: &str) {
+        self.unplug(address);
+        self.0.lock().killed.insert(address.to_owned());
+        self.reset(address);
+    }
+
+    /// Tell the other members that their connections to `address` were reset.
+    pub fn reset(&self, address: &str) {
+        let links = self.0.lock();
+        for (_, closed) in links.closed.iter().filter(|(member, _)| links.is_open(address, member)) {
+            // That member may be down.
+            closed.send(address.to_owned()).ok();
+        }
+    }
+
+    /// Put two members a round trip apart, on top of all other delays and whatever is healed.
+    pub fn set_round_trip(&self, one: &str, other: &str, round_trip: Duration) {
+        let mut links = self.0.lock();
+        for (from, to) in [(one, other), (other, one)] {
+            links.distances.insert((from.to_owned(), to.to_owned()), round_trip / 2);
+        }
+    }
+
     /// Let a member use `address` again.
     pub fn plug(&self, address: &str) {
-        self.0.lock().unplugged.remove(address);
+        let mut links = self.0.lock();
+        links.unplugged.remove(address);
+        links.killed.remove(address);
+    }
+
+    pub(crate) fn closed_at(&self, address: &str) -> broadcast::Sender<String> {
+        let closed = broadcast::Sender::new(CLOSED_BACKLOG);
+        self.0.lock().closed.insert(address.to_owned(), closed.clone());
+        closed
+    }
+
+    /// Takes the time of the reset's way here and of a dial.
+    pub(crate) async fn is_refused(&self, from: &str, to: &str, clock: &Clock) -> bool {
+        let distance = self.0.lock().distance(from, to);
+        clock.sleep(distance * 3).await;
+        let links = self.0.lock();
+        let host_answers = links.killed.contains(to) || !links.unplugged.contains(to);
+        host_answers && !links.members.contains_key(to) && links.is_open(from, to) && links.is_open(to, from)
     }
 
     pub(crate) fn join(&self, address: &str, member: Arc<PeerService>) {
@@ -135,6 +183,7 @@ impl SimulatedNetwork {
 
     pub(crate) fn leave(&self, address: &str) {
         self.0.lock().members.remove(address);
+        self.reset(address);
     }
 
     /// The member at `to`, if `from` can reach it now.
@@ -152,6 +201,15 @@ impl SimulatedNetwork {
 }
 
 impl Links {
+    fn is_open(&self, from: &str, to: &str) -> bool {
+        let is_cut = self.faults.get(&(from.to_owned(), to.to_owned())).is_some_and(|faults| faults.cut);
+        !is_cut && !self.isolated.contains(from) && !self.isolated.contains(to)
+    }
+
+    fn distance(&self, from: &str, to: &str) -> Duration {
+        self.distances.get(&(from.to_owned(), to.to_owned())).copied().unwrap_or_default()
+    }
+
     fn reach(&self, from: &str, to: &str) -> Result<Host, Failure> {
         if [&self.isolated, &self.unplugged].into_iter().any(|cut_off| cut_off.contains(from) || cut_off.contains(to)) {
             return Err(Failure::unreachable("isolated"));
@@ -170,7 +228,7 @@ impl Links {
         } else {
             let micros = u64::try_from(faults.delay.as_micros()).unwrap_or(u64::MAX);
             let twice = faults.doubled > 0 && draw(1000) < faults.doubled;
-            Fate::Arrives { after: Duration::from_micros(draw(micros)), twice }
+            Fate::Arrives { after: self.distance(from, to) + Duration::from_micros(draw(micros)), twice }
         };
         let mut hasher = DefaultHasher::new();
         (self.trace, &way, fate).hash(&mut hasher);

@@ -16,11 +16,12 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
-use super::link::{CONNECT_TIMEOUT, host_of};
+use super::dial::Watched;
+use super::link::host_of;
 
 const HTTP_2: &[u8] = b"h2";
 /// Whoever takes longer is dropped, and dials again.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Strangers can begin as many; further connections wait to be accepted.
 const MAX_HANDSHAKES: usize = 256;
 
@@ -145,11 +146,14 @@ fn unix(clock: &Clock) -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(clock.wall().as_second()).unwrap_or_default()))
 }
 
-/// A new connection to the member at `address` (`host:port`).
-pub(super) async fn dial(tls: PeerTls, address: String, clock: Clock) -> io::Result<client::TlsStream<TcpStream>> {
-    let name = ServerName::try_from(host_of(&address).to_owned()).map_err(io::Error::other)?;
-    let stream = clock.timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await.map_err(io::Error::other)??;
-    stream.set_nodelay(true)?;
+/// The handshake on a new connection to the member at `address` (`host:port`).
+pub(super) async fn secure(
+    stream: Watched,
+    tls: PeerTls,
+    address: &str,
+    clock: Clock,
+) -> io::Result<client::TlsStream<Watched>> {
+    let name = ServerName::try_from(host_of(address).to_owned()).map_err(io::Error::other)?;
     let shaken = async { TlsConnector::from(tls.current().await.dialling.clone()).connect(name, stream).await };
     clock.timeout(HANDSHAKE_TIMEOUT, shaken).await.map_err(io::Error::other)?
 }

@@ -73,7 +73,8 @@ impl Comparison {
         };
         let others =
             members.iter().filter(|id| **id != self.group.id).filter_map(|id| Some((*id, self.leader.link(*id)?)));
-        let calls = others.map(async |(id, mut link)| (id, link.points(request.clone(), ANSWER_LIMIT).await));
+        let calls = others
+            .map(async |(id, mut link)| (id, link.points(request.clone(), self.leader.stretch(ANSWER_LIMIT)).await));
         let mut points = BTreeMap::from([(self.group.id, own)]);
         for (id, answer) in join_all(calls).await {
             match answer {
@@ -98,7 +99,7 @@ impl Comparison {
             let Some(mut link) = self.leader.link(member) else { return };
             let cluster_tag = self.leader.cluster_tag();
             let request = proto::FenceRequest { cluster_tag, after: divergence.after.0, by: divergence.by.0 };
-            link.fence(request, ANSWER_LIMIT).await.map(drop)
+            link.fence(request, self.leader.stretch(ANSWER_LIMIT)).await.map(drop)
         };
         if let Err(error) = fenced {
             tracing::error!(member, %error, "it could not be fenced and will be told again");

@@ -47,7 +47,6 @@ impl Fenced {
         }
         self.group.members.update_own(|own| (own.fenced, own.fence) = (true, reason));
         loop {
-            self.group.raft.runtime_config().elect(false);
             self.leader.hand_over(&self.group).await;
             self.leader.clock().sleep(LOOK_EVERY).await;
         }

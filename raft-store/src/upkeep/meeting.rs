@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::admission::Admission;
 use crate::apply::Scalars;
+use crate::election::Elections;
 use crate::entry;
 use crate::error::{OpenError, ReadError};
 use crate::form::{MEET_LIMIT, member_id};
@@ -24,6 +25,7 @@ use crate::peer::proto::member_event::Event;
 use crate::peer::proto::{MemberEvent, MemberRecord};
 use crate::routes::Routes;
 use crate::status::MemberId;
+use crate::upkeep::readiness::Readiness;
 
 /// The same until the members of a new cluster know what all of them understand: clients of the etcd API wait for it.
 const FIRST_MEET_EVERY: Duration = Duration::from_millis(50);
@@ -41,7 +43,8 @@ pub(crate) struct Meeting {
     pub(crate) scalars: watch::Receiver<Scalars>,
     pub(crate) random: Random,
     pub(crate) peers: Peers,
-    pub(crate) confirmed: watch::Receiver<bool>,
+    pub(crate) readiness: Arc<Readiness>,
+    pub(crate) elections: Arc<Elections>,
 }
 
 /// What a round of introductions has shown.
@@ -67,9 +70,11 @@ impl Meeting {
                 leader.hand_over(&self.changer.group).await;
             }
             self.follow_group();
+            self.report();
             let round = self.meet_all().await;
             self.purposes.rotate_left(1);
-            let is_alone = round.others > 0 && round.distrusted.len() == round.others && !*self.confirmed.borrow();
+            let is_alone =
+                round.others > 0 && round.distrusted.len() == round.others && !*self.readiness.subscribe().borrow();
             distrusted = if is_alone { distrusted + 1 } else { 0 };
             let text = round.complaint.as_ref().map(ToString::to_string);
             if let Some(text) = &text
@@ -82,7 +87,6 @@ impl Meeting {
                 && (matches!(why, OpenError::Removed { .. }) || distrusted >= DISTRUSTED_ROUNDS)
             {
                 self.admission.close();
-                self.changer.group.raft.runtime_config().elect(false);
                 self.changer.group.members.dismiss(why);
                 return;
             }
@@ -107,7 +111,21 @@ impl Meeting {
         if !places.is_empty() {
             self.routes.set(&places);
             self.changer.group.members.keep(|id| places.iter().any(|place| place.id == id));
+            self.elections.acknowledged.keep(|id| places.iter().any(|place| place.id == id));
         }
+    }
+
+    /// What `quorate status` and the leader's placement need to know of this member.
+    fn report(&self) {
+        let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        let (limits, trips) = (self.elections.limits(), self.elections.timing.round_trips());
+        let trips = trips.into_iter().map(|(member, trip)| proto::RoundTrip { member, micros: micros(trip) });
+        let (unready, applied) = (self.readiness.is_stuck(), self.changer.group.machine.applied_index());
+        self.changer.group.members.update_own(|own| {
+            own.round_trips = trips.collect();
+            (own.heartbeat, own.election_timeout) = (micros(limits.heartbeat), micros(limits.election));
+            (own.unready, own.applied) = (unready, applied);
+        });
     }
 
     async fn meet_all(&self) -> Round {
@@ -119,9 +137,14 @@ impl Meeting {
             let mut link = self.routes.links().kept(address, self.purposes[0]);
             let started = clock.now();
             let callee = places.iter().find(|place| place.id == id).map(|place| place.name.clone()).unwrap_or_default();
-            let meeting = link.meet(proto::Member { callee, ..own.clone() }, MEET_LIMIT).await;
+            let limit = MEET_LIMIT + self.elections.timing.farthest() * 4;
+            let meeting = link.meet(proto::Member { callee, ..own.clone() }, limit).await;
+            let took = clock.now().saturating_duration_since(started);
             match &meeting {
-                Ok(_) => peers.answered(id, clock.now().saturating_duration_since(started).as_secs_f64()),
+                Ok(_) => {
+                    peers.answered(id, took.as_secs_f64());
+                    self.elections.timing.note_round_trip(id, took);
+                }
                 Err(_not_met) => peers.failed(id),
             }
             (id, address, meeting)

@@ -11,12 +11,15 @@ use quorate_env::clock::Instant;
 use crate::error::ReadError;
 use crate::machine::StateMachine;
 use crate::read_index::ReadIndexer;
+use crate::timing::Timing;
 
 /// One try of a confirmation.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 /// A member that the quorum has not confirmed for so long is not ready.
 const UNCONFIRMED_LIMIT: Duration = Duration::from_secs(5);
+/// However far apart and slow the members are: clients are to go elsewhere within 10 s.
+const LONGEST_UNCONFIRMED: Duration = Duration::from_secs(8);
 
 /// When things held last; before the first time, the start.
 struct Last {
@@ -32,17 +35,23 @@ pub(crate) struct Readiness {
     had: u64,
     confirmed: tokio::sync::watch::Sender<bool>,
     last: Mutex<Last>,
+    timing: Arc<Timing>,
     clock: Clock,
 }
 
 impl Readiness {
-    pub(crate) fn new(clock: Clock, had: u64) -> Arc<Self> {
+    pub(crate) fn new(clock: Clock, had: u64, timing: Arc<Timing>) -> Arc<Self> {
         let last = Mutex::new(Last { confirmed: clock.now(), applied: clock.now() });
-        Arc::new(Self { had, confirmed: tokio::sync::watch::Sender::new(false), last, clock })
+        Arc::new(Self { had, confirmed: tokio::sync::watch::Sender::new(false), last, timing, clock })
     }
 
     pub(crate) fn is_ready(&self) -> bool {
-        *self.confirmed.borrow() && self.is_recent(self.last.lock().applied)
+        *self.confirmed.borrow() && !self.is_stuck()
+    }
+
+    /// For seconds, or for as long since its start, this member has applied nothing that a quorum confirmed.
+    pub(crate) fn is_stuck(&self) -> bool {
+        !self.is_recent(self.last.lock().applied)
     }
 
     /// A quorum answered a moment ago, or there was no time for it yet.
@@ -73,7 +82,7 @@ impl Readiness {
     }
 
     fn is_recent(&self, at: Instant) -> bool {
-        self.clock.now().saturating_duration_since(at) < UNCONFIRMED_LIMIT
+        self.clock.now().saturating_duration_since(at) < self.timing.stretch(UNCONFIRMED_LIMIT).min(LONGEST_UNCONFIRMED)
     }
 
     pub(crate) fn subscribe(&self) -> tokio::sync::watch::Receiver<bool> {
@@ -83,7 +92,8 @@ impl Readiness {
     /// Confirm again and again.
     pub(crate) async fn run(self: Arc<Self>, read_indexer: ReadIndexer, machine: StateMachine) {
         loop {
-            let index = match read_indexer.confirm(&self.clock, CONFIRM_LIMIT).await {
+            let limit = self.timing.stretch(CONFIRM_LIMIT);
+            let index = match read_indexer.confirm(&self.clock, limit).await {
                 Ok(index) => index,
                 Err(ReadError::Timeout(_)) => continue,
                 // Answered at once from now on: trying again would never let go of the thread.
@@ -92,7 +102,7 @@ impl Readiness {
             self.last.lock().confirmed = self.clock.now();
             let mut applied = machine.subscribe_applied();
             let reached = applied.wait_for(|applied| *applied >= index);
-            match self.clock.timeout(CONFIRM_LIMIT, reached).await {
+            match self.clock.timeout(limit, reached).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(_closed)) => return,
                 Err(_behind) => continue,

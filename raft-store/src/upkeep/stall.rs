@@ -42,6 +42,8 @@ pub(crate) async fn watch(leader: LeaderLink, group: Group, writer: Writer, metr
             let able = group.members.alive().into_iter().filter(|member| !member.witness);
             able.map(|member| Duration::from_micros(member.usual_sync))
         };
+        let slowest = group.members.alive().iter().map(|member| Duration::from_micros(member.usual_sync)).max();
+        group.members.timing.set_sync(writer.recent_sync().max(slowest.unwrap_or_default()));
         let lags = writer.is_stalled() || is_slow(usual, others);
         if lags {
             lagged_at = Some(now);

@@ -4,6 +4,7 @@
 mod backup;
 mod catching_up;
 mod damage;
+mod distance;
 mod etcd;
 mod flips;
 mod full_disk;

@@ -26,7 +26,8 @@ pub struct Cuts {
 
 impl Cuts {
     pub fn install(addresses: &[Ipv4Addr]) -> Result<Self> {
-        tell_nft(TABLE)?;
+        // Adding first lets the deletion succeed where no earlier measurement has left the table.
+        tell_nft(&format!("add table bridge chaos\ndelete table bridge chaos\n{TABLE}"))?;
         Ok(Self { addresses: addresses.to_owned() })
     }
 

@@ -85,7 +85,8 @@ impl Transfer {
         let CheckpointPiece { cluster_tag, receiver, transfer, .. } = self.first;
         let deadline = self.clock.now() + PATIENCE;
         loop {
-            match self.link()?.arrived(ArrivedRequest { cluster_tag, receiver, transfer }, ANSWER_LIMIT).await {
+            let limit = self.routes.links().timing().stretch(ANSWER_LIMIT);
+            match self.link()?.arrived(ArrivedRequest { cluster_tag, receiver, transfer }, limit).await {
                 Ok(answer) => return Ok(answer.pieces),
                 Err(Failure::UnknownCall) => return Ok(0),
                 Err(failure) if self.clock.now() >= deadline => return Err(failure),

@@ -1,0 +1,131 @@
+//! Default timers at any distance, failover without a timer, and members that must not be trusted. Time is simulated.
+
+use std::time::Duration;
+
+use quorate_env::{Clock, Env, Random, Scope};
+use quorate_raft_store::{Config, Consistency, LinkFaults, Store, Timers};
+
+use crate::support::{Group, create, within};
+
+const MS: Duration = Duration::from_millis(1);
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+async fn apart(names: &[&str], round_trip: Duration) -> Group {
+    let group = Group::configured(names, |config| config.timers = Timers::default()).await;
+    for (one, other) in names.iter().flat_map(|one| names.iter().map(move |other| (one, other))) {
+        group.network.set_round_trip(&Group::address(one), &Group::address(other), round_trip);
+    }
+    group
+}
+
+/// The leader and the others, once round trips are measured.
+async fn settled(group: &Group) -> (String, Vec<String>) {
+    Clock::real().sleep(Duration::from_secs(20)).await;
+    let leader = group.leader().await;
+    (leader.clone(), group.stores.keys().filter(|name| **name != leader).cloned().collect())
+}
+
+async fn time_of_a_write(store: &Store, key: &str) -> Duration {
+    let started = Clock::real().now();
+    store.commit(create(key, "x")).await.unwrap();
+    Clock::real().now() - started
+}
+
+#[tokio::test(start_paused = true)]
+async fn distant_members_with_slow_disks_serve_and_fail_over() {
+    let mut group = apart(&NAMES, 300 * MS).await;
+    for disk in group.disks.values() {
+        disk.set_slow(160 * MS, Random::seeded(1));
+    }
+    let (leader, others) = settled(&group).await;
+    let follower = group.stores[&others[0]].clone();
+    let term = follower.status().term;
+    for number in 0..5 {
+        time_of_a_write(&follower, &format!("{number}")).await;
+        follower.confirm(Consistency::Linearizable).await.unwrap();
+    }
+    assert_eq!(follower.status().term, term);
+    let own = follower.timings().remove(&follower.status().member).unwrap();
+    assert!(own.round_trips.values().all(|trip| *trip >= 300 * MS) && own.election_timeout >= 900 * MS, "{own:?}");
+    group.network.unplug(&Group::address(&leader));
+    group.kill(&leader).await;
+    time_of_a_write(&follower, "after").await;
+    group.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_dial_elects_at_once_a_reset_alone_never_and_silence_by_the_timer() {
+    let mut group = apart(&NAMES, 20 * MS).await;
+    let (leader, others) = settled(&group).await;
+    let term = group.stores[&leader].status().term;
+    group.network.reset(&Group::address(&leader));
+    Clock::real().sleep(2000 * MS).await;
+    assert!(group.stores.values().all(|store| store.status().term == term));
+
+    group.network.kill(&Group::address(&leader));
+    let took = time_of_a_write(&group.stores[&others[0]], "killed").await;
+    assert!(took <= (100 + 6 * 20) * MS, "{took:?}");
+    group.kill(&leader).await;
+    group.network.plug(&Group::address(&leader));
+    group.restart(&leader).await;
+
+    let (leader, others) = settled(&group).await;
+    group.network.unplug(&Group::address(&leader));
+    let took = time_of_a_write(&group.stores[&others[0]], "silent").await;
+    assert!(took >= 300 * MS, "{took:?}");
+    group.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_member_nearest_to_a_quorum_comes_to_lead() {
+    let group = apart(&NAMES, 80 * MS).await;
+    let (far, near) = settled(&group).await;
+    group.network.set_round_trip(&Group::address(&near[0]), &Group::address(&near[1]), 2 * MS);
+    assert_ne!(settled(&group).await.0, far);
+    group.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_reaches_only_a_minority_is_replaced() {
+    let mut group = apart(&["a", "b", "c", "d", "e"], 2 * MS).await;
+    let (leader, others) = settled(&group).await;
+    group.kill(&others[3]).await;
+    let cut = LinkFaults { cut: true, ..LinkFaults::default() };
+    for other in &others[..2] {
+        group.network.disturb(&Group::address(&leader), &Group::address(other), cut);
+        group.network.disturb(&Group::address(other), &Group::address(&leader), cut);
+    }
+    time_of_a_write(&group.stores[&others[2]], "through the bridge").await;
+    group.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolled_back_member_is_dismissed_even_after_the_leaders_death() {
+    let mut group = apart(&NAMES, 2 * MS).await;
+    let (leader, others) = settled(&group).await;
+    let older = group.disks[&others[0]].after_power_cut();
+    time_of_a_write(&group.stores[&others[0]], "acknowledged").await;
+    Clock::real().sleep(200 * MS).await;
+    group.kill(&others[0]).await;
+    group.kill(&leader).await;
+    group.disks.insert(others[0].clone(), older);
+    group.restart(&others[0]).await;
+    let why = Clock::real().timeout(5000 * MS, group.stores[&others[0]].dismissed()).await.unwrap().to_string();
+    assert!(why.contains("it is an older copy"), "{why}");
+    assert!(!group.stores[&others[1]].leadership().borrow().is_self, "its vote has counted");
+    group.kill(&others[0]).await;
+    let again = Store::open(group.config(&others[0]), Env::real(), Scope::root("again")).await.unwrap_err();
+    assert_eq!(again.to_string(), why);
+    group.restart(&leader).await;
+    within(10_000 * MS, "a write", async || group.stores[&leader].commit(create("after", "x")).await.is_ok()).await;
+    group.close().await;
+}
+
+#[tokio::test]
+async fn etcds_directory_is_refused_and_left_as_it_is() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(directory.path().join("member/wal")).unwrap();
+    let refused = Store::open(Config::single("a", directory.path()), Env::real(), Scope::root("test")).await;
+    assert!(refused.unwrap_err().to_string().contains("holds etcd's data"));
+    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1);
+}
