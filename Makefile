@@ -119,10 +119,12 @@ peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manage
 peer-federation: root build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite
 	$(TEST_OPTIMISED) --test federation -- --peers
 
-peer-servers: build ## Of these: kube-apiserver and etcdctl on our store, etcd beside it; encodings, discovery and OpenAPI
+peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, etcd beside it; encodings, discovery and OpenAPI
 	tests/peers/build
 	$(TEST_OPTIMISED) --test peers --test wire
 	tests/peers/admission $(BUILT)/quorate
+	tests/peers/migration $(BUILT)/quorate
+	tests/recovery $(BUILT)/quorate "$$(tests/peers/build --held kubectl)/kubectl"
 	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
 
 diff-api: tools ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)

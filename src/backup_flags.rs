@@ -70,6 +70,43 @@ pub(crate) enum Snapshot {
     },
     /// Make a member's data directory from a snapshot, for a new cluster that goes on where the old one was.
     Restore(Box<Restore>),
+    /// Write a snapshot into an empty etcd; objects become kube-apiserver's /registry keys.
+    Export(Box<Export>),
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("endpoints", |arg| arg.required(true).conflicts_with(clap::builder::Resettable::Reset).help("The etcd to write to")))]
+pub(crate) struct Export {
+    #[arg(value_name = "FILE")]
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub etcd: Endpoints,
+    /// The EncryptionConfiguration that decrypts the snapshot.
+    #[arg(long, value_name = "FILE")]
+    pub encryption_provider_config: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(crate) enum Target {
+    Server,
+    Store,
+}
+
+/// Of a restore from a snapshot of etcd.
+#[derive(Debug, Args)]
+pub(crate) struct FromEtcd {
+    /// With a snapshot of etcd: convert kube-apiserver's keys for `quorate server`, or keep them for `quorate store`.
+    #[arg(long = "for", value_enum, value_name = "COMMAND")]
+    pub target: Option<Target>,
+    /// With a snapshot of etcd: accept a copy of member/snap/db, which has no hash.
+    #[arg(long)]
+    pub skip_hash_check: bool,
+    /// With a snapshot of etcd: leave out its users and roles, and so turn authentication off.
+    #[arg(long)]
+    pub drop_auth: bool,
+    /// With a snapshot of etcd: leave out objects of kinds and versions that are not served.
+    #[arg(long)]
+    pub skip_unconvertible: bool,
 }
 
 #[derive(Debug, Args)]
@@ -88,6 +125,11 @@ pub(crate) struct Save {
     /// The password of --user.
     #[arg(long, requires = "user", env = "QUORATE_PASSWORD", hide_env_values = true)]
     pub password: Option<String>,
+    /// Read the data directory of a stopped member instead, with its whole log applied.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["kubeconfig", "endpoints"])]
+    pub data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub keys: crate::command::recover::Keys,
 }
 
 /// Clients read revisions as signed numbers of 64 bits; this leaves room for thousands of restores.
@@ -129,6 +171,8 @@ pub(crate) struct Restore {
     /// The EncryptionConfiguration that decrypts the backup, and that the member will be started with.
     #[arg(long, value_name = "FILE")]
     pub encryption_provider_config: Option<PathBuf>,
+    #[command(flatten)]
+    pub from_etcd: FromEtcd,
     #[command(flatten)]
     pub ignored: IgnoredByRestore,
 }

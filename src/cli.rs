@@ -28,6 +28,8 @@ pub(crate) enum Command {
     /// Save, inspect and restore snapshots of the store.
     #[command(subcommand)]
     Snapshot(crate::backup_flags::Snapshot),
+    /// Make a new cluster from the data directory of a stopped member whose quorum is lost for good.
+    Recover(crate::command::recover::Recover),
     /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.
     Node(Box<Node>),
     /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
@@ -370,6 +372,9 @@ pub(crate) struct Kubeconfig {
     /// The API server to point at.
     #[arg(long, value_name = "URL", default_value = "https://127.0.0.1:6443")]
     pub server: String,
+    /// Survive the death of any of these members, through a balancer that the kubeconfig starts on demand.
+    #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', conflicts_with = "server")]
+    pub failover: Vec<String>,
     /// Where to write it [default: standard output].
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
@@ -487,6 +492,12 @@ pub(crate) struct Balancer {
     pub members: Vec<String>,
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443")]
     pub listen: SocketAddr,
+    /// Exit after this long without a connection [default: never].
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::duration)]
+    pub idle_exit: Option<std::time::Duration>,
+    /// Act as the exec plugin of `quorate kubeconfig --failover`: start the balancer in the background.
+    #[arg(long, conflicts_with = "idle_exit")]
+    pub exec_plugin: bool,
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log_level: String,
 }

@@ -8,6 +8,7 @@ pub(crate) mod kubeconfig;
 pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod pki;
+pub(crate) mod recover;
 pub(crate) mod server;
 pub(crate) mod simulated_nodes;
 pub(crate) mod snapshot;

@@ -14,6 +14,7 @@ mod config_file;
 mod control_plane;
 mod endpoints;
 mod etcd_api;
+mod failover;
 mod flags;
 mod flagz;
 mod help;
@@ -22,6 +23,7 @@ mod hub_routes;
 mod leader_parts;
 mod logging;
 mod memory;
+mod migration;
 mod node_agent;
 mod open_files;
 mod pace;
@@ -97,6 +99,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Store(flags) => command::store::run(&flags, notes),
         Command::Node(flags) => command::node::run(&flags),
         Command::Snapshot(flags) => command::snapshot::run(&flags),
+        Command::Recover(flags) => command::recover::run(&flags),
         Command::Status(flags) => command::status::run(&flags),
         Command::Member(member) => command::member::run(&member),
         Command::Federation(federation) => command::federation::run(&federation),

@@ -78,6 +78,10 @@ pub(crate) struct Store {
     /// `existing` joins a cluster that `etcdctl member add` has added this member to, and never bootstraps a new one.
     #[arg(long, value_enum, default_value_t = ClusterState::New)]
     pub initial_cluster_state: ClusterState,
+    /// Make a new cluster of this member alone, with every write in its log. For a quorum that is lost for good.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true",
+        action = clap::ArgAction::Set)]
+    pub force_new_cluster: bool,
     /// Refuse to remove a member if that would lose the quorum.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true",
         action = clap::ArgAction::Set)]

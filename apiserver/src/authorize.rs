@@ -135,6 +135,11 @@ impl Authorizer {
         true
     }
 
+    /// Whether RBAC is in use and its roles have not been read since the start.
+    pub(crate) fn awaits_roles(&self) -> bool {
+        self.followers.as_ref().is_some_and(|followers| !followers.roles.is_loaded())
+    }
+
     fn followers_for(&self, identity: &Identity) -> impl Iterator<Item = &Follower> + Send {
         let all = self.followers.as_ref().filter(|_| !identity.in_group(MASTERS));
         let graph = all.filter(|_| identity.node_name().is_some()).map(|all| &*all.graph).unwrap_or_default();

@@ -142,6 +142,7 @@ async fn authenticated(call: &mut Call, deadline: Duration) -> Result<Response<B
     }
     call.stages.pass(Stage::Authenticated);
     call.audit.open(call).await?;
+    gate::admit_for_recovery(call).await;
     gate::can_judge(call).await?;
     if let Some((assumed, mode)) = impersonate(call).await? {
         tracing::debug!(by = call.identity.user, as_user = assumed.user, "impersonation");

@@ -48,6 +48,11 @@ pub async fn exists(storage: &Storage, consistency: Consistency) -> Result<bool,
     Ok(read(storage, services_key(), consistency).await?.is_some())
 }
 
+/// The key and value that record the Services' range, for a store that is filled offline.
+pub fn service_range_record(range: IpNet) -> (Bytes, Bytes) {
+    (services_key(), range.to_string().into())
+}
+
 /// Marks a cluster that was never bootstrapped as a federation hub. Any other cluster is left as it is.
 pub async fn record_hub(storage: &Storage) -> Result<(), Status> {
     let compares = vec![Compare::Absent { key: services_key() }, Compare::Absent { key: hub_key() }];

@@ -43,6 +43,13 @@ pub(crate) fn record(row: &Row, object: &Object) -> Bytes {
     Bytes::from(encode(object, &HeaderFields { schema_level: SCHEMA_LEVEL, fields: &fields }))
 }
 
+impl Row {
+    /// The stored bytes of a built-in object that is defaulted and in canonical form.
+    pub fn record(&self, object: &Object) -> Bytes {
+        record(self, object)
+    }
+}
+
 fn records<'a>(server: &'a Server, row: &'a Row, objects: Vec<Object>) -> BoxFuture<'a, Result<Vec<Bytes>, Status>> {
     if let Some(custom) = &row.custom {
         return Box::pin(custom.lifted(server, objects));

@@ -141,6 +141,11 @@ impl Handle {
         }
     }
 
+    /// How many connections have reached a member since the start.
+    pub fn connections_made(&self) -> u64 {
+        self.pool.lock().made
+    }
+
     pub fn members(&self) -> Vec<MemberState> {
         self.pool.lock().states()
     }

@@ -41,6 +41,7 @@ pub mod feed;
 mod host_firewall;
 pub mod ipam;
 pub mod link;
+mod liveness;
 pub mod netlink;
 mod paths;
 pub mod pods;

@@ -2,7 +2,8 @@
 //!
 //! Start at [`Store::snapshot`](crate::Store::snapshot) (`save`, `file`), then [`restore`] (what is the same in the new
 //! store, and what must not be), `replay` (archived entries through the same apply code). While a store runs, its leader
-//! keeps the archive (`archiver`, `segment`) and takes snapshots by the clock (`schedule`).
+//! keeps the archive (`archiver`, `segment`) and takes snapshots by the clock (`schedule`). After a lost quorum, [`Survivor`] reads a
+//! stopped member's directory. [`import`] and [`export`] exchange keys with other stores.
 //!
 //! - A file is whole or refused: each message has its checksum, the whole has another, nothing appears under its name before
 //!   it has been read again.
@@ -12,6 +13,7 @@
 
 mod archiver;
 mod error;
+mod exchange;
 mod file;
 mod frame;
 mod landing;
@@ -22,6 +24,8 @@ mod save;
 mod schedule;
 mod sealed;
 mod segment;
+mod survivor;
+mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +36,7 @@ use jiff::Timestamp;
 pub use archiver::Archive;
 pub(crate) use archiver::Archiver;
 pub use error::BackupError;
+pub use exchange::{Exported, Import, export, import};
 pub use landing::Landing;
 pub(crate) use metrics::Metrics;
 pub use replay::{Replay, Until};
@@ -41,6 +46,7 @@ pub use save::Snapshot;
 pub use schedule::Schedule;
 pub(crate) use schedule::run_as_leader as take_snapshots;
 pub use sealed::FindKey;
+pub use survivor::Survivor;
 
 use crate::model::Revision;
 use file::{Next, Reader};

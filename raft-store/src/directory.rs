@@ -17,7 +17,7 @@ use crate::status::MemberId;
 const FORMAT: u32 = 1;
 /// The same where something may be sealed, which earlier versions cannot read. With 2, what tells who may do what was clear.
 const SEALED_FORMAT: u32 = 3;
-const FORMAT_FILE: &str = "FORMAT";
+pub(crate) const FORMAT_FILE: &str = "FORMAT";
 const LOCK_FILE: &str = "LOCK";
 /// The log's directory.
 pub(crate) const LOG: &str = "raft";
@@ -98,6 +98,22 @@ fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
          restore {path}/member/snap/db --data-dir NEW` (docs/migration.md), or give this member an empty directory",
         path = path.display()
     )))
+}
+
+/// Lock a directory that exists, without a write.
+pub(crate) fn lock_existing(path: &Path) -> Result<Lock, OpenError> {
+    let disk = |error| OpenError::of_disk(path, io_error(error));
+    let file = File::open(path.join(LOCK_FILE)).map_err(disk)?;
+    match file.try_lock() {
+        Ok(()) => Ok(Lock(file)),
+        Err(TryLockError::WouldBlock) => Err(OpenError::InUse { path: path.to_owned() }),
+        Err(TryLockError::Error(error)) => Err(disk(error)),
+    }
+}
+
+/// The member that the log belongs to, if any.
+pub(crate) fn identity(log: &dyn LogDisk) -> Result<Option<Identity>, DiskError> {
+    log.meta(IDENTITY)?.map(|sealed| envelope::open(&sealed)).transpose()
 }
 
 /// Whether the log is somebody's already.

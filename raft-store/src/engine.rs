@@ -62,6 +62,19 @@ fn load_from(view: &dyn View) -> Result<Machine, DiskError> {
     Ok(Machine { scalars, dedup, asks_users, refused, registry, chain })
 }
 
+/// `view` as it would be after `entries`, without a write.
+pub(crate) fn preview(view: &dyn View, entries: Vec<Pending>) -> Result<Overlay<'_>, DiskError> {
+    let mut machine = load_from(view)?;
+    let Applied { batch, points, .. } = run(&mut machine, Overlay::new(view), entries)?;
+    let mut after = Overlay::new(view);
+    after.batch = batch;
+    after.batch.put(Family::Meta, SCALARS_KEY, envelope::seal(&machine.scalars));
+    if let Some(point) = points.last() {
+        after.batch.put(Family::Meta, chain::KEY, envelope::seal(point));
+    }
+    Ok(after)
+}
+
 impl Engine {
     pub(crate) fn new(
         disk: Arc<dyn StateDisk>,

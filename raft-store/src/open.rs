@@ -97,6 +97,7 @@ pub(crate) struct Parts {
     lane: Lane,
     pools: [Pool; 4],
     pub(crate) writer: Writer,
+    pub(crate) log: Arc<dyn crate::disk::log::LogDisk>,
     points: Arc<Mutex<Points>>,
     pub(crate) fence: Fence,
     pub(crate) sealed: Option<SealedDisks>,
@@ -435,6 +436,7 @@ impl Opening {
             writer,
             points,
             fence,
+            log: self.disks.log.clone(),
             sealed: self.disks.sealed.clone(),
             _lock: self.disks.lock.clone(),
         }

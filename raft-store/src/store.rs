@@ -72,6 +72,12 @@ impl Store {
         Ok((found, revision))
     }
 
+    /// The key's value in this member's state, which after a restart may be older than what it has served. For disaster
+    /// recovery, when no quorum can confirm anything.
+    pub async fn get_unconfirmed(&self, key: Bytes) -> Result<Option<KeyValue>, ReadError> {
+        Ok(self.0.reader.get(key, Revision(0)).await?.0)
+    }
+
     /// One page of a range.
     pub async fn range(&self, range: Range, consistency: Consistency) -> Result<Page, ReadError> {
         self.confirm(consistency).await?;

@@ -1,14 +1,19 @@
 //! `quorate balancer`: one loopback address for all members, where no node runs that has one.
 
+use std::time::Duration;
+
 use quorate_env::{Env, Scope};
 use quorate_node::balancer::{self, Probe};
 
 use crate::cli::{Balancer, LogFormat};
 use crate::control_plane::report_unfinished;
-use crate::{command, flags, logging, shutdown};
+use crate::{command, failover, flags, logging, shutdown};
 
 pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
     let members = flags::addresses("--members", &flags.members)?;
+    if flags.exec_plugin {
+        return Ok(command::print(&command::block_on(failover::exec_plugin(flags.listen, &members))?)?);
+    }
     let levels = logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
@@ -19,10 +24,24 @@ pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
         tracing::info!(listen = %handle.address(), ?members, "balancing");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
+            () = idle(&handle, flags.idle_exit, &env) => Ok(()),
             failure = scope.failed() => Err(anyhow::anyhow!("the balancer has failed: {failure}")),
         };
         shutdown::begin();
         report_unfinished(scope.close(shutdown::CLOSE).await);
         outcome
     })
+}
+
+/// Resolves when no connection was open for `limit`, and for at most twice as long.
+async fn idle(handle: &balancer::Handle, limit: Option<Duration>, env: &Env) {
+    let Some(limit) = limit else { return std::future::pending().await };
+    let look = || (handle.connections_made(), handle.members().iter().any(|member| member.connections > 0));
+    loop {
+        let before = look();
+        env.clock.sleep(limit).await;
+        if !before.1 && look() == before {
+            return;
+        }
+    }
 }

@@ -30,7 +30,11 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
         Some(user) => (user.as_str(), flags.group.clone()),
         None => (USER, vec![CLUSTER_ADMINS.to_owned()]),
     };
-    let text = render(&pki, &flags.server, user, &pki.cluster().issue_user(user, &groups, flags.ttl, &env)?);
+    let leaf = pki.cluster().issue_user(user, &groups, flags.ttl, &env)?;
+    let text = match &crate::flags::addresses("--failover", &flags.failover)?[..] {
+        [] => render(&pki, &flags.server, user, &leaf),
+        members => crate::failover::kubeconfig(&pki, members, CLUSTER, user, &leaf)?,
+    };
     match &flags.out {
         Some(path) => save(&text, "--out", path, &env),
         None => Ok(super::print(&text)?),

@@ -12,11 +12,12 @@ use quorate_raft_store::backup::{self, Landing, Summary};
 use quorate_raft_store::etcd::proto::etcdserverpb::auth_client::AuthClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_raft_store::etcd::proto::etcdserverpb::{AuthenticateRequest, SnapshotRequest};
-use quorate_raft_store::{Disk, KeyId};
+use quorate_raft_store::{Disk, KeyId, Sealing};
 use tonic::metadata::MetadataValue;
 
-use crate::backup_flags::{Restore, Save, Snapshot};
+use crate::backup_flags::{FromEtcd, Restore, Save, Snapshot};
 use crate::cli::{Client, Output};
+use crate::migration::{etcd_snapshot, export, import};
 use crate::sealing::{AtRest, CONFIG_FLAG, Keyring};
 use crate::{command, places};
 
@@ -27,7 +28,10 @@ const PIECE_BYTES: usize = 1 << 20;
 pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
     match flags {
         Snapshot::Save(flags) => {
-            let summary = command::block_on(save(flags))?;
+            let summary = match &flags.data_dir {
+                Some(data_dir) => from_directory(flags, data_dir)?,
+                None => command::block_on(save(flags))?,
+            };
             let Summary { revision, keys, bytes, .. } = summary;
             command::print(&format!("{}: revision {revision}, {keys} keys, {bytes} bytes\n", flags.file.display()))?;
         }
@@ -39,8 +43,26 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
             })?;
         }
         Snapshot::Restore(flags) => command::print(&restore(flags)?)?,
+        Snapshot::Export(flags) => {
+            // The keyring of an export keeps its files here.
+            let scratch = flags.file.with_added_extension(format!("keys-{}", std::process::id()));
+            let config = flags.encryption_provider_config.as_deref();
+            config.map(|_| places::create_private_dir(&scratch)).transpose()?;
+            let exported = with_keys(config, &scratch, |find, _sealing| export::run(flags, find));
+            config.map(|_| std::fs::remove_dir_all(&scratch)).transpose()?;
+            command::print(&exported?)?;
+        }
     }
     Ok(())
+}
+
+fn from_directory(flags: &Save, data_dir: &Path) -> anyhow::Result<Summary> {
+    places::check_writable("snapshot save", &flags.file, Path::new(""))?;
+    let env = Env::real();
+    let scratch = flags.file.with_added_extension(format!("copy-{}", std::process::id()));
+    let sealing = flags.keys.sealing(data_dir, &env)?;
+    let survivor = backup::Survivor::open(&data_dir.join("store"), &scratch, &sealing, &env.random)?;
+    Ok(survivor.save(Landing::begin(&flags.file)?, env.clock.wall())?)
 }
 
 async fn save(flags: &Save) -> anyhow::Result<Summary> {
@@ -131,7 +153,19 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         bump_revision: flags.bump_revision,
         replay: flags.replay(),
     };
-    let made = with_keys(&wanted, flags, &data_dir)?;
+    if etcd_snapshot::is_one(&flags.file) {
+        return import::run(&wanted, flags);
+    }
+    let FromEtcd { target, skip_hash_check, drop_auth, skip_unconvertible } = flags.from_etcd;
+    if target.is_some() || skip_hash_check || drop_auth || skip_unconvertible {
+        let file = flags.file.display();
+        bail!(
+            "{file} is no snapshot of etcd: leave out --for, --skip-hash-check, --drop-auth and --skip-unconvertible"
+        );
+    }
+    let made = with_keys(flags.encryption_provider_config.as_deref(), &data_dir, |find, sealing| {
+        Ok(backup::restore_sealed(&wanted, find, sealing, &Env::real().random)?)
+    })?;
     Ok(format!(
         "{}: member {name} has all up to revision {} ({}), and goes on at revision {}\n{}",
         data_dir.display(),
@@ -142,11 +176,15 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
     ))
 }
 
-fn with_keys(wanted: &backup::Restore, flags: &Restore, data_dir: &Path) -> anyhow::Result<backup::Restored> {
+fn with_keys<T>(
+    config: Option<&Path>,
+    data_dir: &Path,
+    work: impl FnOnce(backup::FindKey<'_>, &Sealing) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let env = Env::real();
-    let at_rest = AtRest { encryption_provider_config: flags.encryption_provider_config.clone(), ..AtRest::default() };
+    let at_rest = AtRest { encryption_provider_config: config.map(Path::to_owned), ..AtRest::default() };
     let open = || command::block_on(Keyring::open(&at_rest, data_dir, &env));
-    let keyring = flags.encryption_provider_config.is_some().then(open).transpose()?;
+    let keyring = config.is_some().then(open).transpose()?;
     let sealing = keyring.as_ref().map(|keyring| keyring.sealing.clone()).unwrap_or_default();
     let known = RefCell::new(sealing.sealers().cloned().collect::<Vec<_>>());
     let find = |id: KeyId, wrapped: &[u8]| {
@@ -158,7 +196,7 @@ fn with_keys(wanted: &backup::Restore, flags: &Restore, data_dir: &Path) -> anyh
         known.borrow_mut().push(Arc::clone(&key));
         Ok(key)
     };
-    Ok(backup::restore_sealed(wanted, &find, &sealing, &env.random)?)
+    work(&find, &sealing)
 }
 
 /// Who may do what is in the store, who is who is not.

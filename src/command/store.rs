@@ -17,7 +17,7 @@ use crate::{command, logging, places, shutdown};
 
 /// `notes` are about where the flags were found.
 pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
-    let (config, options) = (flags.config()?, flags.options()?);
+    let (mut config, options) = (flags.config()?, flags.options()?);
     // Else it would be asked for the keys first.
     if flags.seal.seal_key_file.is_none() && Keyring::is_in(&flags.data_dir()?) {
         return Err(meant_for_a_server(&flags.data_dir()?));
@@ -27,6 +27,9 @@ pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
         tracing::warn!("{warning}");
     }
     flags.unserved.tell();
+    if flags.force_new_cluster {
+        command::recover::force_new_cluster(&mut config)?;
+    }
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.log_level)?;
         let data_dir = flags.data_dir()?;

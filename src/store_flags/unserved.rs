@@ -48,11 +48,6 @@ const GROUPS: &[Group] = &[
     (Refused, "TLS 1.2 is spoken, too", &[("tls-min-version", &["TLS1.2"])]),
     (
         Refused,
-        "a cluster that has lost its majority begins anew from a snapshot: `quorate snapshot restore`",
-        &[("force-new-cluster", SWITCH)],
-    ),
-    (
-        Refused,
         "members are not looked up; name them with --initial-cluster",
         &[("discovery", NEVER), ("discovery-srv", NEVER), ("discovery-endpoints", NEVER), ("discovery-token", NEVER)],
     ),
@@ -335,6 +330,5 @@ mod tests {
     fn what_makes_the_store_safer_is_not_passed_over() {
         let refused = given(&["--client-crl-file", "revoked"]).check().unwrap_err().to_string();
         assert_eq!(refused, "--client-crl-file=revoked is not served: certificates that it excludes would be let in");
-        given(&["--force-new-cluster"]).check().unwrap_err();
     }
 }

@@ -7,11 +7,14 @@ use quorate_api::status::Status;
 use quorate_env::Clock;
 use quorate_raft_store::Store;
 use tokio::sync::Notify;
+use serde_json::Value;
 
 use crate::backup::SNAPSHOT_PATH;
 use crate::call::Call;
+use crate::identity::{CLUSTER_ADMINS, MASTERS};
 use crate::join::{MEMBERS_PATH, STATUS_PATH};
 use crate::route::RequestInfo;
+use crate::storage::{Home, Stored};
 
 /// How long a request waits for a member that is starting; then its client had better ask another one.
 const CATCHING_UP: Duration = Duration::from_secs(5);
@@ -66,6 +69,24 @@ pub(crate) async fn report_cut_off(store: Store, clock: Clock, cut_off: Arc<Noti
                 cut_off.notify_waiters();
             }
         }
+    }
+}
+
+/// A member that restarted without a quorum never loads its roles, yet an administrator needs its status and a snapshot.
+/// For these two requests the administrators' binding is read from the member's own copy, so a revoked one stays revoked.
+pub(crate) async fn admit_for_recovery(call: &mut Call) {
+    let is_for_recovery = matches!(call.info.path.as_str(), SNAPSHOT_PATH | STATUS_PATH);
+    if !is_for_recovery || !call.identity.in_group(CLUSTER_ADMINS) || !call.server.authorizer().awaits_roles() {
+        return;
+    }
+    let key = Home::new("rbac.authorization.k8s.io", "clusterrolebindings").object("", CLUSTER_ADMINS);
+    let Ok(Some(found)) = call.server.storage().store().get_unconfirmed(key).await else { return };
+    let Ok(binding) = Stored::open(&found).and_then(|stored| stored.body_as::<Value>()) else { return };
+    let mut subjects = binding["subjects"].as_array().into_iter().flatten();
+    if binding["roleRef"]["name"] == "cluster-admin"
+        && subjects.any(|subject| subject["kind"] == "Group" && subject["name"] == CLUSTER_ADMINS)
+    {
+        call.identity.groups.push(MASTERS.to_owned());
     }
 }
 

@@ -117,7 +117,7 @@ impl Authority {
         let mut trusted = CertificateDer::from_pem_slice(pem.as_bytes())
             .and_then(|_first| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>())
             .map_err(|error| malformed(&certificate, format!("no certificate in PEM form ({error:?})")))?;
-        let pair = KeyPair::from_pem(&files::read(&key)?)
+        let pair = key_pair(&files::read(&key)?)
             .map_err(|error| malformed(&key, format!("no private key in PEM form ({error})")))?;
         let seen: Result<Vec<_>, _> = trusted.iter().map(|der| inspect(der)).collect();
         let mut seen = seen.map_err(|reason| malformed(&certificate, reason))?.into_iter().enumerate();
@@ -247,6 +247,27 @@ pub(crate) fn inspect(der: &[u8]) -> Result<(Vec<u8>, Timestamp), String> {
     let (_rest, certificate) = x509_parser::parse_x509_certificate(der).map_err(|error| error.to_string())?;
     let not_after = Timestamp::from_second(certificate.validity().not_after.timestamp()).map_err(|e| e.to_string())?;
     Ok((certificate.public_key().raw.to_vec(), not_after))
+}
+
+/// kubeadm and OpenSSL write PKCS #1 and SEC 1 keys; rcgen reads PKCS #8 only, which wraps them with their algorithm.
+fn key_pair(pem: &str) -> Result<KeyPair, rcgen::Error> {
+    const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
+    const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
+    const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
+    const VERSION_0: &[u8] = &[2, 1, 0];
+    const OCTET_STRING: u8 = 0x04;
+    const SEQUENCE: u8 = 0x30;
+    let wrapped = |algorithm: &[u8], key: &[u8]| {
+        let (algorithm, key) = (der::element(SEQUENCE, &[algorithm]), der::element(OCTET_STRING, &[key]));
+        KeyPair::try_from(der::element(SEQUENCE, &[VERSION_0, &algorithm, &key]))
+    };
+    match PrivateKeyDer::from_pem_slice(pem.as_bytes()) {
+        Ok(PrivateKeyDer::Pkcs1(key)) => wrapped(RSA, key.secret_pkcs1_der()),
+        Ok(PrivateKeyDer::Sec1(key)) => {
+            wrapped(P256, key.secret_sec1_der()).or_else(|_other_curve| wrapped(P384, key.secret_sec1_der()))
+        }
+        _ => KeyPair::from_pem(pem),
+    }
 }
 
 fn leaf_params(subject: &Subject<'_>, purpose: Purpose, env: &Env) -> CertificateParams {

@@ -24,6 +24,7 @@ pub struct Pool {
     members: BTreeMap<String, Member>,
     /// The member that the last connection went to.
     last: Option<String>,
+    pub(super) made: u64,
 }
 
 #[derive(Debug)]
@@ -163,6 +164,7 @@ impl Pool {
     }
 
     pub fn connected(&mut self, name: &str) {
+        self.made += 1;
         if let Some(member) = self.members.get_mut(name) {
             member.connections += 1;
         }

@@ -19,6 +19,7 @@ use super::catalog::{ServiceKey, SharedCatalog};
 use super::details::Details;
 use super::feed::{Event, FEED_CAPACITY, Source, Update};
 use super::ipam::Ipam;
+use super::liveness::{self, Liveness};
 use super::paths::{Paths, Wanted};
 use super::routes::{self, NodeAddress};
 use crate::events::Recorder;
@@ -143,6 +144,7 @@ pub(super) fn start_with(
         source_ranges: SourceRanges::default(),
         health: HealthChecks::new(env, scope),
         paths: Paths::new(&parts, env),
+        liveness: Liveness::start(env.clock.clone(), scope),
         check_at: env.clock.now() + CHECK_EVERY,
         nodes: BTreeMap::new(),
         loaded: false,
@@ -170,6 +172,7 @@ struct Owner {
     source_ranges: SourceRanges,
     health: HealthChecks,
     paths: Paths,
+    liveness: Liveness,
     check_at: Instant,
     nodes: BTreeMap<String, NodeAddress>,
     /// The kernel has what the shadow has, but for the changes since.
@@ -198,6 +201,10 @@ impl Owner {
                 () = scope.cancelled() => return,
                 () = sleep_until(&self.clock, due) => self.flush().await,
                 () = self.clock.sleep_until(self.check_at) => self.check().await,
+                Ok(()) = self.liveness.dead.changed() => {
+                    self.dirty.extend(self.parts.catalog.read().services().map(|service| service.key.clone()));
+                    self.flush_within(Duration::ZERO);
+                }
                 command = inbox.recv() => {
                     // What the watches delivered before the command belongs before it.
                     for event in std::iter::from_fn(|| feed.try_recv().ok()).take(FEED_CAPACITY) {
@@ -302,11 +309,15 @@ impl Owner {
             return;
         }
         let catalog = self.parts.catalog.read();
+        let dead = self.liveness.dead.borrow().clone();
         for key in dirty {
             let (service, from) = (catalog.service(key), &self.parts.viewpoint);
             let hints = self.details.hints(key, &from.node);
-            let wanted = service
-                .map_or_else(Plan::default, |service| plan_with_hints(service, catalog.groups_of(key), from, &hints));
+            let wanted = match (service, liveness::living(catalog.groups_of(key), &dead)) {
+                (Some(service), Some(living)) => plan_with_hints(service, living.iter(), from, &hints),
+                (Some(service), None) => plan_with_hints(service, catalog.groups_of(key), from, &hints),
+                (None, _) => Plan::default(),
+            };
             self.source_ranges.set(key, service.zip(self.details.exposure(key)), &self.parts.addresses);
             if wanted.left_out > 0 {
                 tracing::warn!(service = %key, left_out = wanted.left_out, "endpoints beyond the bound get no traffic");
@@ -368,7 +379,20 @@ impl Owner {
             }
             self.paths.converge().await;
         }
+        self.choose_probe_targets();
         self.check_at = self.clock.now() + CHECK_EVERY;
+    }
+
+    /// The other nodes that have an endpoint.
+    fn choose_probe_targets(&self) {
+        let catalog = self.parts.catalog.read();
+        let groups =
+            catalog.services().filter(|_| self.parts.proxy).flat_map(|service| catalog.groups_of(&service.key));
+        let mut names: BTreeSet<&String> =
+            groups.flat_map(|group| &group.endpoints).filter_map(|endpoint| endpoint.node.as_ref()).collect();
+        names.remove(&self.parts.viewpoint.node);
+        let targets = names.into_iter().filter_map(|name| Some((name.clone(), self.nodes.get(name)?.address?)));
+        self.liveness.targets.send_replace(targets.collect());
     }
 
     /// Ranges of pods.

@@ -18,7 +18,7 @@ use quorate_env::Random;
 use sha2::{Digest, Sha256};
 
 use super::error::BackupError;
-use super::file::Reader;
+use super::file::{CHECKSUM_BYTES, Reader};
 use super::proto::Record;
 use super::replay::{self, Replay};
 use super::save;
@@ -83,11 +83,7 @@ pub fn restore_sealed(
     sealing: &Sealing,
     random: &Random,
 ) -> Result<Restored, BackupError> {
-    if !restore.members.contains_key(&restore.name) {
-        let members = restore.members.keys().cloned().collect::<Vec<_>>().join(", ");
-        return Err(BackupError::NotAMember { name: restore.name.clone(), members });
-    }
-    let file = Reader::open(&restore.snapshot)?;
+    let mut file = Reader::open(&restore.snapshot)?;
     let (found, supported) = (file.header.feature_level, crate::FEATURE_LEVEL);
     if found > supported {
         return Err(BackupError::NewerLevel { path: restore.snapshot.clone(), found, supported });
@@ -95,25 +91,59 @@ pub fn restore_sealed(
     if file.header.etcd_only && restore.replay.is_some() {
         return Err(BackupError::NotWhole { path: restore.snapshot.clone() });
     }
+    let bump = restore.bump_revision;
+    create(restore, sealing, random, &mut |state| {
+        match &restore.replay {
+            None => load(restore, &mut file, state, bump, find)?,
+            Some(replay) => {
+                // Archived entries compare with the revisions that there were.
+                load(restore, &mut file, state, 0, find)?;
+                replay::run(replay, &file.header, state, find)?;
+                shift_all(state, bump).map_err(BackupError::disk(&restore.data_dir))?;
+            }
+        }
+        Ok(file.checksum)
+    })
+}
+
+/// Fills an empty state, with the keys' revisions bumped. Returns a value that is equal on members that loaded the same.
+pub(super) type Load<'a, E> = &'a mut dyn FnMut(&dyn StateDisk) -> Result<[u8; CHECKSUM_BYTES], E>;
+
+/// Make a member of a new cluster whose state comes from `load`.
+pub(super) fn create<E: From<BackupError>>(
+    restore: &Restore,
+    sealing: &Sealing,
+    random: &Random,
+    load: Load<'_, E>,
+) -> Result<Restored, E> {
+    if !restore.members.contains_key(&restore.name) {
+        let members = restore.members.keys().cloned().collect::<Vec<_>>().join(", ");
+        return Err(BackupError::NotAMember { name: restore.name.clone(), members }.into());
+    }
     match &restore.disk {
-        Disk::Simulated(disk) => fill(restore, file, (&*disk.state, &*disk.log), find, random),
-        Disk::RocksDb => in_directory(restore, file, (find, sealing), random),
+        Disk::Simulated(disk) => Ok(finish(restore, &load(&*disk.state)?, (&*disk.state, &*disk.log), random)?),
+        Disk::RocksDb => in_directory(restore, sealing, random, load),
     }
 }
 
 /// Made aside, and put in its place once it is whole.
-fn in_directory(restore: &Restore, file: Reader, keys: Keys<'_>, random: &Random) -> Result<Restored, BackupError> {
+fn in_directory<E: From<BackupError>>(
+    restore: &Restore,
+    sealing: &Sealing,
+    random: &Random,
+    load: Load<'_, E>,
+) -> Result<Restored, E> {
     let path = &restore.data_dir;
     match fs::read_dir(path).map(|mut entries| entries.next().is_some()) {
-        Ok(true) => return Err(BackupError::Occupied { path: path.clone() }),
+        Ok(true) => return Err(BackupError::Occupied { path: path.clone() }.into()),
         Ok(false) => {}
         Err(error) if error.kind() == ErrorKind::NotFound => {}
-        Err(error) => return Err(BackupError::io(path)(error)),
+        Err(error) => return Err(BackupError::io(path)(error).into()),
     }
     let aside = directory::restoring(path);
     // Of a restore that was killed.
     remove(&aside)?;
-    let made = fill_directory(&aside, restore, file, keys, random).and_then(|restored| {
+    let made = fill_directory(&aside, restore, sealing, random, load).and_then(|restored| {
         fs::rename(&aside, path).map_err(BackupError::io(path))?;
         let parent = path.parent().unwrap_or(path);
         directory::sync(parent).map_err(BackupError::disk(parent))?;
@@ -125,59 +155,43 @@ fn in_directory(restore: &Restore, file: Reader, keys: Keys<'_>, random: &Random
     made
 }
 
-fn remove(path: &Path) -> Result<(), BackupError> {
+pub(super) fn remove(path: &Path) -> Result<(), BackupError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(BackupError::io(path)(error)),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-fn fill_directory(
+fn fill_directory<E: From<BackupError>>(
     path: &Path,
     restore: &Restore,
-    file: Reader,
-    (find, sealing): Keys<'_>,
+    sealing: &Sealing,
     random: &Random,
-) -> Result<Restored, BackupError> {
-    let _lock = directory::lock(path)?;
+    load: Load<'_, E>,
+) -> Result<Restored, E> {
+    let _lock = directory::lock(path).map_err(BackupError::from)?;
     let disk = BackupError::disk(path);
     let state = RocksState::open(&path.join(directory::STATE), true).map_err(&disk)?;
     let log = RocksLog::open(&path.join(directory::LOG), true).map_err(&disk)?;
     let clear: (Arc<dyn StateDisk>, Arc<dyn LogDisk>) = (Arc::new(state), Arc::new(log));
-    let restored = match SealedDisks::open(path, clear.clone(), sealing, random)? {
-        Some(sealed) => fill(restore, file, (&*sealed.state, &*sealed.log), find, random)?,
-        None => fill(restore, file, (&*clear.0, &*clear.1), find, random)?,
+    let sealed = SealedDisks::open(path, clear.clone(), sealing, random).map_err(BackupError::from)?;
+    let disks: Disks<'_> = match &sealed {
+        Some(sealed) => (&*sealed.state, &*sealed.log),
+        None => (&*clear.0, &*clear.1),
     };
+    let restored = finish(restore, &load(disks.0)?, disks, random)?;
     directory::sync(path).map_err(&disk)?;
     Ok(restored)
 }
 
-/// Of the backups, and of the new directory.
-type Keys<'a> = (FindKey<'a>, &'a Sealing);
 type Disks<'a> = (&'a dyn StateDisk, &'a dyn LogDisk);
 
-fn fill(
-    restore: &Restore,
-    mut file: Reader,
-    (state, log): Disks<'_>,
-    find: FindKey<'_>,
-    random: &Random,
-) -> Result<Restored, BackupError> {
+/// Give a loaded state its new cluster, identity and log.
+fn finish(restore: &Restore, origin: &[u8], (state, log): Disks<'_>, random: &Random) -> Result<Restored, BackupError> {
     let disk = BackupError::disk(&restore.data_dir);
-    let bump = restore.bump_revision;
-    match &restore.replay {
-        None => load(restore, &mut file, state, bump, find)?,
-        Some(replay) => {
-            // Archived entries compare with the revisions that there were.
-            load(restore, &mut file, state, 0, find)?;
-            replay::run(replay, &file.header, state, find)?;
-            shift_all(state, bump).map_err(&disk)?;
-        }
-    }
     let (position, restored) = begin_anew(state, restore).map_err(&disk)?;
     directory::identify(log, &restore.data_dir, &restore.name, random)?;
-    let mark = mark(&file.checksum, position, restored.revision);
-    directory::mark_restored(log, mark).map_err(&disk)?;
+    directory::mark_restored(log, mark(origin, position, restored.revision)).map_err(&disk)?;
     log::begin_behind(log, position).map_err(&disk)?;
     Ok(restored)
 }
@@ -203,7 +217,7 @@ fn load(
 }
 
 /// The same records in a store whose revisions are all later by `bump`.
-fn shifted(family: Family, records: Vec<Record>, bump: u64) -> Result<Batch, DiskError> {
+pub(super) fn shifted(family: Family, records: Vec<Record>, bump: u64) -> Result<Batch, DiskError> {
     let mut batch = Batch::default();
     for Record { key, value } in records {
         let value = match family {

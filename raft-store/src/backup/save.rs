@@ -10,7 +10,9 @@ use tokio::sync::mpsc;
 
 use super::file::Writer;
 use super::proto::{LogPosition, Record, SnapshotHeader};
+use super::tail;
 use crate::config::Disk;
+use crate::disk::log::LogDisk;
 use crate::disk::{Cursor, DiskError, Family, StateDisk, View};
 use crate::error::ReadError;
 use crate::etcd::{keys, records};
@@ -43,7 +45,7 @@ type Span = (Family, Bytes, Bytes);
 
 impl Contents {
     /// History is left out: whoever restores a store must not go back into it.
-    fn spans(self) -> Vec<Span> {
+    pub(super) fn spans(self) -> Vec<Span> {
         let all = |family| (family, Bytes::new(), Bytes::new());
         let one = |key: &'static [u8]| (Family::Meta, Bytes::from_static(key), key_after(key));
         let below = |family, prefix: &'static [u8]| (family, Bytes::from_static(prefix), prefix_end(prefix));
@@ -76,8 +78,8 @@ enum Pieces {
 }
 
 #[derive(Debug)]
-struct Piece {
-    bytes: Bytes,
+pub(super) struct Piece {
+    pub(super) bytes: Bytes,
     is_last: bool,
 }
 
@@ -90,10 +92,12 @@ impl Snapshot {
         }
         let parts = &store.0;
         let (disk, taken_at_ms) = (parts.reader.disk(), parts.proposer.wall_ms());
+        // Until a restarted member is confirmed, its state may lack writes that it served before: they are in its log.
+        let log = (!*store.confirmed().borrow()).then(|| parts.log.clone());
         let seals = parts.sealed.as_ref().map(|disks| disks.seals.clone());
         if let Disk::Simulated(_) = &parts.config.disk {
             let mut held = VecDeque::new();
-            write(&*disk, seals.as_deref(), contents, taken_at_ms, &mut |piece| {
+            write((&*disk, log.as_deref()), seals.as_deref(), contents, taken_at_ms, &mut |piece| {
                 held.push_back(piece);
                 true
             })?;
@@ -112,7 +116,9 @@ impl Snapshot {
                     }
                 })
             };
-            if let Err(error) = write(&*disk, seals.as_deref(), contents, taken_at_ms, &mut |piece| send(Ok(piece))) {
+            if let Err(error) =
+                write((&*disk, log.as_deref()), seals.as_deref(), contents, taken_at_ms, &mut |piece| send(Ok(piece)))
+            {
                 tracing::debug!(%error, "a snapshot was not finished");
                 send(Err(error));
             }
@@ -146,14 +152,20 @@ impl Snapshot {
 /// Takes a piece; returns whether it takes more.
 type Sink<'a> = &'a mut dyn FnMut(Piece) -> bool;
 
-fn write(
-    disk: &dyn StateDisk,
+/// With a log, the snapshot includes its entries that the state has not applied.
+pub(super) fn write(
+    (disk, log): (&dyn StateDisk, Option<&dyn LogDisk>),
     seals: Option<&Seals>,
     contents: Contents,
     taken_at_ms: u64,
     send: Sink<'_>,
 ) -> Result<(), ReadError> {
     view_once(disk, |view| {
+        let ahead = log.map(|log| tail::applied_to(view, log)).transpose()?;
+        let view: &dyn View = match &ahead {
+            Some(ahead) => ahead,
+            None => view,
+        };
         let (mut file, begun) = Writer::begin(header(view, contents, taken_at_ms)?);
         send_all(begun, send)?;
         let mut keys = 0;

@@ -44,7 +44,7 @@ pub(crate) fn encode_lease(lease: Lease) -> Vec<u8> {
     record
 }
 
-fn decode_lease(record: &[u8]) -> Result<Lease, DiskError> {
+pub(crate) fn decode_lease(record: &[u8]) -> Result<Lease, DiskError> {
     let (seconds, granted) = match record.split_first() {
         Some((&FORMAT, seconds)) => (seconds, None),
         Some((&TELLING_FORMAT, rest)) => {
