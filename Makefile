@@ -123,8 +123,12 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 	tests/peers/build
 	$(TEST_OPTIMISED) --test peers --test wire
 	tests/peers/admission $(BUILT)/quorate
+<<<<<<< HEAD
 	tests/peers/migration $(BUILT)/quorate
 	tests/recovery $(BUILT)/quorate "$$(tests/peers/build --held kubectl)/kubectl"
+=======
+	python3 -B tests/peers/feasible.py $(BUILT)/quorate "$$(tests/peers/build kube-scheduler)/kube-scheduler"
+>>>>>>> c4ab433 (scheduler: decide on interned rows and on its own thread; add profiles)
 	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
 
 diff-api: tools ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
@@ -144,6 +148,9 @@ bench: root tools ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserv
 
 bench-api: root tools ## The API server beside kube-apiserver and etcd (needs Go; compiles them once)
 	bench/api $(TARGET)/bench-api.md
+
+bench-schedule: root tools ## Created to bound, beside kube-scheduler: NODES=N scales all rows, ROWS='A B' picks some (needs Go)
+	bench/schedule
 
 bench-jobs: root tools ## One-pod Jobs to completion on simulated nodes, beside upstream's control plane: JOBS=N, NODES=N (needs Go)
 	bench/jobs

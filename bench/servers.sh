@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154
+# shellcheck shell=bash disable=SC2154,SC2034
 # For the scripts beside it: quorate and its peer side by side, and their reports in $ours and $theirs.
 # Expects $quorate and $bench (binaries), $peer (empty for none) and $programs (the peer's folder).
 

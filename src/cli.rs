@@ -171,6 +171,8 @@ pub(crate) struct ApiFlags {
     /// Parts to leave out, so that upstream's can take their place; routes are those from this member to pods and Services.
     #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
     pub without: Vec<Part>,
+    #[command(flatten)]
+    pub scheduler: crate::scheduler_flags::SchedulerFlags,
     /// Concurrent requests; with --max-mutating-requests-inflight, the seats that the priority levels share.
     #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_requests_inflight: u16,

@@ -182,7 +182,7 @@ impl ControlPlane {
             request_timeout: flags.request_timeout,
             max_connections: open_files::connections(listeners.len())?,
         };
-        let server = Server::open_with(config, server_options(flags), store.clone(), env.clone(), api.clone())?;
+        let server = Server::open_with(config, server_options(flags)?, store.clone(), env.clone(), api.clone())?;
         keyring.follow(store.clone(), Some(server.clone()), metrics, &api)?;
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
@@ -269,7 +269,7 @@ impl ControlPlane {
     }
 }
 
-fn server_options(flags: &ApiFlags) -> server::Options {
+fn server_options(flags: &ApiFlags) -> anyhow::Result<server::Options> {
     let mut options = server::Options::default();
     options.pod_groups = flags.pod_groups;
     options.binding_guards = match flags.binding_guards {
@@ -277,10 +277,8 @@ fn server_options(flags: &ApiFlags) -> server::Options {
         BindingGuards::Audit => GuardMode::Audit,
         BindingGuards::Off => GuardMode::Off,
     };
-    if !flags.hub && !is_without(&flags.without, Part::Scheduler) {
-        options.schedulers = vec!["default-scheduler".to_owned()];
-    }
-    options
+    options.schedulers = crate::scheduler_flags::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
+    Ok(options)
 }
 
 /// A hub has no nodes to measure, and its objects may be meant for clusters that are not Quorate.
@@ -358,6 +356,7 @@ pub(crate) fn open_pki(flags: &ApiFlags, membership: &Membership, env: &Env) -> 
 }
 
 fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings> {
+    crate::scheduler_flags::profiles(flags)?;
     let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
     let cidr = flags::range("--cluster-cidr", &flags.cluster_cidr)?;
     let pod_network = PodNetwork { cidr, node_prefix: flags.node_cidr_mask_size };

@@ -19,7 +19,6 @@ const CONTROLLERS_USER: &str = "system:kube-controller-manager";
 /// Federation copies objects of any kind, so it needs every right.
 const FEDERATION_USER: &str = "system:quorate-federation";
 const ADMINISTRATORS: &str = "system:masters";
-const SCHEDULER_NAME: &str = "default-scheduler";
 /// Between attempts to write the leadership key.
 const RETRY_FIRST: std::time::Duration = std::time::Duration::from_millis(20);
 const RETRY_MAX: std::time::Duration = std::time::Duration::from_secs(1);
@@ -47,6 +46,7 @@ impl LeaderParts {
 struct Parts {
     server: Server,
     scheduler: Option<quorate_scheduler::metrics::Metrics>,
+    scheduling: quorate_scheduler::Options,
     controllers: Option<quorate_controllers::metrics::Metrics>,
     cluster_ca_pem: String,
     /// Present on a hub.
@@ -67,8 +67,11 @@ pub(crate) fn start(
     let mut options = quorate_controllers::Options::default();
     options.without_local_storage = !with(Part::LocalStorage);
     options.load_balancer_nodes = flags.load_balancer == LoadBalancer::Nodes;
+    let mut scheduling = quorate_scheduler::Options::default();
+    (scheduling.profiles, scheduling.own_thread) = (crate::scheduler_flags::profiles(flags)?, true);
     let parts = Parts {
         server: server.clone(),
+        scheduling,
         scheduler: (with(Part::Scheduler) && !flags.hub)
             .then(|| quorate_scheduler::metrics::Metrics::register(metrics))
             .transpose()?,
@@ -146,11 +149,12 @@ impl Parts {
         if let Some(metrics) = self.scheduler.clone() {
             let config = quorate_scheduler::Config {
                 client: client(&self.server, Identity::new(SCHEDULER_USER, &[]).authenticated(), fence),
-                scheduler_name: SCHEDULER_NAME.to_owned(),
+                scheduler_name: quorate_scheduler::profile::DEFAULT_NAME.to_owned(),
                 metrics,
             };
             let part = scope.child("scheduler");
-            scope.spawn_lasting("scheduler", quorate_scheduler::run(config, self.env.clone(), part));
+            let run = quorate_scheduler::run_with(config, self.scheduling.clone(), self.env.clone(), part);
+            scope.spawn_lasting("scheduler", run);
         }
         if let Some(metrics) = self.controllers.clone() {
             let (server, own_fence) = (self.server.clone(), fence.clone());

@@ -29,6 +29,7 @@ mod open_files;
 mod pace;
 mod places;
 mod pod_flags;
+mod scheduler_flags;
 mod sealing;
 mod shutdown;
 mod store_flags;

@@ -12,6 +12,7 @@ mod jobs;
 mod list_pods;
 mod memory;
 mod pods;
+mod schedule;
 mod start;
 mod table;
 mod watches;
@@ -52,6 +53,8 @@ enum Command {
     Pods(pods::Flags),
     /// One-pod Jobs from creation to completion; the cluster needs nodes, such as simulated ones.
     Jobs(jobs::Flags),
+    /// Pods from creation to binding, on nodes that it creates.
+    Schedule(schedule::Flags),
     /// Server-side applies by many clients at once.
     Applies(applies::Flags),
     /// What an admission webhook adds to a create.
@@ -125,6 +128,7 @@ async fn measure(command: Command) -> Result<Report> {
         Command::ListPods(flags) => list_pods::run(&flags).await,
         Command::Pods(flags) => pods::run(&flags).await,
         Command::Jobs(flags) => jobs::run(&flags).await,
+        Command::Schedule(flags) => schedule::run(&flags).await,
         Command::Applies(flags) => applies::run(&flags).await,
         Command::Guarded(flags) => guarded::run(&flags).await,
         Command::Audited(flags) => audited::run(&flags).await,

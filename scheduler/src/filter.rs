@@ -1,6 +1,7 @@
 //! The rules that a node must pass, in upstream's order, one file each. A rule answers with upstream's words for what
 //! was in the way, because people and autoscalers read them.
 
+mod candidate;
 pub mod interpod;
 pub mod node_affinity;
 pub mod node_name;
@@ -11,8 +12,10 @@ pub mod topology_spread;
 pub mod unschedulable;
 pub mod volumes;
 
+pub(crate) use self::candidate::Candidate;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
+use crate::view::selection::Selection;
 use crate::view::{NodeState, View};
 
 /// The rules, in the order in which they are asked.
@@ -53,12 +56,14 @@ pub struct Objection {
 pub struct Situation<'a> {
     pub view: &'a View,
     pub pod: &'a PodInfo,
+    requests: resources_fit::Requests<'a>,
+    selection: Option<Selection>,
     spread: Vec<topology_spread::Count<'a>>,
     neighbours: interpod::Neighbours<'a>,
     volumes: volumes::Needs<'a>,
 }
 
-type Judge = fn(&Situation<'_>, &NodeState) -> Option<Refusal>;
+type Judge = fn(&Situation<'_>, &Candidate<'_>) -> Option<Refusal>;
 
 /// The first rule that objects decides the reason, as upstream.
 const FILTERS: [(Rule, Judge); 9] = [
@@ -120,6 +125,8 @@ impl<'a> Situation<'a> {
         Self {
             view,
             pod,
+            requests: resources_fit::Requests::of(pod),
+            selection: view.selection(pod),
             spread,
             neighbours: interpod::Neighbours::of(view, pod),
             volumes: volumes::Needs::of(view, pod),
@@ -152,24 +159,28 @@ impl<'a> Situation<'a> {
 
     /// What keeps the pod off the node, if anything.
     pub fn objection(&self, state: &NodeState) -> Option<Objection> {
-        self.first_objection(state).or_else(|| self.objection_of_nominees(state))
+        self.objection_to(&Candidate::of(self.view, state))
+    }
+
+    pub(crate) fn objection_to(&self, candidate: &Candidate<'_>) -> Option<Objection> {
+        self.first_objection(candidate).or_else(|| self.objection_of_nominees(candidate))
     }
 
     /// The pod must also fit once the pods nominated for the node have arrived, unless it outranks them.
-    fn objection_of_nominees(&self, state: &NodeState) -> Option<Objection> {
-        let nominees = self.view.preemption.nominees(&state.node.name);
+    fn objection_of_nominees(&self, candidate: &Candidate<'_>) -> Option<Objection> {
+        let nominees = self.view.preemption.nominees(&candidate.node().name);
         let mut nominees =
             nominees.filter(|other| other.priority >= self.pod.priority && other.key != self.pod.key).peekable();
         nominees.peek()?;
-        let (mut situation, mut filled) = (self.clone(), state.clone());
+        let (mut situation, mut filled) = (self.clone(), candidate.clone());
         for nominee in nominees {
-            situation.change(nominee, &state.node, 1);
-            filled.put(nominee.clone());
+            situation.change(nominee, candidate.node(), 1);
+            filled.add(nominee);
         }
         situation.first_objection(&filled)
     }
 
-    fn first_objection(&self, state: &NodeState) -> Option<Objection> {
-        FILTERS.iter().find_map(|(rule, judge)| Some(Objection { rule: *rule, refusal: judge(self, state)? }))
+    fn first_objection(&self, candidate: &Candidate<'_>) -> Option<Objection> {
+        FILTERS.iter().find_map(|(rule, judge)| Some(Objection { rule: *rule, refusal: judge(self, candidate)? }))
     }
 }

@@ -17,7 +17,7 @@
 //! - an assumed placement stands until the watch shows the binding or the API denies it (`run::tests`);
 //! - no event or condition holds up a decision (`run::tests::notes_that_hang_hold_nothing_up`).
 //!
-//! Tasks: [`run::run`] owns the watches, the note writer and the loop; all end with its scope. Bounds:
+//! Tasks: [`run::run`] owns the watches, the note writer, the requests in flight and the loop; all end with its scope. Bounds:
 //! `queue::MAX_BACKOFF`, `run::ASSUMED_LIMIT`, `run::BINDINGS_IN_FLIGHT`, `run::report::WAITING`.
 
 pub mod constraint;
@@ -27,6 +27,7 @@ pub mod metrics;
 pub mod node;
 pub mod pod;
 pub mod preemption;
+pub mod profile;
 pub mod queue;
 pub mod resources;
 pub mod run;
@@ -37,5 +38,5 @@ mod storage;
 mod tally;
 pub mod view;
 
-pub use run::{Config, WhyError, run, why};
+pub use run::{Config, Options, WhyError, feasible_nodes, run, run_with, why};
 pub use schedule::{Decision, schedule};

@@ -17,7 +17,7 @@ impl Metrics {
         let attempts = Opts::new("scheduler_schedule_attempts_total", "Attempts to schedule pods, by result");
         let pending = Opts::new("scheduler_pending_pods", "Pending pods, by queue");
         let duration = HistogramOpts::new("scheduler_scheduling_algorithm_duration_seconds", "Time to choose a node")
-            .buckets(prometheus::exponential_buckets(0.000_01, 4.0, 10)?);
+            .buckets(prometheus::exponential_buckets(0.000_002_5, 2.0, 21)?);
         let metrics = Self {
             attempts: IntCounterVec::new(attempts, &["result"])?,
             pending: IntGaugeVec::new(pending, &["queue"])?,

@@ -65,14 +65,14 @@ impl PodInfo {
         let whole = pod.as_object().ok_or(Unreadable::Lacks("fields"))?;
         let metadata = pod.get("metadata").ok_or(Unreadable::Lacks("metadata"))?;
         let text = |value: Option<&Value>| value.and_then(Value::as_str).unwrap_or_default().to_owned();
-        let mut spec = pod.get("spec").and_then(Value::as_object).cloned().ok_or(Unreadable::Lacks("spec"))?;
+        let spec = pod.get("spec").and_then(Value::as_object).ok_or(Unreadable::Lacks("spec"))?;
         let requests = pod_requests(whole)?;
         let phase = text(pod.pointer("/status/phase"));
         let (namespace, labels) = (text(metadata.get("namespace")), string_map(metadata.get("labels")));
         let info = Self {
-            affinity: PodAffinity::from_spec(&spec, &namespace),
-            spread: Spread::all(&spec, &labels),
-            claims: claims(&spec, metadata),
+            affinity: PodAffinity::from_spec(spec, &namespace),
+            spread: Spread::all(spec, &labels),
+            claims: claims(spec, metadata),
             key: (namespace, text(metadata.get("name"))),
             uid: text(metadata.get("uid")),
             resource_version: text(metadata.get("resourceVersion")),
@@ -86,13 +86,13 @@ impl PodInfo {
             gated: spec.get("schedulingGates").and_then(Value::as_array).is_some_and(|gates| !gates.is_empty()),
             finished: phase == "Succeeded" || phase == "Failed",
             deleting: metadata.get("deletionTimestamp").is_some(),
-            images: containers(&spec).map(|container| text(container.get("image"))).collect(),
+            images: containers(spec).map(|container| text(container.get("image"))).collect(),
             controller: controller(metadata),
             never_preempts: spec.get("preemptionPolicy").and_then(Value::as_str) == Some("Never"),
             spec: Map::new(),
         };
         let kept = ["nodeSelector", "affinity", "tolerations"];
-        spec.retain(|field, _| kept.contains(&field.as_str()));
+        let spec = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone()))).collect();
         if info.key.1.is_empty() { Err(Unreadable::Lacks("name")) } else { Ok(Self { spec, ..info }) }
     }
 
@@ -130,7 +130,7 @@ pub fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
 }
 
 fn containers(spec: &Map<String, Value>) -> impl Iterator<Item = &Value> {
-    spec.get("containers").and_then(Value::as_array).into_iter().flatten()
+    ["initContainers", "containers"].into_iter().filter_map(|list| spec.get(list)?.as_array()).flatten()
 }
 
 fn claims(spec: &Map<String, Value>, metadata: &Value) -> BTreeMap<String, bool> {

@@ -8,8 +8,7 @@ use std::collections::BTreeMap;
 pub(crate) use plan::is_waiting;
 pub use plan::{Plan, plan};
 
-use crate::filter::{Objection, Situation};
-use crate::pod::PodKey;
+use crate::filter::{Candidate, Objection, Situation};
 use crate::view::NodeState;
 
 const NEVER: &str = "not eligible due to preemptionPolicy=Never.";
@@ -41,16 +40,14 @@ pub fn outlook(situation: &Situation<'_>, refused: &[(&NodeState, Objection)]) -
 
 /// What still objects once every pod of lower priority has left the node; nothing if the pod would fit.
 fn without_victims(situation: &Situation<'_>, state: &NodeState) -> Option<Vec<String>> {
-    let lower = state.pods.values().filter(|other| other.priority < situation.pod.priority);
-    let victims: Vec<PodKey> = lower.map(|other| other.key.clone()).collect();
-    if victims.is_empty() {
+    let mut victims = state.pods.values().filter(|other| other.priority < situation.pod.priority).peekable();
+    if victims.peek().is_none() {
         return Some(vec!["No preemption victims found for incoming pod".to_owned()]);
     }
-    let (mut situation, mut emptied) = (situation.clone(), state.clone());
-    for key in &victims {
-        if let Some(gone) = emptied.take(key) {
-            situation.remove(&gone, &state.node);
-        }
+    let (mut situation, mut emptied) = (situation.clone(), Candidate::of(situation.view, state));
+    for gone in victims {
+        emptied.remove(gone);
+        situation.remove(gone, &state.node);
     }
-    situation.objection(&emptied).map(|objection| objection.refusal.reasons)
+    situation.objection_to(&emptied).map(|objection| objection.refusal.reasons)
 }

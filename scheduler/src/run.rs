@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::stream::{FuturesUnordered, StreamExt};
 use quorate_env::{Env, Scope};
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -14,8 +13,9 @@ use crate::filter::{Rule, RuleSet};
 use crate::metrics::Metrics;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, PodKey};
+use crate::profile::{self, Profile};
 use crate::queue::{INITIAL_BACKOFF, Queue};
-use crate::schedule::{Decision, Diagnosis, schedule};
+use crate::schedule::{Decision, Diagnosis, schedule_with};
 use crate::storage::Kind;
 use crate::view::{Claim, OwnerKind, Source, View};
 
@@ -23,6 +23,7 @@ mod bind;
 mod observe;
 mod preempt;
 pub mod report;
+mod requests;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -30,7 +31,8 @@ mod why;
 
 use bind::Outcome;
 use report::Reporter;
-pub use why::{WhyError, why};
+use requests::Requests;
+pub use why::{WhyError, feasible_nodes, why};
 
 /// Bindings that may be on their way at once; more wait in the queue.
 pub const BINDINGS_IN_FLIGHT: usize = 64;
@@ -56,6 +58,16 @@ impl std::fmt::Debug for Config {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Config").field("scheduler_name", &self.scheduler_name).finish_non_exhaustive()
     }
+}
+
+/// Settings beside [`Config`]. Each has a default, so new ones can be added without breaking callers.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Whose pods are scheduled, and how. If empty, those of [`Config::scheduler_name`], with the default scores.
+    pub profiles: Vec<Profile>,
+    /// Decide on a thread of its own, so that no decision delays a request of the API. Needs a multi-threaded runtime.
+    pub own_thread: bool,
 }
 
 /// Everything that makes the loop turn.
@@ -92,13 +104,32 @@ enum Done {
 
 /// Schedules until the scope is cancelled.
 pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
+    run_with(config, Options::default(), env, scope)
+}
+
+/// [`run`] with other than the default options.
+pub fn run_with(config: Config, options: Options, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
+    if !options.own_thread {
+        return run_loop(config, options, env, scope);
+    }
+    Box::pin(async move {
+        // Watches and requests are spawned, so they stay on the runtime's workers.
+        let runtime = tokio::runtime::Handle::current();
+        quorate_env::blocking(move || runtime.block_on(run_loop(config, options, env, scope))).await;
+    })
+}
+
+fn run_loop(config: Config, options: Options, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (causes, mut inbox) = mpsc::channel(CAUSES);
         observe::start(&config.client, &causes, &env, &scope);
         let reporter = Reporter::start(&config.client, &config.scheduler_name, &env, &scope);
         let mut scheduler = Scheduler::new(config, reporter, env.clone());
+        if !options.profiles.is_empty() {
+            scheduler.profiles = options.profiles;
+        }
         scheduler.await_lists();
-        let mut bindings = FuturesUnordered::new();
+        let mut bindings = Requests::new(scope.clone());
         loop {
             bindings.extend(scheduler.review_waiting(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
             let next_release = scheduler.queue.release(env.clock.now());
@@ -120,7 +151,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                         scheduler.receive(input);
                     }
                 }
-                Some(done) = bindings.next(), if !bindings.is_empty() => match done {
+                Some(done) = bindings.next() => match done {
                     Done::Bound(bound) => scheduler.settle(*bound),
                     Done::Preempted(Some(failed)) => scheduler.settle_preemption(*failed),
                     Done::Preempted(None) => {}
@@ -151,14 +182,15 @@ struct Scheduler {
     /// Assumed pods whose claims are being bound; bounded by [`ASSUMED_LIMIT`].
     waiting: BTreeMap<PodKey, volumes::Waiting>,
     awaits_budgets: bool,
-    /// Until the first decision, nominations are read from the pods.
-    has_decided: bool,
+    profiles: Vec<Profile>,
+    /// The number of decisions so far.
     sequence: u64,
 }
 
 impl Scheduler {
     fn new(config: Config, reporter: Reporter, env: Env) -> Self {
         Self {
+            profiles: vec![Profile { name: config.scheduler_name.clone(), ..Profile::default() }],
             reporter,
             config,
             env,
@@ -170,7 +202,6 @@ impl Scheduler {
             unlisted: BTreeSet::new(),
             waiting: BTreeMap::new(),
             awaits_budgets: false,
-            has_decided: false,
             sequence: 0,
         }
     }
@@ -181,6 +212,18 @@ impl Scheduler {
             && in_flight < BINDINGS_IN_FLIGHT
             && self.assumed.len() < ASSUMED_LIMIT
             && self.is_listed()
+    }
+
+    fn profile(&self, pod: &PodInfo) -> Option<&Profile> {
+        self.profiles.iter().find(|profile| profile.name == pod.scheduler_name)
+    }
+
+    fn is_ours(&self, pod: &PodInfo) -> bool {
+        self.profile(pod).is_some()
+    }
+
+    fn choose(&self, pod: &PodInfo) -> Decision {
+        schedule_with(self.profile(pod).unwrap_or(&profile::DEFAULT), &self.view, pod, self.sequence)
     }
 
     fn await_lists(&mut self) {
@@ -264,7 +307,7 @@ impl Scheduler {
         if !pod.node_name.is_empty() {
             return self.learn_placed(pod);
         }
-        let ours = pod.scheduler_name == self.config.scheduler_name && !pod.gated && !pod.finished && !pod.deleting;
+        let ours = self.is_ours(&pod) && !pod.gated && !pod.finished && !pod.deleting;
         let assumed = self.assumed.contains_key(&pod.key);
         // No pod loses its node: this was told before the binding.
         if self.view.placed(&pod.key).is_some() && !assumed {
@@ -323,9 +366,8 @@ impl Scheduler {
         let (key, attempts) = self.queue.pop()?;
         let pod = self.pending.get(&key)?.clone();
         self.sequence += 1;
-        self.has_decided = true;
         let started = self.env.clock.now();
-        let decision = schedule(&self.view, &pod, self.sequence);
+        let decision = self.choose(&pod);
         self.config.metrics.duration.observe((self.env.clock.now() - started).as_secs_f64());
         match decision {
             Decision::Bind { node } => self.assume(pod, attempts, node),

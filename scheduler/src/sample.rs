@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::pod::PodInfo;
+use crate::profile::Profile;
 use crate::view::{NodeState, View};
 
 /// Upstream's `minFeasibleNodesToFind`. Smaller clusters are searched whole.
@@ -10,12 +11,14 @@ const MIN_FEASIBLE: usize = 100;
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 
-/// How many feasible nodes to find. A pod with preferences gets upstream's share of the cluster, since few nodes may meet them.
-pub(crate) fn size(nodes: usize, pod: &PodInfo) -> usize {
-    if !pod.affinity.weighs() && pod.list(&["affinity", "nodeAffinity", PREFERRED]).is_empty() {
+/// How many feasible nodes to find. A pod with preferences gets upstream's share of the cluster, since few nodes may meet them;
+/// and so does packing, which fills one node in each sample.
+pub(crate) fn size(nodes: usize, pod: &PodInfo, profile: &Profile) -> usize {
+    let has_preferences = pod.affinity.weighs() || !pod.list(&["affinity", "nodeAffinity", PREFERRED]).is_empty();
+    if !has_preferences && !profile.fit.packs && profile.percentage.is_none() {
         return MIN_FEASIBLE;
     }
-    let percent = 50_usize.saturating_sub(nodes / 125).max(5);
+    let percent = profile.percentage.unwrap_or(50_usize.saturating_sub(nodes / 125).max(5));
     (nodes * percent / 100).max(MIN_FEASIBLE)
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::filter::{Objection, RuleSet, Situation};
 use crate::pod::PodInfo;
-use crate::score::totals;
+use crate::profile::{self, Profile};
+use crate::score::totals_with;
 use crate::view::{NodeState, View};
 use crate::{preemption, sample};
 
@@ -53,6 +54,11 @@ pub(crate) fn unavailable(nodes: usize, reasons: &BTreeMap<String, usize>) -> St
 
 /// `sequence` takes the place of upstream's random choice among equals: it makes pods rotate over nodes of equal score.
 pub fn schedule(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
+    schedule_with(&profile::DEFAULT, view, pod, sequence)
+}
+
+/// [`schedule`] with a profile's scores.
+pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u64) -> Decision {
     let situation = Situation::of(view, pod);
     if let Some((rule, obstacle)) = situation.obstacle() {
         let nodes = view.nodes().len();
@@ -70,7 +76,7 @@ pub fn schedule(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
     {
         return Decision::Bind { node: state.node.name.clone() };
     }
-    let wanted = sample::size(view.nodes().len(), pod);
+    let wanted = sample::size(view.nodes().len(), pod, profile);
     let (mut feasible, mut refused) = (Vec::new(), Vec::new());
     for state in sample::order(view, sequence, wanted) {
         match situation.objection(state) {
@@ -81,7 +87,7 @@ pub fn schedule(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
             break;
         }
     }
-    match best(view, pod, &feasible, sequence) {
+    match best(&totals_with(profile, view, pod, &feasible), &feasible, sequence) {
         Some(state) => Decision::Bind { node: state.node.name.clone() },
         None => Decision::Unschedulable(diagnose(&situation, &refused)),
     }
@@ -93,18 +99,22 @@ fn diagnose(situation: &Situation<'_>, refused: &[(&NodeState, Objection)]) -> D
     for (_, objection) in refused {
         rules.insert(objection.rule);
         for reason in &objection.refusal.reasons {
-            *reasons.entry(reason.clone()).or_default() += 1;
+            match reasons.get_mut(reason) {
+                Some(count) => *count += 1,
+                None => {
+                    reasons.insert(reason.clone(), 1);
+                }
+            }
         }
     }
     let preemption = preemption::outlook(situation, refused);
     Diagnosis { nodes: refused.len(), obstacle: None, reasons, rules, preemption }
 }
 
-fn best<'a>(view: &View, pod: &PodInfo, feasible: &[&'a NodeState], sequence: u64) -> Option<&'a NodeState> {
-    let totals = totals(view, pod, feasible);
+fn best<'a>(totals: &[i64], feasible: &[&'a NodeState], sequence: u64) -> Option<&'a NodeState> {
     let highest = totals.iter().copied().max()?;
     let equals: Vec<&NodeState> =
-        feasible.iter().zip(&totals).filter(|(_, total)| **total == highest).map(|(s, _)| *s).collect();
+        feasible.iter().zip(totals).filter(|(_, total)| **total == highest).map(|(s, _)| *s).collect();
     let turn = sequence % u64::try_from(equals.len()).ok()?;
     equals.get(usize::try_from(turn).ok()?).copied()
 }

@@ -8,9 +8,12 @@ pub mod spread;
 pub mod taints;
 
 use crate::pod::PodInfo;
+use crate::profile::{self, Profile};
 use crate::view::{NodeState, View};
 
 pub const MAX_SCORE: i64 = 100;
+/// The rule whose strategy a profile chooses.
+pub(crate) const RESOURCES_FIT: &str = "NodeResourcesFit";
 
 /// A rule: its name upstream, its weight, and the raw scores of all feasible nodes at once, since some rules compare
 /// nodes with each other.
@@ -26,17 +29,25 @@ pub const SCORES: [Score; 7] = [
     Score { name: "NodeAffinity", weight: 2, rate: node_affinity::rate },
     Score { name: "PodTopologySpread", weight: 2, rate: spread::rate },
     Score { name: "InterPodAffinity", weight: 2, rate: interpod::rate },
-    Score { name: "NodeResourcesFit", weight: 1, rate: resources::least_allocated },
+    Score { name: RESOURCES_FIT, weight: 1, rate: resources::least_allocated },
     Score { name: "NodeResourcesBalancedAllocation", weight: 1, rate: resources::balanced },
     Score { name: "ImageLocality", weight: 1, rate: image_locality::rate },
 ];
 
 /// The weighted sum for each node.
 pub fn totals(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+    totals_with(&profile::DEFAULT, view, pod, nodes)
+}
+
+pub(crate) fn totals_with(profile: &Profile, view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
     let mut totals = vec![0; nodes.len()];
-    for score in SCORES {
-        for (total, rated) in totals.iter_mut().zip((score.rate)(view, pod, nodes)) {
-            *total += score.weight * rated;
+    for (score, weight) in SCORES.iter().zip(profile.weights).filter(|(_, weight)| *weight > 0) {
+        let rated = match score.name {
+            RESOURCES_FIT => resources::allocated(&profile.fit, view, pod, nodes),
+            _ => (score.rate)(view, pod, nodes),
+        };
+        for (total, rated) in totals.iter_mut().zip(rated) {
+            *total += weight * rated;
         }
     }
     totals

@@ -1,6 +1,11 @@
 //! The scheduler's read copy: nodes and the pods that occupy them, bound or assumed to be, and what namespaces, services
 //! and owners say of pods.
 
+pub(crate) mod row;
+pub(crate) mod selection;
+pub(crate) mod symbol;
+
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::object::StringMap;
@@ -8,12 +13,14 @@ use quorate_api::requests::{PODS, Resources};
 use quorate_api::selector::LabelSelector;
 use serde_json::Value;
 
+use self::row::{Names, Row, image_name};
+use self::selection::{Selection, Selections};
 use crate::constraint::selector;
 use crate::node::NodeInfo;
 use crate::pod::{Owner, PodInfo, PodKey, string_map};
 use crate::preemption;
 use crate::storage::{Storage, class_of};
-use crate::tally::{Held, Index, Query, Tally};
+use crate::tally::{Held, Index, Place, Query, Tally};
 
 /// On claims: both sides agree on the binding.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
@@ -62,6 +69,10 @@ impl NodeState {
 pub struct View {
     /// Dense, so that a sample can start anywhere.
     slots: Vec<NodeState>,
+    /// One for each slot.
+    rows: Vec<Row>,
+    pub(crate) names: Names,
+    selections: Selections,
     /// The slot of each node.
     nodes: BTreeMap<String, usize>,
     index: Index,
@@ -168,6 +179,26 @@ impl View {
         self.nodes.get(name).map(|slot| &self.slots[*slot])
     }
 
+    /// The slot of a node that was borrowed from this view, found by its address.
+    pub(crate) fn slot_of(&self, state: &NodeState) -> Option<usize> {
+        let offset = std::ptr::from_ref(state).addr().checked_sub(self.slots.as_ptr().addr())?;
+        Some(offset / size_of::<NodeState>()).filter(|slot| *slot < self.slots.len())
+    }
+
+    /// Callers of the public filters and scores may pass a changed copy of a node, whose row is made on the spot.
+    pub(crate) fn row(&self, state: &NodeState) -> Cow<'_, Row> {
+        self.slot_of(state).map_or_else(|| Cow::Owned(self.names.row(state)), |slot| Cow::Borrowed(&self.rows[slot]))
+    }
+
+    pub(crate) fn selection(&self, pod: &PodInfo) -> Option<Selection> {
+        self.selections.of(pod, self.slots.len())
+    }
+
+    /// Kept for as long as a node has the image.
+    pub fn put_image_size(&mut self, image: &str, bytes: i64) {
+        self.names.images.set(&image_name(image), bytes);
+    }
+
     pub(crate) fn tally(&self, query: Query) -> Tally {
         self.index.tally(self, query)
     }
@@ -177,42 +208,58 @@ impl View {
     }
 
     pub fn put_node(&mut self, node: NodeInfo) {
+        // Before the old node's strings are released, so that those that stay keep their symbols.
+        self.names.count(&node, 1);
         let Some(slot) = self.nodes.get(&node.name).copied() else {
             let mut state = NodeState::new(node);
             for pod in self.homeless.remove(&state.node.name).unwrap_or_default().into_values() {
                 state.put(pod);
             }
             self.nodes.insert(state.node.name.clone(), self.slots.len());
+            self.rows.push(self.names.row(&state));
             self.slots.push(state);
             return self.count_node(self.slots.len() - 1, 1);
         };
-        let old = &mut self.slots[slot].node;
-        if old.labels == node.labels && old.taints == node.taints {
-            *old = node;
-            return;
+        let old = &self.slots[slot].node;
+        let moves_pods = old.labels != node.labels || old.taints != node.taints;
+        if moves_pods {
+            self.count_node(slot, -1);
         }
-        self.count_node(slot, -1);
-        self.slots[slot].node = node;
-        self.count_node(slot, 1);
+        let old = std::mem::replace(&mut self.slots[slot].node, node);
+        self.names.count(&old, -1);
+        self.rows[slot] = self.names.row(&self.slots[slot]);
+        if moves_pods {
+            self.count_node(slot, 1);
+        }
     }
 
     pub fn remove_node(&mut self, name: &str) {
         let Some(slot) = self.nodes.remove(name) else { return };
+        let last = self.slots.len() - 1;
         self.count_node(slot, -1);
+        if slot < last {
+            self.count_node(last, -1);
+        }
         let state = self.slots.swap_remove(slot);
-        if let Some(moved) = self.slots.get(slot) {
-            self.nodes.insert(moved.node.name.clone(), slot);
+        self.rows.swap_remove(slot);
+        self.names.count(&state.node, -1);
+        if slot < last {
+            self.nodes.insert(self.slots[slot].node.name.clone(), slot);
+            self.count_node(slot, 1);
         }
         if !state.pods.is_empty() {
             self.homeless.insert(name.to_owned(), state.pods);
         }
     }
 
+    /// Counts a node and its pods in (1) or out (-1).
     fn count_node(&mut self, slot: usize, delta: i64) {
-        self.index.invalidate();
+        self.selections = Selections::default();
         let state = &self.slots[slot];
+        let place = Place { slot, node: &state.node, symbols: &self.names.labels };
+        self.index.count_node(place, delta);
         for pod in state.pods.values() {
-            self.index.count_held(pod, &state.node, delta);
+            self.index.count(pod, place, self.namespaces.get(pod.namespace()).unwrap_or(&NO_LABELS), delta);
         }
     }
 
@@ -229,8 +276,10 @@ impl View {
         match self.nodes.get(&pod.node_name) {
             Some(slot) => {
                 let (state, labels) = (&mut self.slots[*slot], self.namespaces.get(pod.namespace()));
-                self.index.count(&pod, &state.node, labels.unwrap_or(&NO_LABELS), 1);
+                let place = Place { slot: *slot, node: &state.node, symbols: &self.names.labels };
+                self.index.count(&pod, place, labels.unwrap_or(&NO_LABELS), 1);
                 state.put(pod);
+                self.rows[*slot].recount(state);
             }
             None => {
                 self.homeless.entry(pod.node_name.clone()).or_default().insert(pod.key.clone(), pod);
@@ -245,7 +294,9 @@ impl View {
             Some(slot) => {
                 let (state, labels) = (&mut self.slots[*slot], self.namespaces.get(&key.0));
                 let pod = state.take(key)?;
-                self.index.count(&pod, &state.node, labels.unwrap_or(&NO_LABELS), -1);
+                self.rows[*slot].recount(state);
+                let place = Place { slot: *slot, node: &state.node, symbols: &self.names.labels };
+                self.index.count(&pod, place, labels.unwrap_or(&NO_LABELS), -1);
                 Some(pod)
             }
             None => self.homeless.get_mut(&place).and_then(|pods| pods.remove(key)),
@@ -294,14 +345,14 @@ impl View {
         let old = self.namespaces.insert(name.to_owned(), labels);
         let is_new = old.as_ref() != self.namespaces.get(name);
         if is_new {
-            self.index.invalidate();
+            self.index.forget_terms();
         }
         is_new
     }
 
     pub fn remove_namespace(&mut self, name: &str) {
         self.namespaces.remove(name);
-        self.index.invalidate();
+        self.index.forget_terms();
     }
 
     /// A service without a selector selects no pods.

@@ -18,6 +18,9 @@ pub(crate) struct Why {
     /// The pod's namespace [default: that of the kubeconfig's context].
     #[arg(long, short)]
     namespace: Option<String>,
+    /// Print only the names of the nodes that it fits on.
+    #[arg(long)]
+    nodes: bool,
     /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
@@ -38,7 +41,14 @@ pub(crate) fn run(why: &Why) -> anyhow::Result<()> {
         let cluster = Client { kubeconfig: why.kubeconfig.clone(), output: Output::Text };
         let (client, _ca) = command::token::connect(&cluster).await?;
         let namespace = why.namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
-        match quorate_scheduler::why(client, (namespace, name.to_owned()), Env::real()).await {
+        let (key, env) = ((namespace, name.to_owned()), Env::real());
+        let text = if why.nodes {
+            let nodes = quorate_scheduler::feasible_nodes(client, key, env).await;
+            nodes.map(|nodes| nodes.into_iter().map(|node| node + "\n").collect())
+        } else {
+            quorate_scheduler::why(client, key, env).await
+        };
+        match text {
             Ok(text) => Ok(command::print(&text)?),
             Err(WhyError::Api(error)) => Err(command::said(*error)),
             Err(error) => Err(error.into()),

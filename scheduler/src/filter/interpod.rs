@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Refusal, Situation};
+use super::{Candidate, Refusal, Situation};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::tally::{Held, Query, Tally};
-use crate::view::{NodeState, View};
+use crate::view::View;
+use crate::view::row::Row;
+use crate::view::symbol::Symbol;
 
 /// The pods that matter to one pod, by their domains.
 #[derive(Clone, Debug)]
@@ -18,11 +20,11 @@ pub(super) struct Neighbours<'a> {
     /// The anti-affinity terms of placed pods that select it.
     repelling: Vec<&'a Held>,
     /// Hypothetical changes to those, by topology key and domain.
-    repelling_changes: BTreeMap<(String, String), i64>,
+    repelling_changes: BTreeMap<(Symbol, Symbol), i64>,
 }
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
-    let (neighbours, node) = (&situation.neighbours, &state.node);
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+    let (neighbours, node) = (&situation.neighbours, &*candidate.row);
     if !neighbours.affinity_holds(situation, node) {
         return Some(Refusal::lasting("node(s) didn't match pod affinity rules"));
     }
@@ -53,21 +55,22 @@ impl<'a> Neighbours<'a> {
         let labels = view.namespace_labels(pod.namespace());
         for term in other.affinity.required_anti.iter().filter(|term| term.selects(pod, labels)) {
             if let Some(domain) = node.labels.get(&term.topology_key) {
-                *self.repelling_changes.entry((term.topology_key.clone(), domain.clone())).or_default() += delta;
+                let symbols = &view.names.labels;
+                *self.repelling_changes.entry((symbols.get(&term.topology_key), symbols.get(domain))).or_default() +=
+                    delta;
             }
         }
     }
 
-    fn is_repelled(&self, node: &NodeInfo) -> bool {
-        let placed =
-            self.repelling.iter().filter_map(|held| Some(held.counts.get(node.labels.get(&held.term.topology_key)?)));
-        let changed = self.repelling_changes.iter().filter(|((key, domain), _)| node.labels.get(key) == Some(domain));
+    fn is_repelled(&self, node: &Row) -> bool {
+        let placed = self.repelling.iter().map(|held| held.at(node));
+        let changed = self.repelling_changes.iter().filter(|((key, domain), _)| node.label(*key) == Some(*domain));
         // No single count is negative, so their sum is positive exactly if one of them is.
         placed.chain(changed.map(|(_, delta)| *delta)).sum::<i64>() > 0
     }
 
     /// Every affinity term has a match in the node's domain. The first pod of a group that selects itself may be alone.
-    fn affinity_holds(&self, situation: &Situation<'_>, node: &NodeInfo) -> bool {
+    fn affinity_holds(&self, situation: &Situation<'_>, node: &Row) -> bool {
         if self.wanted.iter().all(|tally| tally.at(node).is_some_and(|count| count > 0)) {
             return true;
         }

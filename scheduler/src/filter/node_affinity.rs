@@ -2,13 +2,12 @@
 
 use quorate_api::placement::chooses_node;
 
-use super::{Refusal, Situation};
+use super::{Candidate, Refusal, Situation};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::view::NodeState;
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
-    let chosen = matches(situation.pod, &state.node);
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+    let chosen = situation.selection.as_ref()?.get_or(candidate.slot, || matches(situation.pod, candidate.node()));
     (!chosen).then(|| Refusal::lasting("node(s) didn't match Pod's node affinity/selector"))
 }
 

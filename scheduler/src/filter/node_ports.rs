@@ -1,13 +1,12 @@
 //! Host ports can be had once.
 
-use super::{Refusal, Situation};
-use crate::view::NodeState;
+use super::{Candidate, Refusal, Situation};
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
     if situation.pod.host_ports.is_empty() {
         return None;
     }
-    let mut taken = state.pods.values().flat_map(|other| &other.host_ports);
+    let mut taken = candidate.pods().flat_map(|other| &other.host_ports);
     let conflict = taken.any(|taken| situation.pod.host_ports.iter().any(|wanted| wanted.conflicts_with(taken)));
     conflict.then(|| Refusal::removable("node(s) didn't have free ports for the requested pod ports"))
 }

@@ -1,19 +1,42 @@
 //! What the pod requests must be free.
 
-use quorate_api::requests::PODS;
+use quorate_api::requests::{CPU, MEMORY};
 
-use super::{Refusal, Situation};
-use crate::view::NodeState;
+use super::{Candidate, Refusal, Situation};
+use crate::pod::PodInfo;
+use crate::view::row::Amounts;
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
-    let requests = &situation.pod.requests;
-    let mut reasons = Vec::new();
-    if state.free(PODS) < 1 {
-        reasons.push("Too many pods".to_owned());
+/// A pod's requests, taken apart once for a decision.
+#[derive(Clone, Debug)]
+pub(super) struct Requests<'a> {
+    common: Amounts,
+    others: Vec<(&'a str, i64)>,
+}
+
+impl<'a> Requests<'a> {
+    pub(super) fn of(pod: &'a PodInfo) -> Self {
+        let others = pod.requests.iter().filter(|(name, wanted)| *wanted > 0 && ![CPU, MEMORY].contains(name));
+        Self { common: Amounts::of(&pod.requests), others: others.collect() }
     }
-    let short = || requests.iter().filter(|(name, wanted)| *wanted > 0 && *wanted > state.free(name));
-    reasons.extend(short().map(|(name, _)| format!("Insufficient {name}")));
-    // What an empty node would not have either, no other pod can make room for.
-    let removable = short().all(|(name, wanted)| wanted <= state.node.allocatable.get(name));
-    (!reasons.is_empty()).then_some(Refusal { reasons, removable })
+}
+
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+    let (Requests { common, others }, whole) = (&situation.requests, candidate.row.allocatable);
+    let mut refusal = Refusal { reasons: Vec::new(), removable: true };
+    if candidate.free_pods < 1 {
+        refusal.reasons.push("Too many pods".to_owned());
+    }
+    let mut check = |name: &str, wanted: i64, free: i64, allocatable: i64| {
+        if wanted > 0 && wanted > free {
+            refusal.reasons.push(["Insufficient ", name].concat());
+            // What an empty node would not have either, no other pod can make room for.
+            refusal.removable &= wanted <= allocatable;
+        }
+    };
+    check(CPU, common.cpu, candidate.free.cpu, whole.cpu);
+    check(MEMORY, common.memory, candidate.free.memory, whole.memory);
+    for (name, wanted) in others {
+        check(name, *wanted, candidate.free_of(name), candidate.node().allocatable.get(name));
+    }
+    (!refusal.reasons.is_empty()).then_some(refusal)
 }

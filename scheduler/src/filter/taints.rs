@@ -1,12 +1,12 @@
 //! Taints with effect NoSchedule or NoExecute must be tolerated.
 
-use super::{Refusal, Situation};
+use super::{Candidate, Refusal, Situation};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::view::NodeState;
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
-    (!tolerates(situation.pod, &state.node)).then(|| Refusal::lasting("node(s) had untolerated taint(s)"))
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+    let is_repelled = !candidate.row.is_plain && !tolerates(situation.pod, candidate.node());
+    is_repelled.then(|| Refusal::lasting("node(s) had untolerated taint(s)"))
 }
 
 /// Whether the pod tolerates every taint that keeps pods away.

@@ -1,12 +1,12 @@
 //! Hard topology spread constraints (KEP-895): the difference between the fullest choice and the emptiest domain must
 //! stay within `maxSkew`.
 
-use super::{Refusal, Situation};
+use super::{Candidate, Refusal, Situation};
 use crate::constraint::Spread;
-use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::tally::{Query, Tally};
-use crate::view::{NodeState, View};
+use crate::view::View;
+use crate::view::row::Row;
 
 /// A hard constraint, and how many of its pods are in each eligible domain.
 #[derive(Clone, Debug)]
@@ -16,8 +16,8 @@ pub(super) struct Count<'a> {
     pub(super) tally: Tally,
 }
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
-    situation.spread.iter().find_map(|count| count.objection(&state.node))
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+    situation.spread.iter().find_map(|count| count.objection(&candidate.row))
 }
 
 /// The counts of the pod's hard constraints, over all nodes that have every one of their topology keys.
@@ -32,7 +32,7 @@ pub(super) fn counts<'a>(view: &View, pod: &'a PodInfo) -> Vec<Count<'a>> {
 }
 
 impl Count<'_> {
-    fn objection(&self, node: &NodeInfo) -> Option<Refusal> {
+    fn objection(&self, node: &Row) -> Option<Refusal> {
         let Some(count) = self.tally.at(node) else {
             return Some(Refusal::lasting(
                 "node(s) didn't match pod topology spread constraints (missing required label)",
@@ -50,10 +50,4 @@ pub(crate) fn is_selected(constraint: &Spread, namespace: &str, other: &PodInfo)
         && !other.deleting
         && !constraint.selector.is_everything()
         && constraint.selector.matches(&other.labels)
-}
-
-/// How many of the node's pods the constraint selects.
-pub(crate) fn count_selected(constraint: &Spread, pod: &PodInfo, state: &NodeState) -> i64 {
-    let selected = state.pods.values().filter(|other| is_selected(constraint, pod.namespace(), other));
-    i64::try_from(selected.count()).unwrap_or(i64::MAX)
 }

@@ -1,11 +1,10 @@
 //! Cordoned nodes take only pods that tolerate it.
 
-use super::{Refusal, Situation};
+use super::{Candidate, Refusal, Situation};
 use crate::node::Taint;
-use crate::view::NodeState;
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
-    if !state.node.unschedulable {
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+    if candidate.row.is_plain || !candidate.node().unschedulable {
         return None;
     }
     let cordon = Taint {

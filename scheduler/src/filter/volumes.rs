@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Refusal, Situation};
+use super::{Candidate, Refusal, Situation};
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, PodKey};
 use crate::storage::{Request, Volume};
-use crate::view::{Claim, NodeState, View};
+use crate::view::{Claim, View};
 
 const BIND_CONFLICT: &str = "node(s) didn't find available persistent volumes to bind";
 const NODE_CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
@@ -110,12 +110,11 @@ impl<'a> Needs<'a> {
         Ok(choices)
     }
 
-    fn exceeds_limit(&self, view: &View, state: &NodeState) -> bool {
+    fn exceeds_limit(&self, view: &View, candidate: &Candidate<'_>) -> bool {
         let storage = &view.storage;
         self.attachments.iter().any(|(driver, wanted)| {
-            let Some(limit) = storage.attach_limit(&state.node.name, driver) else { return false };
-            let keys =
-                state.pods.values().flat_map(|pod| pod.claims.keys().map(|name| (pod.key.0.clone(), name.clone())));
+            let Some(limit) = storage.attach_limit(&candidate.node().name, driver) else { return false };
+            let keys = candidate.pods().flat_map(|pod| pod.claims.keys().map(|name| (pod.key.0.clone(), name.clone())));
             let present: BTreeSet<&str> = keys
                 .filter_map(|key| storage.attachment(storage.request(&key)?))
                 .filter_map(|(own, volume)| (own == *driver).then_some(volume))
@@ -126,15 +125,18 @@ impl<'a> Needs<'a> {
     }
 }
 
-pub(super) fn judge(situation: &Situation<'_>, state: &NodeState) -> Option<Refusal> {
+pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+    if situation.pod.claims.is_empty() {
+        return None;
+    }
     let (view, needs) = (situation.view, &situation.volumes);
     if !needs.rivals.is_empty() {
         return Some(Refusal::removable(IN_USE));
     }
-    if needs.exceeds_limit(view, state) {
+    if needs.exceeds_limit(view, candidate) {
         return Some(Refusal::removable(TOO_MANY));
     }
-    needs.choose(view, &state.node).err().map(Refusal::lasting)
+    needs.choose(view, candidate.node()).err().map(Refusal::lasting)
 }
 
 /// What is wrong with the pod's claims whatever the node.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 
-use crate::filter::Situation;
+use crate::filter::{Candidate, Situation};
 use crate::pod::{PodInfo, PodKey};
 use crate::sample;
 use crate::view::{NodeState, View};
@@ -60,25 +60,25 @@ fn on_node(original: &Situation<'_>, state: &NodeState) -> Option<(Cost, Plan)> 
     if lower.is_empty() || !original.objection(state)?.refusal.removable {
         return None;
     }
-    let (mut situation, mut emptied) = (original.clone(), state.clone());
+    let (mut situation, mut emptied) = (original.clone(), Candidate::of(view, state));
     for other in &lower {
-        emptied.take(&other.key);
+        emptied.remove(other);
         situation.remove(other, &state.node);
     }
-    if situation.objection(&emptied).is_some() {
+    if situation.objection_to(&emptied).is_some() {
         return None;
     }
     let started = |pod: &PodInfo| view.preemption.started.get(&pod.key).copied().unwrap_or(Timestamp::MAX);
     let importance = |pod: &&PodInfo| (view.preemption.is_leaving(pod), Reverse(pod.priority), started(pod));
-    lower.sort_by_key(importance);
+    lower.sort_by_cached_key(importance);
     let mut order: Vec<(bool, &PodInfo)> = protected(view, &lower).into_iter().zip(lower).collect();
     order.sort_by_key(|(is_protected, _)| !is_protected);
     let mut victims = Vec::new();
     for (_, other) in order {
-        emptied.put(other.clone());
+        emptied.add(other);
         situation.restore(original, other, &state.node);
-        if situation.objection(&emptied).is_some() {
-            emptied.take(&other.key);
+        if situation.objection_to(&emptied).is_some() {
+            emptied.remove(other);
             situation.remove(other, &state.node);
             victims.push(other);
         }

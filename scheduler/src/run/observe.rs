@@ -163,7 +163,7 @@ fn translate(
         }
         Event::InitApply(object) => {
             listed.push(key(&object));
-            applied(source, kind, &object)
+            applied(source, kind, object)
         }
         Event::InitDone => {
             let storage = kind.map(|kind| Update::Listed(kind, listed.iter().cloned().collect()));
@@ -173,7 +173,7 @@ fn translate(
                 preemption: None,
             })
         }
-        Event::Apply(object) => applied(source, kind, &object),
+        Event::Apply(object) => applied(source, kind, object),
         Event::Delete(object) => Some(Input {
             cause: source.map(|source| Cause::Gone(source, key(&object))),
             storage: kind.map(|kind| Update::Gone(kind, key(&object))),
@@ -183,11 +183,18 @@ fn translate(
 }
 
 /// What cannot be read leaves the view as it was: what it stood for is not taken for free.
-fn applied(source: Option<Source>, kind: Option<Kind>, object: &DynamicObject) -> Option<Input> {
-    let key = key(object);
-    let read = serde_json::to_value(object).map_err(Unreadable::from).and_then(|value| {
+fn applied(source: Option<Source>, kind: Option<Kind>, mut object: DynamicObject) -> Option<Input> {
+    let key = key(&object);
+    object.metadata.managed_fields = None;
+    let read = serde_json::to_value(&object.metadata).map_err(Unreadable::from).and_then(|metadata| {
+        let mut value = object.data;
+        value["metadata"] = metadata;
         let cause = source.map(|source| seen(source, key.clone(), &value)).transpose()?;
-        let preemption = (source == Some(Source::Pods)).then(|| Observed::pod(key.clone(), &value));
+        let preemption = match source {
+            Some(Source::Pods) => Some(Observed::pod(key.clone(), &value)),
+            Some(Source::Nodes) => Some(Observed::images(&value)),
+            _ => None,
+        };
         Ok(Input { cause, preemption, storage: kind.map(|kind| Update::Put(kind, key.clone(), value)) })
     });
     read.inspect_err(|error| tracing::error!(?source, ?key, %error, "an object is left out of the view")).ok()

@@ -21,15 +21,30 @@ use crate::preemption::{self, Plan};
 /// For all requests of one preemption together.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What the watches report for preemption.
+/// What the watches report beside the public [`super::Cause`].
 #[derive(Debug)]
 pub(super) enum Observed {
-    Pod { key: PodKey, started: Option<Timestamp>, nominated: Option<String> },
+    Pod {
+        key: PodKey,
+        started: Option<Timestamp>,
+        nominated: Option<String>,
+    },
+    /// A node's images and their sizes, which [`crate::node::NodeInfo`] has no field for.
+    Images(Vec<(String, i64)>),
     Budget(PodKey, Option<Budget>),
     Budgets(BTreeMap<PodKey, Budget>),
 }
 
 impl Observed {
+    pub(super) fn images(node: &Value) -> Self {
+        let images = node["status"]["images"].as_array().into_iter().flatten();
+        let sizes = images.flat_map(|image| {
+            let names = image["names"].as_array().into_iter().flatten();
+            names.filter_map(|name| Some((name.as_str()?.to_owned(), image["sizeBytes"].as_i64()?)))
+        });
+        Self::Images(sizes.collect())
+    }
+
     pub(super) fn pod(key: PodKey, pod: &Value) -> Self {
         let text = |field: &str| pod["status"][field].as_str().filter(|text| !text.is_empty());
         let started = text("startTime").and_then(|time| time.parse().ok());
@@ -49,11 +64,16 @@ impl Scheduler {
         let state = &mut self.view.preemption;
         match observed {
             Observed::Pod { key, started, nominated } => {
-                // Later changes of the field are this scheduler's own writes, and may be older than its memory.
-                if let (Some(node), Some(pod), false) = (nominated, self.pending.get(&key), self.has_decided) {
+                // After the first decision, changes of the field are this scheduler's own writes, and may be older than its memory.
+                if let (Some(node), Some(pod), 0) = (nominated, self.pending.get(&key), self.sequence) {
                     state.nominate(pod, &node);
                 }
                 state.started.extend(started.map(|time| (key, time)));
+            }
+            Observed::Images(sizes) => {
+                for (image, bytes) in sizes {
+                    self.view.put_image_size(&image, bytes);
+                }
             }
             Observed::Budget(key, Some(budget)) => drop(state.budgets.insert(key, budget)),
             Observed::Budget(key, None) => drop(state.budgets.remove(&key)),

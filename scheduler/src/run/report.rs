@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::pod::{PodInfo, PodKey};
 
 /// Notes that wait to be written; more are dropped, and what they said is said again at the next attempt.
-pub const WAITING: usize = 1024;
+pub const WAITING: usize = 16_384;
 /// Notes that are written at once.
 const IN_FLIGHT: usize = 16;
 /// How long one write may take.
@@ -45,6 +45,8 @@ struct Note {
     key: PodKey,
     uid: String,
     resource_version: String,
+    /// The profile that reports it.
+    scheduler_name: String,
     outcome: Outcome,
     text: String,
 }
@@ -128,7 +130,8 @@ impl Reporter {
 
     fn tell(&self, pod: &PodInfo, outcome: Outcome, text: String) -> bool {
         let (key, uid, resource_version) = (pod.key.clone(), pod.uid.clone(), pod.resource_version.clone());
-        let queued = self.queue.try_send(Note { key, uid, resource_version, outcome, text });
+        let scheduler_name = pod.scheduler_name.clone();
+        let queued = self.queue.try_send(Note { key, uid, resource_version, scheduler_name, outcome, text });
         if let Err(error) = &queued {
             tracing::debug!(pod = %pod.key.1, %error, "a note was dropped");
         }
@@ -197,7 +200,12 @@ impl Writer {
 
     /// Only `FailedScheduling` repeats, and is counted in a series.
     fn recorder(&self, note: &Note) -> Recorder {
-        let new = || Recorder::new(self.client.clone(), self.identity.clone());
+        let mut identity = self.identity.clone();
+        // A victim may belong to another scheduler.
+        if note.outcome != Outcome::Preempted {
+            identity.controller.clone_from(&note.scheduler_name);
+        }
+        let new = || Recorder::new(self.client.clone(), identity);
         let mut recorders = self.recorders.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(note.outcome, Outcome::Scheduled | Outcome::Preempted) {
             return recorders.remove(&note.uid).unwrap_or_else(new);

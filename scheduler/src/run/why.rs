@@ -10,8 +10,10 @@ use tokio::sync::mpsc;
 use super::report::Reporter;
 use super::{CAUSES, Config, Scheduler, observe};
 use crate::explain::explain;
+use crate::filter::Situation;
 use crate::metrics::Metrics;
 use crate::pod::{PodInfo, PodKey, Unreadable};
+use crate::view::View;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -33,6 +35,27 @@ pub enum WhyError {
 
 /// The text of `quorate why` for the pod with this namespace and name.
 pub fn why(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Result<String, WhyError>> {
+    Box::pin(async move { read(client, key, env).await.map(|(view, pod)| explain(&view, &pod)) })
+}
+
+/// The names of all nodes that the pod fits on, in order.
+pub fn feasible_nodes(
+    client: kube::Client,
+    key: PodKey,
+    env: Env,
+) -> BoxFuture<'static, Result<Vec<String>, WhyError>> {
+    Box::pin(async move {
+        let (view, pod) = read(client, key, env).await?;
+        let unbound = PodInfo { node_name: String::new(), ..pod };
+        let situation = Situation::of(&view, &unbound);
+        let is_open = situation.obstacle().is_none();
+        let feasible = view.nodes().filter(|state| is_open && situation.objection(state).is_none());
+        Ok(feasible.map(|state| state.node.name.clone()).collect())
+    })
+}
+
+/// The pod, and the cluster without it.
+fn read(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Result<(View, PodInfo), WhyError>> {
     Box::pin(async move {
         let pods = ApiResource::erase::<k8s_openapi::api::core::v1::Pod>(&());
         let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &key.0, &pods);
@@ -57,6 +80,6 @@ pub fn why(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Re
         scope.cancel();
         listed.map_err(|_elapsed| WhyError::NotListed)?;
         scheduler.view.remove_pod(&key);
-        Ok(explain(&scheduler.view, &pod))
+        Ok((scheduler.view, pod))
     })
 }

@@ -11,6 +11,7 @@ use crate::explain::explain;
 use crate::node::{HOSTNAME_LABEL, NodeInfo, ZONE_LABEL};
 use crate::preemption::plan;
 use crate::preemption::state::Budget;
+use crate::score::{SCORES, totals};
 
 fn node(name: &str, zone: &str) -> NodeInfo {
     let labels = json!({HOSTNAME_LABEL: name, ZONE_LABEL: zone});
@@ -151,6 +152,46 @@ fn an_explanation_names_the_closest_node() {
     assert!(explain(&view, &ranked("p", "n1", 0, 0)).contains("Best scores:\n  1. n1: "));
 }
 
+#[test]
+fn a_packing_profile_fills_one_node_after_another() {
+    let strategy = json!({"name": "NodeResourcesFit", "args": {"scoringStrategy": {"type": "MostAllocated"}}});
+    let pack = profile::read(&profile::tests::config(&json!([{"pluginConfig": [strategy]}]))).unwrap().remove(0);
+    for (profile, used) in [(pack, 2), (Profile::default(), 6)] {
+        let mut view = cluster(6, Vec::new());
+        for sequence in 0..8 {
+            let pod = pod(&format!("web-{sequence}"), "", 1, json!({}));
+            let Decision::Bind { node } = schedule_with(&profile, &view, &pod, sequence) else { panic!() };
+            view.put_pod(PodInfo { node_name: node, ..pod });
+        }
+        assert_eq!(view.nodes().filter(|state| !state.pods.is_empty()).count(), used);
+    }
+}
+
+#[test]
+fn images_count_by_size_and_by_the_share_of_nodes_that_have_them() {
+    let mut view = cluster(4, Vec::new());
+    for (name, image) in [("n0", "docker.io/library/big:latest"), ("n1", "big:latest"), ("n2", "r.example/small:1")] {
+        view.put_node(NodeInfo { images: [image.to_owned()].into(), ..node(name, "z") });
+    }
+    view.put_image_size("big:latest", 1000 << 20);
+    view.put_image_size("r.example/small:1", 40 << 20);
+    let locality = SCORES.iter().find(|score| score.name == "ImageLocality").unwrap();
+    let rate = |image: &str| {
+        let pod = PodInfo { images: [image.to_owned()].into(), ..pod("p", "", 1, json!({})) };
+        (locality.rate)(&view, &pod, &view.nodes().collect::<Vec<_>>())
+    };
+    assert_eq!([rate("big"), rate("r.example/small:1")], [[48, 48, 0, 0], [0; 4]]);
+}
+
+#[test]
+fn a_selector_follows_a_change_of_labels() {
+    let (mut view, picky) = (cluster(2, Vec::new()), pod("p", "", 1, json!({"nodeSelector": {ZONE_LABEL: "z1"}})));
+    assert_eq!(schedule(&view, &picky, 0), Decision::Bind { node: "n1".to_owned() });
+    view.put_node(node("n1", "z0"));
+    view.put_node(node("n0", "z1"));
+    assert_eq!(schedule(&view, &picky, 0), Decision::Bind { node: "n0".to_owned() });
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(16), ..ProptestConfig::default() })]
 
@@ -187,6 +228,10 @@ proptest! {
                     (all.iter().map(|state| situation.objection(state)).collect::<Vec<_>>(), totals(view, &probe, &all))
                 };
                 prop_assert_eq!(outcome(&view), outcome(&fresh));
+                let situation = Situation::of(&view, &probe);
+                for state in view.nodes() {
+                    prop_assert_eq!(situation.objection(&state.clone()), situation.objection(state), "a copy of a node");
+                }
             }
         }
     }

@@ -11,12 +11,13 @@ pub(super) fn rate(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64>
     let own: Vec<(i64, Tally)> = terms.map(|(weight, term)| (weight, view.tally(Query::term(term)))).collect();
     let labels = view.namespace_labels(pod.namespace());
     let held: Vec<&Held> = view.held().filter(|held| held.weight.is_some() && held.term.selects(pod, labels)).collect();
+    if own.is_empty() && held.is_empty() {
+        return vec![0; nodes.len()];
+    }
     let sum = |state: &&NodeState| {
-        let node = &state.node;
+        let node = &*view.row(state);
         let own = own.iter().filter_map(|(weight, tally)| Some(weight * tally.at(node)?));
-        let held = held
-            .iter()
-            .filter_map(|held| Some(held.weight? * held.counts.get(node.labels.get(&held.term.topology_key)?)));
+        let held = held.iter().filter_map(|held| Some(held.weight? * held.at(node)));
         own.chain(held).sum()
     };
     stretched(&nodes.iter().map(sum).collect::<Vec<i64>>())

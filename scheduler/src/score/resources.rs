@@ -1,38 +1,69 @@
-//! Empty nodes are better (LeastAllocated), and nodes whose CPU and memory are used alike (BalancedAllocation).
+//! Empty nodes are better (LeastAllocated) or full ones (MostAllocated), and nodes whose CPU and memory the pod brings
+//! closer to being used alike (BalancedAllocation).
 
 use quorate_api::requests::{CPU, MEMORY};
 
 use super::MAX_SCORE;
 use crate::pod::PodInfo;
+use crate::profile::{self, Fit};
+use crate::view::row::Amounts;
 use crate::view::{NodeState, View};
 
-pub(super) fn least_allocated(_view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
-    let free_share = |state: &&NodeState| {
-        let shares = [CPU, MEMORY].map(|resource| {
-            let (capacity, used) = usage(pod, state, resource);
-            if capacity == 0 || used > capacity { 0 } else { (capacity - used) * MAX_SCORE / capacity }
-        });
-        shares.iter().sum::<i64>() / 2
-    };
-    nodes.iter().map(free_share).collect()
+const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
+
+pub(super) fn least_allocated(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+    allocated(&profile::DEFAULT.fit, view, pod, nodes)
 }
 
-/// 100 minus the spread between the used shares of CPU and memory, in parts per thousand to stay in integers.
-pub(super) fn balanced(_view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
-    let balance = |state: &&NodeState| {
-        let [cpu, memory] = [CPU, MEMORY].map(|resource| {
-            let (capacity, used) = usage(pod, state, resource);
-            if capacity == 0 { 1000 } else { (i128::from(used) * 1000 / i128::from(capacity)).min(1000) }
-        });
-        // Two values deviate from their mean by half their difference.
-        let deviation = i64::try_from((cpu - memory).abs() / 2).unwrap_or(1000);
-        MAX_SCORE - deviation * MAX_SCORE / 1000
-    };
-    nodes.iter().map(balance).collect()
+/// The weighted mean over the resources that a node has. An extended resource counts only for a pod that requests it.
+pub(super) fn allocated(fit: &Fit, view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+    let mut sums = vec![(0_i64, 0_i64); nodes.len()];
+    for (name, weight) in &fit.resources {
+        let (wanted, is_cpu, is_memory) = (pod.assumed_requests.get(name), name == CPU, name == MEMORY);
+        if wanted == 0 && !is_cpu && !is_memory && name != EPHEMERAL_STORAGE {
+            continue;
+        }
+        for ((sum, weights), state) in sums.iter_mut().zip(nodes) {
+            let row = view.row(state);
+            let (capacity, used) = match (is_cpu, is_memory) {
+                (true, _) => (row.allocatable.cpu, row.assumed.cpu),
+                (_, true) => (row.allocatable.memory, row.assumed.memory),
+                _ => (state.node.allocatable.get(name), state.assumed_requested.get(name)),
+            };
+            if capacity > 0 {
+                let used = used.saturating_add(wanted).clamp(0, capacity);
+                let counted = if fit.packs { used } else { capacity - used };
+                *sum += weight * (counted.saturating_mul(MAX_SCORE) / capacity);
+                *weights += weight;
+            }
+        }
+    }
+    sums.into_iter().map(|(sum, weights)| sum / weights.max(1)).collect()
 }
 
-/// Capacity, and what would be used with the pod, counting an assumed amount for containers that request none.
-fn usage(pod: &PodInfo, state: &NodeState, resource: &str) -> (i64, i64) {
-    let used = state.assumed_requested.get(resource).saturating_add(pod.assumed_requests.get(resource));
-    (state.node.allocatable.get(resource), used)
+/// From 50 to 100, and 75 where the pod leaves the balance as it is. Says nothing of a pod that requests neither.
+pub(super) fn balanced(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+    let wanted = Amounts::of(&pod.requests);
+    if wanted.cpu == 0 && wanted.memory == 0 {
+        return vec![0; nodes.len()];
+    }
+    let gain = |state: &&NodeState| {
+        let row = view.row(state);
+        let Amounts { cpu, memory } = row.requested;
+        let with_pod = Amounts { cpu: cpu.saturating_add(wanted.cpu), memory: memory.saturating_add(wanted.memory) };
+        let gain = balance(with_pod, row.allocatable) - balance(row.requested, row.allocatable);
+        MAX_SCORE / 2 + i64::midpoint(MAX_SCORE / 2, gain)
+    };
+    nodes.iter().map(gain).collect()
+}
+
+/// 100 less the standard deviation of the two used shares, which is half their difference.
+#[expect(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "a score has two digits")]
+fn balance(used: Amounts, capacity: Amounts) -> i64 {
+    if capacity.cpu == 0 || capacity.memory == 0 {
+        return MAX_SCORE;
+    }
+    let share = |used: i64, capacity: i64| (used as f64 / capacity as f64).min(1.0);
+    let deviation = (share(used.cpu, capacity.cpu) - share(used.memory, capacity.memory)).abs() / 2.0;
+    ((1.0 - deviation) * MAX_SCORE as f64) as i64
 }

@@ -1,14 +1,12 @@
 //! Pods of one kind spread over host names and zones: those of a soft constraint, else those that services or an owner
 //! select alike (upstream's system defaults).
 
-use std::collections::BTreeSet;
-
 use super::MAX_SCORE;
 use crate::constraint::Spread;
-use crate::filter::topology_spread::count_selected;
 use crate::node::{HOSTNAME_LABEL, ZONE_LABEL};
 use crate::pod::PodInfo;
-use crate::tally::Query;
+use crate::tally::{Query, Tally};
+use crate::view::row::Row;
 use crate::view::{NodeState, View};
 
 /// Upstream's default constraints and their skews.
@@ -22,34 +20,34 @@ pub(super) fn rate(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64>
     if constraints.is_empty() {
         return vec![0; nodes.len()];
     }
-    let counts_in = |state: &NodeState| {
-        defaulted || constraints.iter().all(|constraint| state.node.labels.contains_key(&constraint.topology_key))
-    };
-    let rated: Vec<&NodeState> = nodes.iter().copied().filter(|state| counts_in(state)).collect();
-    let mut crowds = vec![0.0; rated.len()];
     let required = constraints.iter().filter(|_| !defaulted);
     let keys: Vec<String> = required.map(|constraint| constraint.topology_key.clone()).collect();
-    for constraint in &constraints {
-        let key = &constraint.topology_key;
-        // Each node is its own domain of host names, so its pods are simply counted.
-        let tally = (key != HOSTNAME_LABEL).then(|| view.tally(Query::spread(constraint, pod, keys.clone())));
-        let distinct = || rated.iter().filter_map(|state| state.node.labels.get(key)).collect::<BTreeSet<_>>().len();
-        let domains = if tally.is_some() { distinct() } else { rated.len() };
-        for (crowd, state) in crowds.iter_mut().zip(&rated) {
-            let Some(domain) = state.node.labels.get(key) else { continue };
-            let count =
-                tally.as_ref().map_or_else(|| count_selected(constraint, pod, state), |tally| tally.get(domain));
-            *crowd += weighed(count, constraint.max_skew, domains);
-        }
+    let tallies: Vec<Tally> =
+        constraints.iter().map(|constraint| view.tally(Query::spread(constraint, pod, keys.clone()))).collect();
+    let counts_in = |row: &Row| defaulted || tallies.iter().all(|tally| tally.domain(row).is_some());
+    let rows: Vec<_> = nodes.iter().map(|state| view.row(state)).collect();
+    let rated: Vec<&Row> = rows.iter().map(|row| &**row).filter(|row| counts_in(row)).collect();
+    let mut crowds = vec![0.0; rated.len()];
+    for (constraint, tally) in constraints.iter().zip(&tallies) {
+        weigh(constraint, tally, &rated, &mut crowds);
     }
     let mut scores = spread_out(&crowds).into_iter();
-    nodes.iter().map(|state| if counts_in(state) { scores.next().unwrap_or(0) } else { 0 }).collect()
+    rows.iter().map(|row| if counts_in(row) { scores.next().unwrap_or(0) } else { 0 }).collect()
 }
 
 /// The more domains there are, the more a pod in one of them counts; a larger skew waters differences down.
 #[expect(clippy::cast_precision_loss, reason = "counts of pods and nodes are far below 2^52")]
-fn weighed(count: i64, max_skew: i64, domains: usize) -> f64 {
-    count as f64 * ((domains + 2) as f64).ln() + (max_skew - 1) as f64
+fn weigh(constraint: &Spread, tally: &Tally, nodes: &[&Row], crowds: &mut [f64]) {
+    let domains: Vec<_> = nodes.iter().map(|row| tally.domain(row)).collect();
+    let mut distinct = domains.clone();
+    if constraint.topology_key != HOSTNAME_LABEL {
+        distinct.sort_unstable();
+        distinct.dedup();
+    }
+    let weight = ((distinct.len() + 2) as f64).ln();
+    for (crowd, domain) in crowds.iter_mut().zip(domains) {
+        *crowd += domain.map_or(0.0, |domain| tally.get(domain) as f64 * weight + (constraint.max_skew - 1) as f64);
+    }
 }
 
 /// The emptiest gets the maximum, the fullest the least.

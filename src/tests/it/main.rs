@@ -12,6 +12,7 @@ mod identity;
 mod key_service;
 mod logs;
 mod process;
+mod profiles;
 mod refused;
 mod sealing;
 mod simulated_nodes;

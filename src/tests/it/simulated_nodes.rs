@@ -11,7 +11,7 @@ const POLL: Duration = Duration::from_millis(100);
 const POLLS: usize = 900;
 
 /// The items of a list, once `done` accepts them.
-async fn await_items(client: &kube::Client, path: &str, done: impl Fn(&[Value]) -> bool) -> Vec<Value> {
+pub(crate) async fn await_items(client: &kube::Client, path: &str, done: impl Fn(&[Value]) -> bool) -> Vec<Value> {
     let mut items = Vec::new();
     for _ in 0..POLLS {
         items.clone_from(get(client, path).await.unwrap()["items"].as_array().unwrap());

@@ -36,7 +36,11 @@ fn pod(name: &str, node: &str, claims: &[&str]) -> PodInfo {
 fn objections(view: &View, claims: &[&str]) -> Vec<String> {
     let pod = pod("p", "", claims);
     let situation = Situation::of(view, &pod);
-    view.nodes().map(|state| judge(&situation, state).map(|own| own.reasons.join(", ")).unwrap_or_default()).collect()
+    view.nodes()
+        .map(|state| {
+            judge(&situation, &Candidate::of(view, state)).map(|own| own.reasons.join(", ")).unwrap_or_default()
+        })
+        .collect()
 }
 
 fn unbound() -> Value {

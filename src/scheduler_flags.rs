@@ -1,0 +1,31 @@
+//! `--scheduler-config`: the scheduler's profiles.
+
+use std::path::PathBuf;
+
+use anyhow::{Context, bail};
+use clap::Args;
+use quorate_scheduler::profile::{self, Profile};
+
+use crate::cli::{ApiFlags, Part};
+use crate::control_plane::is_without;
+use crate::yaml_file;
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct SchedulerFlags {
+    /// A KubeSchedulerConfiguration whose profiles name the schedulers and their scoring; the same on all members.
+    #[arg(long, value_name = "FILE")]
+    pub scheduler_config: Option<PathBuf>,
+}
+
+/// The profiles that a leader with these flags serves; none if it runs no scheduler.
+pub(crate) fn profiles(flags: &ApiFlags) -> anyhow::Result<Vec<Profile>> {
+    let has_scheduler = !flags.hub && !is_without(&flags.without, Part::Scheduler);
+    let Some(path) = &flags.scheduler.scheduler_config else {
+        return Ok(has_scheduler.then(Profile::default).into_iter().collect());
+    };
+    if !has_scheduler {
+        bail!("--scheduler-config: --hub and --without scheduler run no scheduler; leave out either");
+    }
+    let read = || -> anyhow::Result<_> { Ok(profile::read(&yaml_file::document(&std::fs::read_to_string(path)?)?)?) };
+    read().with_context(|| format!("--scheduler-config {}", path.display()))
+}
