@@ -123,12 +123,9 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 	tests/peers/build
 	$(TEST_OPTIMISED) --test peers --test wire
 	tests/peers/admission $(BUILT)/quorate
-<<<<<<< HEAD
 	tests/peers/migration $(BUILT)/quorate
 	tests/recovery $(BUILT)/quorate "$$(tests/peers/build --held kubectl)/kubectl"
-=======
 	python3 -B tests/peers/feasible.py $(BUILT)/quorate "$$(tests/peers/build kube-scheduler)/kube-scheduler"
->>>>>>> c4ab433 (scheduler: decide on interned rows and on its own thread; add profiles)
 	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
 
 diff-api: tools ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)

@@ -162,8 +162,8 @@ pub(crate) struct ApiFlags {
     /// Serve the old group-versions (extensions/v1beta1 and the like), stored as today's kinds.
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub legacy_apis: bool,
-    /// Serve PodGroup and Workload (scheduling.k8s.io/v1beta1) for another scheduler; the built-in one ignores them.
-    #[arg(long, default_value_t = false, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    /// Serve PodGroup and Workload (scheduling.k8s.io/v1beta1), and schedule gangs.
+    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
     pub pod_groups: bool,
     /// What happens to a binding that breaks required anti-affinity or hard topology spread; give every member the same value.
     #[arg(long, value_name = "MODE", value_enum, default_value = "enforce")]

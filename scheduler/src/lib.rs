@@ -23,6 +23,7 @@
 pub mod constraint;
 pub mod explain;
 pub mod filter;
+mod gang;
 pub mod metrics;
 pub mod node;
 pub mod pod;

@@ -1,6 +1,7 @@
 //! The loop: one closed list of causes, one owner of view and queue, bindings in flight beside it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -20,6 +21,7 @@ use crate::storage::Kind;
 use crate::view::{Claim, OwnerKind, Source, View};
 
 mod bind;
+mod gang;
 mod observe;
 mod preempt;
 pub mod report;
@@ -100,6 +102,7 @@ enum Done {
     Bound(Box<Bound>),
     Written(Box<volumes::Written>),
     Preempted(Option<Box<preempt::Failed>>),
+    Gang(gang::Settled),
 }
 
 /// Schedules until the scope is cancelled.
@@ -132,6 +135,7 @@ fn run_loop(config: Config, options: Options, env: Env, scope: Scope) -> BoxFutu
         let mut bindings = Requests::new(scope.clone());
         loop {
             bindings.extend(scheduler.review_waiting(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
+            bindings.extend(scheduler.review_gangs());
             let next_release = scheduler.queue.release(env.clock.now());
             let mut decisions = 0;
             while decisions < DECISIONS_PER_TURN && scheduler.may_decide(bindings.len()) {
@@ -155,6 +159,7 @@ fn run_loop(config: Config, options: Options, env: Env, scope: Scope) -> BoxFutu
                     Done::Bound(bound) => scheduler.settle(*bound),
                     Done::Preempted(Some(failed)) => scheduler.settle_preemption(*failed),
                     Done::Preempted(None) => {}
+                    Done::Gang(settled) => scheduler.settle_gang(settled),
                     Done::Written(written) => scheduler.settle_writes(*written),
                 },
                 () = tokio::task::yield_now(), if more => {}
@@ -183,6 +188,7 @@ struct Scheduler {
     waiting: BTreeMap<PodKey, volumes::Waiting>,
     awaits_budgets: bool,
     profiles: Vec<Profile>,
+    gangs: gang::Gangs,
     /// The number of decisions so far.
     sequence: u64,
 }
@@ -202,6 +208,7 @@ impl Scheduler {
             unlisted: BTreeSet::new(),
             waiting: BTreeMap::new(),
             awaits_budgets: false,
+            gangs: gang::Gangs::default(),
             sequence: 0,
         }
     }
@@ -352,6 +359,7 @@ impl Scheduler {
         self.assumed.remove(key);
         self.queue.forget(key);
         self.reporter.forget(key);
+        self.gangs.forget(key);
         self.withdraw_nomination(key);
         self.view.preemption.started.remove(key);
         self.view.preemption.victims.remove(key);
@@ -365,6 +373,9 @@ impl Scheduler {
     fn decide(&mut self) -> Option<BoxFuture<'static, Done>> {
         let (key, attempts) = self.queue.pop()?;
         let pod = self.pending.get(&key)?.clone();
+        if let ControlFlow::Break(work) = self.decide_gang(&pod, attempts) {
+            return work;
+        }
         self.sequence += 1;
         let started = self.env.clock.now();
         let decision = self.choose(&pod);

@@ -54,6 +54,7 @@ pub(super) fn start(client: &kube::Client, inputs: &mpsc::Sender<Input>, env: &E
         let watch = watch(Api::all_with(client.clone(), &resource), source, kind, inputs.clone(), env.clone());
         scope.spawn_until_cancelled(&format!("watch-{}", resource.plural), watch);
     }
+    scope.spawn_until_cancelled("watch-podgroups", super::gang::watch(client.clone(), inputs.clone(), env.clone()));
     let budgets = Api::all_with(client.clone(), &ApiResource::erase::<PodDisruptionBudget>(&()));
     scope.spawn_until_cancelled("watch-poddisruptionbudgets", watch_budgets(budgets, inputs.clone(), env.clone()));
 }

@@ -20,6 +20,8 @@ use crate::preemption::{self, Plan};
 
 /// For all requests of one preemption together.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Requests of one gang's preemption that are in flight at once.
+const GANG_REQUESTS: usize = 32;
 
 /// What the watches report beside the public [`super::Cause`].
 #[derive(Debug)]
@@ -28,7 +30,9 @@ pub(super) enum Observed {
         key: PodKey,
         started: Option<Timestamp>,
         nominated: Option<String>,
+        group: Option<String>,
     },
+    Groups(super::gang::Update),
     /// A node's images and their sizes, which [`crate::node::NodeInfo`] has no field for.
     Images(Vec<(String, i64)>),
     Budget(PodKey, Option<Budget>),
@@ -48,7 +52,8 @@ impl Observed {
     pub(super) fn pod(key: PodKey, pod: &Value) -> Self {
         let text = |field: &str| pod["status"][field].as_str().filter(|text| !text.is_empty());
         let started = text("startTime").and_then(|time| time.parse().ok());
-        Self::Pod { key, started, nominated: text("nominatedNodeName").map(str::to_owned) }
+        let group = pod["spec"]["schedulingGroup"]["podGroupName"].as_str().map(str::to_owned);
+        Self::Pod { key, started, nominated: text("nominatedNodeName").map(str::to_owned), group }
     }
 }
 
@@ -63,18 +68,22 @@ impl Scheduler {
     pub(super) fn observe_for_preemption(&mut self, observed: Observed) {
         let state = &mut self.view.preemption;
         match observed {
-            Observed::Pod { key, started, nominated } => {
+            Observed::Pod { key, started, nominated, group } => {
                 // After the first decision, changes of the field are this scheduler's own writes, and may be older than its memory.
                 if let (Some(node), Some(pod), 0) = (nominated, self.pending.get(&key), self.sequence) {
                     state.nominate(pod, &node);
                 }
-                state.started.extend(started.map(|time| (key, time)));
+                state.started.extend(started.map(|time| (key.clone(), time)));
+                if let Some(group) = group {
+                    self.observe_member(&key, group);
+                }
             }
             Observed::Images(sizes) => {
                 for (image, bytes) in sizes {
                     self.view.put_image_size(&image, bytes);
                 }
             }
+            Observed::Groups(update) => self.observe_groups(update),
             Observed::Budget(key, Some(budget)) => drop(state.budgets.insert(key, budget)),
             Observed::Budget(key, None) => drop(state.budgets.remove(&key)),
             Observed::Budgets(all) => (state.budgets, self.awaits_budgets) = (all, false),
@@ -105,6 +114,7 @@ impl Scheduler {
             let pod = pod.clone();
             return Some(self.limited(async move { nominate(&client, &pod, None).await }, None));
         };
+        let keys = self.with_companions(keys, pod.priority);
         let victims = keys.iter().filter_map(|key| self.view.placed(key));
         let victims: Vec<PodInfo> =
             victims.filter(|victim| !self.view.preemption.is_leaving(victim)).cloned().collect();
@@ -131,6 +141,34 @@ impl Scheduler {
             Ok(())
         };
         Some(self.limited(work, Some(failed)))
+    }
+
+    /// `placements` are the members with their nominated nodes; `dropped` have lost their nominations.
+    pub(super) fn evict_for_gang(
+        &self,
+        victims: Vec<PodInfo>,
+        placements: Vec<PodInfo>,
+        dropped: Vec<PodInfo>,
+        attempts: u32,
+    ) -> BoxFuture<'static, Done> {
+        let keys = victims.iter().map(|victim| victim.key.clone()).collect();
+        let failed = placements.first().map(|pod| Failed { pod: pod.clone(), attempts, victims: keys });
+        let (client, reporter, now) = (self.config.client.clone(), self.reporter.clone(), self.env.clock.wall());
+        let work = async move {
+            for some in victims.chunks(GANG_REQUESTS) {
+                let evictions = some.iter().map(|victim| evict(&client, &reporter, victim, &placements[0], now));
+                futures::future::try_join_all(evictions).await?;
+            }
+            for some in placements.chunks(GANG_REQUESTS) {
+                futures::future::try_join_all(some.iter().map(|pod| nominate(&client, pod, Some(&pod.node_name))))
+                    .await?;
+            }
+            for pod in &dropped {
+                nominate(&client, pod, None).await?;
+            }
+            Ok(())
+        };
+        self.limited(work, failed)
     }
 
     fn limited(

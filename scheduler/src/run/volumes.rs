@@ -150,6 +150,7 @@ impl Scheduler {
             let Some(Waiting { pod, attempts, node, .. }) = self.waiting.remove(&key) else { continue };
             match verdict {
                 _ if self.assumed.get(&key) != Some(&pod.uid) => {}
+                Ok(_) if self.gangs.binds(&key) => {}
                 Ok(_) => bindings.push(self.bind(pod, attempts, node)),
                 Err(why) => {
                     let why = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}");

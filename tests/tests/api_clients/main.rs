@@ -65,7 +65,11 @@ fn packaged() -> Vec<Suite> {
         ("kube-rs".into(), Body::Code(kube_rs::verbs_and_streams)),
         ("kube-rs failover".into(), Body::Code(kube_rs::failover)),
     ]);
-    vec![Suite { runtime: Runtime::Containerd, flags: &[], tests }]
+    let gangs = vec![("gangs".into(), Body::Script("gangs", || Ok(Vec::new())))];
+    vec![
+        Suite { runtime: Runtime::Containerd, flags: &[], tests },
+        Suite { runtime: Runtime::Simulated, flags: &[], tests: gangs },
+    ]
 }
 
 fn compiled() -> Vec<Suite> {
@@ -81,6 +85,7 @@ fn compiled() -> Vec<Suite> {
         ("rotation of the authorities".into(), Body::Script("rotation", || Ok(Vec::new()))),
     ]);
     let roles = Body::Script("default-roles", || Ok(vec![peer::programs(&["kube-apiserver", "etcd"])?]));
+    let race = Body::Script("four-schedulers", || Ok(vec![peer::programs(&["kube-scheduler"])?]));
     let parts =
         Body::Script("control-plane", || Ok(vec![peer::programs(&["kube-controller-manager", "kube-scheduler"])?]));
     vec![
@@ -98,6 +103,7 @@ fn compiled() -> Vec<Suite> {
             flags: &["--load-balancer", "nodes"],
             tests: vec![("Traefik serves an Ingress".into(), Body::Script("network/traefik", traefik))],
         },
+        Suite { runtime: Runtime::Simulated, flags: &[], tests: vec![("four schedulers race".into(), race)] },
         // As envtest has it: an API server and its store.
         Suite {
             runtime: Runtime::Simulated,

@@ -1,0 +1,30 @@
+# An MPI-style job: its four ranks are bound together or not at all, and preempted together.
+apiVersion: scheduling.k8s.io/v1beta1
+kind: PodGroup
+metadata: {name: ranks}
+spec:
+  schedulingPolicy: {gang: {minCount: 4}}
+  disruptionMode: {all: {}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: ranks}
+spec: {clusterIP: None, selector: {job-name: ranks}, publishNotReadyAddresses: true}
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: ranks}
+spec:
+  completionMode: Indexed
+  completions: 4
+  parallelism: 4
+  template:
+    spec:
+      schedulingGroup: {podGroupName: ranks}
+      subdomain: ranks # rank 0 is ranks-0.ranks
+      restartPolicy: Never
+      containers:
+        - name: rank
+          image: busybox:1
+          command: [sh, -c, "echo rank $JOB_COMPLETION_INDEX of 4; sleep 5"]
+          resources: {requests: {cpu: 100m}}

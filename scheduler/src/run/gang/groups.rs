@@ -1,0 +1,206 @@
+//! The PodGroups, their members, and the conditions that are still to be written.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use crate::pod::PodKey;
+
+const SCHEDULED: &str = "PodGroupInitiallyScheduled";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::run) struct Group {
+    uid: String,
+    /// Zero for the policy `basic`.
+    pub(super) min_count: usize,
+    pub(super) priority: i64,
+    /// `disruptionMode: all`.
+    leaves_together: bool,
+    /// Once true, the condition stays so.
+    is_scheduled: bool,
+}
+
+impl Group {
+    pub(super) fn from_json(uid: Option<&str>, group: &Value) -> Self {
+        let spec = &group["spec"];
+        let min_count = spec["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(0);
+        let mut conditions = group["status"]["conditions"].as_array().into_iter().flatten();
+        Self {
+            uid: uid.unwrap_or_default().to_owned(),
+            min_count: usize::try_from(min_count).unwrap_or(usize::MAX),
+            priority: spec["priority"].as_i64().unwrap_or(0),
+            leaves_together: spec["disruptionMode"]["all"].is_object(),
+            is_scheduled: conditions.any(|own| own["type"] == SCHEDULED && own["status"] == "True"),
+        }
+    }
+}
+
+/// One event of the watch of PodGroups.
+#[derive(Debug)]
+pub(in crate::run) enum Update {
+    One(PodKey, Option<Group>),
+    All(BTreeMap<PodKey, Group>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Condition {
+    pub(super) kind: &'static str,
+    pub(super) status: bool,
+    pub(super) reason: &'static str,
+    pub(super) message: String,
+}
+
+impl Condition {
+    pub(super) fn scheduled() -> Self {
+        Self { kind: SCHEDULED, status: true, reason: "Scheduled", message: String::new() }
+    }
+
+    pub(super) fn unschedulable(reason: &'static str, message: String) -> Self {
+        Self { kind: SCHEDULED, status: false, reason, message }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Members {
+    /// As the watch shows them, and not terminating.
+    pub(super) bound: BTreeSet<PodKey>,
+    pub(super) unbound: BTreeSet<PodKey>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Groups {
+    known: BTreeMap<PodKey, Group>,
+    is_listed: bool,
+    /// Also of groups that do not exist.
+    members: BTreeMap<PodKey, Members>,
+    group_of: BTreeMap<PodKey, PodKey>,
+    /// By group and type: what this scheduler last had to say.
+    conditions: BTreeMap<PodKey, BTreeMap<&'static str, Condition>>,
+    unwritten: BTreeSet<PodKey>,
+    /// One write for a group at a time, so that an older one cannot overtake a newer.
+    writing: BTreeSet<PodKey>,
+}
+
+impl Groups {
+    /// Returns the groups whose members are worth another try.
+    pub(super) fn apply(&mut self, update: Update) -> Vec<PodKey> {
+        match update {
+            Update::One(key, group) => {
+                if self.set(&key, group) {
+                    vec![key]
+                } else {
+                    Vec::new()
+                }
+            }
+            Update::All(mut all) => {
+                let keys: BTreeSet<PodKey> = self.known.keys().chain(all.keys()).cloned().collect();
+                for key in keys {
+                    self.set(&key, all.remove(&key));
+                }
+                self.is_listed = true;
+                self.members.keys().cloned().collect()
+            }
+        }
+    }
+
+    /// Whether more than its status has changed.
+    fn set(&mut self, key: &PodKey, group: Option<Group>) -> bool {
+        let old = self.known.remove(key);
+        if old.as_ref().map(|old| &old.uid) != group.as_ref().map(|new| &new.uid) {
+            self.conditions.remove(key);
+        }
+        let spec = |group: &Group| (group.uid.clone(), group.min_count);
+        let has_changed = old.as_ref().map(spec) != group.as_ref().map(spec);
+        self.known.extend(group.map(|group| (key.clone(), group)));
+        has_changed
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        self.is_listed
+    }
+
+    pub(super) fn get(&self, group: &PodKey) -> Option<&Group> {
+        self.known.get(group)
+    }
+
+    pub(super) fn of(&self, pod: &PodKey) -> Option<&PodKey> {
+        self.group_of.get(pod)
+    }
+
+    pub(super) fn members(&self, group: &PodKey) -> Option<&Members> {
+        self.members.get(group)
+    }
+
+    /// Returns whether the pod was not known as a member.
+    pub(super) fn put_member(&mut self, pod: &PodKey, group: &PodKey, is_bound: bool) -> bool {
+        let is_new = !self.group_of.contains_key(pod);
+        self.forget(pod);
+        self.group_of.insert(pod.clone(), group.clone());
+        let members = self.members.entry(group.clone()).or_default();
+        let set = if is_bound { &mut members.bound } else { &mut members.unbound };
+        set.insert(pod.clone());
+        is_new
+    }
+
+    pub(super) fn forget(&mut self, pod: &PodKey) {
+        let Some(group) = self.group_of.remove(pod) else { return };
+        let Some(members) = self.members.get_mut(&group) else { return };
+        members.bound.remove(pod);
+        members.unbound.remove(pod);
+        if members.bound.is_empty() && members.unbound.is_empty() {
+            self.members.remove(&group);
+        }
+    }
+
+    fn leaving_with(&self, victim: &PodKey) -> Option<&PodKey> {
+        self.of(victim).filter(|group| self.get(group).is_some_and(|group| group.leaves_together))
+    }
+
+    /// The members that are preempted whenever this one is.
+    pub(super) fn companions(&self, victim: &PodKey) -> Vec<PodKey> {
+        let members = self.leaving_with(victim).and_then(|group| self.members(group));
+        members.into_iter().flat_map(|members| members.bound.iter().chain(&members.unbound)).cloned().collect()
+    }
+
+    pub(super) fn report_disruption(&mut self, victim: &PodKey) {
+        if let Some(group) = self.leaving_with(victim).cloned() {
+            let message = "preempted as a whole, to make room for pods of higher priority".to_owned();
+            self.report(
+                &group,
+                Condition { kind: "DisruptionTarget", status: true, reason: "PreemptionByScheduler", message },
+            );
+        }
+    }
+
+    pub(super) fn report(&mut self, key: &PodKey, condition: Condition) {
+        let Some(group) = self.known.get(key) else { return };
+        let conditions = self.conditions.entry(key.clone()).or_default();
+        let last = conditions.get(condition.kind);
+        let is_final = condition.kind == SCHEDULED && (group.is_scheduled || last.is_some_and(|last| last.status));
+        if !is_final && last != Some(&condition) {
+            conditions.insert(condition.kind, condition);
+            self.unwritten.insert(key.clone());
+        }
+    }
+
+    /// The writes to start, each with its group's uid.
+    pub(super) fn take_reports(&mut self) -> Vec<(PodKey, String, Vec<Condition>)> {
+        let due: Vec<PodKey> = self.unwritten.difference(&self.writing).cloned().collect();
+        let mut reports = Vec::new();
+        for key in due {
+            self.unwritten.remove(&key);
+            if let Some((group, conditions)) = self.known.get(&key).zip(self.conditions.get(&key)) {
+                self.writing.insert(key.clone());
+                reports.push((key, group.uid.clone(), conditions.values().cloned().collect()));
+            }
+        }
+        reports
+    }
+
+    pub(super) fn reported(&mut self, key: &PodKey, is_written: bool) {
+        self.writing.remove(key);
+        if !is_written {
+            self.unwritten.insert(key.clone());
+        }
+    }
+}
