@@ -10,12 +10,15 @@ pub(crate) mod standing;
 pub mod stored;
 mod sweep;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use quorate_api::status::{Cause, Status};
 use quorate_raft_store::{
     CommitError, Consistency, Outcome, Page, Range, ReadError, Revision, Store, Transaction, WatchRange, Watcher,
 };
 
+use crate::subresource::ledger;
 pub use key::Home;
 pub use stored::{Borrowed, Stored, StoredError, Version};
 
@@ -28,11 +31,16 @@ const CAUSE_VERSION_TOO_LARGE: &str = "ResourceVersionTooLarge";
 #[derive(Clone, Debug)]
 pub struct Storage {
     store: Store,
+    ledger_caches: Arc<ledger::Caches>,
 }
 
 impl Storage {
     pub fn new(store: Store) -> Self {
-        Self { store }
+        Self { store, ledger_caches: Arc::default() }
+    }
+
+    pub(crate) fn ledger_caches(&self) -> &ledger::Caches {
+        &self.ledger_caches
     }
 
     pub fn store(&self) -> &Store {

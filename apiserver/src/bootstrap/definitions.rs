@@ -20,6 +20,7 @@ use crate::fence::Fence;
 use crate::server::Server;
 use crate::storage::stored::{HeaderFields, encode};
 use crate::storage::{Home, stored_status};
+use crate::subresource::ledger::reservation;
 use crate::verb::delete::mark;
 
 /// Definitions are large: each write in flight takes megabytes.
@@ -117,6 +118,9 @@ async fn clean(server: &Server, client: &Client, fence: &Fence, entry: &Entry) -
 /// Deletes in the store itself: the operator whose webhooks would admit or convert is usually gone by now. Tells whether
 /// nothing is left.
 async fn empty(server: &Server, fence: &Fence, entry: &Entry, home: &Home, now: Time) -> Result<bool, Status> {
+    if *home == reservation::home() {
+        return reservation::release_all(server.storage(), fence).await;
+    }
     let (mut pieces, mut is_empty) = (Pieces::of(home), true);
     while let Some(piece) = pieces.next(server).await? {
         // Objects read under a later definition of the same name are not to be touched.

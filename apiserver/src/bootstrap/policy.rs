@@ -40,6 +40,7 @@ fn grants() -> Vec<(&'static str, &'static str, Vec<Value>)> {
         ("quorate:kubelet-client", "system:kubelet-api-admin", vec![user(KUBELET_CLIENT)]),
         ("quorate:token-controller", "quorate:token-controller", vec![account("token-controller")]),
         ("quorate:local-provisioner", "quorate:local-provisioner", vec![account("local-volume-provisioner")]),
+        ("quorate:tenancy", "quorate:tenancy", vec![user("system:quorate-tenancy")]),
         ("quorate:node-joiner", "quorate:node-joiner", vec![group(NODE_GROUP), group(NODES)]),
         ("quorate:member-reader", "quorate:member-reader", vec![group(NODES)]),
         // The Node authorizer takes this role's place; the binding without subjects is what upgrades expect to find.

@@ -4,8 +4,12 @@
 //! write that ends or deletes the pod credits it in its own. So two schedulers cannot overcommit a node, and neither
 //! has to retry. A pod created with its node already set is recorded without bound, as upstream leaves the judgement
 //! to the node. [`check`] looks whether all of this has worked.
+//!
+//! A [`reservation`] counts in the ledger like a pod, and a binding also debits its namespace's [`share`] of a QuotaPool.
 
 pub(crate) mod check;
+pub(crate) mod reservation;
+mod share;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -20,8 +24,13 @@ use quorate_raft_store::{Compare, Consistency, Delta, Op, Outcome};
 use serde_json::Value;
 
 use crate::registry::guard::{GuardRequest, Guards};
+use crate::storage::by_namespace::ByNamespace;
 use crate::storage::{Home, key, stored_status};
 
+/// The API group of Reservations and QuotaPools.
+pub(crate) const GROUP: &str = "scheduling.quorate.io";
+/// The feature level from which both guard bindings.
+const LEVEL: u32 = 7;
 const PORT_PREFIX: &str = "port/";
 /// `port/TCP/80`; a fourth part is an address of the node.
 const PORT_PARTS: usize = 3;
@@ -30,6 +39,19 @@ const WHOLE_PORT: i64 = 1 << 20;
 
 /// What a pod takes: CPU in thousandths, everything else in whole units.
 type Amounts = BTreeMap<String, i64>;
+
+/// What bindings read beside the pod and its node. Nothing is loaded before the first binding.
+#[derive(Debug)]
+pub(crate) struct Caches {
+    reservations: ByNamespace,
+    shares: share::Shares,
+}
+
+impl Default for Caches {
+    fn default() -> Self {
+        Self { reservations: ByNamespace::new(reservation::home()), shares: share::Shares::new() }
+    }
+}
 
 /// The ledger of one node.
 fn ledger_key(node: &str) -> Bytes {
@@ -59,6 +81,12 @@ async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
             }
             if let Some((node, amounts)) = after {
                 let bounds = if binds { bounds(&request, &node, &amounts, &mut guards).await? } else { Amounts::new() };
+                if let (true, Some(pod)) = (binds, request.new.as_deref()) {
+                    let (caches, namespace) = (request.storage.ledger_caches(), pod.namespace().unwrap_or_default());
+                    caches.shares.debit(&request, namespace, &amounts, &mut guards).await?;
+                    let binding = reservation::Binding { pod, node: &node, amounts: &amounts, bounds: &bounds };
+                    reservation::claim(&caches.reservations, &request, binding, &mut guards).await?;
+                }
                 push(&mut guards, &node, amounts, &bounds);
             }
         }
@@ -132,10 +160,13 @@ fn port_bound(name: &str, by: i64) -> i64 {
 }
 
 /// 409 that names the guard.
-fn overcommitted(outcome: &Outcome) -> Status {
+pub(crate) fn overcommitted(outcome: &Outcome) -> Status {
     let Outcome::BoundViolated { key, name, value, bound, .. } = outcome else {
         return Status::internal("a ledger refused without a bound");
     };
+    if let Some(status) = share::exceeded(key, name) {
+        return status;
+    }
     let key = String::from_utf8_lossy(key);
     let node = key.rsplit('/').next().unwrap_or_default();
     let why = if name.starts_with(PORT_PREFIX) {

@@ -33,6 +33,7 @@ use crate::registry::keep::keep;
 use crate::registry::{Row, declared, gated};
 use crate::storage::{Stored, stored_status};
 use crate::subresource::door::Door;
+use crate::subresource::ledger::{self, reservation};
 use commit::Race;
 pub(crate) use commit::{Refused, Step};
 pub(crate) use contest::Contest;
@@ -502,9 +503,16 @@ impl<'a> Writer<'a> {
     }
 
     async fn guards_of_kind(&self, new: Option<&mut Object>, old: Option<&Object>) -> Result<Guards, Status> {
-        if let (Some(custom), Some(new)) = (&self.row.custom, new.as_deref()) {
-            let created = old.is_none().then(|| new.name());
-            return Box::pin(custom.guards(self.call.server.storage(), &self.row.group_resource, created)).await;
+        if let Some(custom) = &self.row.custom {
+            let mut guards = Guards::default();
+            if let Some(new) = new.as_deref() {
+                let created = old.is_none().then(|| new.name());
+                guards = Box::pin(custom.guards(self.call.server.storage(), &self.row.group_resource, created)).await?;
+            }
+            if self.row.is(ledger::GROUP, reservation::PLURAL) {
+                guards = guards.and(Box::pin(reservation::guards(self.guard_request(new, old))).await?);
+            }
+            return Ok(guards);
         }
         let Some(guards) = self.row.strategy.guards else { return Ok(Guards::default()) };
         guards(self.guard_request(new, old)).await

@@ -40,6 +40,9 @@ const UPSTREAM_ONLY: &[&str] = &[
     "metrics.k8s.io pods",
 ];
 
+/// Served once `quorate install` has added their definitions.
+const INSTALLABLE: &str = "scheduling.quorate.io";
+
 fn is_served(group: &str, resource: &str) -> bool {
     let (plural, part) = resource.split_once('/').map_or((resource, None), |(plural, part)| (plural, Some(part)));
     let part_is_served = |part: Option<&str>| {
@@ -49,7 +52,7 @@ fn is_served(group: &str, resource: &str) -> bool {
                 && part.is_none_or(|part| part == "finalizers" || row.subresource(part).is_some())
         })
     };
-    group == "*" || resource == "*" || part_is_served(part)
+    group == "*" || group == INSTALLABLE || resource == "*" || part_is_served(part)
 }
 
 /// A right to what nobody serves is a slip of the pen, or a promise; each of them is known.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_api::status::Status;
 use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Revision, Scan, Transaction};
 
-use super::{Amounts, charge, difference, entry, ledger_key, uncounted};
+use super::{Amounts, charge, difference, entry, ledger_key, reservation, uncounted};
 use crate::fence::Fence;
 use crate::server::Server;
 use crate::storage::{Home, Storage, key, read_status, stored_status};
@@ -68,30 +68,35 @@ async fn look(storage: &Storage) -> Result<Vec<Difference>, Status> {
     Ok(found)
 }
 
-/// What the pods of each node take.
+/// What the pods and reservations of each node take.
 async fn taken(storage: &Storage, revision: Revision) -> Result<BTreeMap<String, Amounts>, Status> {
-    let (start, end) = Home::new("", "pods").range("");
-    let mut scan = Scan { start, end, revision: Some(revision) };
     let mut taken: BTreeMap<String, Amounts> = BTreeMap::new();
-    loop {
-        let (pods, scanned) = storage.sweep(scan).await?;
-        for pod in pods {
-            let pod = pod.map_err(stored_status)?;
-            if pod.field("spec.nodeName") == Some("") {
-                continue;
+    for (home, are_pods) in [(Home::new("", "pods"), true), (reservation::home(), false)] {
+        let (start, end) = home.range("");
+        let mut rest = Some(Scan { start, end, revision: Some(revision) });
+        while let Some(scan) = rest {
+            let (objects, scanned) = storage.sweep(scan).await?;
+            for stored in objects {
+                let stored = stored.map_err(stored_status)?;
+                if stored.field("spec.nodeName") == Some("") {
+                    continue;
+                }
+                let object = stored.object().map_err(stored_status)?;
+                let charged = if are_pods {
+                    charge(&object).map_err(|error| uncounted(&object, &error))?
+                } else {
+                    reservation::held(&object)
+                };
+                let Some((node, amounts)) = charged else { continue };
+                let sums = taken.entry(node).or_default();
+                for (name, amount) in amounts {
+                    *sums.entry(name).or_default() += amount;
+                }
             }
-            let pod = pod.object().map_err(stored_status)?;
-            let Some((node, amounts)) = charge(&pod).map_err(|error| uncounted(&pod, &error))? else { continue };
-            let sums = taken.entry(node).or_default();
-            for (name, amount) in amounts {
-                *sums.entry(name).or_default() += amount;
-            }
-        }
-        match scanned.rest {
-            Some(rest) => scan = rest,
-            None => return Ok(taken),
+            rest = scanned.rest;
         }
     }
+    Ok(taken)
 }
 
 /// Each repair leaves its mark, so that one whose fate was unknown is not made a second time.
