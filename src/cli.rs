@@ -36,6 +36,10 @@ pub(crate) enum Command {
     Status(Box<Status>),
     /// Explain why a pod is pending or was placed where it is, and what would make it fit.
     Why(crate::command::why::Why),
+    /// Plan moves of pods to other nodes, and with --apply carry them out.
+    Reschedule(Box<crate::command::reschedule::Reschedule>),
+    /// Add the API of quota pools or of the rescheduler to a cluster.
+    Install(crate::command::install::Install),
     /// List, add, remove and replace the members of the control plane.
     #[command(subcommand)]
     Member(Member),

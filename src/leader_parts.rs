@@ -9,6 +9,7 @@ use quorate_apiserver::{Fence, Identity};
 use quorate_env::{Backoff, Env, Scope};
 use quorate_federation::{hub, member};
 use quorate_raft_store::Store;
+use quorate_scheduler::tenancy;
 
 use crate::cli::{ApiFlags, LoadBalancer, Part};
 use crate::hub_routes::HubRoutes;
@@ -16,6 +17,7 @@ use crate::{control_plane, shutdown};
 
 const SCHEDULER_USER: &str = "system:kube-scheduler";
 const CONTROLLERS_USER: &str = "system:kube-controller-manager";
+const TENANCY_USER: &str = "system:quorate-tenancy";
 /// Federation copies objects of any kind, so it needs every right.
 const FEDERATION_USER: &str = "system:quorate-federation";
 const ADMINISTRATORS: &str = "system:masters";
@@ -146,6 +148,7 @@ async fn keep_running(scope: &Scope, env: &Env, start: impl Fn(&Scope)) {
 
 impl Parts {
     fn start(&self, fence: &Fence, scope: &Scope) {
+        let link = self.start_tenancy(fence, scope);
         if let Some(metrics) = self.scheduler.clone() {
             let config = quorate_scheduler::Config {
                 client: client(&self.server, Identity::new(SCHEDULER_USER, &[]).authenticated(), fence),
@@ -153,8 +156,9 @@ impl Parts {
                 metrics,
             };
             let part = scope.child("scheduler");
-            let run = quorate_scheduler::run_with(config, self.scheduling.clone(), self.env.clone(), part);
-            scope.spawn_lasting("scheduler", run);
+            let mut options = self.scheduling.clone();
+            options.link = link;
+            scope.spawn_lasting("scheduler", quorate_scheduler::run_with(config, options, self.env.clone(), part));
         }
         if let Some(metrics) = self.controllers.clone() {
             let (server, own_fence) = (self.server.clone(), fence.clone());
@@ -178,6 +182,19 @@ impl Parts {
             scope.spawn_lasting("controllers", run);
         }
         self.start_federation(fence, scope);
+    }
+
+    /// Quota pools are also enforced for an outside scheduler, so they do not depend on ours.
+    fn start_tenancy(&self, fence: &Fence, scope: &Scope) -> Option<tenancy::Link> {
+        if self.hub.is_some() || (self.scheduler.is_none() && self.controllers.is_none()) {
+            return None;
+        }
+        let client = client(&self.server, Identity::new(TENANCY_USER, &[]).authenticated(), fence);
+        let names = self.scheduler.iter().map(|_| SCHEDULER_NAME.to_owned()).collect();
+        let config = tenancy::Config::new(client, names, tenancy::Link::default());
+        let link = config.link.clone();
+        scope.spawn_lasting("tenancy", tenancy::run(config, self.env.clone(), scope.child("tenancy")));
+        Some(link)
     }
 
     fn start_federation(&self, fence: &Fence, scope: &Scope) {

@@ -108,6 +108,8 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Token(token) => command::token::run(&token),
         Command::Pki(pki) => command::pki::run(&pki),
         Command::Why(flags) => command::why::run(&flags),
+        Command::Reschedule(flags) => command::reschedule::run(&flags),
+        Command::Install(flags) => command::install::run(&flags),
         Command::Balancer(flags) => command::balancer::run(&flags),
         Command::Completion { shell } => command::completion::run(shell),
         Command::Version => Ok(command::print(&version::describe())?),

@@ -9,6 +9,8 @@
 //! [`score`] → `pods/binding` → the watch brings the bound pod back into the view. What fits nowhere waits in the queue
 //! until something that could turn one of the rules against it has changed, and its event says what was in the way.
 //!
+//! Beside the loop, [`tenancy::run`] runs quota pools, reservations and the policies of [`reschedule`].
+//!
 //! Invariants:
 //! - a decision depends on view, pod and sequence number only (`schedule::tests::same_input_same_decision`);
 //! - a chosen node passes every filter (`schedule::tests::a_chosen_node_passes_every_filter`);
@@ -30,6 +32,8 @@ pub mod pod;
 pub mod preemption;
 pub mod profile;
 pub mod queue;
+mod quota;
+pub mod reschedule;
 pub mod resources;
 pub mod run;
 mod sample;
@@ -37,6 +41,7 @@ pub mod schedule;
 pub mod score;
 mod storage;
 mod tally;
+pub mod tenancy;
 pub mod view;
 
 pub use run::{Config, Options, WhyError, feasible_nodes, run, run_with, why};

@@ -18,6 +18,7 @@ use crate::profile::{self, Profile};
 use crate::queue::{INITIAL_BACKOFF, Queue};
 use crate::schedule::{Decision, Diagnosis, schedule_with};
 use crate::storage::Kind;
+use crate::tenancy::Link;
 use crate::view::{Claim, OwnerKind, Source, View};
 
 mod bind;
@@ -26,6 +27,7 @@ mod observe;
 mod preempt;
 pub mod report;
 mod requests;
+mod tenancy;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -34,6 +36,8 @@ mod why;
 use bind::Outcome;
 use report::Reporter;
 use requests::Requests;
+use tenancy::Tenancy;
+pub(crate) use why::snapshot;
 pub use why::{WhyError, feasible_nodes, why};
 
 /// Bindings that may be on their way at once; more wait in the queue.
@@ -70,6 +74,8 @@ pub struct Options {
     pub profiles: Vec<Profile>,
     /// Decide on a thread of its own, so that no decision delays a request of the API. Needs a multi-threaded runtime.
     pub own_thread: bool,
+    /// To the controllers of quota pools and reservations, if they run in this process.
+    pub link: Option<Link>,
 }
 
 /// Everything that makes the loop turn.
@@ -131,6 +137,7 @@ fn run_loop(config: Config, options: Options, env: Env, scope: Scope) -> BoxFutu
         if !options.profiles.is_empty() {
             scheduler.profiles = options.profiles;
         }
+        scheduler.tenancy = Tenancy::new(options.link.as_ref());
         scheduler.await_lists();
         let mut bindings = Requests::new(scope.clone());
         loop {
@@ -162,6 +169,7 @@ fn run_loop(config: Config, options: Options, env: Env, scope: Scope) -> BoxFutu
                     Done::Gang(settled) => scheduler.settle_gang(settled),
                     Done::Written(written) => scheduler.settle_writes(*written),
                 },
+                () = scheduler.tenancy.changed() => scheduler.sync_tenancy(),
                 () = tokio::task::yield_now(), if more => {}
                 () = env.clock.sleep_until(wake) => {}
             }
@@ -191,6 +199,7 @@ struct Scheduler {
     gangs: gang::Gangs,
     /// The number of decisions so far.
     sequence: u64,
+    tenancy: Tenancy,
 }
 
 impl Scheduler {
@@ -210,6 +219,7 @@ impl Scheduler {
             awaits_budgets: false,
             gangs: gang::Gangs::default(),
             sequence: 0,
+            tenancy: Tenancy::default(),
         }
     }
 
@@ -219,6 +229,7 @@ impl Scheduler {
             && in_flight < BINDINGS_IN_FLIGHT
             && self.assumed.len() < ASSUMED_LIMIT
             && self.is_listed()
+            && self.tenancy.is_listed()
     }
 
     fn profile(&self, pod: &PodInfo) -> Option<&Profile> {
@@ -373,7 +384,13 @@ impl Scheduler {
     fn decide(&mut self) -> Option<BoxFuture<'static, Done>> {
         let (key, attempts) = self.queue.pop()?;
         let pod = self.pending.get(&key)?.clone();
+        if self.waits_for_quota(&pod) {
+            return None;
+        }
         if let ControlFlow::Break(work) = self.decide_gang(&pod, attempts) {
+            return work;
+        }
+        if let ControlFlow::Break(work) = self.decide_reserved(&pod, attempts) {
             return work;
         }
         self.sequence += 1;

@@ -16,8 +16,8 @@ use super::{Bound, Done, Scheduler};
 use crate::filter::RuleSet;
 use crate::gang::{self, Plan, Shortfall};
 use crate::pod::{PodInfo, PodKey};
-use crate::preemption;
-use crate::schedule::schedule;
+use crate::schedule::schedule_with;
+use crate::{preemption, profile};
 use crate::view::View;
 pub(super) use api::watch;
 pub(super) use groups::Update;
@@ -89,7 +89,7 @@ impl Scheduler {
         let (Some(group), Some(members)) = (groups.get(key), groups.members(key)) else { return };
         let first = members.bound.first().and_then(|pod| self.view.placed(pod));
         if members.bound.len() >= group.min_count
-            && first.is_some_and(|pod| pod.scheduler_name == self.config.scheduler_name)
+            && first.is_some_and(|pod| self.is_ours(pod))
         {
             self.gangs.groups.report(key, Condition::scheduled());
         }
@@ -139,14 +139,15 @@ impl Scheduler {
                 }
                 let mut members: Vec<PodInfo> = Vec::new();
                 if unbound >= needed {
-                    members.extend(self.waiting_members(&key).filter(|other| other.priority == pod.priority).cloned());
+                    let is_ready = |other: &&PodInfo| other.priority == pod.priority && !self.tenancy.holds_back(other);
+                    members.extend(self.waiting_members(&key).filter(is_ready).cloned());
                 }
                 if members.len() >= needed {
                     self.try_gang(&key, &members, needed, attempts);
                     // The loop starts the rest of the work when this has ended.
                     return ControlFlow::Break(self.gangs.work.pop());
                 }
-                let why = format!("waiting for {min_count} pods (minCount) of one scheduler, without scheduling gates");
+                let why = format!("waiting for {min_count} pods (minCount) of one scheduler, within quota and without scheduling gates");
                 self.gangs.groups.report(&key, Condition::unschedulable("Unschedulable", why));
             }
         }
@@ -168,10 +169,11 @@ impl Scheduler {
     }
 
     fn plan_gang(&mut self, members: &[PodInfo], needed: usize, preempts: bool) -> Result<Plan, Shortfall> {
-        let Self { view, sequence, gangs, .. } = self;
+        let Self { view, sequence, gangs, profiles, .. } = self;
         let choose = |view: &View, pod: &PodInfo| {
             *sequence += 1;
-            schedule(view, pod, *sequence)
+            let profile = profiles.iter().find(|profile| profile.name == pod.scheduler_name);
+            schedule_with(profile.unwrap_or(&profile::DEFAULT), view, pod, *sequence)
         };
         let companions = |victim: &PodKey| gangs.groups.companions(victim);
         gang::plan(view, members, needed, choose, preempts.then_some(&companions as gang::Companions<'_>))

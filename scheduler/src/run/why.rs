@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use kube::api::{Api, ApiResource, DynamicObject};
 use quorate_env::{Env, Scope};
+use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::report::Reporter;
@@ -13,6 +14,8 @@ use crate::explain::explain;
 use crate::filter::Situation;
 use crate::metrics::Metrics;
 use crate::pod::{PodInfo, PodKey, Unreadable};
+use crate::quota;
+use crate::tenancy::rest::condition;
 use crate::view::View;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -27,7 +30,7 @@ pub enum WhyError {
     #[error(transparent)]
     Metrics(#[from] prometheus::Error),
     #[error(
-        "cannot list the cluster's nodes, pods, workloads, volumes and disruption budgets within 20s; this needs the right \
+        "cannot list the cluster's nodes, pods, workloads, volumes and disruption budgets in time; this needs the right \
          to list them in all namespaces (check with `kubectl auth can-i list pods -A`)"
     )]
     NotListed,
@@ -35,7 +38,14 @@ pub enum WhyError {
 
 /// The text of `quorate why` for the pod with this namespace and name.
 pub fn why(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Result<String, WhyError>> {
-    Box::pin(async move { read(client, key, env).await.map(|(view, pod)| explain(&view, &pod)) })
+    Box::pin(async move {
+        let (view, pod, object) = read(client, key, env).await?;
+        let (text, scheduled) = (explain(&view, &pod), condition(&object, "PodScheduled"));
+        Ok(match scheduled["message"].as_str().filter(|_| scheduled["reason"] == quota::WAITING) {
+            Some(why) => text.replacen('\n', &format!("\nIt waits for quota: {why}.\n"), 1),
+            None => text,
+        })
+    })
 }
 
 /// The names of all nodes that the pod fits on, in order.
@@ -45,7 +55,7 @@ pub fn feasible_nodes(
     env: Env,
 ) -> BoxFuture<'static, Result<Vec<String>, WhyError>> {
     Box::pin(async move {
-        let (view, pod) = read(client, key, env).await?;
+        let (view, pod, _) = read(client, key, env).await?;
         let unbound = PodInfo { node_name: String::new(), ..pod };
         let situation = Situation::of(&view, &unbound);
         let is_open = situation.obstacle().is_none();
@@ -54,32 +64,37 @@ pub fn feasible_nodes(
     })
 }
 
-/// The pod, and the cluster without it.
-fn read(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Result<(View, PodInfo), WhyError>> {
+/// The cluster without the pod, and the pod: parsed, and as the API returned it.
+fn read(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Result<(View, PodInfo, Value), WhyError>> {
     Box::pin(async move {
         let pods = ApiResource::erase::<k8s_openapi::api::core::v1::Pod>(&());
         let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &key.0, &pods);
         let pod = api.get(&key.1).await.map_err(|error| WhyError::Api(Box::new(error)))?;
-        let pod = PodInfo::from_json(&serde_json::to_value(pod).map_err(Unreadable::from)?)?;
-
-        let metrics = Metrics::register(&prometheus::Registry::new())?;
-        let (scope, (inputs, mut inbox)) = (Scope::root("why"), mpsc::channel(CAUSES));
-        observe::start(&client, &inputs, &env, &scope);
-        let reporter = Reporter::start(&client, &pod.scheduler_name, &env, &scope);
-        let config = Config { client, scheduler_name: pod.scheduler_name.clone(), metrics };
-        let mut scheduler = Scheduler::new(config, reporter, env.clone());
-        scheduler.await_lists();
-        let listing = async {
-            while !scheduler.is_listed()
-                && let Some(input) = inbox.recv().await
-            {
-                scheduler.receive(input);
-            }
-        };
-        let listed = env.clock.timeout(LIST_TIMEOUT, listing).await;
-        scope.cancel();
-        listed.map_err(|_elapsed| WhyError::NotListed)?;
-        scheduler.view.remove_pod(&key);
-        Ok((scheduler.view, pod))
+        let object = serde_json::to_value(pod).map_err(Unreadable::from)?;
+        let pod = PodInfo::from_json(&object)?;
+        let mut view = snapshot(client, &pod.scheduler_name, &env, LIST_TIMEOUT).await?;
+        view.remove_pod(&key);
+        Ok((view, pod, object))
     })
+}
+
+/// The view that the scheduler of this name would start with.
+pub(crate) async fn snapshot(client: kube::Client, name: &str, env: &Env, limit: Duration) -> Result<View, WhyError> {
+    let metrics = Metrics::register(&prometheus::Registry::new())?;
+    let (scope, (inputs, mut inbox)) = (Scope::root("snapshot"), mpsc::channel(CAUSES));
+    let _ends_the_watches = scope.token().drop_guard();
+    observe::start(&client, &inputs, env, &scope);
+    let reporter = Reporter::start(&client, name, env, &scope);
+    let config = Config { client, scheduler_name: name.to_owned(), metrics };
+    let mut scheduler = Scheduler::new(config, reporter, env.clone());
+    scheduler.await_lists();
+    let listing = async {
+        while !scheduler.is_listed()
+            && let Some(input) = inbox.recv().await
+        {
+            scheduler.receive(input);
+        }
+    };
+    env.clock.timeout(limit, listing).await.map_err(|_elapsed| WhyError::NotListed)?;
+    Ok(scheduler.view)
 }

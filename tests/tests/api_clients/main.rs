@@ -37,6 +37,8 @@ const OPERATOR_SCRIPTS: [&str; 3] = ["operators/envtest", "operators/sets", "ope
 enum Body {
     /// Its name, and where its programs beside kubectl come from.
     Script(&'static str, fn() -> Result<Vec<PathBuf>>),
+    /// A script that needs three nodes, and no further programs.
+    OnThreeNodes(&'static str),
     Code(Scenario),
 }
 
@@ -66,9 +68,12 @@ fn packaged() -> Vec<Suite> {
         ("kube-rs failover".into(), Body::Code(kube_rs::failover)),
     ]);
     let gangs = vec![("gangs".into(), Body::Script("gangs", || Ok(Vec::new())))];
+    let tenancy =
+        ["quota-pools", "rescheduler"].map(|script| (format!("tenancy: {script}"), Body::OnThreeNodes(script)));
     vec![
         Suite { runtime: Runtime::Containerd, flags: &[], tests },
         Suite { runtime: Runtime::Simulated, flags: &[], tests: gangs },
+        Suite { runtime: Runtime::Simulated, flags: &[], tests: tenancy.into() },
     ]
 }
 
@@ -178,6 +183,10 @@ fn test_suite(runner: &mut Runner, tools: &Tools, suite: &Suite, (members, size)
         runner.test(&name, |directory| {
             let outcome = match body {
                 Body::Script(script, _) => shell::play(&Script::read(script)?, &mut cluster, &programs, directory),
+                Body::OnThreeNodes(script) => {
+                    cluster.add_nodes(3_usize.saturating_sub(cluster.nodes.len()))?;
+                    shell::play(&Script::read(script)?, &mut cluster, &programs, directory)
+                }
                 Body::Code(scenario) => scenario(&mut cluster),
             };
             outcome.and(save_logs(&cluster, &directory.join("cluster")))

@@ -1,0 +1,168 @@
+//! What planning needs to know of pools and pods, and which pools are in force.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_api::requests::{self, CPU, MEMORY, Resources, pod_requests};
+use serde_json::{Value, json};
+
+use super::WAITING;
+use super::status::quantity;
+use crate::pod::PodKey;
+use crate::tenancy::rest::{condition, items, key, text};
+
+/// One amount for each resource of a pool, in the order of [`Spec::resources`].
+pub(super) type Amounts = Vec<i64>;
+
+#[derive(Debug, PartialEq)]
+pub(super) struct Pool {
+    pub(super) key: PodKey,
+    pub(super) uid: String,
+    /// Its generation, creation time and status.
+    pub(super) object: Value,
+    pub(super) spec: Result<Spec, Invalid>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Spec {
+    pub(super) resources: Vec<String>,
+    pub(super) capacity: Amounts,
+    pub(super) tenants: Vec<Tenant>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Tenant {
+    pub(super) namespace: String,
+    pub(super) weight: i64,
+    pub(super) guarantee: Amounts,
+}
+
+/// Why a pool is not in force: the reason and message of its condition.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Invalid(pub(super) &'static str, pub(super) String);
+
+impl Pool {
+    pub(super) fn from_json(pool: &Value) -> Self {
+        let metadata = &pool["metadata"];
+        let object = json!({
+            "generation": metadata["generation"], "created": metadata["creationTimestamp"], "status": pool["status"],
+        });
+        Self { key: key(pool), uid: text(metadata, "/uid").to_owned(), object, spec: Spec::from_json(&pool["spec"]) }
+    }
+}
+
+/// Whether pods can request a resource of this name.
+pub(crate) fn is_resource_name(name: &str) -> bool {
+    [CPU, MEMORY, "ephemeral-storage"].contains(&name) || name.starts_with("hugepages-") || name.contains('/')
+}
+
+impl Spec {
+    pub(super) fn from_json(spec: &Value) -> Result<Self, Invalid> {
+        let read = |map| Resources::from_json(map).map_err(|error| Invalid("InvalidQuantity", error.to_string()));
+        let capacity = read(spec.get("capacity"))?;
+        if let Some((name, _)) = capacity.iter().find(|(name, _)| !is_resource_name(name) && *name != requests::PODS) {
+            let why = format!("no pod can request {name:?} (examples: cpu, memory, pods, example.com/gpu)");
+            return Err(Invalid("UnknownResource", why));
+        }
+        let (resources, capacity): (Vec<String>, Amounts) =
+            capacity.iter().map(|(name, amount)| (name.to_owned(), amount)).unzip();
+        let mut tenants = Vec::new();
+        for tenant in items(&spec["tenants"]) {
+            let (namespace, guarantee) = (text(tenant, "/namespace").to_owned(), read(tenant.get("guarantee"))?);
+            if let Some((name, _)) = guarantee.iter().find(|(name, _)| !resources.iter().any(|own| own == name)) {
+                let why = format!("namespace {namespace} is guaranteed {name}: add that to spec.capacity");
+                return Err(Invalid("GuaranteesExceedCapacity", why));
+            }
+            let guarantee = resources.iter().map(|name| guarantee.get(name)).collect();
+            tenants.push(Tenant { namespace, weight: tenant["weight"].as_i64().unwrap_or(1).max(1), guarantee });
+        }
+        for (at, name) in resources.iter().enumerate() {
+            let sum = tenants.iter().map(|tenant: &Tenant| tenant.guarantee[at]).fold(0, i64::saturating_add);
+            if sum > capacity[at] {
+                let (sum, capacity) = (quantity(name, sum), quantity(name, capacity[at]));
+                let why = format!(
+                    "the guarantees of {name} add up to {sum}, the capacity is {capacity}: lower them or raise it"
+                );
+                return Err(Invalid("GuaranteesExceedCapacity", why));
+            }
+        }
+        Ok(Self { resources, capacity, tenants })
+    }
+}
+
+/// Each pool with its spec if it is in force. Of two pools that name one namespace, the one that holds it already wins, else the older.
+pub(super) fn in_force(pools: &[Arc<Pool>]) -> Vec<(&Pool, Result<&Spec, Invalid>)> {
+    let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
+    for pool in pools {
+        let Ok(spec) = &pool.spec else { continue };
+        let held = items(&pool.object["status"]["tenants"]).iter().map(|tenant| text(tenant, "/namespace"));
+        let kept = held.filter(|name| spec.tenants.iter().any(|tenant| tenant.namespace == *name));
+        owners.extend(kept.map(|name| (name, pool.key.1.as_str())));
+    }
+    let mut pools: Vec<&Pool> = pools.iter().map(AsRef::as_ref).collect();
+    pools.sort_by_key(|pool| (text(&pool.object, "/created"), &pool.key));
+    let mut judged = Vec::new();
+    for pool in pools {
+        let spec = pool.spec.as_ref().map_err(Invalid::clone).and_then(|spec| {
+            for Tenant { namespace, .. } in &spec.tenants {
+                if let Some(other) = owners.get(namespace.as_str()).filter(|other| **other != pool.key.1) {
+                    let why = format!("namespace {namespace} is in QuotaPool {other}: remove it from one of the two");
+                    return Err(Invalid("NamespaceInAnotherPool", why));
+                }
+            }
+            owners.extend(spec.tenants.iter().map(|tenant| (tenant.namespace.as_str(), pool.key.1.as_str())));
+            Ok(spec)
+        });
+        judged.push((pool, spec));
+    }
+    judged
+}
+
+/// A pod that takes resources, or asks to.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Pod {
+    pub(super) key: PodKey,
+    pub(super) uid: String,
+    pub(super) requests: Resources,
+    /// The lowest of all for a pending pod that never preempts.
+    pub(super) priority: i64,
+    pub(super) created: String,
+    pub(super) bound: bool,
+    pub(super) deleting: bool,
+    pub(super) group: Option<String>,
+    /// Of a pending pod: its resourceVersion, and the message of its condition if that says that it waits for quota.
+    pub(super) version: String,
+    pub(super) reported: String,
+}
+
+impl Pod {
+    pub(super) fn from_json(pod: &Value) -> Option<Self> {
+        let (spec, bound) = (&pod["spec"], !text(pod, "/spec/nodeName").is_empty());
+        let deleting = pod.pointer("/metadata/deletionTimestamp").is_some();
+        let is_held = deleting || !items(&spec["schedulingGates"]).is_empty();
+        if matches!(text(pod, "/status/phase"), "Succeeded" | "Failed") || (!bound && is_held) {
+            return None;
+        }
+        let mut requests = pod_requests(pod.as_object()?).ok()?;
+        requests.set(requests::PODS, 1);
+        let (scheduled, yields) = (condition(pod, "PodScheduled"), !bound && spec["preemptionPolicy"] == "Never");
+        Some(Self {
+            key: key(pod),
+            uid: text(pod, "/metadata/uid").to_owned(),
+            requests,
+            priority: if yields { i64::MIN } else { spec["priority"].as_i64().unwrap_or(0) },
+            created: text(pod, "/metadata/creationTimestamp").to_owned(),
+            bound,
+            deleting,
+            group: spec["schedulingGroup"]["podGroupName"].as_str().map(str::to_owned),
+            version: if bound { "" } else { text(pod, "/metadata/resourceVersion") }.to_owned(),
+            reported: if scheduled["reason"] == WAITING { text(scheduled, "/message") } else { "" }.to_owned(),
+        })
+    }
+}
+
+/// The name of a PodGroup, and how many of its pods bind together.
+pub(super) fn group(group: &Value) -> Option<(String, usize)> {
+    let count = group["spec"]["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(1);
+    Some((key(group).1, usize::try_from(count).ok()?.max(1)))
+}

@@ -1,0 +1,226 @@
+//! One reading of the cluster: the scheduler's view, and what decides whether a pod may be moved.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use quorate_api::selector::LabelSelector;
+use serde_json::{Value, json};
+
+use super::history;
+use crate::constraint::selector;
+use crate::pod::{PodInfo, PodKey};
+use crate::tenancy::ApiError;
+use crate::tenancy::reservation::Reservation;
+use crate::tenancy::rest::{BUDGETS, PODS, POOLS, RESERVATIONS, Resource, Rest, condition, items, key, text};
+use crate::view::View;
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(120);
+/// With the value `false`, either keeps a pod where it is.
+const OPT_OUT: [&str; 2] = ["scheduling.quorate.io/reschedule", "cluster-autoscaler.kubernetes.io/safe-to-evict"];
+/// The controllers whose templates are compared with their pods.
+const OWNERS: [Resource; 4] = [
+    Resource::new("apps/v1", "replicasets", "ReplicaSet"),
+    Resource::new("apps/v1", "statefulsets", "StatefulSet"),
+    Resource::new("v1", "replicationcontrollers", "ReplicationController"),
+    Resource::new("batch/v1", "jobs", "Job"),
+];
+const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
+
+/// Namespace, kind and name.
+pub(super) type OwnerKey = (String, String, String);
+
+#[derive(Debug, Default)]
+pub(super) struct Cluster {
+    pub(super) view: View,
+    pub(super) facts: Facts,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Facts {
+    pub(super) pods: BTreeMap<PodKey, Pod>,
+    pub(super) pending: BTreeMap<PodKey, PodInfo>,
+    pub(super) budgets: BTreeMap<PodKey, Budget>,
+    /// Their next pod would not be the replacement: they have a pending pod, or a reservation.
+    pub(super) busy_owners: BTreeSet<OwnerKey>,
+    /// Namespaces of pools in which pods wait.
+    pub(super) contended: BTreeSet<String>,
+    pub(super) recent_moves: usize,
+    /// What of each owner's template bears on placement.
+    templates: BTreeMap<OwnerKey, Value>,
+    local_claims: BTreeSet<PodKey>,
+}
+
+#[derive(Debug)]
+pub(super) struct Pod {
+    pub(super) uid: String,
+    /// Why no request may move it.
+    pub(super) pinned: Option<&'static str>,
+    /// Of a DaemonSet, or a mirror pod: it does not keep a node from counting as empty.
+    pub(super) belongs_to_node: bool,
+    pub(super) has_empty_dir: bool,
+    pub(super) ready: bool,
+    pub(super) restarts: i64,
+    pub(super) grace_seconds: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Budget {
+    pub(super) uid: String,
+    pub(super) selector: LabelSelector,
+    pub(super) allowed: i64,
+    /// A pod that is not ready can be evicted without spending it.
+    pub(super) unready_are_free: bool,
+    /// Since when it has allowed nothing.
+    pub(super) blocked_since: Option<Timestamp>,
+}
+
+impl Budget {
+    pub(super) fn from_json(budget: &Value) -> Self {
+        let number = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
+        let is_current = number("observedGeneration") >= budget["metadata"]["generation"].as_i64().unwrap_or(0);
+        let allows = condition(budget, "DisruptionAllowed");
+        Self {
+            uid: text(budget, "/metadata/uid").to_owned(),
+            selector: selector(budget.pointer("/spec/selector")),
+            allowed: if is_current { number("disruptionsAllowed") } else { 0 },
+            unready_are_free: budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow"
+                || (number("currentHealthy") >= number("desiredHealthy") && number("desiredHealthy") > 0),
+            blocked_since: text(allows, "/lastTransitionTime").parse().ok().filter(|_| allows["status"] == "False"),
+        }
+    }
+}
+
+pub(super) fn owner_of(pod: &PodInfo) -> Option<OwnerKey> {
+    pod.controller.as_ref().map(|owner| (pod.key.0.clone(), owner.kind.clone(), owner.name.clone()))
+}
+
+pub(super) fn is_ready(pod: &Value) -> bool {
+    condition(pod, "Ready")["status"] == "True"
+}
+
+impl Cluster {
+    pub(super) async fn read(rest: &Rest) -> Result<Self, ApiError> {
+        let view = crate::run::snapshot(rest.client.clone(), "default-scheduler", &rest.env, LIST_TIMEOUT);
+        // The lists come first in the join because they report a missing right at once, where a watch retries.
+        let lists = async {
+            let mut cluster = Self::default();
+            cluster.facts.recent_moves = history::recent(rest).await?;
+            for resource in OWNERS.into_iter().chain([VOLUMES, BUDGETS, POOLS, RESERVATIONS, PODS]) {
+                rest.each(&resource.path("", ""), &mut |object| cluster.put(resource.kind, object)).await?;
+            }
+            Ok(cluster)
+        };
+        let (reserved, mut view) = futures::try_join!(lists, async { view.await.map_err(ApiError::local) })?;
+        for placeholder in
+            reserved.view.keys(crate::view::Source::Pods).iter().filter_map(|key| reserved.view.placed(key))
+        {
+            view.put_pod(placeholder.clone());
+        }
+        Ok(Self { view, facts: reserved.facts })
+    }
+
+    /// Pods come last: they are judged by their owners and volumes.
+    pub(super) fn put(&mut self, kind: &str, object: &Value) {
+        let (facts, spec, (namespace, name)) = (&mut self.facts, &object["spec"], key(object));
+        match kind {
+            "Pod" => facts.put_pod(object),
+            "PodDisruptionBudget" => drop(facts.budgets.insert((namespace, name), Budget::from_json(object))),
+            "PersistentVolume" if spec["local"].is_object() || spec["hostPath"].is_object() => {
+                facts
+                    .local_claims
+                    .insert((text(spec, "/claimRef/namespace").into(), text(spec, "/claimRef/name").into()));
+            }
+            "QuotaPool" if object["status"]["waitingPods"].as_i64() > Some(0) => {
+                facts.contended.extend(items(&spec["tenants"]).iter().map(|own| text(own, "/namespace").to_owned()));
+            }
+            "Reservation" => {
+                facts.busy_owners.insert((
+                    namespace,
+                    text(spec, "/owner/kind").into(),
+                    text(spec, "/owner/name").into(),
+                ));
+                if let Some(reservation) = Reservation::from_json(object) {
+                    self.view.put_pod(reservation.placeholder);
+                }
+            }
+            _ if spec["template"].is_object() && object.pointer("/metadata/deletionTimestamp").is_none() => {
+                facts.templates.insert((namespace, kind.to_owned(), name), placement(&spec["template"]["spec"]));
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Facts {
+    fn put_pod(&mut self, pod: &Value) {
+        let (key, spec, status) = (key(pod), &pod["spec"], &pod["status"]);
+        let owner = items(&pod["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true);
+        if text(spec, "/nodeName").is_empty()
+            && let Some(info) = PodInfo::from_json(pod).ok().filter(|info| !info.finished && !info.deleting)
+        {
+            self.busy_owners.extend(owner_of(&info));
+            self.pending.insert(key.clone(), info);
+        }
+        let statuses = items(&status["containerStatuses"]).iter().chain(items(&status["initContainerStatuses"]));
+        let facts = Pod {
+            uid: text(pod, "/metadata/uid").to_owned(),
+            pinned: self.pinned(pod, owner),
+            belongs_to_node: owner.is_some_and(|owner| owner["kind"] == "DaemonSet" || owner["kind"] == "Node"),
+            has_empty_dir: items(&spec["volumes"]).iter().any(|volume| volume["emptyDir"].is_object()),
+            ready: is_ready(pod),
+            restarts: statuses.filter_map(|own| own["restartCount"].as_i64()).max().unwrap_or(0),
+            grace_seconds: spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(0),
+        };
+        self.pods.insert(key, facts);
+    }
+
+    fn pinned(&self, pod: &Value, owner: Option<&Value>) -> Option<&'static str> {
+        let Some(owner) = owner else { return Some("it has no controller") };
+        let (namespace, spec) = (text(pod, "/metadata/namespace"), &pod["spec"]);
+        let is_local = |volume: &Value| {
+            let claim = volume["persistentVolumeClaim"]["claimName"].as_str();
+            volume["hostPath"].is_object()
+                || volume["ephemeral"].is_object()
+                || claim.is_some_and(|claim| self.local_claims.contains(&(namespace.to_owned(), claim.to_owned())))
+        };
+        if OPT_OUT.iter().any(|name| pod["metadata"]["annotations"][name] == "false") {
+            return Some("it has opted out");
+        }
+        if items(&spec["volumes"]).iter().any(is_local) {
+            return Some("it has a node-local volume");
+        }
+        if spec["schedulingGroup"].is_object() || !items(&spec["resourceClaims"]).is_empty() {
+            return Some("it is in a PodGroup or has a resource claim");
+        }
+        let known = OWNERS.iter().find(|own| owner["kind"] == own.kind && owner["apiVersion"] == own.api_version)?;
+        match self.templates.get(&(namespace.to_owned(), known.kind.to_owned(), text(owner, "/name").to_owned())) {
+            None => Some("its controller is gone"),
+            Some(template) if template["nodeName"].is_string() => Some("its controller's template names its node"),
+            Some(template) if !is_within(template, &placement(spec)) => Some("its controller's template has changed"),
+            Some(_) => None,
+        }
+    }
+}
+
+/// The fields of a pod's spec by which its replacement could fit elsewhere than it does.
+fn placement(spec: &Value) -> Value {
+    let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
+    let containers =
+        containers.map(|own| json!({"name": own["name"], "resources": own["resources"], "ports": own["ports"]}));
+    let fields =
+        ["nodeName", "nodeSelector", "affinity", "topologySpreadConstraints", "priorityClassName", "resources"];
+    let mut kept: Value = fields.into_iter().map(|field| (field, spec[field].clone())).collect();
+    kept["containers"] = containers.collect();
+    kept
+}
+
+/// Whether `whole` says all that `part` says. Defaults and admission add to a template, so equality would be too strict.
+fn is_within(part: &Value, whole: &Value) -> bool {
+    match part {
+        Value::Null => true,
+        Value::Object(fields) => fields.iter().all(|(name, own)| is_within(own, &whole[name])),
+        Value::Array(list) => list.iter().all(|own| items(whole).iter().any(|other| is_within(own, other))),
+        _ => part == whole,
+    }
+}

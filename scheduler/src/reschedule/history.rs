@@ -1,0 +1,49 @@
+//! The moves of the last hour, by all policies and commands. They are kept in a ConfigMap, so the limit outlives its caller.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::Error;
+use crate::tenancy::ApiError;
+use crate::tenancy::rest::{CONFLICT, Resource, Rest, text};
+
+const CONFIG_MAPS: Resource = Resource::new("v1", "configmaps", "ConfigMap");
+const NAMESPACE: &str = "kube-system";
+const NAME: &str = "rescheduler-moves";
+const HOUR: i64 = 3600;
+/// Each lost race is another plan's wave.
+const ATTEMPTS: usize = 8;
+
+/// Moves by Unix second, and the resourceVersion that they were read at.
+async fn read(rest: &Rest) -> Result<(BTreeMap<i64, usize>, Value), ApiError> {
+    let object = rest.get(&CONFIG_MAPS.path(NAMESPACE, NAME)).await?.unwrap_or_default();
+    let mut moves: BTreeMap<i64, usize> = serde_json::from_str(text(&object, "/data/moves")).unwrap_or_default();
+    Ok((moves.split_off(&(rest.env.clock.wall().as_second() - HOUR)), object["metadata"]["resourceVersion"].clone()))
+}
+
+pub(super) async fn recent(rest: &Rest) -> Result<usize, ApiError> {
+    Ok(read(rest).await?.0.values().sum())
+}
+
+/// Counts moves before they are made.
+pub(super) async fn debit(rest: &Rest, count: usize, limit: usize) -> Result<(), Error> {
+    for _ in 0..ATTEMPTS {
+        let (mut moves, version) = read(rest).await?;
+        *moves.entry(rest.env.clock.wall().as_second()).or_default() += count;
+        if moves.values().sum::<usize>() > limit {
+            break;
+        }
+        let mut metadata = json!({"namespace": NAMESPACE, "name": NAME});
+        if !version.is_null() {
+            metadata["resourceVersion"] = version;
+        }
+        let data = json!({"moves": json!(moves).to_string()});
+        let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
+        match rest.apply(&CONFIG_MAPS.path(NAMESPACE, NAME), &object).await {
+            Err(error) if error.code == CONFLICT => {}
+            written => return Ok(written.map(drop)?),
+        }
+    }
+    Err(Error::Blocked(format!("other plans have used the limit of {limit} moves an hour")))
+}

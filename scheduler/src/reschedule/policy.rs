@@ -1,0 +1,92 @@
+//! Runs each ReschedulePolicy at its interval, and at once when it has changed. One plan runs at a time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use quorate_env::Scope;
+use serde_json::{Value, json};
+use tokio::sync::Mutex;
+
+use super::{Progress, Request};
+use crate::tenancy::mirror::Mirror;
+use crate::tenancy::rest::{POLICIES, Rest, Subject, key, next_condition, text};
+
+/// Lines of a plan in the status.
+const SHOWN: usize = 50;
+
+/// Ends only by being dropped. A policy that is changed or deleted stops where it is.
+pub(crate) async fn run(rest: Rest, scheduler_names: Vec<String>, scope: Scope) {
+    let (wake, turn) = (Arc::default(), Arc::<Mutex<()>>::default());
+    let policies = Mirror::start(&rest, &scope, (POLICIES, None), |policy| Some(policy.clone()), &wake);
+    let mut running: BTreeMap<(String, Option<i64>), Scope> = BTreeMap::new();
+    loop {
+        wake.notified().await;
+        let Some(all) = policies.all() else { continue };
+        let mut earlier = std::mem::take(&mut running);
+        for policy in all.into_values().filter(|policy| policy["spec"]["suspend"] != true) {
+            let id = (text(&policy, "/metadata/uid").to_owned(), policy["metadata"]["generation"].as_i64());
+            let part = earlier.remove(&id).unwrap_or_else(|| {
+                let (part, policy) = (scope.child("policy"), Value::clone(&policy));
+                part.spawn_until_cancelled(
+                    "run",
+                    keep(rest.clone(), policy, scheduler_names.clone(), Arc::clone(&turn)),
+                );
+                part
+            });
+            running.insert(id, part);
+        }
+        for part in earlier.into_values() {
+            part.cancel();
+        }
+    }
+}
+
+async fn keep(rest: Rest, mut policy: Value, scheduler_names: Vec<String>, turn: Arc<Mutex<()>>) {
+    let interval = Duration::from_secs(policy["spec"]["intervalSeconds"].as_u64().unwrap_or(600));
+    loop {
+        let is_current = policy["status"]["observedGeneration"] == policy["metadata"]["generation"];
+        if let (true, Ok(last)) = (is_current, text(&policy, "/status/lastRunTime").parse::<Timestamp>()) {
+            let passed = Duration::try_from(rest.env.clock.wall().duration_since(last)).unwrap_or_default();
+            rest.env.clock.sleep(interval.saturating_sub(passed)).await;
+        }
+        let _turn = turn.lock().await;
+        let status = once(&rest, &policy, scheduler_names.clone()).await;
+        if let Err(error) =
+            rest.set_status(Subject(POLICIES, &key(&policy), text(&policy, "/metadata/uid")), &status).await
+        {
+            tracing::warn!(%error, policy = key(&policy).1, "cannot write the policy's status");
+        }
+        policy["status"] = status;
+    }
+}
+
+/// Gives the status after the run.
+async fn once(rest: &Rest, policy: &Value, scheduler_names: Vec<String>) -> Value {
+    let (started, dry_run) = (rest.now(), policy["spec"]["dryRun"] == true);
+    let (mut lines, mut planned, mut moved) = (Vec::new(), 0, 0_usize);
+    let mut note = |progress: Progress<'_>| match progress {
+        Progress::Planned { plan, .. } => {
+            (lines, planned) = (plan.to_string().lines().take(SHOWN).map(str::to_owned).collect(), plan.moves());
+        }
+        Progress::Moved { .. } => moved += 1,
+        Progress::Cordoned(_) => {}
+    };
+    let outcome = match Request::from_json(&policy["spec"], scheduler_names) {
+        Ok(request) => super::run(rest.client.clone(), &request, !dry_run, rest.env.clone(), &mut note).await,
+        Err(error) => Err(error),
+    };
+    let (is_complete, reason, message) = match outcome {
+        Ok(plan) if !plan.is_complete() => (false, "GoalNotReached", plan.unmet.join("; ")),
+        Ok(_) => (true, if dry_run { "DryRun" } else { "Applied" }, String::new()),
+        Err(error) => (false, error.reason(), error.to_string()),
+    };
+    if !is_complete && text(policy, "/status/conditions/0/message") != message {
+        rest.event(Subject(POLICIES, &key(policy), text(policy, "/metadata/uid")), "Warning", reason, &message).await;
+    }
+    json!({
+        "observedGeneration": policy["metadata"]["generation"], "lastRunTime": started, "planned": planned, "moved": moved,
+        "plan": lines, "conditions": [next_condition(policy, "Complete", is_complete, (reason, &message), &rest.now())],
+    })
+}

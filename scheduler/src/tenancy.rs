@@ -1,0 +1,146 @@
+//! Runs the controllers of the API group `scheduling.quorate.io` on the leader: quota pools, reservations and
+//! rescheduling policies.
+//!
+//! Each starts when its definition is installed and stops when it is deleted, so a cluster that uses none of them pays for
+//! one idle watch. What the scheduling loop must know of them reaches it through a [`Link`].
+
+mod link;
+pub(crate) mod mirror;
+pub(crate) mod reservation;
+pub(crate) mod rest;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_env::{Env, Scope};
+use serde_json::Value;
+
+pub use link::Link;
+pub(crate) use link::{Admission, Reservations, State};
+use mirror::Mirror;
+pub use rest::ApiError;
+use rest::{DEFINITIONS, POLICIES, POOLS, RESERVATIONS, Rest, condition};
+
+/// On the definitions of `crds/`.
+const API_LABEL: &str = "scheduling.quorate.io/api";
+/// If pools and reservations cannot be read within this time, the scheduler starts without them.
+const START_LIMIT: Duration = Duration::from_secs(10);
+const ESTABLISH_LIMIT: Duration = Duration::from_secs(30);
+const ESTABLISH_POLL: Duration = Duration::from_millis(50);
+
+/// Build it with [`Config::new`], so that fields can be added.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Config {
+    /// Holds the role `quorate:tenancy`.
+    pub client: kube::Client,
+    /// The names that the linked scheduler serves; empty if none runs.
+    pub scheduler_names: Vec<String>,
+    pub link: Link,
+}
+
+impl Config {
+    pub fn new(client: kube::Client, scheduler_names: Vec<String>, link: Link) -> Self {
+        Self { client, scheduler_names, link }
+    }
+}
+
+impl std::fmt::Debug for Config {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Config").field("scheduler_names", &self.scheduler_names).finish_non_exhaustive()
+    }
+}
+
+/// Runs until the scope is cancelled.
+pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (rest, wake) = (Rest::new(config.client.clone(), env), Arc::default());
+        let established = |definition: &Value| is_established(definition).then_some(());
+        let definitions = Mirror::start(&rest, &scope, (DEFINITIONS, Some(API_LABEL)), established, &wake);
+        let (link, clock) = (config.link.clone(), rest.env.clock.clone());
+        scope.spawn_until_cancelled("start-limit", async move {
+            clock.sleep(START_LIMIT).await;
+            link.open();
+        });
+        let mut running: BTreeMap<&str, Scope> = BTreeMap::new();
+        loop {
+            tokio::select! {
+                () = scope.cancelled() => return,
+                () = wake.notified() => {}
+            }
+            let Some(installed) = definitions.all() else { continue };
+            for resource in [POOLS, RESERVATIONS, POLICIES] {
+                let (plural, link) = (resource.plural, config.link.clone());
+                if !installed.contains_key(&(String::new(), resource.definition())) {
+                    if let Some(part) = running.remove(plural) {
+                        part.cancel();
+                    }
+                    if resource == POOLS {
+                        link.admit(Admission::default());
+                    } else if resource == RESERVATIONS {
+                        link.reserve(Reservations::new());
+                    }
+                } else if !running.contains_key(plural) {
+                    let (rest, part, names) = (rest.clone(), scope.child(plural), config.scheduler_names.clone());
+                    let controller: BoxFuture<'static, ()> = if resource == POOLS {
+                        Box::pin(crate::quota::run(rest, link, part.clone()))
+                    } else if resource == RESERVATIONS {
+                        Box::pin(reservation::run(rest, link, names, part.clone()))
+                    } else {
+                        Box::pin(crate::reschedule::policy::run(rest, names, part.clone()))
+                    };
+                    part.spawn_until_cancelled(plural, controller);
+                    running.insert(plural, part);
+                }
+            }
+        }
+    })
+}
+
+fn is_established(definition: &Value) -> bool {
+    condition(definition, "Established")["status"] == "True"
+}
+
+/// A feature with an API of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    QuotaPools,
+    Rescheduler,
+}
+
+impl Feature {
+    /// Its CustomResourceDefinitions, as YAML.
+    pub fn definitions(self) -> &'static [&'static str] {
+        match self {
+            Self::QuotaPools => &[include_str!("../crds/quotapools.yaml")],
+            Self::Rescheduler => {
+                &[include_str!("../crds/reservations.yaml"), include_str!("../crds/reschedulepolicies.yaml")]
+            }
+        }
+    }
+}
+
+/// Applies the feature's definitions and waits until they are served. Returns their names.
+pub fn install(client: kube::Client, feature: Feature, env: Env) -> BoxFuture<'static, Result<Vec<String>, ApiError>> {
+    Box::pin(async move {
+        let (rest, mut names) = (Rest::new(client, env), Vec::new());
+        for yaml in feature.definitions() {
+            let definition: Value = serde_saphyr::from_str(yaml).map_err(ApiError::local)?;
+            let name = rest::text(&definition, "/metadata/name").to_owned();
+            let (path, deadline) = (DEFINITIONS.path("", &name), rest.env.clock.now() + ESTABLISH_LIMIT);
+            while !is_established(&rest.apply(&path, &definition).await?) {
+                if rest.env.clock.now() > deadline {
+                    return Err(ApiError::local(format!(
+                        "{name} is not established: see `kubectl describe crd {name}`"
+                    )));
+                }
+                rest.env.clock.sleep(ESTABLISH_POLL).await;
+            }
+            names.push(name);
+        }
+        Ok(names)
+    })
+}
