@@ -13,6 +13,7 @@ FEATURES = -p quorate-features
 tests_on = QUORATE_BIN=$(abspath $(1))/quorate $(call quick,test) --no-fail-fast
 TEST = $(call tests_on,$(QUICK)) --workspace
 TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
+ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
 
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
 
@@ -44,7 +45,7 @@ demo: programs ## Bring up a cluster, run the main job end to end, clean up
 demo-federation: programs ## The demo's second act alone: a hub, three clusters, and one of them killed under load
 	$(QUICK)/quorate-demo federation
 
-test: root lint unit cluster-tests simulation chaos-short ## What must pass before a change lands
+test: root lint unit cluster-tests zone-loss simulation chaos-short ## What must pass before a change lands
 
 test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
@@ -80,6 +81,10 @@ cluster-tests: root programs ## Scenarios on real clusters with unmodified clien
 
 cluster-tests-long: root programs ## The same scenarios with their long forms
 	$(TEST) --test cluster -- --long
+	$(ZONE_LOSS) --long
+
+zone-loss: root programs ## Three zones in routed subnets, 20 ms apart: one is lost under load, and returns
+	$(ZONE_LOSS)
 
 simulation: programs ## Three simulated members under the faults of 500 seeds
 	$(QUICK)/quorate-chaos simulate --seeds 500
@@ -151,6 +156,9 @@ bench-schedule: root tools ## Created to bound, beside kube-scheduler: NODES=N s
 
 bench-jobs: root tools ## One-pod Jobs to completion on simulated nodes, beside upstream's control plane: JOBS=N, NODES=N (needs Go)
 	bench/jobs
+
+bench-autoscale: root tools ## From a step in the load to an autoscaler's new pods, on real containers
+	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- bench/autoscale
 
 bench-policy: root tools ## From a change of a NetworkPolicy to its enforcement, with 1,000 policies and 5,000 pods
 	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- python3 -B bench/policy.py

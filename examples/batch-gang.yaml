@@ -9,7 +9,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata: {name: ranks}
-spec: {clusterIP: None, selector: {job-name: ranks}, publishNotReadyAddresses: true}
+spec: {clusterIP: None, ports: [{port: 22}], selector: {job-name: ranks}, publishNotReadyAddresses: true}
 ---
 apiVersion: batch/v1
 kind: Job

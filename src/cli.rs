@@ -156,6 +156,9 @@ pub(crate) struct ApiFlags {
     /// Where LoadBalancer Services get their addresses; give every member the same value.
     #[arg(long, value_name = "SOURCE", value_enum, default_value = "none")]
     pub load_balancer: LoadBalancer,
+    /// Replace a zone's pods as soon as all its nodes are unreachable (after 40 s), not five minutes later; the same on all members.
+    #[arg(long)]
+    pub zone_failover: bool,
     /// The range of pod addresses, fixed for the cluster's life.
     #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
     pub cluster_cidr: String,

@@ -69,6 +69,7 @@ pub(crate) fn start(
     let mut options = quorate_controllers::Options::default();
     options.without_local_storage = !with(Part::LocalStorage);
     options.load_balancer_nodes = flags.load_balancer == LoadBalancer::Nodes;
+    options.zone_failover = flags.zone_failover;
     let mut scheduling = quorate_scheduler::Options::default();
     (scheduling.profiles, scheduling.own_thread) = (crate::scheduler_flags::profiles(flags)?, true);
     let parts = Parts {
@@ -190,7 +191,7 @@ impl Parts {
             return None;
         }
         let client = client(&self.server, Identity::new(TENANCY_USER, &[]).authenticated(), fence);
-        let names = self.scheduler.iter().map(|_| SCHEDULER_NAME.to_owned()).collect();
+        let names = self.scheduling.profiles.iter().map(|profile| profile.name.clone()).collect();
         let config = tenancy::Config::new(client, names, tenancy::Link::default());
         let link = config.link.clone();
         scope.spawn_lasting("tenancy", tenancy::run(config, self.env.clone(), scope.child("tenancy")));

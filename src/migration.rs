@@ -1,8 +1,9 @@
 //! Moving between etcd and Quorate. Start at `import`, which reads a snapshot (`etcd_snapshot`, `bolt`) and converts
-//! kube-apiserver's keys (`registry`, `decrypt`); `export` is the way back.
+//! kube-apiserver's keys (`registry`, `decrypt`, `definition`); `export` is the way back.
 
 mod bolt;
 mod decrypt;
+mod definition;
 pub(crate) mod etcd_snapshot;
 pub(crate) mod export;
 pub(crate) mod import;

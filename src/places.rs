@@ -103,6 +103,9 @@ pub(crate) fn routed_address() -> Option<IpAddr> {
 /// ours or empty: it holds secrets and keys.
 pub(crate) fn create_private_dir(dir: &Path) -> anyhow::Result<()> {
     use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+    if !dir.join("store").exists() {
+        quorate_raft_store::expect_no_etcd_data(dir)?;
+    }
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(PRIVATE);
     builder.create(dir).with_context(|| format!("{} cannot be created", dir.display()))?;

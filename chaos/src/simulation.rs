@@ -9,6 +9,7 @@ mod door;
 mod host;
 mod nemesis;
 mod plan;
+mod swap;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use host::Group;
 pub use plan::Plan;
 
 /// The kinds of faults that plans have.
-const FAULTS: [FaultKind; 15] = [
+const FAULTS: [FaultKind; 16] = [
     FaultKind::Kill,
     FaultKind::PowerCut,
     FaultKind::Restart,
@@ -40,6 +41,7 @@ const FAULTS: [FaultKind; 15] = [
     FaultKind::ClockOffset,
     FaultKind::SlowDisk,
     FaultKind::DiskFull,
+    FaultKind::Corruption,
     FaultKind::Compaction,
     FaultKind::LeaderTransfer,
 ];
@@ -51,6 +53,9 @@ const RECOVERY: Duration = Duration::from_secs(5);
 const BIRTH: Duration = Duration::from_secs(20);
 /// A client that stops has its last answer by then.
 const LAST_ANSWERS: Duration = Duration::from_secs(10);
+/// Clients of distant members wait so many round trips longer for an answer, and work so many longer after the faults.
+const TRIPS_PER_REQUEST: u32 = 4;
+const TRIPS_OF_WORK: u32 = 60;
 
 /// One run and what it showed.
 #[derive(Debug)]
@@ -114,7 +119,11 @@ async fn under_faults(
     let workload = Workload { members: members.clone(), mix: plan.mix, keys: plan.keys, pause: plan.pause };
     let stop = scope.child("stop");
     for number in 0..plan.clients {
-        let client = Client { number, patience: plan.patience, recorder: recorder.clone() };
+        let client = Client {
+            number,
+            patience: plan.patience + plan.round_trip() * TRIPS_PER_REQUEST,
+            recorder: recorder.clone(),
+        };
         let work = workload::work(workload.clone(), client, random(&format!("client {number}")), stop.token());
         scope.spawn(&format!("client-{number}"), work);
     }
@@ -124,8 +133,12 @@ async fn under_faults(
         watching.spawn_until_cancelled(&format!("watcher-{number}"), watcher.run());
     }
     let mut troubles = nemesis::run(plan, group, recorder).await;
+    if plan.swaps_disk() && troubles.is_empty() {
+        troubles.extend(swap::run(group, recorder, &random("swap")).await.err());
+    }
     let clock = recorder.clock();
     workload::prove_recovery(&members, plan.clients, recorder, RECOVERY).await;
+    clock.sleep(plan.round_trip() * TRIPS_OF_WORK).await;
     stop.cancel();
     let working = scope.close(LAST_ANSWERS).await;
     troubles.extend(working.into_iter().map(|task| format!("{task} did not end")));

@@ -57,13 +57,13 @@ mod volumes;
 /// All that work from the base cache alone. [`crate::run`] starts more: the garbage collector and the quota counter, which
 /// bring their own watches, and the controllers of Jobs, autoscalers and volumes.
 pub fn all(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
-    let mut controllers = unamended(config, env);
+    let mut controllers = unamended(config, &Options::default(), env);
     controllers.push(Box::new(statefulset::controller()));
     controllers.push(Box::new(endpointslice::controller()));
     controllers
 }
 
-fn unamended(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
+fn unamended(config: &Config, options: &Options, env: &Env) -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(deployment::controller()),
         Box::new(replicaset::replica_set_controller()),
@@ -75,8 +75,10 @@ fn unamended(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(namespace::NamespaceController::new((config.client_for)(namespace::ACCOUNT))),
         Box::new(serviceaccount::controller()),
         Box::new(rootca::RootCa::new(config.cluster_ca_pem.clone())),
-        Box::new(nodelifecycle::NodeLifecycle::new(config.node_grace, env.clone())),
-        Box::new(tainteviction::controller()),
+        Box::new(
+            nodelifecycle::NodeLifecycle::new(config.node_grace, env.clone()).with_zone_failover(options.zone_failover),
+        ),
+        Box::new(tainteviction::controller().with_zone_failover(options.zone_failover)),
         Box::new(disruption::controller()),
         Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT)),
         Box::new(tokencleaner::controller()),
@@ -89,8 +91,13 @@ fn unamended(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
 }
 
 /// What [`crate::run`] starts on the base cache.
-pub(crate) fn base(config: &Config, env: &Env, extended: &Arc<extension::Cache>) -> Vec<Box<dyn Controller>> {
-    let mut controllers = unamended(config, env);
+pub(crate) fn base(
+    config: &Config,
+    options: &Options,
+    env: &Env,
+    extended: &Arc<extension::Cache>,
+) -> Vec<Box<dyn Controller>> {
+    let mut controllers = unamended(config, options, env);
     controllers.push(Box::new(statefulset::with_retention(extended)));
     controllers.push(Box::new(endpointslice::with_hints(extended)));
     controllers

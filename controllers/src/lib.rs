@@ -89,12 +89,15 @@ pub struct Options {
     pub without_local_storage: bool,
     /// Gives LoadBalancer Services the addresses of the nodes.
     pub load_balancer_nodes: bool,
+    /// Replaces the pods of a zone as soon as all of its nodes are unreachable.
+    pub zone_failover: bool,
 }
 
 /// Like [`run`], with options.
 pub fn run_with(config: Config, options: &Options, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     let cache = Arc::default();
-    let (base, extended) = (controller::base(&config, &env, &cache), controller::extended(&config, options, &env));
+    let (base, extended) =
+        (controller::base(&config, options, &env, &cache), controller::extended(&config, options, &env));
     run_these(Selection { base, extended, cache }, config, env, scope)
 }
 

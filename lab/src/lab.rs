@@ -19,6 +19,7 @@ use quorate_env::answer;
 
 use crate::await_until::await_uninterrupted;
 use crate::process::run_words;
+use crate::zones;
 
 const NAMESPACE_PREFIX: &str = "quorate-";
 const DIRECTORY_PREFIX: &str = "quorate-lab-";
@@ -35,6 +36,8 @@ pub struct Lab {
     pub dir: PathBuf,
     kind: Kind,
     node_namespaces: Vec<String>,
+    /// With zones: the namespace of each member, by its address.
+    member_namespaces: Option<BTreeMap<Ipv4Addr, String>>,
     keep: bool,
     in_order: bool,
 }
@@ -58,7 +61,7 @@ impl Lab {
         } else {
             Kind::Loopback { net: u8::try_from(id % 250)? + 2 }
         };
-        Ok(Self { dir, kind, node_namespaces: Vec::new(), keep, in_order: false })
+        Ok(Self { dir, kind, node_namespaces: Vec::new(), member_namespaces: None, keep, in_order: false })
     }
 
     /// All that was started has ended by itself; without this word what may be left is swept up, and the files are kept.
@@ -80,11 +83,32 @@ impl Lab {
         self.kind == Kind::Namespaces
     }
 
+    /// Puts `members` members, and the nodes that are added later, into three zones in turn: routed subnets that are
+    /// `round_trip` apart. Each member has a network namespace of its own there.
+    pub fn spread_over_zones(&mut self, members: usize, round_trip: Duration) -> Result<()> {
+        anyhow::ensure!(self.has_namespaces(), "zones need network namespaces: run this as root");
+        zones::build(round_trip)?;
+        self.member_namespaces = Some(BTreeMap::new());
+        for index in 0..members {
+            let (address, namespace) = (self.member_address(index)?, format!("{}m", namespace_name(index)));
+            self.node_namespaces.push(namespace.clone());
+            join(&namespace, &format!("member{index}"), &zones::bridge(index % zones::COUNT), address)?;
+            self.member_namespaces.get_or_insert_default().insert(address, namespace);
+        }
+        Ok(())
+    }
+
+    /// The words that go before a command that runs where this member's address is.
+    pub fn member_prefix(&self, address: Ipv4Addr) -> Vec<String> {
+        self.member_namespaces.as_ref().and_then(|all| all.get(&address)).map(|name| enter(name)).unwrap_or_default()
+    }
+
     /// The address of member `index`, ready to be bound.
     pub fn member_address(&self, index: usize) -> Result<Ipv4Addr> {
         let host = 11 + u8::try_from(index)?;
         match self.kind {
             Kind::Loopback { net } => Ok(Ipv4Addr::new(127, net, 0, host)),
+            Kind::Namespaces if self.member_namespaces.is_some() => zones::address(index % zones::COUNT, host),
             Kind::Namespaces => {
                 let address = Ipv4Addr::new(172, 31, 0, host);
                 run_words(&["ip", "address", "replace", &format!("{address}/24"), "dev", FABRIC])?;
@@ -114,11 +138,14 @@ impl Lab {
         match self.kind {
             Kind::Loopback { net } => Ok((Ipv4Addr::new(127, net, 0, host), Vec::new())),
             Kind::Namespaces => {
-                let address = Ipv4Addr::new(172, 31, 0, host);
+                let (bridge, address) = match self.member_namespaces.as_ref().map(|_| index % zones::COUNT) {
+                    Some(zone) => (zones::bridge(zone), zones::address(zone, host)?),
+                    None => (FABRIC.to_owned(), Ipv4Addr::new(172, 31, 0, host)),
+                };
                 let namespace = namespace_name(index);
                 self.node_namespaces.push(namespace.clone());
-                join_to_fabric(&namespace, index, address)?;
-                Ok((address, vec!["nsenter".to_owned(), format!("--net=/run/netns/{namespace}")]))
+                join(&namespace, &Self::port(index), &bridge, address)?;
+                Ok((address, enter(&namespace)))
             }
         }
     }
@@ -182,16 +209,21 @@ fn enter_fabric() -> Result<()> {
     Ok(())
 }
 
-fn join_to_fabric(namespace: &str, index: usize, address: Ipv4Addr) -> Result<()> {
-    let (outside, cidr) = (Lab::port(index), format!("{address}/24"));
+fn enter(namespace: &str) -> Vec<String> {
+    vec!["nsenter".to_owned(), format!("--net=/run/netns/{namespace}")]
+}
+
+/// Makes a namespace on a bridge, whose first address is its router. `outside` names its port.
+fn join(namespace: &str, outside: &str, bridge: &str, address: Ipv4Addr) -> Result<()> {
+    let (cidr, router) = (format!("{address}/24"), Ipv4Addr::from_bits(address.to_bits() & !0xff | 1).to_string());
     for words in [
         &["ip", "netns", "add", namespace][..],
-        &["ip", "link", "add", &outside, "type", "veth", "peer", "name", "eth0", "netns", namespace],
-        &["ip", "link", "set", &outside, "master", FABRIC, "up"],
+        &["ip", "link", "add", outside, "type", "veth", "peer", "name", "eth0", "netns", namespace],
+        &["ip", "link", "set", outside, "master", bridge, "up"],
         &["ip", "-n", namespace, "link", "set", "lo", "up"],
         &["ip", "-n", namespace, "address", "add", &cidr, "dev", "eth0"],
         &["ip", "-n", namespace, "link", "set", "eth0", "up"],
-        &["ip", "-n", namespace, "route", "add", "default", "via", "172.31.0.1"],
+        &["ip", "-n", namespace, "route", "add", "default", "via", &router],
     ] {
         run_words(words)?;
     }

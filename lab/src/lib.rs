@@ -21,5 +21,6 @@ pub mod port;
 pub mod process;
 pub mod programs;
 pub mod small_disk;
+mod zones;
 
 pub use quorate_env::answer;

@@ -47,6 +47,7 @@ mod paths;
 pub mod pods;
 pub mod reach;
 pub mod routes;
+mod tunnel_check;
 mod vxlan;
 pub(crate) mod watch;
 
@@ -193,7 +194,9 @@ impl Network {
         let events = Recorder::start(&config.node, client.clone(), env, scope);
         let policy = Enforcer::start(&config, &running, client.clone(), events.clone(), env, scope);
         let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
-        let dataplane = dataplane::start_with(parts, updates, Some(events), env, scope);
+        let (dataplane, peers) = dataplane::start_with(parts, updates, Some(events), env, scope);
+        let check = tunnel_check::run(config.node.clone(), kube::Api::all(client), peers, env.clock.clone());
+        scope.spawn_lasting_until_cancelled("tunnel-check", check);
         scope.spawn_lasting_until_cancelled("host-firewall", host_firewall::keep_open(own_dns, env.clock.clone()));
         let mtu = config.mtu.or(uplink.and_then(|(_, mtu)| mtu));
         let source = uplink.map(|_| main_address);

@@ -87,15 +87,15 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
     Ok(Lock(file))
 }
 
-/// An empty store in the place of etcd's would tell its clients that all their objects are gone.
-fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
+/// Refuses etcd's data directory: an empty store in its place would tell the clients that all their objects are gone.
+pub fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
     let holds_etcd = ["member/snap", "member/wal"].iter().any(|inside| path.join(inside).is_dir());
     if !holds_etcd || path.join(FORMAT_FILE).exists() {
         return Ok(());
     }
     Err(OpenError::Config(format!(
         "data directory {path} holds etcd's data, which quorate does not read in place; import it with `quorate snapshot \
-         restore {path}/member/snap/db --data-dir NEW` (docs/migration.md), or give this member an empty directory",
+         restore {path}/member/snap/db --skip-hash-check --data-dir NEW` (docs/migration.md), or give this member an empty directory",
         path = path.display()
     )))
 }

@@ -77,7 +77,11 @@ impl Forming {
         let mut limit = MEET_LIMIT;
         if self.is_formed().await? {
             self.compare_with_record();
-            self.routes.set(&self.group.places());
+            // A crash can leave a first leader's vote without its log; the list then stands until the log comes again.
+            let places = self.group.places();
+            if !places.is_empty() {
+                self.routes.set(&places);
+            }
             // One that was restored has a log, and is admitted as a new one is.
             if !self.admission.is_new() {
                 self.admission.open();

@@ -98,6 +98,7 @@ mod upkeep;
 mod watch;
 
 pub use config::{Config, Disk, Network, Timers};
+pub use directory::expect_no_etcd_data;
 pub use disk::{DiskError, SimulatedDisk};
 pub use error::{CommitError, OpenError, ReadError, WatchEnd};
 pub use limits::{

@@ -14,6 +14,8 @@ pub const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 pub const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A pod is tried again after this even if nothing changed (`podMaxInUnschedulablePodsDuration`).
 pub const MAX_UNSCHEDULABLE: Duration = Duration::from_secs(300);
+/// While so few pods are queued, trying them all is cheap, and a change ends a long back-off.
+const FEW: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Place {
@@ -139,10 +141,11 @@ impl Queue {
     pub fn wake(&mut self, rules: RuleSet, now: Instant) {
         let kept = self.unschedulable.iter().filter(|(kept_by, _)| kept_by.intersects(rules));
         let woken: Vec<PodKey> = kept.flat_map(|(_, keys)| keys.iter().cloned()).collect();
+        let longest = if self.entries.len() <= FEW { INITIAL_BACKOFF } else { MAX_BACKOFF };
         for key in woken {
             let Some(entry) = self.remove(&key) else { continue };
             let Place::Unschedulable { since, .. } = entry.place else { continue };
-            let until = since + backoff(entry.attempts);
+            let until = since + backoff(entry.attempts).min(longest);
             if until <= now {
                 self.activate(key, entry.priority, entry.attempts);
             } else {
@@ -203,13 +206,17 @@ mod tests {
 
     #[test]
     fn a_change_wakes_after_the_backoff() {
-        let (mut queue, start) = (Queue::default(), now());
-        queue.put_unschedulable(key("a"), 0, 3, RuleSet::ALL, start);
-        queue.wake(RuleSet::ALL, start);
-        assert_eq!(queue.pop(), None);
-        assert_eq!(queue.release(start), Some(start + Duration::from_secs(4)));
-        assert_eq!(queue.release(start + Duration::from_secs(4)), None);
-        assert_eq!(queue.pop(), Some((key("a"), 4)));
+        for (pods, wait) in [(1, INITIAL_BACKOFF), (FEW + 1, Duration::from_secs(4))] {
+            let (mut queue, start) = (Queue::default(), now());
+            for number in 0..pods {
+                queue.put_unschedulable(key(&number.to_string()), 0, 3, RuleSet::ALL, start);
+            }
+            queue.wake(RuleSet::ALL, start);
+            assert_eq!(queue.pop(), None);
+            assert_eq!(queue.release(start), Some(start + wait));
+            assert_eq!(queue.release(start + wait), None);
+            assert_eq!(queue.pop(), Some((key("0"), 4)));
+        }
     }
 
     #[test]

@@ -434,9 +434,11 @@ impl Scheduler {
     fn refuse(&mut self, pod: PodInfo, attempts: u32, diagnosis: &Diagnosis) {
         self.config.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         self.reporter.unschedulable(&pod, &diagnosis.to_string());
-        // A pod is often seen a moment before its claims: that first attempt costs no back-off.
+        // A pod is often seen a moment before its claims, and a preemptor waits only for its victims: neither's first
+        // attempt costs a back-off.
         let now = self.env.clock.now();
-        let since = now.checked_sub(INITIAL_BACKOFF).filter(|_| attempts == 1 && diagnosis.obstacle.is_some());
+        let is_early = diagnosis.obstacle.is_some() || self.view.preemption.nomination(&pod.key).is_some();
+        let since = now.checked_sub(INITIAL_BACKOFF).filter(|_| attempts == 1 && is_early);
         self.queue.put_unschedulable(pod.key, pod.priority, attempts, diagnosis.rules, since.unwrap_or(now));
     }
 

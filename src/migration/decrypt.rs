@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::path::Path;
 
+use aes::cipher::block_padding::Pkcs7;
+use aes::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit, StreamCipher};
 use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,6 +14,8 @@ use serde_json::Value;
 use crate::sealing::CONFIG_FLAG;
 
 const MARK: &[u8] = b"k8s:enc:";
+/// How an object begins in protobuf, JSON and CBOR.
+const OBJECT_STARTS: [&[u8]; 3] = [b"k8s\0", b"{\"", &[0xd9, 0xd9, 0xf7]];
 
 /// The keys of an EncryptionConfiguration: the prefix of their values, their provider and their secret.
 #[derive(Default)]
@@ -45,7 +49,7 @@ impl Keys {
         let Some(rest) = value.strip_prefix(MARK) else { return Ok(value.into()) };
         let words: Vec<_> = rest.splitn(4, |byte| *byte == b':').take(3).map(String::from_utf8_lossy).collect();
         let [provider, _version, name] = &words[..] else { bail!("its encryption header is cut short") };
-        if provider != "aesgcm" {
+        if !["aesgcm", "aescbc", "secretbox"].contains(&&**provider) {
             bail!(
                 "it is encrypted with {provider}, which cannot be read: make aesgcm or identity the first provider, \
                  rewrite the objects (kubectl get secrets -A -o json | kubectl replace -f -) and take a new snapshot"
@@ -66,6 +70,12 @@ impl Keys {
 fn decrypt(provider: &str, secret: &[u8], key: &[u8], text: &[u8]) -> Option<Vec<u8>> {
     match provider {
         "aesgcm" => gcm(secret, key, text),
+        "aescbc" => match secret.len() {
+            16 => cbc::<aes::Aes128>(secret, text),
+            24 => cbc::<aes::Aes192>(secret, text),
+            _ => cbc::<aes::Aes256>(secret, text),
+        },
+        "secretbox" => secretbox(secret, text),
         _ => None,
     }
 }
@@ -78,4 +88,28 @@ fn gcm(secret: &[u8], key: &[u8], text: &[u8]) -> Option<Vec<u8>> {
     let mut text = text.to_vec();
     let clear = cipher.open_in_place(aead::Nonce::assume_unique_for_key(*nonce), aead::Aad::from(key), &mut text);
     Some(clear.ok()?.to_vec())
+}
+
+/// The initialisation vector comes first. CBC is not authenticated, so a wrong key shows only in the result.
+fn cbc<Cipher: BlockCipherDecrypt + KeyInit>(secret: &[u8], text: &[u8]) -> Option<Vec<u8>> {
+    let (vector, text) = text.split_first_chunk::<16>()?;
+    let mut text = text.to_vec();
+    let decryptor = cbc::Decryptor::<Cipher>::new_from_slices(secret, vector).ok()?;
+    let clear = decryptor.decrypt_padded::<Pkcs7>(&mut text).ok()?;
+    OBJECT_STARTS.iter().any(|start| clear.starts_with(start)).then(|| clear.to_vec())
+}
+
+/// XSalsa20 and Poly1305: the nonce, the tag, then the ciphertext. The key stream begins with the tag's key.
+fn secretbox(secret: &[u8], text: &[u8]) -> Option<Vec<u8>> {
+    let (nonce, text) = text.split_first_chunk::<24>()?;
+    let (tag, text) = text.split_first_chunk::<16>()?;
+    let mut cipher = salsa20::XSalsa20::new_from_slices(secret, nonce).ok()?;
+    let mut tag_key = [0; 32];
+    cipher.apply_keystream(&mut tag_key);
+    if poly1305::Poly1305::new(&tag_key.into()).compute_unpadded(text)[..] != tag[..] {
+        return None;
+    }
+    let mut clear = text.to_vec();
+    cipher.apply_keystream(&mut clear);
+    Some(clear)
 }

@@ -40,13 +40,14 @@ pub(super) fn is_bookkeeping(path: &str) -> bool {
 
 /// Our form of the clear `value` at `path`.
 pub(super) fn convert(registry: &Registry, path: &str, value: &[u8]) -> anyhow::Result<Converted> {
-    let value = if value.starts_with(b"k8s\0") {
+    let mut value = if value.starts_with(b"k8s\0") {
         protobuf::decode(value, None)?.1
     } else if value.starts_with(CBOR_MAGIC) {
         cbor::decode(value, None, FieldValidation::Ignore)?.value
     } else {
         json::decode(value, None, FieldValidation::Ignore)?.value
     };
+    super::definition::to_v1(&mut value);
     let mut object = Object::from_value(value)?;
     object.uid().context("the object has no UID")?;
     let key_in =

@@ -30,3 +30,19 @@ items:
     names: {plural: widgets, kind: Widget}
     versions:
     - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+- apiVersion: apiextensions.k8s.io/v1
+  kind: CustomResourceDefinition
+  metadata: {name: gadgets.example.com, labels: *moved}
+  spec:
+    group: example.com
+    scope: Cluster
+    names: {plural: gadgets, kind: Gadget}
+    conversion: {strategy: Webhook, webhook: {conversionReviewVersions: [v1], clientConfig: {service: {namespace: default, name: convert}}}}
+    versions:
+    - name: v1
+      served: true
+      storage: true
+      schema: {openAPIV3Schema: {type: object, properties: {size: {type: integer}}}}
+      subresources: &status {status: {}}
+      additionalPrinterColumns: &columns [{name: Size, type: integer, jsonPath: .size}]
+    - {name: v2, served: false, storage: false, schema: {openAPIV3Schema: {type: object}}, subresources: *status, additionalPrinterColumns: *columns}

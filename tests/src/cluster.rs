@@ -127,8 +127,10 @@ impl Cluster {
             .enumerate()
             .map(|(index, address)| format!("{}={address}:{PEER_PORT}", member_name(index)))
             .collect();
-        let mut command = Command::new(&self.tools.quorate);
-        command.args(["server", "--name", name, "--zone", &format!("zone-{name}")]);
+        let mut words = self.lab.member_prefix(address.parse()?);
+        words.push(path_text(&self.tools.quorate)?.to_owned());
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).args(["server", "--name", name, "--zone", &format!("zone-{name}")]);
         command.arg("--data-dir").arg(self.lab.dir.join(name)).arg("--pki-dir").arg(self.pki());
         command.args(["--listen", &format!("{address}:{API_PORT}")]);
         command.args(["--listen-peer", &format!("{address}:{PEER_PORT}")]);

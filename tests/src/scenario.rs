@@ -44,9 +44,12 @@ pub fn further(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
     ];
     if runtime == Runtime::Containerd {
         all.extend(network::SCENARIOS);
+        // `make test` loses a zone in tests/zone_loss.py; this form waits as long again, and checks watches too.
+        if std::env::args().any(|word| word == "--long") {
+            all.push(("a member and all nodes of its zone are lost at once", zone::lose));
+        }
         all.extend([
-            ("a member and all nodes of its zone are lost at once", zone::lose as Scenario),
-            ("probes, hooks, grace, back-off, attach and rotated logs", containers::lives),
+            ("probes, hooks, grace, back-off, attach and rotated logs", containers::lives as Scenario),
             ("resize, image volumes, RuntimeClass and eviction on a small node", small_node::resources),
             ("up with a containerd of its own", all_in_one::with_own_containerd),
             ("up with a containerd that runs already", all_in_one::with_a_running_containerd),

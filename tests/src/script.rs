@@ -4,7 +4,7 @@
 //! | line | meaning |
 //! |---|---|
 //! | `$ COMMAND` | runs once, by bash; lines that begin with `> ` continue it |
-//! | `? COMMAND` | runs again until it prints what follows |
+//! | `? COMMAND` | runs again until it prints what follows, for two minutes or `$QUORATE_AWAIT_SECONDS` |
 //! | `& NAME COMMAND` | starts a program in the background, with its output in `NAME.log`; it ends with the script at the latest |
 //! | `% NAME` | awaits that program's end |
 //! | `! namespace NAME` | creates the namespace and makes it the current one; it is deleted when the script ends |

@@ -18,6 +18,9 @@ struct Options {
     members: usize,
     #[arg(long, default_value_t = 2)]
     nodes: usize,
+    /// Spread members and nodes over three routed subnets with this round trip; `ip link set zone0 down` silences the first.
+    #[arg(long, value_name = "MILLISECONDS")]
+    zones_apart: Option<u64>,
     /// Further flags for every member, with spaces between them.
     #[arg(long, value_name = "FLAGS", default_value = "", allow_hyphen_values = true)]
     member_flags: String,
@@ -38,8 +41,11 @@ fn run(flags: Options) -> Result<()> {
     if let Err(reason) = &tools.images {
         bail!("no real nodes can be had: {reason}");
     }
-    let lab = Lab::enter(std::env::var_os("QUORATE_KEEP").is_some())?;
+    let mut lab = Lab::enter(std::env::var_os("QUORATE_KEEP").is_some())?;
     interrupt::watch()?;
+    if let Some(round_trip) = flags.zones_apart {
+        lab.spread_over_zones(flags.members, std::time::Duration::from_millis(round_trip))?;
+    }
     let member_flags: Vec<&'static str> = flags.member_flags.leak().split_whitespace().collect();
     let mut cluster = Cluster::start_with(tools, lab, Runtime::Containerd, flags.members, member_flags.leak())?;
     cluster.add_nodes(flags.nodes)?;

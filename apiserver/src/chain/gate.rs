@@ -6,8 +6,8 @@ use std::time::Duration;
 use quorate_api::status::Status;
 use quorate_env::Clock;
 use quorate_raft_store::Store;
-use tokio::sync::Notify;
 use serde_json::Value;
+use tokio::sync::Notify;
 
 use crate::backup::SNAPSHOT_PATH;
 use crate::call::Call;

@@ -51,7 +51,7 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     } else {
         create_nodes(&pool, nodes).await?;
     }
-    let owner = workload.prepare(&pool, &namespace, nodes).await?;
+    let owner = workload.prepare(&pool, &namespace, nodes, pods).await?;
     // Not measured: the scheduler has started, and has seen the last node, once it binds this pod.
     let bound = |label: &str| format!("{path}?watch=true&fieldSelector=spec.nodeName!%3D&labelSelector=app%3D{label}");
     if workload != Workload::Heartbeats {
@@ -70,6 +70,9 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     report.add("created to bound", count(pods) / elapsed, "/s");
     report.add("all bound", elapsed, "s");
     report.add("create p99", created.latencies.percentile(99), "ms");
+    if workload == Workload::Gangs {
+        report.add("gangs bound in parts", count(split_gangs(&placed)), "");
+    }
     if workload == Workload::Heartbeats {
         report.add("nodes not Ready", count(nodes.saturating_sub(ready_nodes(&pool).await?)), "");
         report.add("RSS", count(usize::try_from(process::memory(&flags.server.pid)?.resident)?) / 1024.0, "MB");
@@ -136,9 +139,18 @@ struct Spec {
     node_name: String,
 }
 
-/// The node of each pod, by the pod's name.
+/// Each pod's node and its place in the order of the bindings, by the pod's number.
+type Placed = BTreeMap<usize, (String, usize)>;
+
+/// A gang that one transaction has bound has no other binding between its own.
+fn split_gangs(placed: &Placed) -> usize {
+    let places: Vec<usize> = placed.values().map(|(_, place)| *place).collect();
+    let span = |gang: &[usize]| gang.iter().max().zip(gang.iter().min()).map(|(last, first)| last - first + 1);
+    places.chunks(workload::GANG).filter(|gang| span(gang) != Some(gang.len())).count()
+}
+
 #[expect(clippy::disallowed_methods, reason = "it waits for a real server")]
-async fn await_bound(mut events: Incoming, pods: usize) -> Result<BTreeMap<String, String>> {
+async fn await_bound(mut events: Incoming, pods: usize) -> Result<Placed> {
     let (mut placed, mut unread) = (BTreeMap::new(), Vec::new());
     while placed.len() < pods {
         let Ok(Some(frame)) = tokio::time::timeout(ANSWER_DEADLINE * 2, events.frame()).await else {
@@ -148,7 +160,8 @@ async fn await_bound(mut events: Incoming, pods: usize) -> Result<BTreeMap<Strin
         let whole = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
         for event in serde_json::Deserializer::from_slice(&unread[..whole]).into_iter::<Event>() {
             let pod = event.context("a watch event")?.object;
-            placed.insert(pod.metadata.name, pod.spec.node_name);
+            let (number, place) = (pod.metadata.name.rsplit('-').next().unwrap_or_default().parse()?, placed.len());
+            placed.entry(number).or_insert((pod.spec.node_name, place));
         }
         unread.drain(..whole);
     }
@@ -171,11 +184,10 @@ async fn settled_events(pool: &Pool, namespace: &str) -> Result<usize> {
 }
 
 /// How evenly the measured pods' CPU requests lie on the nodes.
-fn add_load(report: &mut Report, workload: Workload, placed: &BTreeMap<String, String>, nodes: usize) {
+fn add_load(report: &mut Report, workload: Workload, placed: &Placed, nodes: usize) {
     let mut loads: BTreeMap<&str, f64> = BTreeMap::new();
-    for (pod, node) in placed {
-        let number = pod.rsplit('-').next().and_then(|number| number.parse().ok()).unwrap_or(0);
-        *loads.entry(node).or_default() += count(workload.millicores(number));
+    for (number, (node, _)) in placed {
+        *loads.entry(node).or_default() += count(workload.millicores(*number));
     }
     let mean = loads.values().sum::<f64>() / count(nodes);
     let squares = loads.values().map(|load| load * load).sum::<f64>() / count(nodes);

@@ -16,6 +16,8 @@ use anyhow::{Context, Result, ensure};
 use quorate_env::{Clock, Random, Scope};
 use quorate_lab::interrupt;
 use quorate_lab::programs;
+use quorate_raft_store::etcd::proto::etcdserverpb as pb;
+use quorate_raft_store::etcd::proto::etcdserverpb::kv_client::KvClient;
 use tokio::runtime::Handle;
 
 use super::cluster::{Cluster, Places, Program, folders};
@@ -32,6 +34,7 @@ const TURNS: usize = 5;
 const QUIET_MS: (u64, u64) = (200, 400);
 /// Writes must go on for so many acknowledgements before it counts as over.
 const SETTLED_WRITES: u64 = 50;
+const SINGLE_WRITES_FOR: Duration = Duration::from_millis(500);
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
 
 /// A program with the name that the table gives it.
@@ -91,13 +94,15 @@ impl Times {
 pub fn measure(places: &Places, systems: &[System], times: Times, seed: u64, handle: &Handle) -> Result<Table> {
     let cuts = Cuts::install(&places.addresses)?;
     let mut table = Table::default();
-    for turn in 0..TURNS {
+    // A turn without a fault would only cost the start of its members.
+    for turn in 0..TURNS.min(times.each.max(times.kills)) {
         for system in systems {
             let random = Random::seeded(seed.wrapping_add(turn as u64));
             let directory = places.lab.dir.join(format!("{}-{turn}", system.name.replace([' ', '/'], "-")));
             std::fs::create_dir(&directory)?;
             let homes = folders(&directory, MEMBERS);
             let cluster = Cluster::start(&system.program, places, &directory, homes, handle)?;
+            table.add_writes(system.name, single_writes(&cluster)?);
             let mut bout = Bout::begin(cluster, &cuts, random);
             let outcome = bout.blows(|blow| share(times.of(blow, &system.program), turn), &mut |blow, time| {
                 table.add(system.name, blow, time);
@@ -111,6 +116,22 @@ pub fn measure(places: &Places, systems: &[System], times: Times, seed: u64, han
         }
     }
     Ok(table)
+}
+
+/// The times of one client's writes to the leader, one after another.
+fn single_writes(cluster: &Cluster) -> Result<Vec<Duration>> {
+    let (clock, mut times) = (Clock::real(), Vec::new());
+    let mut client = KvClient::new(cluster.contacts.0[cluster.leader()?.index].channel.clone());
+    let end = clock.now() + SINGLE_WRITES_FOR;
+    while clock.now() < end {
+        let put = pb::PutRequest { key: "single".into(), value: "value".into(), ..pb::PutRequest::default() };
+        let write = async {
+            let began = clock.now();
+            client.put(put).await.map(|_| clock.now() - began)
+        };
+        times.push(cluster.handle.block_on(write)?);
+    }
+    Ok(times)
 }
 
 /// This turn's part of so many blows.

@@ -29,6 +29,9 @@ pub struct Seed {
     /// Show all that was recorded
     #[arg(long)]
     history: bool,
+    /// Show the members' logs on standard error
+    #[arg(long)]
+    log: bool,
     /// Let the store have this bug
     #[cfg(feature = "seeded-bugs")]
     #[arg(long)]
@@ -73,6 +76,9 @@ impl Seed {
     fn run(self) -> anyhow::Result<usize> {
         #[cfg(feature = "seeded-bugs")]
         self.bug.into_iter().for_each(quorate_raft_store::bugs::arm);
+        if self.log {
+            tracing_subscriber::fmt().with_writer(std::io::stderr).without_time().init();
+        }
         let plan = Plan::of(self.number).without(&self.without.into_iter().collect::<BTreeSet<_>>());
         let run = super::run(&plan)?;
         if self.history {

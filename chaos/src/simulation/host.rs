@@ -162,6 +162,28 @@ impl Host {
         Ok(())
     }
 
+    /// Starts the process, and returns why it does not start or is dismissed.
+    pub(super) async fn refusal(&self) -> String {
+        if let Err(error) = self.start().await {
+            return error;
+        }
+        let store = self.machine.lock().await.running.as_ref().map(|running| running.store.clone());
+        match store {
+            Some(store) => store.dismissed().await.to_string(),
+            None => "nothing".to_owned(),
+        }
+    }
+
+    /// What is synced now.
+    pub(super) fn copy_disk(&self) -> SimulatedDisk {
+        self.disk.lock().after_power_cut()
+    }
+
+    /// For a stopped process. Returns the disk that it had.
+    pub(super) fn swap_disk(&self, disk: SimulatedDisk) -> SimulatedDisk {
+        std::mem::replace(&mut self.disk.lock(), disk)
+    }
+
     pub(super) fn set_slow(&self, most: Duration) {
         self.disk.lock().set_slow(most, self.random.clone());
     }

@@ -87,6 +87,7 @@ pub enum Links {
 const KINDS: u64 = 16;
 /// Of so many seeds one has its members far apart.
 const DISTANT_EVERY: u64 = 4;
+const SWAP_EVERY: u64 = 5;
 
 fn draw(kind: u64, random: &Random) -> Disturbance {
     // The leader is worth more than its share.
@@ -127,6 +128,11 @@ impl Plan {
             _ => 0,
         };
         Duration::from_millis(milliseconds)
+    }
+
+    /// Whether a member is started on an older copy of its disk, or on an empty one, after the planned faults.
+    pub(super) fn swaps_disk(&self) -> bool {
+        self.seed % SWAP_EVERY == 1
     }
 
     pub fn of(seed: u64) -> Self {

@@ -7,6 +7,7 @@ use quorate_api::name::ObjectKey;
 
 use super::backends::{HEADLESS_LABEL, family_of, hostname, ports, selects, services_of_pod, target_ref};
 use super::controller_reference;
+use super::nodelifecycle::is_ready;
 use super::slices::{self, Group, SliceOwner};
 use crate::action::Plan;
 use crate::cache::{Cache, Change};
@@ -16,6 +17,7 @@ use crate::resource::Kind;
 use crate::runner::{Pass, Pure};
 
 mod hints;
+mod proportion;
 #[cfg(test)]
 mod tests;
 
@@ -47,7 +49,7 @@ pub(super) fn with_hints(cache: &Arc<extension::Cache>) -> Amended {
             return Plan::nothing();
         };
         let stored = observed.slices.iter().filter_map(|slice| extended.endpoint_slices.get(&slice.key()));
-        hints::amend(plan(&observed, pass.now), &service, stored)
+        hints::amend(plan(&observed, pass.now), &hints::Mode::of(&service, &observed, extended), stored)
     };
     Amended { base: controller(), plan, cache: Arc::clone(cache) }
 }
@@ -60,7 +62,15 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         Change::Node(delta) => {
             let zone =
                 |node: &Option<Arc<crate::projection::Node>>| node.as_ref().and_then(|node| node.zone().cloned());
-            if zone(&delta.old) == zone(&delta.new) { Vec::new() } else { keys_with_selector(cache) }
+            if zone(&delta.old) != zone(&delta.new) {
+                return keys_with_selector(cache);
+            }
+            if delta.old.as_deref().map(is_ready) == delta.new.as_deref().map(is_ready) {
+                return Vec::new();
+            }
+            // The zones' shares of the CPUs have changed.
+            let services = cache.services.all();
+            services.iter().filter(|own| hints::is_auto(own.annotations())).map(|own| own.key()).collect()
         }
         _ => Vec::new(),
     }

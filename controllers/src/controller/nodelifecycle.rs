@@ -21,6 +21,7 @@ mod tests;
 mod zones;
 
 pub use plan::plan;
+pub(super) use zones::is_zone_lost;
 use zones::{Eviction, Zones};
 
 /// Where nodes keep their heartbeats.
@@ -111,7 +112,7 @@ impl Controller for NodeLifecycle {
     }
 }
 
-fn is_ready(node: &Node) -> bool {
+pub(super) fn is_ready(node: &Node) -> bool {
     condition(&node.status.conditions, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
@@ -122,6 +123,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl NodeLifecycle {
     pub fn new(grace: Duration, env: Env) -> Self {
         Self { grace, env, health: Mutex::default(), zones: Mutex::default() }
+    }
+
+    pub(super) fn with_zone_failover(self, fails_over: bool) -> Self {
+        lock(&self.zones).fails_over = fails_over;
+        self
     }
 
     fn eviction(&self, node: &Node, cache: &Cache) -> Eviction {

@@ -1,6 +1,6 @@
 //! Pods leave nodes whose NoExecute taints they do not tolerate, at once or when their patience ends.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use quorate_api::name::ObjectKey;
 use serde_json::json;
 
 use super::nodefit::tolerates;
+use super::nodelifecycle::{is_ready, is_zone_lost};
 use super::{reference, seconds};
 use crate::action::{Action, Delete, Note, Patch, PatchKind, Plan, Target};
 use crate::cache::{Cache, Change};
@@ -22,12 +23,23 @@ mod tests;
 
 /// Pods whose first sight is remembered.
 const REMEMBERED: usize = 65_536;
+/// What admission gives a pod that says nothing of unreachable nodes.
+const DEFAULT_TOLERATION_SECONDS: i64 = 300;
+const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
 /// Keys are pods.
 #[derive(Debug, Default)]
 pub struct TaintEviction {
     /// When a pod was first seen beside a taint that does not say since when it stands.
     seen: Mutex<BTreeMap<ObjectKey, Timestamp>>,
+    /// In a lost zone, pods do not wait out the default toleration.
+    fails_over: bool,
+}
+
+impl TaintEviction {
+    pub(super) fn with_zone_failover(self, fails_over: bool) -> Self {
+        Self { fails_over, ..self }
+    }
 }
 
 pub fn controller() -> TaintEviction {
@@ -58,8 +70,14 @@ impl Controller for TaintEviction {
                 if taints(&delta.old) == taints(&delta.new) {
                     return Vec::new();
                 }
+                // This node may be the last of its zone to fall silent.
+                let zone = delta.new.as_ref().filter(|_| self.fails_over).map(|node| node.failure_domain());
+                let is_concerned = |node: &&Arc<Node>| !is_ready(node) && Some(node.failure_domain()) == zone;
+                let nodes = if zone.is_some() { cache.nodes.all() } else { Vec::new() };
+                let mut names: BTreeSet<&str> = nodes.iter().filter(is_concerned).map(|node| node.name()).collect();
+                names.insert(&delta.key.name);
                 let pods = cache.pods.all();
-                pods.iter().filter(|pod| pod.spec.node_name == delta.key.name).map(|pod| pod.key()).collect()
+                pods.iter().filter(|pod| names.contains(pod.spec.node_name.as_str())).map(|pod| pod.key()).collect()
             }
             _ => Vec::new(),
         }
@@ -69,7 +87,7 @@ impl Controller for TaintEviction {
         Box::pin(async move {
             let pod = pass.cache.pods.get(&key);
             let node = pod.as_ref().and_then(|pod| pass.cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name)));
-            let taints = node.map(|node| executing(&node)).unwrap_or_default();
+            let taints = node.as_deref().map(executing).unwrap_or_default();
             let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
             let (Some(pod), false) = (pod, taints.is_empty()) else {
                 seen.remove(&key);
@@ -79,6 +97,12 @@ impl Controller for TaintEviction {
                 seen.clear();
             }
             let first_seen = *seen.entry(key).or_insert(pass.now);
+            if self.fails_over
+                && waits_by_default(&pod, &taints)
+                && node.is_some_and(|node| is_zone_lost(&node, &pass.cache.nodes.all()))
+            {
+                return Ok(Plan::of(evict(&pod, pass.now)));
+            }
             Ok(plan(&pod, &taints, first_seen, pass.now))
         })
     }
@@ -86,6 +110,15 @@ impl Controller for TaintEviction {
 
 fn executing(node: &Node) -> Vec<Taint> {
     node.spec.taints.iter().filter(|taint| taint.effect == "NoExecute").cloned().collect()
+}
+
+/// Whether the pod's node is unreachable, and the pod has only the default toleration of that.
+fn waits_by_default(pod: &Pod, taints: &[Taint]) -> bool {
+    let is_default = |taint: &Taint| {
+        let tolerating = pod.spec.tolerations.iter().filter(|own| tolerates(own, taint));
+        tolerating.map(|own| own.toleration_seconds).eq([Some(DEFAULT_TOLERATION_SECONDS)])
+    };
+    !pod.is_deleting() && !pod.is_finished() && taints.iter().any(|taint| taint.key == UNREACHABLE && is_default(taint))
 }
 
 pub fn plan(pod: &Pod, taints: &[Taint], first_seen: Timestamp, now: Timestamp) -> Plan {

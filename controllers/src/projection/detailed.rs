@@ -107,6 +107,7 @@ pub(crate) struct Terminated {
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct NodeStatus {
     pub(crate) addresses: Vec<NodeAddress>,
+    pub(crate) allocatable: Requests,
     pub(crate) volumes_in_use: Vec<String>,
     pub(crate) volumes_attached: Vec<Named>,
 }

@@ -6,7 +6,7 @@
 //! Every [`CHECK_EVERY`] the task compares the kernel with the shadow and restores what another program has removed.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use super::ipam::Ipam;
 use super::liveness::{self, Liveness};
 use super::paths::{Paths, Wanted};
 use super::routes::{self, NodeAddress};
+use super::tunnel_check::Peers;
 use crate::events::Recorder;
 use crate::proxy::health::HealthChecks;
 use crate::proxy::plan::{HostPort, plan_with_hints};
@@ -121,17 +122,19 @@ pub fn start(parts: Parts, mut feed: mpsc::Receiver<Event>, env: &Env, scope: &S
             }
         }
     });
-    start_with(parts, updates, None, env, scope)
+    start_with(parts, updates, None, env, scope).0
 }
 
-/// Start the owner task on a feed with details. `events` receives what is wrong with Services.
+/// Start the owner task on a feed with details. `events` receives what is wrong with Services. Also returns the
+/// nodes that are reached through VXLAN.
 pub(super) fn start_with(
     parts: Parts,
     feed: mpsc::Receiver<Update>,
     events: Option<Recorder>,
     env: &Env,
     scope: &Scope,
-) -> Dataplane {
+) -> (Dataplane, watch::Receiver<Peers>) {
+    let (tunnelled, peers) = watch::channel(Peers::new());
     let (commands, inbox) = mpsc::channel(COMMAND_CAPACITY);
     let (publish, progress) = watch::channel(Progress::default());
     let mut model = Model::default();
@@ -145,6 +148,7 @@ pub(super) fn start_with(
         health: HealthChecks::new(env, scope),
         paths: Paths::new(&parts, env),
         liveness: Liveness::start(env.clock.clone(), scope),
+        tunnelled,
         check_at: env.clock.now() + CHECK_EVERY,
         nodes: BTreeMap::new(),
         loaded: false,
@@ -162,7 +166,7 @@ pub(super) fn start_with(
     };
     let token = scope.clone();
     scope.spawn_lasting("dataplane", async move { owner.run(feed, inbox, &token).await });
-    Dataplane { commands, progress }
+    (Dataplane { commands, progress }, peers)
 }
 
 struct Owner {
@@ -173,6 +177,7 @@ struct Owner {
     health: HealthChecks,
     paths: Paths,
     liveness: Liveness,
+    tunnelled: watch::Sender<Peers>,
     check_at: Instant,
     nodes: BTreeMap<String, NodeAddress>,
     /// The kernel has what the shadow has, but for the changes since.
@@ -292,7 +297,7 @@ impl Owner {
         }
         self.retry.reset();
         self.serve_health_checks(&dirty);
-        if std::mem::take(&mut self.routes_dirty) {
+        if std::mem::take(&mut self.routes_dirty) || dirty.contains(&api_service()) {
             self.write_routes().await;
         }
         self.forget_flows(&dirty, &delta).await;
@@ -380,6 +385,7 @@ impl Owner {
             self.paths.converge().await;
         }
         self.choose_probe_targets();
+        self.tunnelled.send_replace(self.paths.tunnelled_nodes());
         self.check_at = self.clock.now() + CHECK_EVERY;
     }
 
@@ -415,12 +421,31 @@ impl Owner {
     async fn write_routes(&mut self) {
         let own = &self.parts.viewpoint.node;
         let tunnelled = |node: &&NodeAddress| self.details.forces_vxlan(own) || self.details.forces_vxlan(&node.name);
+        let members = self.members_without_node();
+        let forced_members = members.iter().copied().filter(|_| self.details.forces_vxlan(own));
         self.paths.set(Wanted {
             routes: routes::plan(self.nodes.values(), own),
-            forced: self.nodes.values().filter(tunnelled).filter_map(|node| node.address).collect(),
+            forced: self
+                .nodes
+                .values()
+                .filter(tunnelled)
+                .filter_map(|node| node.address)
+                .chain(forced_members)
+                .collect(),
             local_pods: self.parts.viewpoint.local_pods,
+            members,
         });
         self.paths.converge().await;
+    }
+
+    fn members_without_node(&self) -> BTreeSet<Ipv4Addr> {
+        let (catalog, key) = (self.parts.catalog.read(), api_service());
+        let addresses =
+            catalog.groups_of(&key).flat_map(|group| &group.endpoints).filter_map(|own| match own.address {
+                IpAddr::V4(address) => Some(address),
+                IpAddr::V6(_) => None,
+            });
+        addresses.filter(|address| !self.nodes.values().any(|node| node.address == Some(*address))).collect()
     }
 
     /// Let UDP clients of the touched services leave endpoints that went away.
@@ -449,6 +474,11 @@ impl Owner {
             Err(error) => tracing::warn!(%error, "UDP flows to endpoints that went away may go on"),
         }
     }
+}
+
+/// Its endpoints are the members.
+fn api_service() -> ServiceKey {
+    ServiceKey::new("default", "kubernetes")
 }
 
 /// Lets TCP clients whose handshake an endpoint never answered try another.

@@ -58,12 +58,15 @@ impl Liveness {
 }
 
 async fn probe(name: String, address: Ipv4Addr, clock: Clock) -> (String, bool) {
-    let answered = match clock.timeout(DEADLINE, TcpStream::connect((address, SERVER_PORT))).await {
+    (name, answers(address, &clock).await)
+}
+
+pub(super) async fn answers(address: Ipv4Addr, clock: &Clock) -> bool {
+    match clock.timeout(DEADLINE, TcpStream::connect((address, SERVER_PORT))).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => !matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable),
         Err(_elapsed) => false,
-    };
-    (name, answered)
+    }
 }
 
 /// Failures in a row of each node that has ever answered.

@@ -6,25 +6,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use futures::TryStreamExt;
 use ipnet::Ipv4Net;
 use quorate_env::{Clock, Env};
-use rtnetlink::RouteMessageBuilder;
-use rtnetlink::packet_route::route::{RouteHeader, RouteMessage, RouteScope};
+use rtnetlink::packet_route::route::RouteMessage;
 use tokio::sync::Mutex;
 
 use super::dataplane::Parts;
 use super::ipam::Ipam;
 use super::link::{self, PodLink};
-use super::netlink::{self, Doing, NetlinkError};
-use super::{routes, vxlan};
+use super::netlink::{self, NetlinkError};
+use super::routes::{self, Links};
+use super::vxlan;
 use crate::proxy::nft::{self, NftError};
 use crate::proxy::presence;
 
 type Routes = BTreeMap<Ipv4Net, Ipv4Addr>;
 
 #[derive(Debug, thiserror::Error)]
-enum PathError {
+pub(super) enum PathError {
     #[error(transparent)]
     Netlink(#[from] NetlinkError),
     #[error(transparent)]
@@ -37,9 +36,11 @@ enum PathError {
 pub(super) struct Wanted {
     /// The pod range and the address of every other node.
     pub(super) routes: Routes,
-    /// Nodes that are reached through VXLAN even on a shared link.
+    /// Nodes and members that are reached through VXLAN even on a shared link.
     pub(super) forced: BTreeSet<Ipv4Addr>,
     pub(super) local_pods: Option<Ipv4Net>,
+    /// The API servers on machines that are no nodes.
+    pub(super) members: BTreeSet<Ipv4Addr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -94,19 +95,17 @@ impl Paths {
     }
 
     async fn pass(&mut self) -> Result<(), PathError> {
-        let all = self.netlink.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
-        let mut table: Vec<RouteMessage> = all.try_collect().await.doing("list routes")?;
-        table.retain(|route| route.header.table == RouteHeader::RT_TABLE_MAIN);
+        let table = routes::main_table(&self.netlink).await?;
         let present: BTreeMap<Ipv4Net, Option<Ipv4Addr>> = table
             .iter()
             .filter(|route| routes::metric(route) == 0)
             .filter_map(|route| Some((routes::destination(route)?, routes::gateway(route))))
             .collect();
         self.restore_local(&present).await?;
-        let links = table.iter().filter(|route| route.header.scope == RouteScope::Link);
-        let plan = plan(&self.wanted, &links.filter_map(routes::destination).collect::<Vec<_>>());
+        let plan = plan(&self.wanted, &Links::of(&table));
         if self.written.as_ref() == Some(&plan) {
-            let lost = self.wanted.routes.iter().any(|(range, hop)| present.get(range) != Some(&Some(*hop)));
+            let lost =
+                plan.direct.iter().chain(&plan.tunnelled).any(|(range, hop)| present.get(range) != Some(&Some(*hop)));
             let rules_lost = !self.admitted.is_empty() && presence::is_lost(vxlan::TABLE, "input").await;
             if !lost && !rules_lost {
                 return Ok(());
@@ -133,22 +132,20 @@ impl Paths {
             self.admitted.clear();
             return Ok(());
         };
-        let nodes: BTreeSet<Ipv4Addr> = self.wanted.routes.values().copied().collect();
+        let nodes: BTreeSet<Ipv4Addr> = self.wanted.routes.values().chain(wanted.values()).copied().collect();
         if nodes != self.admitted {
             nft::run(&self.clock, &vxlan::rules(&nodes)).await?;
             self.admitted = nodes;
         }
-        let index = vxlan::set_up(&self.netlink, own, local_pods).await?;
-        for route in table.into_iter().filter(|route| route.header.protocol == vxlan::PROTOCOL) {
-            let Some((range, peer)) = routes::destination(&route).zip(routes::gateway(&route)) else { continue };
-            if wanted.get(&range) != Some(&peer) {
-                match self.netlink.route().del(route).execute().await.doing("delete a route") {
-                    Err(error) if !error.is_missing() => return Err(error.into()),
-                    _ => vxlan::forget_peer(&self.netlink, index, peer).await,
-                }
-            }
-        }
-        Ok(vxlan::connect(&self.netlink, index, wanted).await?)
+        let end = vxlan::End { outer: own, inner: vxlan::node_address(local_pods), metric: 0 };
+        Ok(vxlan::connect(&self.netlink, end, wanted, table).await?)
+    }
+
+    /// The inner address of each node that is reached through VXLAN, by its outer one.
+    pub(super) fn tunnelled_nodes(&self) -> BTreeMap<Ipv4Addr, Ipv4Addr> {
+        let routes = self.written.iter().flat_map(|plan| &plan.tunnelled);
+        let nodes = routes.filter(|(_, peer)| !self.wanted.members.contains(peer));
+        nodes.map(|(range, peer)| (*peer, vxlan::node_address(*range))).collect()
     }
 
     /// Restores the DNS address and the routes to this node's own pods.
@@ -182,10 +179,11 @@ impl Paths {
 }
 
 /// Splits the other nodes by whether one of this machine's `links` reaches them without a router. Pure.
-fn plan(wanted: &Wanted, links: &[Ipv4Net]) -> Plan {
-    let is_direct = |node: &Ipv4Addr| {
-        !wanted.forced.contains(node) && (node.is_loopback() || links.iter().any(|link| link.contains(node)))
-    };
-    let (direct, tunnelled) = wanted.routes.clone().into_iter().partition(|(_, node)| is_direct(node));
+fn plan(wanted: &Wanted, links: &Links) -> Plan {
+    let is_direct = |peer: &Ipv4Addr| !wanted.forced.contains(peer) && links.reach(*peer);
+    let (direct, mut tunnelled): (Routes, Routes) =
+        wanted.routes.clone().into_iter().partition(|(_, node)| is_direct(node));
+    let distant = wanted.members.iter().filter(|member| !is_direct(member));
+    tunnelled.extend(distant.map(|member| (Ipv4Net::from(vxlan::member_address(*member)), *member)));
     Plan { direct, tunnelled }
 }

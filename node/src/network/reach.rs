@@ -1,20 +1,27 @@
-//! Routes for a machine that is no node: to the pods of each node by that node, to Services by one that is ready.
+//! Routes for a machine that is no node: to the pods of each node by that node, to Services by one that is ready;
+//! directly on a shared link, else through VXLAN.
 //!
 //! Members call webhooks and aggregated servers, and proxy to pods, through these. They yield to every other route to
 //! the same range, so a node or another network plugin on the same machine is not disturbed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use kube::Client;
-use quorate_env::{Env, Scope};
+use quorate_env::{Clock, Env, Scope};
 use tokio::sync::mpsc;
 
-use super::feed::{self, Event, FEED_CAPACITY};
-use super::netlink::NetlinkError;
-use super::routes::{self, NodeAddress, Owner};
+use super::details::Details;
+use super::feed::{self, Event, FEED_CAPACITY, Source, Update};
+use super::netlink::{self, NetlinkError};
+use super::paths::PathError;
+use super::routes::{self, Links, NodeAddress, Owner};
+use super::vxlan;
+use crate::proxy::nft;
+
+type Routes = BTreeMap<Ipv4Net, Ipv4Addr>;
 
 /// Changes of nodes are gathered for so long: each look at them passes over all.
 const GATHER: Duration = Duration::from_millis(200);
@@ -32,11 +39,11 @@ pub struct Config {
 /// Keeps the routes until `scope` is cancelled, and takes them away then.
 pub fn start(config: Config, client: &Client, env: &Env, scope: &Scope) -> Result<(), NetlinkError> {
     let (connection, handle, _) = rtnetlink::new_connection().map_err(NetlinkError::Open)?;
-    let (nodes, env, ending) = (feed::nodes(client, env, scope), env.clone(), scope.token());
-    let mut table = Table { handle, owner: Owner::Member(config.address), refused: BTreeSet::new() };
+    let (nodes, env, ending) = (feed::updates(&[Source::Nodes], client, env, scope), env.clone(), scope.token());
+    let mut table = Table { handle, address: config.address, clock: env.clock.clone(), failure: None };
     let work = async move {
         ending.run_until_cancelled(follow(config, nodes, &mut table, &env)).await;
-        table.set(&BTreeMap::new()).await;
+        table.set(&Plan::default()).await;
     };
     // The connection is no task of the scope: it is needed after the cancellation.
     scope.spawn_lasting("routes", async move {
@@ -48,11 +55,12 @@ pub fn start(config: Config, client: &Client, env: &Env, scope: &Scope) -> Resul
     Ok(())
 }
 
-async fn follow(config: Config, mut feed: mpsc::Receiver<Event>, table: &mut Table, env: &Env) {
-    let (mut nodes, mut events) = (BTreeMap::new(), Vec::new());
-    let (mut set, mut check_at) = (BTreeMap::new(), env.clock.now());
-    while !matches!(env.clock.timeout(CHECK_EVERY, feed.recv_many(&mut events, FEED_CAPACITY)).await, Ok(0)) {
-        for event in events.drain(..) {
+async fn follow(config: Config, mut feed: mpsc::Receiver<Update>, table: &mut Table, env: &Env) {
+    let (mut nodes, mut labels, mut updates) = (BTreeMap::new(), Details::default(), Vec::new());
+    let (mut set, mut links, mut check_at) = (Plan::default(), Links::default(), env.clock.now());
+    while !matches!(env.clock.timeout(CHECK_EVERY, feed.recv_many(&mut updates, FEED_CAPACITY)).await, Ok(0)) {
+        for Update { event, details } in updates.drain(..) {
+            labels.apply(&event, details, "");
             match event {
                 Event::Nodes(all) => nodes = all.into_iter().map(|node| (node.name.clone(), node)).collect(),
                 Event::Node(node) => drop(nodes.insert(node.name.clone(), node)),
@@ -60,8 +68,13 @@ async fn follow(config: Config, mut feed: mpsc::Receiver<Event>, table: &mut Tab
                 Event::Catalog(_) | Event::Listed(_) => {}
             }
         }
-        let wanted = plan(&config, nodes.values(), &table.refused);
-        if wanted != set || env.clock.now() >= check_at {
+        let is_due = env.clock.now() >= check_at;
+        if is_due && let Ok(all) = routes::main_table(&table.handle).await {
+            links = Links::of(&all);
+        }
+        let is_direct = |node: &str, address| !labels.forces_vxlan(node) && links.reach(address);
+        let wanted = plan(&config, nodes.values(), is_direct);
+        if wanted != set || is_due {
             table.set(&wanted).await;
             (set, check_at) = (wanted, env.clock.now() + CHECK_EVERY);
         }
@@ -69,48 +82,87 @@ async fn follow(config: Config, mut feed: mpsc::Receiver<Event>, table: &mut Tab
     }
 }
 
-/// Range and next hop. Pure. A node tells its address itself, so it gets no traffic but that to the cluster's ranges.
+/// Range and next hop.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Plan {
+    direct: Routes,
+    tunnelled: Routes,
+}
+
+/// Pure. A node tells its address itself, so it gets no traffic but that to the cluster's ranges.
 fn plan<'a>(
     config: &Config,
     nodes: impl Iterator<Item = &'a NodeAddress>,
-    refused: &BTreeSet<Ipv4Addr>,
-) -> BTreeMap<Ipv4Net, Ipv4Addr> {
-    let mut wanted = BTreeMap::new();
+    is_direct: impl Fn(&str, Ipv4Addr) -> bool,
+) -> Plan {
+    let (mut plan, mut has_node, mut ready) = (Plan::default(), false, [None, None]);
     for node in nodes {
         let (Some(address), Some(pods)) = (node.address, node.pods) else { continue };
+        has_node |= address == config.address;
         if address == config.address || address.is_loopback() || !config.pod_cidr.contains(&pods) {
             continue;
         }
-        wanted.insert(pods.trunc(), address);
-        if node.ready && !refused.contains(&address) {
-            wanted.entry(config.service_cidr.trunc()).or_insert(address);
-        }
+        let [near, far] = &mut ready;
+        let (routes, first) =
+            if is_direct(&node.name, address) { (&mut plan.direct, near) } else { (&mut plan.tunnelled, far) };
+        routes.insert(pods.trunc(), address);
+        *first = first.or(Some(address).filter(|_| node.ready));
     }
-    wanted
+    // A node on the same link is lost only together with this machine's zone.
+    match ready {
+        [Some(near), _] => plan.direct.insert(config.service_cidr.trunc(), near),
+        [None, Some(far)] => plan.tunnelled.insert(config.service_cidr.trunc(), far),
+        [None, None] => None,
+    };
+    // The tunnel is that node's.
+    if has_node {
+        plan.tunnelled.clear();
+    }
+    plan
 }
 
 /// Our part of the kernel's routes.
 struct Table {
     handle: rtnetlink::Handle,
-    owner: Owner,
-    /// Next hops that the kernel did not take the last time.
-    refused: BTreeSet<Ipv4Addr>,
+    address: Ipv4Addr,
+    clock: Clock,
+    /// The last failure, which is not logged again.
+    failure: Option<String>,
 }
 
 impl Table {
-    async fn set(&mut self, wanted: &BTreeMap<Ipv4Net, Ipv4Addr>) {
-        let refused = match routes::sync(&self.handle, self.owner, wanted).await {
-            Ok(refused) => refused,
-            Err(error) => return tracing::warn!(%error, "the routes to pods stay as they are"),
-        };
-        if let Some((range, node, error)) = refused.iter().find(|(_, node, _)| !self.refused.contains(node)) {
+    async fn set(&mut self, wanted: &Plan) {
+        let tunnelled = self.write_tunnel(&wanted.tunnelled).await;
+        let failure = self.write_direct(&wanted.direct).await.and(tunnelled).err().map(|error| error.to_string());
+        if let Some(error) = failure.as_ref().filter(|_| failure != self.failure) {
             tracing::warn!(
-                %range, %node, %error, routes = refused.len(),
-                "no route to pods: that takes CAP_NET_ADMIN and a network shared with their node; \
+                error,
+                "no route to pods: that takes CAP_NET_ADMIN, and nft for nodes in other subnets; \
                  where something else routes to them, start with --without routes"
             );
         }
-        self.refused = refused.into_iter().map(|(_, node, _)| node).collect();
+        self.failure = failure;
+    }
+
+    async fn write_direct(&self, wanted: &Routes) -> Result<(), PathError> {
+        let refused = routes::sync(&self.handle, Owner::Member(self.address), wanted).await?.into_iter().next();
+        refused.map_or(Ok(()), |(range, next_hop, source)| Err(PathError::Refused { range, next_hop, source }))
+    }
+
+    async fn write_tunnel(&self, wanted: &Routes) -> Result<(), PathError> {
+        let (inner, metric) = (vxlan::member_address(self.address), Owner::Member(self.address).metric());
+        let is_ours = vxlan::find(&self.handle, inner).await?.is_some();
+        // The device of a node or of another member on this machine serves this member too.
+        if !is_ours && (wanted.is_empty() || netlink::index_of(&self.handle, vxlan::DEVICE).await.is_ok()) {
+            return Ok(());
+        }
+        if wanted.is_empty() {
+            netlink::delete_link(&self.handle, vxlan::DEVICE).await?;
+            return Ok(nft::run(&self.clock, &nft::removal(vxlan::TABLE)).await?);
+        }
+        nft::run(&self.clock, &vxlan::rules(&wanted.values().copied().collect())).await?;
+        let end = vxlan::End { outer: self.address, inner, metric };
+        Ok(vxlan::connect(&self.handle, end, wanted, routes::main_table(&self.handle).await?).await?)
     }
 }
 
@@ -119,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pods_are_reached_by_their_node_and_services_by_the_first_that_serves() {
+    fn pods_are_reached_by_their_node_and_services_by_the_nearest_that_serves() {
         let config = Config {
             address: Ipv4Addr::new(172, 31, 0, 1),
             pod_cidr: "10.244.0.0/16".parse().unwrap(),
@@ -139,16 +191,23 @@ mod tests {
             pods: pods.parse().ok(),
             ready,
         });
-        let routes = plan(&config, nodes.iter(), &BTreeSet::from([Ipv4Addr::new(192, 0, 2, 4)]));
+        let planned = |nodes: &[NodeAddress]| {
+            let Plan { direct, tunnelled } = plan(&config, nodes.iter(), |name, _| name != "far");
+            [direct, tunnelled]
+                .map(|routes| routes.iter().map(|(range, hop)| format!("{range} via {hop}")).collect::<Vec<_>>())
+        };
+        let [direct, tunnelled] = planned(&nodes[1..]);
         assert_eq!(
-            routes.iter().map(|(range, hop)| format!("{range} via {hop}")).collect::<Vec<_>>(),
+            direct,
             [
                 "10.96.0.0/16 via 172.31.0.5",
                 "10.244.3.0/24 via 172.31.0.3",
-                "10.244.4.0/24 via 192.0.2.4",
                 "10.244.5.0/24 via 172.31.0.5",
                 "10.244.6.0/24 via 172.31.0.6"
             ]
         );
+        assert_eq!(tunnelled, ["10.244.4.0/24 via 192.0.2.4"]);
+        assert_eq!(planned(&nodes[1..4])[1], ["10.96.0.0/16 via 192.0.2.4", "10.244.4.0/24 via 192.0.2.4"]);
+        assert_eq!(planned(&nodes), [direct, Vec::new()], "this machine's node has the tunnel");
     }
 }

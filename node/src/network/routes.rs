@@ -8,7 +8,9 @@ use futures::TryStreamExt;
 use ipnet::Ipv4Net;
 use k8s_openapi::api::core::v1::Node;
 use rtnetlink::RouteMessageBuilder;
-use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteProtocol};
+use rtnetlink::packet_route::route::{
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
+};
 
 use super::netlink::{Doing, NetlinkError};
 
@@ -25,7 +27,7 @@ pub enum Owner {
 
 impl Owner {
     /// Of routes to one range the lowest counts. An address is higher than any that people choose, and its owner's alone.
-    fn metric(self) -> u32 {
+    pub(super) fn metric(self) -> u32 {
         match self {
             Self::Node => 0,
             Self::Member(address) => address.to_bits(),
@@ -109,6 +111,28 @@ async fn ours(handle: &rtnetlink::Handle, owner: Owner) -> Result<Vec<RouteMessa
         .try_collect()
         .await
         .doing("list routes")
+}
+
+pub(super) async fn main_table(handle: &rtnetlink::Handle) -> Result<Vec<RouteMessage>, NetlinkError> {
+    let all = handle.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
+    all.try_filter(|route| std::future::ready(route.header.table == RouteHeader::RT_TABLE_MAIN))
+        .try_collect()
+        .await
+        .doing("list routes")
+}
+
+/// The networks that this machine reaches without a router.
+#[derive(Debug, Default)]
+pub(super) struct Links(pub(super) Vec<Ipv4Net>);
+
+impl Links {
+    pub(super) fn of(table: &[RouteMessage]) -> Self {
+        Self(table.iter().filter(|route| route.header.scope == RouteScope::Link).filter_map(destination).collect())
+    }
+
+    pub(super) fn reach(&self, address: Ipv4Addr) -> bool {
+        address.is_loopback() || self.0.iter().any(|link| link.contains(&address))
+    }
 }
 
 pub(super) fn destination(route: &RouteMessage) -> Option<Ipv4Net> {

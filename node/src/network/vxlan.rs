@@ -1,5 +1,7 @@
 //! VXLAN to the nodes with which this one shares no link.
 //!
+//! A member without a node joins the same network, with an address that derives from its own ([`member_address`]).
+//!
 //! The hardware address of a node's device derives from the node's address, so nodes publish nothing and learn nothing:
 //! each peer is one route, one neighbour entry and one forwarding entry. The device's MTU is the uplink's less the
 //! encapsulation. Pods keep the uplink's MTU, which direct routes can use; through the device, TCP's segment size is
@@ -10,24 +12,26 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 use rtnetlink::packet_route::neighbour::NeighbourFlags;
-use rtnetlink::packet_route::route::RouteProtocol;
+use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol};
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourAddRequest, RouteMessageBuilder};
 
 use super::netlink::{self, Doing, NetlinkError};
+use super::routes;
 use crate::proxy::nft;
 
 pub(super) const DEVICE: &str = "quorate-vxlan";
 pub(super) const TABLE: &str = "ip quorate_vxlan";
 /// Marks routes through the device, as opposed to direct ones.
-pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(82);
+const PROTOCOL: RouteProtocol = RouteProtocol::Other(82);
 /// Linux's default for VXLAN, which firewalls of other Kubernetes distributions already allow.
-const PORT: u16 = 8472;
+pub(super) const PORT: u16 = 8472;
 const NETWORK_ID: u32 = 81;
 /// Outer IPv4, UDP and VXLAN headers, and the inner Ethernet header.
 const OVERHEAD: u32 = 50;
 const ETHERNET_MTU: u32 = 1500;
+const MEMBER_BLOCK: u8 = 241;
 
-/// The rules that go with the device. VXLAN has no authentication, so only nodes may send it: anything else could
+/// The rules that go with the device. VXLAN has no authentication, so only nodes and members may send it: anything else could
 /// claim a pod's address and bypass network policies. Pods are refused at their own node, which would masquerade them.
 pub(super) fn rules(nodes: &BTreeSet<Ipv4Addr>) -> String {
     [
@@ -48,25 +52,50 @@ fn mac(node: Ipv4Addr) -> [u8; 6] {
     [0x0a, 0x51, a, b, c, d]
 }
 
+/// A node's traffic to remote pods comes from an address in its pod range, so that replies take the tunnel too. IPAM never
+/// hands this address out.
+pub(super) fn node_address(pods: Ipv4Net) -> Ipv4Addr {
+    Ipv4Addr::from_bits(pods.network().to_bits() + 1)
+}
+
+/// The same for a member, which has no pod range. The block is reserved, so no real network uses it.
+pub(super) fn member_address(member: Ipv4Addr) -> Ipv4Addr {
+    let [_, b, c, d] = member.octets();
+    Ipv4Addr::new(MEMBER_BLOCK, b, c, d)
+}
+
+/// This machine's end of the tunnel.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct End {
+    pub(super) outer: Ipv4Addr,
+    pub(super) inner: Ipv4Addr,
+    /// Of its routes.
+    pub(super) metric: u32,
+}
+
+/// The device's index, if it exists and has this inner address.
+pub(super) async fn find(handle: &Handle, inner: Ipv4Addr) -> Result<Option<u32>, NetlinkError> {
+    let holder = netlink::interface_of(handle, inner).await?.map(|(index, _)| index);
+    Ok(netlink::index_of(handle, DEVICE).await.ok().filter(|index| holder == Some(*index)))
+}
+
 /// Creates or updates the device and returns its index.
-pub(super) async fn set_up(handle: &Handle, own: Ipv4Addr, local_pods: Ipv4Net) -> Result<u32, NetlinkError> {
-    // The node's traffic to remote pods comes from an address in its pod range, so that replies take the tunnel too.
-    // IPAM never hands this address out.
-    let address = Ipv4Addr::from_bits(local_pods.network().to_bits() + 1);
-    let current = netlink::interface_of(handle, address).await?.map(|(index, _)| index);
-    let index = match netlink::index_of(handle, DEVICE).await {
-        Ok(index) if current == Some(index) => index,
-        _ => {
-            netlink::delete_link(handle, DEVICE).await?;
-            let device = LinkVxlan::new(DEVICE, NETWORK_ID).port(PORT).learning(false).build();
-            handle.link().add(device).execute().await.doing("create the VXLAN device")?;
-            netlink::index_of(handle, DEVICE).await?
-        }
+async fn set_up(handle: &Handle, end: End) -> Result<u32, NetlinkError> {
+    let uplink = netlink::interface_of(handle, end.outer).await?;
+    let index = if let Some(index) = find(handle, end.inner).await? {
+        index
+    } else {
+        netlink::delete_link(handle, DEVICE).await?;
+        let device = LinkVxlan::new(DEVICE, NETWORK_ID).port(PORT).learning(false);
+        // Peers admit only this source. Behind NAT no interface has it.
+        let device = if uplink.is_some() { device.local(end.outer) } else { device };
+        handle.link().add(device.build()).execute().await.doing("create the VXLAN device")?;
+        netlink::index_of(handle, DEVICE).await?
     };
-    let uplink = netlink::interface_of(handle, own).await?.and_then(|(_, mtu)| mtu).unwrap_or(ETHERNET_MTU);
-    let settings = LinkUnspec::new_with_index(index).mtu(uplink.saturating_sub(OVERHEAD)).address(mac(own).to_vec());
+    let mtu = uplink.and_then(|(_, mtu)| mtu).unwrap_or(ETHERNET_MTU).saturating_sub(OVERHEAD);
+    let settings = LinkUnspec::new_with_index(index).mtu(mtu).address(mac(end.outer).to_vec());
     handle.link().set(settings.up().build()).execute().await.doing("configure the VXLAN device")?;
-    let request = handle.address().add(index, IpAddr::V4(address), 32).replace();
+    let request = handle.address().add(index, IpAddr::V4(end.inner), 32).replace();
     request.execute().await.doing("give the VXLAN device its address")?;
     Ok(index)
 }
@@ -79,21 +108,38 @@ fn entries(handle: &Handle, index: u32, peer: Ipv4Addr) -> [NeighbourAddRequest;
     ]
 }
 
-/// Routes each range to its node through the device.
+/// Routes each range to its peer through the device, and removes the other routes of `end` that `table` has.
 pub(super) async fn connect(
     handle: &Handle,
-    index: u32,
-    routes: &BTreeMap<Ipv4Net, Ipv4Addr>,
+    end: End,
+    wanted: &BTreeMap<Ipv4Net, Ipv4Addr>,
+    table: Vec<RouteMessage>,
 ) -> Result<(), NetlinkError> {
+    let index = set_up(handle, end).await?;
+    let is_ours = |route: &RouteMessage| route.header.protocol == PROTOCOL && routes::metric(route) == end.metric;
+    for route in table.into_iter().filter(is_ours) {
+        let Some((range, peer)) = routes::destination(&route).zip(routes::gateway(&route)) else { continue };
+        if wanted.get(&range) != Some(&peer) {
+            match handle.route().del(route).execute().await.doing("delete a route") {
+                Err(error) if !error.is_missing() => return Err(error),
+                _ => forget_peer(handle, index, peer).await,
+            }
+        }
+    }
     let mut outcome = Ok(());
-    for (range, peer) in routes {
+    for (range, peer) in wanted {
         // One node with an unusable address must not cut off those after it.
-        outcome = outcome.and(connect_peer(handle, index, *range, *peer).await);
+        outcome = outcome.and(connect_peer(handle, index, (*range, *peer), end.metric).await);
     }
     outcome
 }
 
-async fn connect_peer(handle: &Handle, index: u32, range: Ipv4Net, peer: Ipv4Addr) -> Result<(), NetlinkError> {
+async fn connect_peer(
+    handle: &Handle,
+    index: u32,
+    (range, peer): (Ipv4Net, Ipv4Addr),
+    metric: u32,
+) -> Result<(), NetlinkError> {
     for entry in entries(handle, index, peer) {
         entry.replace().execute().await.doing("add a VXLAN peer")?;
     }
@@ -103,12 +149,13 @@ async fn connect_peer(handle: &Handle, index: u32, range: Ipv4Net, peer: Ipv4Add
         .output_interface(index)
         .onlink()
         .protocol(PROTOCOL)
+        .priority(metric)
         .build();
     handle.route().add(route).replace().execute().await.doing("add a route through VXLAN")
 }
 
 /// Removes the entries of a node that is no peer any more. Entries that stay behind lead no traffic anywhere.
-pub(super) async fn forget_peer(handle: &Handle, index: u32, peer: Ipv4Addr) {
+async fn forget_peer(handle: &Handle, index: u32, peer: Ipv4Addr) {
     for mut entry in entries(handle, index, peer) {
         if let Err(error) = handle.neighbours().del(entry.message_mut().clone()).execute().await {
             tracing::debug!(%peer, %error, "cannot remove a VXLAN peer");

@@ -1,7 +1,7 @@
 //! Which pods each goal moves. Goals that name something come first, so the limit of moves goes to them.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_api::requests::{CPU, MEMORY, Resources};
 use serde_json::{Value, json};
@@ -166,11 +166,16 @@ impl Planner<'_> {
         })
     }
 
+    /// Nodes take turns, one move each: a node that gave away all it can would get pods of the next one back.
     fn fit(&mut self) {
-        for node in 0..self.names.len() {
+        let in_service = (0..self.names.len()).filter(|node| self.is_in_service(*node));
+        let mut turns: VecDeque<_> = in_service.map(|node| (node, self.pods_on(node).into_iter())).collect();
+        while let Some((node, mut keys)) = turns.pop_front() {
             // The pods of one owner on one node are alike.
-            let mut content = BTreeSet::new();
-            for key in if self.is_in_service(node) { self.pods_on(node) } else { Vec::new() } {
+            let (mut content, moves) = (BTreeSet::new(), self.moves.len());
+            while self.moves.len() == moves
+                && let Some(key) = keys.next()
+            {
                 let owner = self.view.placed(&key).and_then(owner_of);
                 if !content.contains(&owner) && !self.improve(&key, node) && owner.is_some() {
                     content.insert(owner);
@@ -179,6 +184,9 @@ impl Planner<'_> {
                 if self.is_exhausted() && !self.plan.skipped.is_empty() {
                     return;
                 }
+            }
+            if keys.len() > 0 {
+                turns.push_back((node, keys));
             }
         }
     }

@@ -17,8 +17,8 @@ use crate::filter::RuleSet;
 use crate::gang::{self, Plan, Shortfall};
 use crate::pod::{PodInfo, PodKey};
 use crate::schedule::schedule_with;
-use crate::{preemption, profile};
 use crate::view::View;
+use crate::{preemption, profile};
 pub(super) use api::watch;
 pub(super) use groups::Update;
 use groups::{Condition, Groups};
@@ -88,9 +88,7 @@ impl Scheduler {
         let groups = &self.gangs.groups;
         let (Some(group), Some(members)) = (groups.get(key), groups.members(key)) else { return };
         let first = members.bound.first().and_then(|pod| self.view.placed(pod));
-        if members.bound.len() >= group.min_count
-            && first.is_some_and(|pod| self.is_ours(pod))
-        {
+        if members.bound.len() >= group.min_count && first.is_some_and(|pod| self.is_ours(pod)) {
             self.gangs.groups.report(key, Condition::scheduled());
         }
     }
@@ -147,7 +145,9 @@ impl Scheduler {
                     // The loop starts the rest of the work when this has ended.
                     return ControlFlow::Break(self.gangs.work.pop());
                 }
-                let why = format!("waiting for {min_count} pods (minCount) of one scheduler, within quota and without scheduling gates");
+                let why = format!(
+                    "waiting for {min_count} pods (minCount) of one scheduler, within quota and without scheduling gates"
+                );
                 self.gangs.groups.report(&key, Condition::unschedulable("Unschedulable", why));
             }
         }

@@ -8,9 +8,12 @@ use super::Scenario;
 use crate::cluster::Cluster;
 use crate::script::{Script, shell};
 
-pub const SCENARIOS: [(&str, Scenario); 2] = [
+pub const SCENARIOS: [(&str, Scenario); 3] = [
     ("network: network-policy.yaml, first packets and DNS", |cluster| play(cluster, "policy")),
     ("network: service-nodeport.yaml and load balancers", |cluster| play(cluster, "services")),
+    ("network: a policy holds while the agents restart", |cluster| {
+        super::volumes::play(cluster, "policy-restart", &[])
+    }),
 ];
 
 fn play(cluster: &mut Cluster, name: &str) -> Result<()> {

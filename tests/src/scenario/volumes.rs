@@ -83,7 +83,7 @@ fn command_line(process: &Process) -> Result<Vec<String>> {
     Ok(line.split_terminator('\0').map(str::to_owned).collect())
 }
 
-fn play(cluster: &mut Cluster, name: &str, programs: &[PathBuf]) -> Result<()> {
+pub(super) fn play(cluster: &mut Cluster, name: &str, programs: &[PathBuf]) -> Result<()> {
     let (scripts, directory) = (repository().join("tests/volumes"), cluster.lab.dir.join(format!("volumes-{name}")));
     std::fs::create_dir_all(&directory)?;
     std::fs::copy(&cluster.kubectl.kubeconfig, directory.join("kubeconfig"))?;

@@ -110,7 +110,10 @@ impl Shell<'_> {
     }
 
     fn repeat(&self, command: &str, prints: &str) -> Result<()> {
-        await_until("the wanted output", STEP_DEADLINE, || self.run(command, prints).map(Some))
+        // Whoever writes a script need not wait two minutes for each mistake.
+        let seconds = std::env::var("QUORATE_AWAIT_SECONDS").ok().map(|text| text.parse()).transpose();
+        let deadline = seconds.context("QUORATE_AWAIT_SECONDS")?.map_or(STEP_DEADLINE, Duration::from_secs);
+        await_until("the wanted output", deadline, || self.run(command, prints).map(Some))
     }
 
     /// Nothing of the user's settings, proxies or locale reaches it.

@@ -67,13 +67,14 @@ fn packaged() -> Vec<Suite> {
         ("kube-rs".into(), Body::Code(kube_rs::verbs_and_streams)),
         ("kube-rs failover".into(), Body::Code(kube_rs::failover)),
     ]);
-    let gangs = vec![("gangs".into(), Body::Script("gangs", || Ok(Vec::new())))];
-    let tenancy =
-        ["quota-pools", "rescheduler"].map(|script| (format!("tenancy: {script}"), Body::OnThreeNodes(script)));
+    let mut scheduling = vec![("scheduling: gangs".into(), Body::Script("gangs", || Ok(Vec::new())))];
+    scheduling.extend(
+        ["preemption-budget", "quota-pools", "rescheduler"]
+            .map(|script| (format!("scheduling: {script}"), Body::OnThreeNodes(script))),
+    );
     vec![
         Suite { runtime: Runtime::Containerd, flags: &[], tests },
-        Suite { runtime: Runtime::Simulated, flags: &[], tests: gangs },
-        Suite { runtime: Runtime::Simulated, flags: &[], tests: tenancy.into() },
+        Suite { runtime: Runtime::Simulated, flags: &[], tests: scheduling },
     ]
 }
 
@@ -106,9 +107,20 @@ fn compiled() -> Vec<Suite> {
         Suite {
             runtime: Runtime::Containerd,
             flags: &["--load-balancer", "nodes"],
-            tests: vec![("Traefik serves an Ingress".into(), Body::Script("network/traefik", traefik))],
+            tests: vec![
+                ("Traefik serves an Ingress".into(), Body::Script("network/traefik", || built("ingress/fetch"))),
+                ("JobSet runs Jobs".into(), Body::Script("operators/jobset-jobs", operators)),
+                ("Kueue admits Jobs".into(), Body::Script("operators/kueue", || built("kueue/build"))),
+            ],
         },
-        Suite { runtime: Runtime::Simulated, flags: &[], tests: vec![("four schedulers race".into(), race)] },
+        Suite {
+            runtime: Runtime::Simulated,
+            flags: &[],
+            tests: vec![
+                ("four schedulers race".into(), race),
+                ("60 gangs arrive interleaved".into(), Body::Script("gang-stream", || Ok(Vec::new()))),
+            ],
+        },
         // As envtest has it: an API server and its store.
         Suite {
             runtime: Runtime::Simulated,
@@ -123,14 +135,14 @@ fn addons() -> Result<PathBuf> {
     Ok(quorate_tests::process::run(build)?.trim().into())
 }
 
-fn traefik() -> Result<Vec<PathBuf>> {
-    let fetch = std::process::Command::new(quorate_tests::tools::repository().join("tests/ingress/fetch"));
-    Ok(vec![quorate_tests::process::run(fetch)?.trim().into()])
+/// The folder that this script below `tests` fills and prints.
+fn built(script: &str) -> Result<Vec<PathBuf>> {
+    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests").join(script));
+    Ok(vec![quorate_tests::process::run(build)?.trim().into()])
 }
 
 fn operators() -> Result<Vec<PathBuf>> {
-    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests/operators/build"));
-    Ok(vec![quorate_tests::process::run(build)?.trim().into()])
+    built("operators/build")
 }
 
 fn main() -> ExitCode {
@@ -152,7 +164,9 @@ fn test_all(runner: &mut Runner) -> Result<()> {
     tools.images.as_ref().map_err(|reason| anyhow!("no real containers: {reason}"))?;
     interrupt::watch()?;
     for suite in &suites {
-        for size in SIZES {
+        // Three members show all that one would, and `make test` has no time for both.
+        let is_scheduling = suite.tests.iter().all(|(name, _)| name.starts_with("scheduling: "));
+        for size in SIZES.into_iter().skip(usize::from(is_scheduling)) {
             // A lab takes the thread that enters it off the network for good, and the next suite may have to fetch.
             std::thread::scope(|scope| scope.spawn(|| test_suite(runner, &tools, suite, size)).join())
                 .map_err(|_told_by_the_hook| anyhow!("a test has panicked"))??;

@@ -12,6 +12,9 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 const NODE_MILLICORES: usize = 32_000;
 /// So many pods fill a node before a preemption.
 const VICTIMS_PER_NODE: usize = 4;
+pub(super) const GANG: usize = 500;
+const GANG_POD_BYTES: usize = 15 << 10;
+const FRAGMENTS_PER_NODE: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Workload {
@@ -28,6 +31,10 @@ pub(super) enum Workload {
     Preemption,
     /// Pods that are alike, on nodes that run already.
     Heartbeats,
+    /// Pods of 16 KiB in PodGroups of 500.
+    Gangs,
+    /// Pods of one ReplicaSet, created on their nodes so that each is five eighths full: the cluster for a plan of moves.
+    Fragments,
 }
 
 impl Workload {
@@ -41,6 +48,8 @@ impl Workload {
             Self::Deployment => "Deployment behind a Service",
             Self::Preemption => "preemption",
             Self::Heartbeats => "with heartbeats",
+            Self::Gangs => "gangs of 500",
+            Self::Fragments => "fragments",
         }
     }
 
@@ -48,12 +57,13 @@ impl Workload {
         match self {
             Self::Mixed => 50 + number * 7919 % 1951,
             Self::Preemption => NODE_MILLICORES / VICTIMS_PER_NODE,
+            Self::Fragments => 1000,
             _ => 100,
         }
     }
 
     /// Creates what the pods need; returns their `ownerReferences`.
-    pub(super) async fn prepare(self, pool: &Pool, namespace: &str, nodes: usize) -> Result<Value> {
+    pub(super) async fn prepare(self, pool: &Pool, namespace: &str, nodes: usize, pods: usize) -> Result<Value> {
         let core = format!("/api/v1/namespaces/{namespace}");
         if self == Self::Preemption {
             let class = json!({"metadata": {"name": "bench-high"}, "value": 1000});
@@ -65,13 +75,18 @@ impl Workload {
             };
             send(pool, prepared(nodes * VICTIMS_PER_NODE, victim)?).await?;
         }
-        if self != Self::Deployment {
+        for gang in (0..pods.div_ceil(GANG)).filter(|_| self == Self::Gangs) {
+            let spec = json!({"schedulingPolicy": {"gang": {"minCount": GANG.min(pods - gang * GANG)}}});
+            let group = json!({"metadata": {"name": format!("gang-{gang}")}, "spec": spec});
+            pool.ensure(&format!("/apis/scheduling.k8s.io/v1beta1/namespaces/{namespace}/podgroups"), &group).await?;
+        }
+        if !matches!(self, Self::Deployment | Self::Fragments) {
             return Ok(Value::Null);
         }
         let (name, labels) = (json!({"name": "web"}), json!({"app": "web"}));
         let service = json!({"metadata": name, "spec": {"selector": labels, "ports": [{"port": 80}]}});
         pool.ensure(&format!("{core}/services"), &service).await?;
-        let template = json!({"metadata": {"labels": labels}, "spec": pod("web", 0, 100, 128)["spec"]});
+        let template = json!({"metadata": {"labels": labels}, "spec": pod("web", 0, self.millicores(0), 128)["spec"]});
         let set = json!({"metadata": name, "spec": {"selector": {"matchLabels": labels}, "template": template}});
         let sets = format!("/apis/apps/v1/namespaces/{namespace}/replicasets");
         pool.ensure(&sets, &set).await?;
@@ -95,6 +110,14 @@ impl Workload {
             Self::ZoneSpread => pod["spec"]["topologySpreadConstraints"] = spread(ZONE),
             Self::HostSpread => pod["spec"]["topologySpreadConstraints"] = spread(HOST),
             Self::Deployment => pod["metadata"]["ownerReferences"] = owners.clone(),
+            Self::Gangs => {
+                pod["spec"]["schedulingGroup"] = json!({"podGroupName": format!("gang-{}", number / GANG)});
+                pod["metadata"]["annotations"] = json!({"ballast": "x".repeat(GANG_POD_BYTES)});
+            }
+            Self::Fragments => {
+                pod["metadata"]["ownerReferences"] = owners.clone();
+                pod["spec"]["nodeName"] = json!(format!("node-{}", number / FRAGMENTS_PER_NODE));
+            }
             Self::Preemption => pod["spec"]["priorityClassName"] = json!("bench-high"),
         }
         pod

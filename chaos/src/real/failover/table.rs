@@ -11,6 +11,8 @@ use super::Blow;
 pub struct Table {
     systems: Vec<&'static str>,
     times: BTreeMap<(Blow, usize), Vec<Duration>>,
+    /// The times of single writes, by system.
+    writes: BTreeMap<&'static str, Vec<Duration>>,
 }
 
 /// What many times come to.
@@ -41,6 +43,10 @@ impl Table {
         self.times.entry((blow, place)).or_default().push(time);
     }
 
+    pub(super) fn add_writes(&mut self, system: &'static str, times: Vec<Duration>) {
+        self.writes.entry(system).or_default().extend(times);
+    }
+
     pub fn rows(&self) -> impl Iterator<Item = (Blow, &'static str, Row)> {
         let row = |((blow, place), times): (&(Blow, usize), &Vec<Duration>)| {
             Some((*blow, *self.systems.get(*place)?, Row::of(times)?))
@@ -56,6 +62,10 @@ impl fmt::Display for Table {
         for (blow, system, Row { count, p50, p95, max }) in self.rows() {
             let [p50, p95, max] = [p50, p95, max].map(|time| time.as_millis());
             writeln!(f, "| {blow} | {system} | {count} | {p50} ms | {p95} ms | {max} ms |")?;
+        }
+        for (system, row) in self.writes.iter().filter_map(|(system, times)| Some((system, Row::of(times)?))) {
+            let [p50, p95, max] = [row.p50, row.p95, row.max].map(|time| time.as_secs_f64() * 1000.0);
+            writeln!(f, "| one client's write | {system} | {} | {p50:.2} ms | {p95:.2} ms | {max:.2} ms |", row.count)?;
         }
         Ok(())
     }

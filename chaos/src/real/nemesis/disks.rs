@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_lab::await_until::{await_true, await_until};
+use quorate_lab::process::run_words;
 use quorate_raft_store::etcd::proto::etcdserverpb as pb;
 use quorate_raft_store::etcd::proto::etcdserverpb::maintenance_client::MaintenanceClient;
 
@@ -29,6 +30,9 @@ const WORTH_DAMAGING: usize = 48 << 10;
 const DAMAGE_TOLD: &str = "damage";
 /// How long a member is left alone with a damaged state.
 const DAMAGED_MS: [u64; 3] = [500, 1500, 4000];
+const PROGRESS_ROUNDS: usize = 3;
+/// Clients write so many in a few heartbeats.
+const PROGRESS_REVISIONS: i64 = 20;
 
 impl Scene {
     /// What was not synced at this moment is gone: of one member, and every other time of all.
@@ -94,11 +98,48 @@ impl Scene {
 
     /// Stored bytes change while nobody looks.
     pub(super) fn corrupt(&self, cluster: &mut Cluster, target: usize, role: &str) -> Result<Option<String>> {
-        if self.random.below(2) == 0 {
-            self.corrupt_log(cluster, target, role)
-        } else {
-            self.corrupt_state(cluster, target, role)
+        match self.random.below(3) {
+            0 => self.corrupt_log(cluster, target, role),
+            1 => self.corrupt_state(cluster, target, role),
+            _ => self.swap_directory(cluster, target, role),
         }
+    }
+
+    /// A member that is started on an older copy of its directory, on an empty one or on etcd's must say so and end.
+    fn swap_directory(&self, cluster: &mut Cluster, target: usize, role: &str) -> Result<Option<String>> {
+        let [data, other, current] = ["data", "other", "current"].map(|name| cluster.members[target].home.join(name));
+        let expected = match self.random.below(4) {
+            0 => std::fs::create_dir(&other).map(|()| "is not the one that member")?,
+            1 => std::fs::create_dir_all(other.join("member/wal")).map(|()| "holds etcd's data")?,
+            _ => {
+                cluster.members[target].process.kill()?;
+                run_words(&["cp", "-a", &data.to_string_lossy(), &other.to_string_lossy()])?;
+                cluster.relaunch(target)?;
+                self.await_progress(cluster)?;
+                "it is an older copy"
+            }
+        };
+        cluster.members[target].process.kill()?;
+        std::fs::rename(&data, &current)?;
+        std::fs::rename(&other, &data)?;
+        let told = refusal(cluster, target, expected);
+        cluster.members[target].process.kill()?;
+        std::fs::remove_dir_all(&data)?;
+        std::fs::rename(&current, &data)?;
+        let told = told?;
+        self.come_back(cluster, target)?;
+        Ok(Some(format!("{told}; {role}")))
+    }
+
+    /// Until every member has heard that the others have acknowledged more: only such a member can expose an older copy.
+    fn await_progress(&self, cluster: &Cluster) -> Result<()> {
+        let mut seen = 0;
+        for contact in cluster.contacts.0.iter().cycle().take(PROGRESS_ROUNDS * cluster.members.len()) {
+            seen = await_until("a new revision", LOG_DEADLINE, || {
+                Ok(Some(self.handle.block_on(contact.head())?).filter(|head| *head > seen + PROGRESS_REVISIONS))
+            })?;
+        }
+        Ok(())
     }
 
     /// A member with a damaged log must say so and end; then its log is put back, as from a copy.
@@ -113,7 +154,7 @@ impl Scene {
         let path = log()?;
         let sound = std::fs::read(&path)?;
         std::fs::write(&path, damaged(&sound))?;
-        let told = refusal(cluster, target);
+        let told = refusal(cluster, target, DAMAGE_TOLD);
         // Whatever it did with them.
         cluster.members[target].process.kill()?;
         std::fs::write(&path, sound)?;
@@ -142,7 +183,7 @@ impl Scene {
 }
 
 /// Start a member on damaged files; it must end, and tell of them in its own words.
-fn refusal(cluster: &mut Cluster, target: usize) -> Result<String> {
+fn refusal(cluster: &mut Cluster, target: usize, expected: &str) -> Result<String> {
     let log = cluster.members[target].process.log.clone();
     let before = std::fs::read(&log)?.len();
     cluster.launch(target)?;
@@ -151,8 +192,8 @@ fn refusal(cluster: &mut Cluster, target: usize) -> Result<String> {
     let status = await_until(&what, REFUSAL_DEADLINE, || process.ended())?;
     ensure!(!status.success(), "{} ended well on damaged files", process.name);
     let said = String::from_utf8_lossy(&std::fs::read(&log)?[before..]).into_owned();
-    let line = said.lines().find(|line| line.contains(DAMAGE_TOLD)).map(str::to_owned);
-    line.with_context(|| format!("{} ended without a word of damage:\n{said}", process.name))
+    let line = said.lines().find(|line| line.contains(expected)).map(str::to_owned);
+    line.with_context(|| format!("{} ended without saying {expected:?}:\n{said}", process.name))
 }
 
 /// The longest file in or below `folder` that ends so.

@@ -1,21 +1,27 @@
 //! Topology hints: which clients should use each endpoint.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use quorate_api::quantity::Quantity;
 use serde_json::{Value, json};
 
+use super::{Observed, proportion};
 use crate::action::{Action, Plan, Target};
+use crate::controller::nodelifecycle::is_ready;
+use crate::extension;
 use crate::projection::Projected;
-use crate::projection::detailed::{EndpointSlice, Hint, Hints, Service};
+use crate::projection::detailed::{EndpointSlice, Hint, Hints, Node, Service};
 use crate::resource::Kind;
 
 /// The older one wins where a Service has both.
 const TOPOLOGY_ANNOTATIONS: [&str; 2] =
     ["service.kubernetes.io/topology-aware-hints", "service.kubernetes.io/topology-mode"];
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 
 /// Adds hints to the endpoints that the plan writes, and rewrites the other slices whose hints are outdated.
-pub(super) fn amend(mut plan: Plan, service: &Service, stored: impl Iterator<Item = Arc<EndpointSlice>>) -> Plan {
-    for slice in stored.filter(|slice| is_outdated(service, slice)) {
+pub(super) fn amend(mut plan: Plan, mode: &Mode, stored: impl Iterator<Item = Arc<EndpointSlice>>) -> Plan {
+    for slice in stored.filter(|slice| is_outdated(mode, slice)) {
         let is_written = plan.actions.iter().any(|action| match action {
             Action::Patch(patch) => patch.target.name == slice.name(),
             Action::Delete(delete) => delete.target.name == slice.name(),
@@ -34,7 +40,9 @@ pub(super) fn amend(mut plan: Plan, service: &Service, stored: impl Iterator<Ite
             _ => continue,
         };
         for endpoint in body.get_mut("endpoints").and_then(Value::as_array_mut).into_iter().flatten() {
-            if let Some(hints) = hints(service, endpoint["nodeName"].as_str(), endpoint["zone"].as_str()) {
+            let [pod, node, zone] =
+                [&endpoint["targetRef"]["name"], &endpoint["nodeName"], &endpoint["zone"]].map(Value::as_str);
+            if let Some(hints) = mode.hints(pod, node, zone) {
                 endpoint["hints"] = json!(hints);
             }
         }
@@ -42,23 +50,68 @@ pub(super) fn amend(mut plan: Plan, service: &Service, stored: impl Iterator<Ite
     plan
 }
 
-fn is_outdated(service: &Service, slice: &EndpointSlice) -> bool {
-    let mut endpoints = slice.endpoints.iter().zip(slice.details.endpoints.iter().flatten());
-    endpoints.any(|(own, stored)| stored.hints != hints(service, own.node_name.as_deref(), own.zone.as_deref()))
+fn is_outdated(mode: &Mode, slice: &EndpointSlice) -> bool {
+    slice.endpoints.iter().zip(slice.details.endpoints.iter().flatten()).any(|(own, stored)| {
+        let pod = own.target_ref.as_ref().and_then(|target| target.name.as_deref());
+        stored.hints != mode.hints(pod, own.node_name.as_deref(), own.zone.as_deref())
+    })
 }
 
-/// Each endpoint serves its own zone, and with `PreferSameNode` first of all its own node. The annotations take
-/// precedence over the field.
-fn hints(service: &Service, node: Option<&str>, zone: Option<&str>) -> Option<Hints> {
-    let mode = TOPOLOGY_ANNOTATIONS.iter().find_map(|key| service.annotations().get(*key));
-    let node = match service.details.spec.traffic_distribution.as_str() {
-        _ if mode.is_some_and(|mode| mode == "Auto" || mode == "auto") => None,
-        "PreferClose" | "PreferSameZone" => None,
-        "PreferSameNode" => node,
-        _ => return None,
-    };
-    let hint = |name: Option<&str>| name.map(|name| Hint { name: name.to_owned() }).into_iter().collect();
-    Some(Hints { for_nodes: hint(node), for_zones: hint(zone) }).filter(|hints| *hints != Hints::default())
+/// Which hints a Service's endpoints get.
+pub(super) enum Mode {
+    None,
+    SameZone,
+    SameNode,
+    /// The zone that each ready pod serves.
+    Assigned(BTreeMap<String, String>),
+}
+
+pub(super) fn is_auto(annotations: &BTreeMap<String, String>) -> bool {
+    let mode = TOPOLOGY_ANNOTATIONS.iter().find_map(|key| annotations.get(*key));
+    mode.is_some_and(|mode| mode == "Auto" || mode == "auto")
+}
+
+impl Mode {
+    /// The annotations take precedence over the field.
+    pub(super) fn of(service: &Service, observed: &Observed, cache: &extension::Cache) -> Self {
+        if is_auto(service.annotations()) {
+            return assigned(observed, &cache.nodes.all()).map_or(Self::None, Self::Assigned);
+        }
+        Self::of_distribution(&service.details.spec.traffic_distribution)
+    }
+
+    fn of_distribution(distribution: &str) -> Self {
+        match distribution {
+            "PreferClose" | "PreferSameZone" => Self::SameZone,
+            "PreferSameNode" => Self::SameNode,
+            _ => Self::None,
+        }
+    }
+
+    fn hints(&self, pod: Option<&str>, node: Option<&str>, zone: Option<&str>) -> Option<Hints> {
+        let (node, zone) = match self {
+            Self::None => return None,
+            Self::SameZone => (None, zone),
+            Self::SameNode => (node, zone),
+            Self::Assigned(zones) => (None, zones.get(pod?).map(String::as_str)),
+        };
+        let hint = |name: Option<&str>| name.map(|name| Hint { name: name.to_owned() }).into_iter().collect();
+        Some(Hints { for_nodes: hint(node), for_zones: hint(zone) }).filter(|hints| *hints != Hints::default())
+    }
+}
+
+/// As upstream, only ready workers count, and all of them must name their zone and CPUs.
+fn assigned(observed: &Observed, nodes: &[Arc<Node>]) -> Option<BTreeMap<String, String>> {
+    let mut cpus: BTreeMap<&str, i64> = BTreeMap::new();
+    for node in nodes.iter().filter(|node| is_ready(node) && !node.labels().contains_key(CONTROL_PLANE_LABEL)) {
+        let cpu: Quantity = node.details.status.allocatable.cpu.as_ref()?.as_str()?.parse().ok()?;
+        let sum = cpus.entry(node.zone()?).or_default();
+        *sum = sum.saturating_add(cpu.milli_value());
+    }
+    let ready = observed.pods.iter().filter(|pod| pod.is_ready() && !pod.is_deleting());
+    let zones = ready.map(|pod| (pod.name(), observed.zones.get(&pod.spec.node_name).map(String::as_str))).collect();
+    let assigned = proportion::assign(&zones, &cpus)?;
+    Some(assigned.into_iter().map(|(pod, zone)| (pod.to_owned(), zone.to_owned())).collect())
 }
 
 #[cfg(test)]
@@ -69,10 +122,9 @@ mod tests {
 
     /// The endpoint that is written to a slice whose only endpoint has these hints.
     fn rewritten(distribution: &str, hints: &Value) -> Option<Value> {
-        let service = from_value(json!({"spec": {"trafficDistribution": distribution}})).unwrap();
         let endpoint = json!({"addresses": ["10.0.0.1"], "nodeName": "n1", "zone": "z1", "hints": hints});
         let slice = from_value(json!({"metadata": {"name": "s"}, "endpoints": [endpoint]})).unwrap();
-        match &amend(Plan::nothing(), &service, [Arc::new(slice)].into_iter()).actions[..] {
+        match &amend(Plan::nothing(), &Mode::of_distribution(distribution), [Arc::new(slice)].into_iter()).actions[..] {
             [] => None,
             [Action::Patch(patch)] => Some(patch.body["endpoints"][0].clone()),
             other => panic!("{other:?}"),

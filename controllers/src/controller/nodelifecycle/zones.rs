@@ -38,11 +38,16 @@ pub(super) struct Zones {
     last: BTreeMap<(String, String), Instant>,
     /// Nodes that were given up and do not have their taint yet.
     given_up: BTreeSet<String>,
+    /// The nodes of a zone without any ready node are given up all at once.
+    pub(super) fails_over: bool,
 }
 
 impl Zones {
     pub(super) fn eviction(&mut self, node: &Node, all: &[Arc<Node>], now: Instant) -> Eviction {
         if self.given_up.contains(node.name()) {
+            return Eviction::Allowed;
+        }
+        if self.fails_over && is_zone_lost(node, all) {
             return Eviction::Allowed;
         }
         let zone = node.failure_domain();
@@ -62,6 +67,13 @@ impl Zones {
     pub(super) fn settle(&mut self, node: &str) {
         self.given_up.remove(node);
     }
+}
+
+/// No node of this node's zone is ready, but one of another zone is.
+pub(in crate::controller) fn is_zone_lost(node: &Node, all: &[Arc<Node>]) -> bool {
+    let zone = node.failure_domain();
+    let mut ready = all.iter().filter(|other| is_ready(other)).peekable();
+    node.zone().is_some() && ready.peek().is_some() && ready.all(|other| other.failure_domain() != zone)
 }
 
 /// The time between two evictions in a zone of these nodes; none if there may be none.
@@ -127,6 +139,16 @@ mod tests {
         assert_eq!(judged(20, 11), (Eviction::Held, None));
         assert_eq!(judged(60, 33), (Eviction::Allowed, Some(REDUCED_PERIOD)));
         assert_eq!(judged(20, 20), (Eviction::Allowed, Some(PERIOD)), "the whole zone");
+    }
+
+    #[test]
+    fn with_zone_failover_only_a_lost_zone_is_given_up_at_once() {
+        let mut zones = Zones { fails_over: true, ..Zones::default() };
+        let all = [nodes("a", 3, 3), nodes("b", 5, 2)].concat();
+        let judged: Vec<Eviction> = all[..5].iter().map(|node| zones.eviction(node, &all, now())).collect();
+        assert_eq!(judged[..4], [Eviction::Allowed; 4]);
+        assert!(matches!(judged[4], Eviction::After(_)));
+        assert!(!is_zone_lost(&all[0], &all[..3]), "without another zone the pods have nowhere to go");
     }
 
     #[test]
