@@ -35,3 +35,4 @@ pub mod load;
 pub mod process;
 pub mod ready;
 pub mod report;
+mod watch;

@@ -87,7 +87,7 @@ pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u6
             break;
         }
     }
-    match best(&totals_with(profile, view, pod, &feasible), &feasible, sequence) {
+    match best(&totals_with(profile, view, pod, &feasible), &feasible, profile.fit.packs, sequence) {
         Some(state) => Decision::Bind { node: state.node.name.clone() },
         None => Decision::Unschedulable(diagnose(&situation, &refused)),
     }
@@ -111,10 +111,14 @@ fn diagnose(situation: &Situation<'_>, refused: &[(&NodeState, Objection)]) -> D
     Diagnosis { nodes: refused.len(), obstacle: None, reasons, rules, preemption }
 }
 
-fn best<'a>(totals: &[i64], feasible: &[&'a NodeState], sequence: u64) -> Option<&'a NodeState> {
+/// Scores are whole points, so a small pod changes none. Of equals, the node with the fewest pods wins, or the most if it `packs`.
+fn best<'a>(totals: &[i64], feasible: &[&'a NodeState], packs: bool, sequence: u64) -> Option<&'a NodeState> {
     let highest = totals.iter().copied().max()?;
-    let equals: Vec<&NodeState> =
+    let mut equals: Vec<&NodeState> =
         feasible.iter().zip(totals).filter(|(_, total)| **total == highest).map(|(s, _)| *s).collect();
+    let counts = equals.iter().map(|state| state.pods.len());
+    let count = if packs { counts.max() } else { counts.min() }?;
+    equals.retain(|state| state.pods.len() == count);
     let turn = sequence % u64::try_from(equals.len()).ok()?;
     equals.get(usize::try_from(turn).ok()?).copied()
 }

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use http::Method;
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::{ServerFlags, run_name};
@@ -14,6 +13,7 @@ use crate::connection::{ANSWER_DEADLINE, Call, Pool};
 use crate::load::{MAX_PREPARED, Source, count, drive};
 use crate::ready::await_nodes;
 use crate::report::Report;
+use crate::watch::Watch;
 
 const CLIENTS: usize = 16;
 
@@ -43,15 +43,14 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     let path = format!("/apis/batch/v1/namespaces/{namespace}/jobs");
     let sources = sources(&pool, &path, flags)?;
     // Jobs enter this selection when they have succeeded, which spares the load generator all earlier events.
-    let watch = pool.prepare(Method::GET, &format!("{path}?watch=true&fieldSelector=status.successful%3D1"), None)?;
-    let events = pool.client(0).open(watch).await?.into_body();
+    let watch = Watch::open(&pool, format!("{path}?watch=true&fieldSelector=status.successful%3D1")).await?;
 
     let (before, started) = (flags.server.meter()?, Instant::now());
     let creating = async {
         let outcome = drive(&pool, sources, ANSWER_DEADLINE * 60).await?;
         outcome.first_error.map_or(Ok(outcome.elapsed), |error| Err(anyhow::anyhow!("a Job was not created: {error}")))
     };
-    let (created, ()) = tokio::try_join!(creating, await_complete(events, flags.jobs))?;
+    let (created, ()) = tokio::try_join!(creating, await_complete(watch, flags.jobs))?;
     let elapsed = started.elapsed().as_secs_f64();
 
     let mut report = Report::new(format!("{} one-pod Jobs to completion", flags.jobs));
@@ -80,22 +79,14 @@ fn sources(pool: &Pool, path: &str, flags: &Flags) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-#[expect(clippy::disallowed_methods, reason = "it waits for a real server")]
-async fn await_complete(mut events: Incoming, jobs: usize) -> Result<()> {
-    let (mut complete, mut unread) = (BTreeSet::new(), Vec::new());
+async fn await_complete(mut watch: Watch<'_>, jobs: usize) -> Result<()> {
+    let mut complete = BTreeSet::new();
     while complete.len() < jobs {
-        let Ok(Some(frame)) = tokio::time::timeout(ANSWER_DEADLINE * 5, events.frame()).await else {
-            bail!("only {} of {jobs} Jobs completed; does the cluster have nodes that are Ready?", complete.len());
-        };
-        unread.extend(frame?.into_data().unwrap_or_default());
-        let whole = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-        for event in serde_json::Deserializer::from_slice(&unread[..whole]).into_iter::<Value>() {
-            let event = event.context("a watch event")?;
-            if event["object"]["status"]["completionTime"].is_string() {
-                complete.insert(event["object"]["metadata"]["name"].to_string());
-            }
-        }
-        unread.drain(..whole);
+        let arrived = watch.next::<IgnoredAny, Value>(ANSWER_DEADLINE * 5).await.with_context(|| {
+            format!("only {} of {jobs} Jobs completed; does the cluster have nodes that are Ready?", complete.len())
+        })?;
+        let done = arrived.into_iter().filter(|job| job.status["completionTime"].is_string());
+        complete.extend(done.map(|job| job.metadata.name));
     }
     Ok(())
 }

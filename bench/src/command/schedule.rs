@@ -8,9 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use http::Method;
 use http::header::{CONTENT_TYPE, HeaderValue};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use self::workload::Workload;
@@ -21,6 +20,7 @@ use crate::load::{MAX_PREPARED, Outcome, Source, count, drive};
 use crate::process;
 use crate::ready::{await_nodes, ready_nodes};
 use crate::report::Report;
+use crate::watch::Watch;
 
 const DEADLINE: Duration = Duration::from_secs(3600);
 const EVENT_POLL: Duration = Duration::from_millis(500);
@@ -55,15 +55,15 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     // Not measured: the scheduler has started, and has seen the last node, once it binds this pod.
     let bound = |label: &str| format!("{path}?watch=true&fieldSelector=spec.nodeName!%3D&labelSelector=app%3D{label}");
     if workload != Workload::Heartbeats {
-        let watch = pool.client(0).open(pool.prepare(Method::GET, &bound("probe"), None)?).await?;
+        let watch = Watch::open(&pool, bound("probe")).await?;
         pool.ensure(&path, &workload::probe(nodes - 1)).await?;
-        await_bound(watch.into_body(), 1).await?;
+        await_bound(watch, 1).await?;
     }
     let creates = prepared(pods, |number| pool.prepare(Method::POST, &path, Some(&workload.pod(number, &owner))))?;
-    let watch = pool.client(0).open(pool.prepare(Method::GET, &bound("web"), None)?).await?;
+    let watch = Watch::open(&pool, bound("web")).await?;
 
     let (before, started) = (flags.server.meter()?, Instant::now());
-    let (created, placed) = tokio::try_join!(send(&pool, creates), await_bound(watch.into_body(), pods))?;
+    let (created, placed) = tokio::try_join!(send(&pool, creates), await_bound(watch, pods))?;
     let elapsed = started.elapsed().as_secs_f64();
 
     let mut report = Report::new(format!("{}, {nodes} nodes", workload.title()));
@@ -118,22 +118,6 @@ async fn create_nodes(pool: &Pool, nodes: usize) -> Result<()> {
 }
 
 #[derive(Deserialize)]
-struct Event {
-    object: Pod,
-}
-
-#[derive(Deserialize)]
-struct Pod {
-    metadata: Metadata,
-    spec: Spec,
-}
-
-#[derive(Deserialize)]
-struct Metadata {
-    name: String,
-}
-
-#[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Spec {
     node_name: String,
@@ -149,21 +133,14 @@ fn split_gangs(placed: &Placed) -> usize {
     places.chunks(workload::GANG).filter(|gang| span(gang) != Some(gang.len())).count()
 }
 
-#[expect(clippy::disallowed_methods, reason = "it waits for a real server")]
-async fn await_bound(mut events: Incoming, pods: usize) -> Result<Placed> {
-    let (mut placed, mut unread) = (BTreeMap::new(), Vec::new());
+async fn await_bound(mut watch: Watch<'_>, pods: usize) -> Result<Placed> {
+    let mut placed = BTreeMap::new();
     while placed.len() < pods {
-        let Ok(Some(frame)) = tokio::time::timeout(ANSWER_DEADLINE * 2, events.frame()).await else {
-            bail!("only {} of {pods} pods were bound", placed.len());
-        };
-        unread.extend_from_slice(&frame?.into_data().unwrap_or_default());
-        let whole = unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-        for event in serde_json::Deserializer::from_slice(&unread[..whole]).into_iter::<Event>() {
-            let pod = event.context("a watch event")?.object;
+        let arrived = watch.next::<Spec, IgnoredAny>(ANSWER_DEADLINE * 2).await;
+        for pod in arrived.with_context(|| format!("only {} of {pods} pods were bound", placed.len()))? {
             let (number, place) = (pod.metadata.name.rsplit('-').next().unwrap_or_default().parse()?, placed.len());
             placed.entry(number).or_insert((pod.spec.node_name, place));
         }
-        unread.drain(..whole);
     }
     Ok(placed)
 }

@@ -7,12 +7,11 @@ use quorate_api::name::ObjectKey;
 
 use super::backends::{HEADLESS_LABEL, family_of, hostname, ports, selects, services_of_pod, target_ref};
 use super::controller_reference;
-use super::nodelifecycle::is_ready;
 use super::slices::{self, Group, SliceOwner};
 use crate::action::Plan;
 use crate::cache::{Cache, Change};
 use crate::extension::{self, Amended};
-use crate::projection::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Pod, Projected, Service};
+use crate::projection::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Node, Pod, Projected, Service};
 use crate::resource::Kind;
 use crate::runner::{Pass, Pure};
 
@@ -60,12 +59,11 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         Change::Pod(delta) => services_of_pod(cache, delta),
         Change::EndpointSlice(delta) => slices::service_of_slice(delta, MANAGER),
         Change::Node(delta) => {
-            let zone =
-                |node: &Option<Arc<crate::projection::Node>>| node.as_ref().and_then(|node| node.zone().cloned());
+            let zone = |node: &Option<Arc<Node>>| node.as_ref().and_then(|node| node.zone().cloned());
             if zone(&delta.old) != zone(&delta.new) {
                 return keys_with_selector(cache);
             }
-            if delta.old.as_deref().map(is_ready) == delta.new.as_deref().map(is_ready) {
+            if delta.old.as_deref().map(Node::is_ready) == delta.new.as_deref().map(Node::is_ready) {
                 return Vec::new();
             }
             // The zones' shares of the CPUs have changed.

@@ -21,7 +21,6 @@ mod tests;
 mod zones;
 
 pub use plan::plan;
-pub(super) use zones::is_zone_lost;
 use zones::{Eviction, Zones};
 
 /// Where nodes keep their heartbeats.
@@ -80,11 +79,11 @@ impl Controller for NodeLifecycle {
         match change {
             // One node's readiness may release or hold the eviction of those that are not ready.
             Change::Node(delta) => {
-                let ready = |node: &Option<Arc<Node>>| node.as_deref().map(is_ready);
+                let ready = |node: &Option<Arc<Node>>| node.as_deref().map(Node::is_ready);
                 if ready(&delta.old) == ready(&delta.new) {
                     return vec![delta.key.clone()];
                 }
-                let unready = cache.nodes.all().into_iter().filter(|node| !is_ready(node));
+                let unready = cache.nodes.all().into_iter().filter(|node| !node.is_ready());
                 unready.map(|node| node.key()).chain([delta.key.clone()]).collect()
             }
             Change::Lease(delta) => vec![ObjectKey::cluster(&delta.key.name)],
@@ -101,7 +100,7 @@ impl Controller for NodeLifecycle {
             };
             let lease = pass.cache.leases.find(LEASES, &key.name);
             let grace_left = self.grace_left(&node, lease.as_deref());
-            let troubled = grace_left.is_none() || !is_ready(&node);
+            let troubled = grace_left.is_none() || !node.is_ready();
             let all = if troubled { pass.cache.pods.all() } else { Vec::new() };
             let pods = all.into_iter().filter(|pod| pod.spec.node_name == key.name).collect();
             let eviction = self.eviction(&node, &pass.cache);
@@ -110,10 +109,6 @@ impl Controller for NodeLifecycle {
             Ok(plan(&Observed { node, pods, grace_left, evict, evict_after }, pass.now))
         })
     }
-}
-
-pub(super) fn is_ready(node: &Node) -> bool {
-    condition(&node.status.conditions, "Ready").is_some_and(|ready| ready.status == "True")
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -132,13 +127,13 @@ impl NodeLifecycle {
 
     fn eviction(&self, node: &Node, cache: &Cache) -> Eviction {
         let mut zones = lock(&self.zones);
-        if is_ready(node) {
+        if node.is_ready() {
             zones.settle(node.name());
             return Eviction::Held;
         }
         let all = cache.nodes.all();
         // With every node silent the trouble is more likely ours than theirs.
-        if !all.iter().any(|node| is_ready(node)) {
+        if !all.iter().any(|node| node.is_ready()) {
             return Eviction::Held;
         }
         if plan::is_given_up(node) {

@@ -10,7 +10,6 @@ use quorate_api::name::ObjectKey;
 use serde_json::json;
 
 use super::nodefit::tolerates;
-use super::nodelifecycle::{is_ready, is_zone_lost};
 use super::{reference, seconds};
 use crate::action::{Action, Delete, Note, Patch, PatchKind, Plan, Target};
 use crate::cache::{Cache, Change};
@@ -72,7 +71,7 @@ impl Controller for TaintEviction {
                 }
                 // This node may be the last of its zone to fall silent.
                 let zone = delta.new.as_ref().filter(|_| self.fails_over).map(|node| node.failure_domain());
-                let is_concerned = |node: &&Arc<Node>| !is_ready(node) && Some(node.failure_domain()) == zone;
+                let is_concerned = |node: &&Arc<Node>| !node.is_ready() && Some(node.failure_domain()) == zone;
                 let nodes = if zone.is_some() { cache.nodes.all() } else { Vec::new() };
                 let mut names: BTreeSet<&str> = nodes.iter().filter(is_concerned).map(|node| node.name()).collect();
                 names.insert(&delta.key.name);
@@ -99,7 +98,7 @@ impl Controller for TaintEviction {
             let first_seen = *seen.entry(key).or_insert(pass.now);
             if self.fails_over
                 && waits_by_default(&pod, &taints)
-                && node.is_some_and(|node| is_zone_lost(&node, &pass.cache.nodes.all()))
+                && node.is_some_and(|node| node.is_in_lost_zone(&pass.cache.nodes.all()))
             {
                 return Ok(Plan::of(evict(&pod, pass.now)));
             }

@@ -273,7 +273,7 @@ impl<'a> Wave<'a> {
             match found.map(|at| new.swap_remove(at).1) {
                 None => unplaced.push(own),
                 Some(false) if own.awaits_ready => {
-                    awaited = Some(format!("the replacement of pod {} is not ready", own.name()))
+                    awaited = Some(format!("the replacement of pod {} is not ready", own.name()));
                 }
                 Some(_) if old.iter().any(|(pod, _)| pod.uid == own.pod.uid && !pod.finished) => {
                     awaited = Some(format!("pod {} has not terminated", own.name()));

@@ -78,6 +78,12 @@ fn sampling_finds_the_last_feasible_node() {
 }
 
 #[test]
+fn pods_too_small_to_change_a_score_are_spread_evenly() {
+    let mut view = cluster(500, Vec::new());
+    assert_eq!(place_all(&mut view, 500, &json!({})).into_iter().collect::<BTreeSet<_>>().len(), 500);
+}
+
+#[test]
 fn a_sample_spans_the_zones() {
     let mut view = cluster(1000, Vec::new());
     let mut zones: BTreeMap<String, usize> = BTreeMap::new();

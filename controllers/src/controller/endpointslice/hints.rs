@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::{Observed, proportion};
 use crate::action::{Action, Plan, Target};
-use crate::controller::nodelifecycle::is_ready;
 use crate::extension;
 use crate::projection::Projected;
 use crate::projection::detailed::{EndpointSlice, Hint, Hints, Node, Service};
@@ -103,7 +102,7 @@ impl Mode {
 /// As upstream, only ready workers count, and all of them must name their zone and CPUs.
 fn assigned(observed: &Observed, nodes: &[Arc<Node>]) -> Option<BTreeMap<String, String>> {
     let mut cpus: BTreeMap<&str, i64> = BTreeMap::new();
-    for node in nodes.iter().filter(|node| is_ready(node) && !node.labels().contains_key(CONTROL_PLANE_LABEL)) {
+    for node in nodes.iter().filter(|node| node.is_ready() && !node.labels().contains_key(CONTROL_PLANE_LABEL)) {
         let cpu: Quantity = node.details.status.allocatable.cpu.as_ref()?.as_str()?.parse().ok()?;
         let sum = cpus.entry(node.zone()?).or_default();
         *sum = sum.saturating_add(cpu.milli_value());

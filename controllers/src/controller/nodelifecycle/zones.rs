@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use quorate_env::clock::Instant;
 
-use super::is_ready;
 use crate::projection::{Node, Projected};
 
 /// Time between two nodes of a zone (upstream's `--node-eviction-rate` 0.1).
@@ -47,7 +46,7 @@ impl Zones {
         if self.given_up.contains(node.name()) {
             return Eviction::Allowed;
         }
-        if self.fails_over && is_zone_lost(node, all) {
+        if self.fails_over && node.is_in_lost_zone(all) {
             return Eviction::Allowed;
         }
         let zone = node.failure_domain();
@@ -69,17 +68,10 @@ impl Zones {
     }
 }
 
-/// No node of this node's zone is ready, but one of another zone is.
-pub(in crate::controller) fn is_zone_lost(node: &Node, all: &[Arc<Node>]) -> bool {
-    let zone = node.failure_domain();
-    let mut ready = all.iter().filter(|other| is_ready(other)).peekable();
-    node.zone().is_some() && ready.peek().is_some() && ready.all(|other| other.failure_domain() != zone)
-}
-
 /// The time between two evictions in a zone of these nodes; none if there may be none.
 fn period<'a>(zone: impl Iterator<Item = &'a Arc<Node>>) -> Option<Duration> {
     let counted = zone.filter(|node| !node.labels().contains_key(EXCLUDED));
-    let (ready, unready): (Vec<_>, Vec<_>) = counted.partition(|node| is_ready(node));
+    let (ready, unready): (Vec<_>, Vec<_>) = counted.partition(|node| node.is_ready());
     let size = ready.len() + unready.len();
     let much = unready.len() > FEW && unready.len() * 100 >= size * UNHEALTHY_PERCENT;
     match (ready.is_empty(), much) {
@@ -148,7 +140,7 @@ mod tests {
         let judged: Vec<Eviction> = all[..5].iter().map(|node| zones.eviction(node, &all, now())).collect();
         assert_eq!(judged[..4], [Eviction::Allowed; 4]);
         assert!(matches!(judged[4], Eviction::After(_)));
-        assert!(!is_zone_lost(&all[0], &all[..3]), "without another zone the pods have nowhere to go");
+        assert!(!all[0].is_in_lost_zone(&all[..3]), "without another zone the pods have nowhere to go");
     }
 
     #[test]
