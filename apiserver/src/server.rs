@@ -227,10 +227,8 @@ impl Server {
         let closing = scope.token().child_token();
         let requests = scope.part("requests");
         let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;
-        let cut_off = Arc::new(Notify::new());
-        let reporting = chain::gate::report_cut_off(storage.store().clone(), env.clock.clone(), cut_off.clone());
-        scope.spawn_until_cancelled("cut-off", reporting);
         Ok(Self(Arc::new(Shared {
+            cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
             binding_guards: BindingGuards::start(options.binding_guards, source),
             config,
             options,
@@ -260,7 +258,6 @@ impl Server {
             warns_of_unsupported: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             closing,
-            cut_off,
             key_services: Mutex::default(),
             start_checks: Mutex::default(),
             env,

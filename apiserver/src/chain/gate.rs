@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::status::Status;
-use quorate_env::Clock;
+use quorate_env::{Clock, Scope};
 use quorate_raft_store::Store;
 use serde_json::Value;
 use tokio::sync::Notify;
@@ -57,7 +57,13 @@ pub(crate) async fn caught_up(call: &Call) -> Result<(), Status> {
 
 /// Wakes the open watches while this member is cut off from its quorum: they would stay silent while other members take
 /// writes, and their clients would not go there.
-pub(crate) async fn report_cut_off(store: Store, clock: Clock, cut_off: Arc<Notify>) {
+pub(crate) fn watch_quorum(store: &Store, clock: &Clock, scope: &Scope) -> Arc<Notify> {
+    let cut_off = Arc::new(Notify::new());
+    scope.spawn_until_cancelled("cut-off", report_cut_off(store.clone(), clock.clone(), cut_off.clone()));
+    cut_off
+}
+
+async fn report_cut_off(store: Store, clock: Clock, cut_off: Arc<Notify>) {
     let confirmed = store.confirmed();
     loop {
         clock.sleep(CUT_OFF_LOOK).await;
