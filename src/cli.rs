@@ -32,6 +32,10 @@ pub(crate) enum Command {
     Recover(crate::command::recover::Recover),
     /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.
     Node(Box<Node>),
+    /// Check this machine for what a node needs, and print the cure for each failure.
+    Doctor(crate::command::doctor::Doctor),
+    /// Remove what a stopped node has left on this machine; volumes stay unless asked.
+    Reset(crate::command::reset::Reset),
     /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
     Status(Box<Status>),
     /// Explain why a pod is pending or was placed where it is, and what would make it fit.

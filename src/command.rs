@@ -3,6 +3,7 @@
 pub(crate) mod balancer;
 pub(crate) mod cni;
 pub(crate) mod completion;
+pub(crate) mod doctor;
 pub(crate) mod federation;
 pub(crate) mod install;
 pub(crate) mod kubeconfig;
@@ -11,6 +12,7 @@ pub(crate) mod node;
 pub(crate) mod pki;
 pub(crate) mod recover;
 pub(crate) mod reschedule;
+pub(crate) mod reset;
 pub(crate) mod server;
 pub(crate) mod simulated_nodes;
 pub(crate) mod snapshot;

@@ -62,8 +62,12 @@ fn main() -> ExitCode {
         return command::cni::run();
     }
     use_small_pages();
-    if std::env::args_os().nth(1).is_some_and(|word| word == quorate_node::fencing::watchdog::ARGUMENT) {
-        return quorate_node::fencing::watchdog::main();
+    match std::env::args_os().nth(1) {
+        Some(word) if word == quorate_node::fencing::watchdog::ARGUMENT => {
+            return quorate_node::fencing::watchdog::main();
+        }
+        Some(word) if word == quorate_node::dns::standby::ARGUMENT => return quorate_node::dns::standby::main(),
+        _ => {}
     }
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
@@ -101,6 +105,8 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Node(flags) => command::node::run(&flags),
         Command::Snapshot(flags) => command::snapshot::run(&flags),
         Command::Recover(flags) => command::recover::run(&flags),
+        Command::Doctor(flags) => command::doctor::run(&flags),
+        Command::Reset(flags) => command::reset::run(&flags),
         Command::Status(flags) => command::status::run(&flags),
         Command::Member(member) => command::member::run(&member),
         Command::Federation(federation) => command::federation::run(&federation),

@@ -77,7 +77,11 @@ pub(crate) fn check(flags: &NodeFlags) -> anyhow::Result<()> {
     if flags.node_address.is_none() && places::routed_address().is_none() {
         bail!("this machine has no default route, so pods would have no address to reach it by: set --node-address");
     }
-    Ok(())
+    let findings = crate::command::block_on(async { Ok(quorate_node::doctor::fatal(&Env::real()).await) })?;
+    match findings.into_iter().find(|finding| finding.cure.is_some()) {
+        Some(found) => bail!("{}: {}; {}", found.subject, found.seen, found.cure.unwrap_or_default()),
+        None => Ok(()),
+    }
 }
 
 /// Where `up` has no node, nothing would come of what a node is told.
@@ -139,11 +143,12 @@ fn check_runtime(flags: &NodeFlags, is_root: bool) -> anyhow::Result<()> {
 }
 
 /// What the node runs, and the packages that have it.
-const PROGRAMS: [(&str, &str); 3] = [("nft", "nftables"), ("containerd", "containerd"), ("ctr", "containerd")];
+const PROGRAMS: [(&str, &str); 4] =
+    [("nft", "nftables"), ("containerd", "containerd"), ("ctr", "containerd"), ("runc", "runc")];
 
-fn check_programs(with_containerd: bool, path: &OsStr) -> anyhow::Result<()> {
+pub(crate) fn check_programs(with_containerd: bool, path: &OsStr) -> anyhow::Result<()> {
     let is_there = |program: &str| std::env::split_paths(path).any(|directory| directory.join(program).is_file());
-    let needed = PROGRAMS.iter().filter(|(_, package)| with_containerd || *package != "containerd");
+    let needed = PROGRAMS.iter().filter(|(_, package)| with_containerd || *package == "nftables");
     match needed.into_iter().find(|(program, _)| !is_there(program)) {
         None => Ok(()),
         Some((program, package)) if *package == "containerd" => bail!(
@@ -192,6 +197,7 @@ pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membersh
 pub(crate) fn options(flags: &NodeFlags) -> anyhow::Result<Options> {
     let mut options = Options::default();
     options.eviction = flags.pods.eviction()?;
+    options.dns_standby = true;
     options.drain_delay = flags.pods.drain_delay();
     options.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
     Ok(options)
@@ -343,6 +349,8 @@ mod tests {
         for program in ["containerd", "ctr"] {
             std::fs::write(bin.path().join(program), "").unwrap();
         }
+        assert!(told(true).unwrap_err().contains("install the package runc"));
+        std::fs::write(bin.path().join("runc"), "").unwrap();
         told(true).unwrap();
     }
 }

@@ -4,7 +4,7 @@ use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,6 +32,7 @@ use crate::pod::manager;
 use crate::pod::run::{HostParts, MEASURES_MAX, Runner};
 use crate::pod::shared::Shared;
 use crate::registration::Registration;
+use crate::reset::Footprint;
 use crate::runtime::{CriRuntime, PodObservation, Runtime, RuntimeError, RuntimeHealth, SimulatedRuntime};
 use crate::server::{self, ServeError};
 use crate::volumes::Volumes;
@@ -187,7 +188,7 @@ pub fn run_with(
 
 /// Keeps other agents from the network namespace that this one is in: an abstract socket belongs to it, and goes with the
 /// process.
-fn take_network() -> Result<UnixListener, AgentError> {
+pub(crate) fn take_network() -> Result<UnixListener, AgentError> {
     let taken = SocketAddr::from_abstract_name("quorate/node").and_then(|name| UnixListener::bind_addr(&name));
     taken.map_err(|error| match error.kind() {
         ErrorKind::AddrInUse => AgentError::NetworkInUse,
@@ -197,7 +198,7 @@ fn take_network() -> Result<UnixListener, AgentError> {
 
 /// Makes the directory, and keeps other agents from it until this is dropped or the process has ended: two would end
 /// each other's pods.
-fn take(directory: &Path) -> Result<File, AgentError> {
+pub(crate) fn take(directory: &Path) -> Result<File, AgentError> {
     let path = || directory.display().to_string();
     let taken = std::fs::create_dir_all(directory).and_then(|()| {
         let file = File::options().create(true).truncate(false).write(true).open(directory.join(LOCK_FILE))?;
@@ -250,9 +251,7 @@ async fn start(
             measures: Arc::new(Semaphore::new(MEASURES_MAX)),
         }),
     };
-    if !simulated {
-        held.network = Some(take_network()?);
-    }
+    held.network = (!simulated).then(take_network).transpose()?;
     let runtime = connect_runtime(&config, &options, &env, scopes, &client, held).await?;
     held.machine =
         host.clone().map(|host| Machine { config: config.clone(), env: env.clone(), runtime: runtime.clone(), host });
@@ -267,20 +266,27 @@ async fn start(
     registration.start(registered.status, &scopes.node);
     if !simulated {
         let network = network_config(&config, &runtime, &health, &env).await?;
-        let handle = Network::start(network, &env, &scopes.network, client.clone()).await?;
+        Footprint::of(&config, &network).save(&config.root_dir).await;
+        let handle = Network::start_with(network, options.dns_standby, &env, &scopes.network, client.clone()).await?;
         if let Err(error) = handle.loaded().await {
             tracing::debug!(%error, "the network has stopped while it was loading");
         }
         logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     }
     objects.wait_for_services().await;
-    let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone());
+    let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone())
+        .with_credential_files(credential_files(&config));
     let runner = Runner { config, env, client, runtime, images, objects, events, host, node };
     held.pods = Some(Box::pin(start_pods(runner, shared, options.eviction, listener, scopes)).await);
     network_ready_in.send_replace(true);
     // The channel's end lives as long as the node reports.
     scopes.node.spawn_until_cancelled("network-ready", async move { network_ready_in.closed().await });
     Ok(())
+}
+
+/// The node's own, and the kubelet's place.
+fn credential_files(config: &Config) -> Vec<PathBuf> {
+    vec![config.root_dir.join("config.json"), "/var/lib/kubelet/config.json".into()]
 }
 
 /// Starts eviction, the pods' workers and the node's server.
@@ -335,6 +341,7 @@ async fn launch_runtime(config: &Config, runtime: &Runtime, scopes: &Scopes, hel
     if let (Some(containerd), Runtime::Cri(runtime)) = (&held.private, runtime) {
         containerd.launch(&scopes.runtime).await?;
         containerd.load_images(config, runtime).await?;
+        containerd.keep_pause_image((**runtime).clone(), &scopes.pods);
     }
     Ok(())
 }
@@ -359,6 +366,9 @@ async fn network_config(
                 }
             }
         };
+        if runtime.uses_systemd_cgroups().await? {
+            return Err(AgentError::Runtime(RuntimeError::Unavailable(crate::doctor::SYSTEMD_CGROUPS.to_owned())));
+        }
         if let Some(places) = places {
             (network.cni.bin_dir, network.cni.conf_dir) = (places.bin_dir, places.conf_dir);
         }
@@ -427,8 +437,12 @@ async fn stop(scopes: &Scopes, held: Held) {
         Some(machine) if is_private || Box::pin(has_no_pods(machine)).await => Some(machine),
         Some(_) | None => None,
     };
+    if let Some(machine) = unneeded {
+        crate::dns::standby::dismiss(&machine.config.network_dir()).await;
+    }
     close(&scopes.network).await;
     if let Some(machine) = unneeded {
+        Footprint::remove_cni_files(&machine.config.root_dir).await;
         remove_network(machine).await;
     }
     close(&scopes.runtime).await;

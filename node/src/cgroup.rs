@@ -91,18 +91,29 @@ impl Cgroups {
     /// Make a pod's cgroup with its limits; again, if it is there.
     pub async fn make(&self, pod: &Pod) -> Result<(), CgroupError> {
         let (path, limits, hierarchies) = (self.pod_path(pod), PodLimits::of(pod), self.hierarchies.clone());
-        blocking(move || {
+        let made = blocking(move || {
             hierarchies.iter().try_for_each(|hierarchy| {
                 hierarchy.make(&path)?;
                 hierarchy.limit(&path, &limits);
                 Ok(())
             })
-        })
-        .await
+        });
+        made.await?;
+        self.weigh(qos(pod)).await;
+        Ok(())
     }
 
     pub async fn remove(&self, pod: &Pod) {
         self.remove_path(&self.pod_path(pod)).await;
+        self.weigh(qos(pod)).await;
+    }
+
+    /// A class competes with each Guaranteed pod for CPU: Burstable by the sum of its pods' requests, BestEffort with the least.
+    async fn weigh(&self, class: Qos) {
+        let (path, hierarchies) = (self.qos_path(class), self.hierarchies.clone());
+        if class != Qos::Guaranteed {
+            blocking(move || hierarchies.iter().for_each(|own| own.weigh(&path, class == Qos::Burstable))).await;
+        }
     }
 
     /// Remove the pods' cgroups and the root above them, at the end of the agent.
@@ -206,6 +217,18 @@ impl Hierarchy {
             }
         }
         Ok(())
+    }
+
+    fn weigh(&self, path: &Path, by_children: bool) {
+        let (file, least, most) = if self.is_v2 { ("cpu.weight", 1, 10_000) } else { ("cpu.shares", 2, 262_144) };
+        let directory = self.directory(path);
+        let children = std::fs::read_dir(&directory).into_iter().flatten().flatten().filter(|_| by_children);
+        let weight = |child: std::fs::DirEntry| {
+            std::fs::read_to_string(child.path().join(file)).ok()?.trim().parse::<u64>().ok()
+        };
+        if directory.join(file).exists() {
+            set(&directory, file, &children.filter_map(weight).sum::<u64>().clamp(least, most).to_string());
+        }
     }
 
     fn limit(&self, path: &Path, limits: &PodLimits) {
@@ -334,6 +357,11 @@ mod tests {
         assert_eq!(["", "kubepods/"].map(|at| read(&format!("{at}cgroup.subtree_control"))), ["+cpu", "+cpu"]);
         let limits = ["cpu.weight", "cpu.max", "memory.max"].map(|file| read(&format!("kubepods/podu/{file}")));
         assert_eq!(limits, ["39", "50000 100000", "1048576"]);
+        std::fs::write(mount.path().join("kubepods/cpu.weight"), "100").unwrap();
+        for (by_children, weight) in [(true, "39"), (false, "1")] {
+            hierarchy.weigh(Path::new("/kubepods"), by_children);
+            assert_eq!(read("kubepods/cpu.weight"), weight);
+        }
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod archive;
 mod handler;
 mod import;
 mod pause;
+mod registries;
 
 pub(crate) use archive::archive_image_names;
 pub use handler::RuntimeHandler;
@@ -36,6 +37,7 @@ pub const END_LIMIT: Duration = STOP_LIMIT.saturating_mul(2);
 const STOP_POLL: Duration = Duration::from_millis(50);
 /// Started again no sooner after it has ended by itself.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_IMAGE_CHECK: Duration = Duration::from_secs(5);
 /// The kernel's limit for the path of a socket; containerd appends `.ttrpc` to its own.
 const SOCKET_PATH_MAX: usize = 100;
 /// The registry mirrors and their settings are read from below this directory.
@@ -200,6 +202,24 @@ impl Containerd {
         if matches!(runtime.image_status(PAUSE_IMAGE).await, Ok(Some(_))) {
             return Ok(());
         }
+        self.load_pause_image().await
+    }
+
+    /// Loads the sandbox image again whenever it has been removed: no pod could start without it.
+    pub(crate) fn keep_pause_image(&self, runtime: CriRuntime, scope: &Scope) {
+        let this = self.clone();
+        scope.spawn_lasting_until_cancelled("pause-image", async move {
+            loop {
+                this.clock.sleep(PAUSE_IMAGE_CHECK).await;
+                if matches!(runtime.image_status(PAUSE_IMAGE).await, Ok(None)) {
+                    let error = this.load_pause_image().await.err().map(|error| error.to_string());
+                    tracing::warn!(error, "another program removed the image {PAUSE_IMAGE}; loading it again");
+                }
+            }
+        });
+    }
+
+    async fn load_pause_image(&self) -> Result<(), ContainerdError> {
         let archive = self.directory.join("pause.tar");
         let file = |source| ContainerdError::File { path: archive.display().to_string(), source };
         tokio::fs::write(&archive, pause::archive()).await.map_err(file)?;
@@ -283,16 +303,13 @@ fn remove_if_there(path: &Path) -> Result<(), ContainerdError> {
 /// Returns the snapshotter that was chosen.
 fn write_files(config: &Config, handlers: &str) -> Result<&'static str, ContainerdError> {
     let directory = config.containerd_dir();
-    let registry = directory.join(CERTS_DIR).join("docker.io");
+    let registries = directory.join(CERTS_DIR);
     let file = |path: &Path, source| ContainerdError::File { path: path.display().to_string(), source };
-    for path in [&directory, &registry, &config.cni_bin_dir(), &config.cni_conf_dir()] {
+    for path in [&directory, &registries, &config.cni_bin_dir(), &config.cni_conf_dir()] {
         std::fs::create_dir_all(path).map_err(|source| file(path, source))?;
     }
-    let hosts = registry.join("hosts.toml");
-    // What a user has written there stays.
-    if !hosts.exists() {
-        std::fs::write(&hosts, "server = \"https://registry-1.docker.io\"\n").map_err(|source| file(&hosts, source))?;
-    }
+    registries::link(&registries, &registries::OF_MACHINE.map(Path::new))
+        .map_err(|source| file(&registries, source))?;
     let path = directory.join("config.toml");
     let snapshotter = snapshotter(&directory);
     std::fs::write(&path, configuration(config, snapshotter) + handlers).map_err(|source| file(&path, source))?;
@@ -324,12 +341,22 @@ fn snapshotter(directory: &Path) -> &'static str {
     if mounted { "overlayfs" } else { "native" }
 }
 
+fn may_lower_oom_score() -> bool {
+    const CAP_SYS_RESOURCE: u64 = 1 << 24;
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let effective = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
+    // In a user namespace the capability counts for nothing.
+    let is_initial = std::fs::read_to_string("/proc/self/uid_map").is_ok_and(|map| map.contains("4294967295"));
+    is_initial && effective.is_some_and(|set| set & CAP_SYS_RESOURCE != 0)
+}
+
 fn configuration(config: &Config, snapshotter: &str) -> String {
     let directory = config.containerd_dir();
     let below = |name: &str| format!("{:?}", directory.join(name).display().to_string());
     let quoted = |path: PathBuf| format!("{:?}", path.display().to_string());
     format!(
         r#"version = 2
+imports = []
 root = {root}
 state = {state}
 disabled_plugins = ["io.containerd.snapshotter.v1.aufs", "io.containerd.snapshotter.v1.btrfs", "io.containerd.snapshotter.v1.devmapper", "io.containerd.snapshotter.v1.zfs", "io.containerd.tracing.processor.v1.otlp", "io.containerd.internal.v1.tracing"]
@@ -340,10 +367,14 @@ disabled_plugins = ["io.containerd.snapshotter.v1.aufs", "io.containerd.snapshot
 [plugins."io.containerd.internal.v1.opt"]
   path = {opt}
 
+# Its socket is the whole machine's, and may be another containerd's.
+[plugins."io.containerd.nri.v1.nri"]
+  disable = true
+
 [plugins."io.containerd.grpc.v1.cri"]
   sandbox_image = "{PAUSE_IMAGE}"
   # Without the right to lower it, a process may only keep or raise its score.
-  restrict_oom_score_adj = true
+  restrict_oom_score_adj = {restrict_oom}
   stream_server_address = "127.0.0.1"
   max_container_log_line_size = 16384
 
@@ -357,6 +388,7 @@ disabled_plugins = ["io.containerd.snapshotter.v1.aufs", "io.containerd.snapshot
   [plugins."io.containerd.grpc.v1.cri".registry]
     config_path = {certs}
 "#,
+        restrict_oom = !may_lower_oom_score(),
         root = below("root"),
         state = below("state"),
         address = quoted(socket(config)),

@@ -13,6 +13,8 @@
 //!
 //! In a member of a federation, imported services have the same kinds of names under `clusterset.local`.
 //!
+//! While the agent is away, its [`standby`] answers.
+//!
 //! Bounds: [`upstream::MAX_RELAYED`], [`TCP_IDLE`], [`handler::MAX_UDP_PAYLOAD`].
 
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,11 +25,14 @@ use quorate_env::{Env, Scope};
 use tokio::net::{TcpListener, UdpSocket};
 
 use self::handler::Handler;
+use self::sockets::Sockets;
 use self::upstream::Upstream;
 use self::zone::Zone;
 use crate::network::catalog::SharedCatalog;
 
 pub mod handler;
+mod sockets;
+pub mod standby;
 pub mod upstream;
 pub mod zone;
 
@@ -51,23 +56,41 @@ pub struct Config {
 pub enum DnsError {
     #[error("the cluster domain {0:?} is not a DNS name")]
     Domain(String),
-    #[error("DNS cannot listen on {address}")]
+    #[error(
+        "DNS cannot listen on {address}; if a resolver listens on all addresses, bind it to the machine's own (`quorate doctor` \
+         says how), or start with --without dns"
+    )]
     Listen { address: SocketAddr, source: std::io::Error },
 }
 
 /// Listen on the address, which must belong to this node, and serve until the scope ends.
 pub async fn start(config: &Config, catalog: SharedCatalog, env: &Env, scope: &Scope) -> Result<SocketAddr, DnsError> {
+    let sockets = Sockets::bind(config.address)?;
+    serve(config, sockets, catalog, env, scope).await
+}
+
+async fn serve(
+    config: &Config,
+    sockets: Sockets,
+    catalog: SharedCatalog,
+    env: &Env,
+    scope: &Scope,
+) -> Result<SocketAddr, DnsError> {
     let zone = Zone::new(&config.domain, config.address).ok_or_else(|| DnsError::Domain(config.domain.clone()))?;
     let address = SocketAddr::from((config.address, PORT));
     let failed = |source| DnsError::Listen { address, source };
-    let udp = UdpSocket::bind(address).await.map_err(failed)?;
-    let tcp = TcpListener::bind(address).await.map_err(failed)?;
     let upstreams =
         if config.upstreams.is_empty() { upstream::of_machine(config.address).await } else { config.upstreams.clone() };
     tracing::info!(%address, domain = config.domain, ?upstreams, "serving names");
-    let mut server = Server::new(Handler::new(zone, catalog, Upstream::new(upstreams, env.clone())));
-    server.register_socket(udp);
-    server.register_listener(tcp, TCP_IDLE, TCP_RESPONSES);
+    let upstream = Upstream::new(upstreams, env.clone());
+    if config.upstreams.is_empty() {
+        scope.spawn_until_cancelled("resolvers", upstream.follow_machine(config.address));
+    }
+    let mut server = Server::new(Handler::new(zone, catalog, upstream));
+    server.register_socket(UdpSocket::from_std(sockets.udp).map_err(failed)?);
+    if let Some(tcp) = sockets.tcp {
+        server.register_listener(TcpListener::from_std(tcp).map_err(failed)?, TCP_IDLE, TCP_RESPONSES);
+    }
     let token = scope.clone();
     scope.spawn_lasting("dns", async move {
         tokio::select! {

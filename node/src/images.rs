@@ -1,10 +1,11 @@
 //! Getting images: pull policy, bounded parallel pulls, credentials from pull secrets, and the events that tell of it.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, Secret};
 use quorate_env::Env;
 use serde::Deserialize;
@@ -27,6 +28,8 @@ pub struct Images {
     events: Recorder,
     env: Env,
     pulls: Arc<Semaphore>,
+    /// Docker configuration files with credentials for every pod of the node.
+    credential_files: Vec<PathBuf>,
 }
 
 /// Why an image cannot be used, in the words of the container's waiting state.
@@ -63,7 +66,11 @@ impl PullPolicy {
 
 impl Images {
     pub fn new(runtime: Runtime, objects: Objects, events: Recorder, env: Env) -> Self {
-        Self { runtime, objects, events, env, pulls: Arc::new(Semaphore::new(PULLS_MAX)) }
+        Self { runtime, objects, events, env, pulls: Arc::new(Semaphore::new(PULLS_MAX)), credential_files: Vec::new() }
+    }
+
+    pub(crate) fn with_credential_files(self, credential_files: Vec<PathBuf>) -> Self {
+        Self { credential_files, ..self }
     }
 
     /// The image of a container, pulled if its policy asks for it.
@@ -133,7 +140,8 @@ impl Images {
         Ok(image)
     }
 
-    /// What to try: the credentials for the image in the pod's pull secrets, the closest ones first; without any, none.
+    /// What to try: the credentials for the image in the pod's pull secrets, the closest ones first, then the node's; without
+    /// any, none.
     async fn credentials(&self, pod: &Pod, image: &str) -> Vec<Option<AuthConfig>> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let secrets = pod.spec.as_ref().and_then(|spec| spec.image_pull_secrets.as_deref()).unwrap_or_default();
@@ -163,7 +171,29 @@ impl Images {
             }
         }
         found.sort_by_key(|(closeness, _)| std::cmp::Reverse(*closeness));
-        if found.is_empty() { vec![None] } else { found.into_iter().map(|(_, auth)| Some(auth)).collect() }
+        let anonymous = found.is_empty().then_some(None);
+        let of_node = self.node_credentials(pod, image).await;
+        // A stale login of the node must not keep a pod from a public image.
+        found.into_iter().chain(of_node).map(|(_, auth)| Some(auth)).chain(anonymous).collect()
+    }
+
+    /// The files are read at each pull, so that a new login counts at once.
+    async fn node_credentials(&self, pod: &Pod, image: &str) -> Vec<(usize, AuthConfig)> {
+        let mut found = Vec::new();
+        for path in &self.credential_files {
+            let Ok(text) = tokio::fs::read(path).await else { continue };
+            let config = serde_json::from_slice::<DockerConfig>(&text);
+            let config = config.map_err(|source| PullSecretError::Json { key: "JSON", source });
+            match config.and_then(|config| config.credentials(image)) {
+                Ok(matching) => found.extend(matching),
+                Err(error) => {
+                    let message = format!("the node's {} cannot be read ({error}); correct it", path.display());
+                    self.events.pod(pod, Level::Warning, "FailedToRetrieveImagePullSecret", message);
+                }
+            }
+        }
+        found.sort_by_key(|(closeness, _)| std::cmp::Reverse(*closeness));
+        found
     }
 }
 
@@ -238,15 +268,17 @@ struct DockerAuth {
 }
 
 impl DockerConfig {
-    /// Those whose place the image is below, with the length of what fits.
+    /// Those whose place the image is below, with the length of what fits. A broken entry is an error only if it leaves none.
     fn credentials(self, image: &str) -> Result<Vec<(usize, AuthConfig)>, PullSecretError> {
-        let mut found = Vec::new();
+        let (mut found, mut broken) = (Vec::new(), None);
         for (key, entry) in self.auths {
-            if let Some(closeness) = closeness(&key, image) {
-                found.push((closeness, entry.credentials(&key)?));
+            match closeness(&key, image).map(|closeness| (closeness, entry.credentials(&key))) {
+                Some((closeness, Ok(auth))) => found.push((closeness, auth)),
+                Some((_, Err(error))) => broken = Some(error),
+                None => {}
             }
         }
-        Ok(found)
+        broken.filter(|_| found.is_empty()).map_or(Ok(found), Err)
     }
 }
 
@@ -285,7 +317,12 @@ impl DockerAuth {
             ..Default::default()
         };
         if let Some(text) = self.auth.filter(|text| !text.is_empty()) {
-            let pair = STANDARD.decode(text).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+            // `base64` wraps long tokens, and some tools leave the padding out.
+            let digits: String = text.split_whitespace().collect();
+            let pair = STANDARD_NO_PAD
+                .decode(digits.trim_end_matches('='))
+                .ok()
+                .and_then(|bytes| String::from_utf8(bytes).ok());
             let (username, password) =
                 pair.as_deref().and_then(|pair| pair.split_once(':')).ok_or(PullSecretError::Auth(key.to_owned()))?;
             username.clone_into(&mut auth.username);
@@ -330,6 +367,13 @@ mod tests {
             told(".dockercfg", r#"{"r.example": {"auth": "?"}}"#),
             "auth of r.example is not the base64 form of USER:PASSWORD"
         );
+    }
+
+    #[test]
+    fn wrapped_and_unpadded_credentials_count_beside_a_broken_entry() {
+        let auths = r#"{"auths": {"r.example": {"auth": "YW5u\nOng=\n"}, "r.example/a": {"auth": "YW5uOng"}, "*.example": {"auth": "?"}}}"#;
+        let found = serde_json::from_str::<DockerConfig>(auths).unwrap().credentials("r.example/a").unwrap();
+        assert_eq!(found.into_iter().map(|(_, auth)| auth.username + &auth.password).collect::<Vec<_>>(), ["annx"; 2]);
     }
 
     #[test]

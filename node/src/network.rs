@@ -27,6 +27,7 @@ use self::ipam::{Ipam, IpamError};
 use self::netlink::NetlinkError;
 use self::pods::PodNetwork;
 use crate::cni;
+use crate::dns::standby::{self, Standby};
 use crate::dns::{self, DnsError};
 use crate::events::Recorder;
 use crate::policy::{self, Enforcer};
@@ -38,7 +39,7 @@ pub mod catalog;
 pub mod dataplane;
 mod details;
 pub mod feed;
-mod host_firewall;
+pub(crate) mod host_firewall;
 pub mod ipam;
 pub mod link;
 mod liveness;
@@ -158,6 +159,17 @@ impl Network {
     /// Make the node ready for pods, and start the tasks in `scope`. Returns when the CNI plugin is installed and
     /// answered and names are served; rules follow when the watches have delivered ([`Handle::loaded`]).
     pub async fn start(config: Config, env: &Env, scope: &Scope, client: Client) -> Result<Handle, StartError> {
+        Self::start_with(config, false, env, scope, client).await
+    }
+
+    /// With `dns_standby`, a process is left that serves DNS after the scope has ended.
+    pub(crate) async fn start_with(
+        config: Config,
+        dns_standby: bool,
+        env: &Env,
+        scope: &Scope,
+        client: Client,
+    ) -> Result<Handle, StartError> {
         let main_address = *config.addresses.first().ok_or(StartError::NoAddress)?;
         forward_packets()?;
         let netlink = netlink::open(scope)?;
@@ -187,16 +199,23 @@ impl Network {
             netlink: netlink.clone(),
             published,
         };
-        if let Some(dns) = &config.dns {
-            netlink::add_host_address(&netlink, lo, dns.address).await?;
-            dns::start(dns, catalog.clone(), env, scope).await?;
-        }
         let events = Recorder::start(&config.node, client.clone(), env, scope);
         let policy = Enforcer::start(&config, &running, client.clone(), events.clone(), env, scope);
         let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
         let (dataplane, peers) = dataplane::start_with(parts, updates, Some(events), env, scope);
         let check = tunnel_check::run(config.node.clone(), kube::Api::all(client), peers, env.clock.clone());
         scope.spawn_lasting_until_cancelled("tunnel-check", check);
+        if let Some(dns) = config.dns.clone() {
+            netlink::add_host_address(&netlink, lo, dns.address).await?;
+            if dns_standby {
+                let (binary, directory) = (config.cni.binary.clone(), config.state_dir.clone());
+                Standby { config: dns, binary, directory, catalog }.start(dataplane.progress(), env, scope).await?;
+            } else {
+                dns::start(&dns, catalog, env, scope).await?;
+            }
+        } else {
+            standby::dismiss(&config.state_dir).await;
+        }
         scope.spawn_lasting_until_cancelled("host-firewall", host_firewall::keep_open(own_dns, env.clock.clone()));
         let mtu = config.mtu.or(uplink.and_then(|(_, mtu)| mtu));
         let source = uplink.map(|_| main_address);
@@ -210,6 +229,7 @@ impl Network {
     /// Take away what a stopped network left in the kernel on purpose, so that pods outlive the agent: rules, routes to
     /// other nodes, the DNS address. For machines that stop being a node.
     pub async fn remove(config: &Config, env: &Env, scope: &Scope) -> Result<(), RemoveError> {
+        standby::dismiss(&config.state_dir).await;
         let connection = scope.child("removal");
         let netlink = netlink::open(&connection)?;
         let _ended_before_its_handle = connection.token().drop_guard();

@@ -13,4 +13,6 @@ pub struct Options {
     pub drain_delay: Duration,
     /// RuntimeClass handlers of a private containerd, beside `runc`.
     pub runtime_handlers: Vec<RuntimeHandler>,
+    /// Leaves a process that serves DNS while the agent is away. [`crate::Config::binary`] must call [`crate::dns::standby::main`].
+    pub dns_standby: bool,
 }

@@ -222,8 +222,11 @@ impl Registration {
         loop {
             match self.env.clock.timeout(REPORT_LIMIT, Box::pin(self.report(&mut reported))).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "the node's status is not written"),
-                Err(error) => tracing::warn!(%error, "the node's status is not written"),
+                Ok(Err(error)) if !crate::outage::explains(&error) => {
+                    tracing::warn!(%error, "the node's status is not written");
+                }
+                Ok(Err(error)) => tracing::debug!(%error, "the node's status is not written"),
+                Err(error) => tracing::debug!(%error, "the node's status is not written"),
             }
             let ready_changes = async {
                 if network_ready.changed().await.is_err() {

@@ -28,7 +28,7 @@ pub(crate) mod persistent;
 mod remove;
 pub(crate) mod rest;
 mod subpath;
-mod tmpfs;
+pub(crate) mod tmpfs;
 mod trust_bundle;
 mod usage;
 

@@ -145,10 +145,14 @@ pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, Str
     // What is read next names the file a second time if it is not there.
     std::fs::File::open(&path).with_context(hint)?;
     let file = Kubeconfig::read_from(&path).with_context(hint)?;
+    let names_proxy =
+        file.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|own| own.proxy_url.is_some());
     let mut config =
         kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.with_context(hint)?;
     // Members wait for a leader themselves. Whoever types a command is told that there is none.
     config.default_retry = false;
+    // `HTTPS_PROXY` is set on many machines for their image pulls; members are reached directly.
+    config.proxy_url = config.proxy_url.filter(|_| names_proxy);
     let authorities = config.root_cert.clone().unwrap_or_default();
     let first = authorities.first().with_context(|| format!("{}: no certificate authority", path.display()))?;
     let ca_hash = pki::digest(first);

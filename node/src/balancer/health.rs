@@ -63,7 +63,8 @@ pub async fn watch(member: String, known: CancellationToken, pool: Arc<Mutex<Poo
     let mut line = None;
     while !known.is_cancelled() {
         let finding = ask(&member, &probe, &mut line, &env.clock).await;
-        if pool.lock().note(&member, finding) {
+        let has_changed = pool.lock().note(&member, finding);
+        if has_changed && !pool.lock().log_outage() {
             let alive = finding == Finding::Well;
             tracing::info!(member, alive, ?finding, "a member changed its state");
         }

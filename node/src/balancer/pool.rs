@@ -25,6 +25,8 @@ pub struct Pool {
     /// The member that the last connection went to.
     last: Option<String>,
     pub(super) made: u64,
+    /// No member was alive when that was last logged.
+    is_cut_off: bool,
 }
 
 #[derive(Debug)]
@@ -154,6 +156,21 @@ impl Pool {
         }
         member.cut = !alive && (cut || member.cut);
         changed
+    }
+
+    /// Logs the first finding that no member is alive, and the next that one is; true if it has.
+    pub(super) fn log_outage(&mut self) -> bool {
+        let is_cut_off = !self.members.values().any(|member| member.alive);
+        if std::mem::replace(&mut self.is_cut_off, is_cut_off) == is_cut_off {
+            return false;
+        }
+        let members = self.members.keys().map(String::as_str).collect::<Vec<_>>().join(",");
+        if is_cut_off {
+            tracing::warn!(members, "no member can be reached or is ready; running pods continue");
+        } else {
+            tracing::info!(members, "a member is reached again");
+        }
+        true
     }
 
     /// Cut every connection: clients come back with new ones.

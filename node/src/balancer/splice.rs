@@ -36,7 +36,7 @@ impl Drop for Connection<'_> {
 /// Serve a client until it, the member or the member's life ends.
 pub async fn serve(mut client: TcpStream, pool: &Arc<Mutex<Pool>>, clock: &Clock) {
     let Some((mut member, candidate)) = connect(pool, clock).await else {
-        tracing::warn!("no member accepts connections");
+        tracing::debug!("no member accepts connections");
         return;
     };
     let _counted = Connection::new(pool, &candidate.name);
@@ -79,8 +79,9 @@ async fn connect(pool: &Mutex<Pool>, clock: &Clock) -> Option<(TcpStream, Candid
             Ok(stream) => return Some((stream, candidate)),
             Err(finding) => finding,
         };
-        if pool.lock().note(&candidate.name, finding) {
-            tracing::warn!(member = candidate.name, ?finding, "a member does not accept connections");
+        let has_changed = pool.lock().note(&candidate.name, finding);
+        if has_changed && !pool.lock().log_outage() {
+            tracing::info!(member = candidate.name, ?finding, "a member does not accept connections");
         }
     }
     None

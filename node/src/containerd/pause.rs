@@ -5,8 +5,8 @@
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-/// Registries are asked for nothing under this name: it is always there.
-pub const IMAGE: &str = "docker.io/quorate/pause:1";
+/// containerd pulls a sandbox image that is missing, so its registry is under a reserved domain that cannot be registered.
+pub const IMAGE: &str = "quorate.invalid/pause:1";
 
 const BLOCK: usize = 512;
 /// Where the program is mapped, and where its first instruction is: behind the two headers.

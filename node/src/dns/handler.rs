@@ -1,7 +1,10 @@
 //! Between the DNS protocol and the zone: headers, sizes, and who answers what.
 
+use std::collections::BTreeMap;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -10,6 +13,7 @@ use hickory_server::net::runtime::Time;
 use hickory_server::net::xfer::Protocol;
 use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
 use hickory_server::zone_handler::MessageResponseBuilder;
+use parking_lot::Mutex;
 
 use super::upstream::{Transport, Upstream};
 use super::zone::{Answer, Zone};
@@ -21,12 +25,16 @@ pub const MAX_UDP_PAYLOAD: u16 = 1232;
 const MIN_UDP_PAYLOAD: u16 = 512;
 /// Names followed from one ExternalName service to the next.
 const MAX_ALIASES: usize = 8;
+/// One pod must not take all the places for relayed questions.
+const MAX_RELAYED_PER_CLIENT: usize = 256;
 
 #[derive(Debug)]
 pub struct Handler {
     zone: Zone,
     catalog: SharedCatalog,
     upstream: Upstream,
+    /// Each request under way holds a reference to its client's entry.
+    clients: Mutex<BTreeMap<IpAddr, Arc<()>>>,
 }
 
 /// What is sent, apart from the question.
@@ -61,7 +69,15 @@ impl From<Message> for Reply {
 
 impl Handler {
     pub fn new(zone: Zone, catalog: SharedCatalog, upstream: Upstream) -> Self {
-        Self { zone, catalog, upstream }
+        Self { zone, catalog, upstream, clients: Mutex::default() }
+    }
+
+    /// `None` if the client has too many requests under way.
+    fn admit(&self, client: IpAddr) -> Option<Arc<()>> {
+        let mut clients = self.clients.lock();
+        clients.retain(|_, requests| Arc::strong_count(requests) > 1);
+        let requests = clients.entry(client).or_default();
+        (Arc::strong_count(requests) <= MAX_RELAYED_PER_CLIENT).then(|| Arc::clone(requests))
     }
 
     async fn reply(&self, request: &Request) -> Reply {
@@ -74,6 +90,8 @@ impl Handler {
             Protocol::Udp => Transport::Udp,
             _ => Transport::Tcp,
         };
+        // Only relayed questions stay under way.
+        let Some(_counted) = self.admit(request.src().ip()) else { return Reply::failure(ResponseCode::ServFail) };
         match self.own(query.name(), query.query_type()) {
             Answer::NotOurs => self.relayed(request.as_slice(), transport).await,
             Answer::NotKnownYet => Reply::failure(ResponseCode::ServFail),
@@ -187,4 +205,20 @@ fn unanswered(request: &Request) -> ResponseInfo {
     let mut metadata = Metadata::response_from_request(&request.metadata);
     metadata.response_code = ResponseCode::ServFail;
     hickory_proto::op::Header { metadata, counts: hickory_proto::op::HeaderCounts::default() }.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_client_cannot_crowd_out_another() {
+        let zone = Zone::new("cluster.local", [10, 96, 0, 10].into()).unwrap();
+        let handler = Handler::new(zone, SharedCatalog::default(), Upstream::new(Vec::new(), quorate_env::Env::real()));
+        let (greedy, other) = (IpAddr::from([10, 244, 0, 2]), IpAddr::from([10, 244, 0, 3]));
+        let held: Vec<_> = std::iter::from_fn(|| handler.admit(greedy)).collect();
+        assert_eq!((held.len(), handler.admit(other).is_some()), (MAX_RELAYED_PER_CLIENT, true));
+        drop(held);
+        assert!(handler.admit(greedy).is_some());
+    }
 }

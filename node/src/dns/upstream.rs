@@ -1,9 +1,11 @@
 //! The relay: questions about other domains go on to other resolvers as they came.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_proto::op::Message;
+use hickory_proto::op::{Message, ResponseCode};
+use parking_lot::Mutex;
 use quorate_env::Env;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -18,6 +20,7 @@ const ROUNDS: usize = 2;
 /// Resolvers that are asked; a resolver library knows no more either.
 const MAX_UPSTREAMS: usize = 3;
 const MACHINE_CONFIGURATION: &str = "/etc/resolv.conf";
+const REREAD_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum UpstreamError {
@@ -39,7 +42,8 @@ pub enum Transport {
 
 #[derive(Debug)]
 pub struct Upstream {
-    resolvers: Vec<SocketAddr>,
+    /// One that has answered in the place of a dead one comes first.
+    resolvers: Arc<Mutex<Vec<SocketAddr>>>,
     places: Semaphore,
     env: Env,
 }
@@ -67,14 +71,36 @@ fn name_servers(text: &str, own: Ipv4Addr) -> Vec<SocketAddr> {
 
 impl Upstream {
     pub fn new(resolvers: Vec<SocketAddr>, env: Env) -> Self {
-        Self { resolvers, places: Semaphore::new(MAX_RELAYED), env }
+        Self { resolvers: Arc::new(Mutex::new(resolvers)), places: Semaphore::new(MAX_RELAYED), env }
     }
 
-    /// Send on `question` (a whole message), and return the first answer.
+    /// Follows the machine's resolvers, which DHCP and VPN clients change. Never returns.
+    pub(super) fn follow_machine(&self, own: Ipv4Addr) -> impl Future<Output = ()> + use<> {
+        let (resolvers, clock) = (Arc::clone(&self.resolvers), self.env.clock.clone());
+        let mut known = resolvers.lock().clone();
+        async move {
+            loop {
+                clock.sleep(REREAD_EVERY).await;
+                let found =
+                    name_servers(&tokio::fs::read_to_string(MACHINE_CONFIGURATION).await.unwrap_or_default(), own);
+                if found != known && !found.is_empty() {
+                    tracing::info!(resolvers = ?found, "the machine's resolvers have changed");
+                    resolvers.lock().clone_from(&found);
+                    known = found;
+                }
+            }
+        }
+    }
+
+    /// Send on `question` (a whole message), and return the first answer. As with glibc, a resolver that fails or refuses
+    /// yields to the next.
     pub async fn relay(&self, question: &[u8], transport: Transport) -> Result<Message, UpstreamError> {
         let _place = self.places.try_acquire().map_err(|_full| UpstreamError::Busy)?;
-        let mut failure = UpstreamError::None;
-        for resolver in self.resolvers.iter().cycle().take(self.resolvers.len() * ROUNDS) {
+        let (mut failure, mut refusal, resolvers) = (UpstreamError::None, None, self.resolvers.lock().clone());
+        for (turn, resolver) in resolvers.iter().cycle().take(resolvers.len() * ROUNDS).enumerate() {
+            if turn == resolvers.len() && refusal.is_some() {
+                break;
+            }
             let asked = async {
                 match transport {
                     Transport::Udp => self.over_udp(*resolver, question).await,
@@ -82,12 +108,24 @@ impl Upstream {
                 }
             };
             failure = match self.env.clock.timeout(ANSWER_DEADLINE, asked).await {
-                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Ok(answer))
+                    if matches!(answer.metadata.response_code, ResponseCode::ServFail | ResponseCode::Refused) =>
+                {
+                    refusal = Some(answer);
+                    continue;
+                }
+                Ok(Ok(answer)) => {
+                    // Only one that is dead loses its place: the order may matter, as with a company's resolver.
+                    if !matches!(failure, UpstreamError::None) {
+                        self.resolvers.lock().sort_by_key(|other| other != resolver);
+                    }
+                    return Ok(answer);
+                }
                 Ok(Err(source)) => UpstreamError::Ask { resolver: *resolver, source },
                 Err(source) => UpstreamError::Silent { resolver: *resolver, source },
             };
         }
-        Err(failure)
+        refusal.ok_or(failure)
     }
 
     async fn over_udp(&self, resolver: SocketAddr, question: &[u8]) -> std::io::Result<Message> {
@@ -135,6 +173,39 @@ async fn over_tcp(resolver: SocketAddr, question: &[u8]) -> std::io::Result<Mess
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Answers every question with `code`.
+    async fn resolver(code: ResponseCode, scope: &quorate_env::Scope) -> SocketAddr {
+        let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = socket.local_addr().unwrap();
+        scope.spawn_until_cancelled("resolver", async move {
+            let mut buffer = [0; 512];
+            while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
+                let mut answer = Message::from_vec(&buffer[..length]).unwrap();
+                answer.metadata.response_code = code;
+                socket.send_to(&answer.to_vec().unwrap(), client).await.unwrap();
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn a_failing_resolver_is_passed_over_and_a_dead_one_loses_its_place() {
+        let scope = quorate_env::Scope::root("test");
+        let (failing, good) =
+            (resolver(ResponseCode::ServFail, &scope).await, resolver(ResponseCode::NXDomain, &scope).await);
+        let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let dead = silent.local_addr().unwrap();
+        for (resolvers, code, first) in [
+            (vec![failing], ResponseCode::ServFail, failing),
+            (vec![failing, good], ResponseCode::NXDomain, failing),
+            (vec![dead, good], ResponseCode::NXDomain, good),
+        ] {
+            let upstream = Upstream::new(resolvers, Env::real());
+            let answer = upstream.relay(&Message::query().to_vec().unwrap(), Transport::Udp).await.unwrap();
+            assert_eq!((answer.metadata.response_code, upstream.resolvers.lock()[0]), (code, first));
+        }
+    }
 
     #[test]
     fn resolvers_are_read_without_ourselves() {

@@ -179,6 +179,8 @@ impl Record {
             .map_err(|error| failed(&error))?;
         // It would sleep for minutes where whoever asks has a pace of its own.
         config.default_retry = false;
+        // `HTTPS_PROXY` is for image pulls, which containerd inherits; members are reached directly.
+        config.proxy_url = None;
         // The API server notes it beside every field that the node writes.
         config.headers.push((USER_AGENT, HeaderValue::from_static(AGENT)));
         kube::Client::try_from(config).map_err(|error| failed(&error))

@@ -80,6 +80,21 @@ impl Catalog {
         dirty
     }
 
+    /// The Services, and the slices that count for them.
+    pub(crate) fn to_json(&self) -> serde_json::Result<Vec<u8>> {
+        let slices: Vec<&Slice> = self.by_service.keys().flat_map(|service| self.slices_of(service)).collect();
+        serde_json::to_vec(&(self.services().collect::<Vec<_>>(), slices))
+    }
+
+    /// A complete catalog that gives the same answers as the one that was saved.
+    pub(crate) fn from_json(text: &[u8]) -> serde_json::Result<Self> {
+        let ((services, slices), mut catalog) = (serde_json::from_slice(text)?, Self::default());
+        catalog.apply(Change::Services(services));
+        catalog.apply(Change::Slices(SliceSource::EndpointSlice, slices));
+        catalog.apply(Change::Slices(SliceSource::Endpoints, Vec::new()));
+        Ok(catalog)
+    }
+
     /// Whether every kind was listed once: before, what is not here may well exist.
     pub fn is_complete(&self) -> bool {
         self.services_listed && self.slices_listed.len() == SliceSource::ALL.len()

@@ -96,6 +96,10 @@ pub(super) async fn keep_open(own_dns: Option<Ipv4Addr>, clock: Clock) {
     }
 }
 
+pub(crate) async fn drops_input(clock: &Clock) -> bool {
+    iptables(clock, "-S INPUT").await.is_ok_and(|listing| listing.starts_with("-P INPUT DROP"))
+}
+
 /// Deletes the rules that were added.
 pub(super) async fn remove(clock: &Clock) {
     let listing = iptables(clock, "-S").await.unwrap_or_default();

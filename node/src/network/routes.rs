@@ -113,7 +113,7 @@ async fn ours(handle: &rtnetlink::Handle, owner: Owner) -> Result<Vec<RouteMessa
         .doing("list routes")
 }
 
-pub(super) async fn main_table(handle: &rtnetlink::Handle) -> Result<Vec<RouteMessage>, NetlinkError> {
+pub(crate) async fn main_table(handle: &rtnetlink::Handle) -> Result<Vec<RouteMessage>, NetlinkError> {
     let all = handle.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
     all.try_filter(|route| std::future::ready(route.header.table == RouteHeader::RT_TABLE_MAIN))
         .try_collect()
@@ -123,10 +123,10 @@ pub(super) async fn main_table(handle: &rtnetlink::Handle) -> Result<Vec<RouteMe
 
 /// The networks that this machine reaches without a router.
 #[derive(Debug, Default)]
-pub(super) struct Links(pub(super) Vec<Ipv4Net>);
+pub(crate) struct Links(pub(crate) Vec<Ipv4Net>);
 
 impl Links {
-    pub(super) fn of(table: &[RouteMessage]) -> Self {
+    pub(crate) fn of(table: &[RouteMessage]) -> Self {
         Self(table.iter().filter(|route| route.header.scope == RouteScope::Link).filter_map(destination).collect())
     }
 

@@ -112,7 +112,7 @@ pub(crate) fn events(client: &Client, path: &'static str, env: &Env) -> Events {
                     return Some((event, (inner, backoff, clock, failing)));
                 }
                 Err(error) => {
-                    if !std::mem::replace(&mut failing, true) {
+                    if !crate::outage::explains_watch(&error) && !std::mem::replace(&mut failing, true) {
                         tracing::warn!(%error, path, "watch interrupted; retrying");
                     }
                     clock.sleep(backoff.next_delay()).await;

@@ -36,11 +36,17 @@ pub(crate) fn list<T: ToString>(elements: impl IntoIterator<Item = T>) -> String
 
 /// Apply `text` as one transaction: all of it or nothing.
 pub async fn run(clock: &Clock, text: &str) -> Result<(), NftError> {
-    clock.timeout(NFT_DEADLINE, run_unbounded(text)).await.map_err(NftError::Deadline)?
+    clock.timeout(NFT_DEADLINE, run_unbounded(&[], text)).await.map_err(NftError::Deadline)?
 }
 
-async fn run_unbounded(text: &str) -> Result<(), NftError> {
+/// Whether the kernel would take `text`; nothing is applied.
+pub(crate) async fn check(clock: &Clock, text: &str) -> Result<(), NftError> {
+    clock.timeout(NFT_DEADLINE, run_unbounded(&["--check"], text)).await.map_err(NftError::Deadline)?
+}
+
+async fn run_unbounded(options: &[&str], text: &str) -> Result<(), NftError> {
     let mut child = Command::new("nft")
+        .args(options)
         .args(["-f", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

@@ -12,6 +12,8 @@ use super::model::Delta;
 pub const TABLE: &str = "ip quorate";
 /// Bit of the connection mark: this connection leaves with the node's own address.
 pub const MASQUERADE_BIT: u32 = 0x4000;
+/// Bit of the connection mark: the packet mark of this connection's first packet was used to choose its endpoint.
+const MARKED_BIT: u32 = 0x2000;
 /// Clients that session affinity remembers.
 pub const MAX_AFFINITY_ENTRIES: u32 = 65_535;
 /// Elements in one statement: nft parses long lists slowly and reports errors by statement.
@@ -84,13 +86,19 @@ fn chains(constants: &Constants) -> Vec<(&'static str, &'static str, Vec<String>
     let mark_outsider = format!("ct mark set ct mark | {MASQUERADE_BIT:#x}");
     let mut chains = vec![
         ("deny", "", vec!["meta l4proto tcp reject with tcp reset".into(), "reject".into()]),
-        ("endpoint", "", vec![format!("{HAS_PORTS} dnat ip to meta mark map @addresses")]),
+        (
+            "endpoint",
+            "",
+            vec![format!("{HAS_PORTS} ct mark set ct mark | {MARKED_BIT:#x} dnat ip to meta mark map @addresses")],
+        ),
         ("pool", "", vec!["meta mark vmap @pools".into()]),
         ("masqueraded_pool", "", vec![mark_outsider.clone(), "goto pool".into()]),
         ("cluster_ip", "", vec![format!("{OUTSIDER} {mark_outsider}"), "goto pool".into()]),
     ];
     chains.extend(lookup_chains());
     let mut filter = vec![
+        // Other programs route and filter by the packet mark.
+        format!("ct mark & {MARKED_BIT:#x} != 0 meta mark set 0"),
         format!("{FRONT} vmap @blocked"),
         format!("fib daddr type local {NODE_FRONT} vmap @blocked_node_ports"),
         "ip daddr @cluster_addresses goto deny".into(),

@@ -39,7 +39,9 @@ const LIMIT_MARGIN: Duration = Duration::from_secs(15);
 /// Answers hold whole lists; the interface itself allows this much.
 const MESSAGE_MAX_BYTES: usize = 16 << 20;
 /// Wait before the event stream is asked for again.
-const EVENTS_RETRY: Duration = Duration::from_secs(5);
+const EVENTS_RETRY: Duration = Duration::from_secs(1);
+/// The pauses between an event and the looks that it causes. The second is for a busy runtime.
+static LOOKS_AFTER_EVENT: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(60)];
 /// Closer looks that are under way together.
 const LOOKS_AT_ONCE: usize = 16;
 /// Details of this many containers and sandboxes are remembered.
@@ -100,7 +102,9 @@ impl CriRuntime {
         let (shared, clock) = (this.shared.clone(), this.clock.clone());
         scope.spawn_lasting_until_cancelled("cri-events", async move {
             loop {
-                follow_events(channel.clone(), &shared).await;
+                if let Err(status) = follow_events(channel.clone(), &shared, &clock).await {
+                    tracing::debug!(%status, "containerd's events are interrupted");
+                }
                 clock.sleep(EVENTS_RETRY).await;
             }
         });
@@ -129,6 +133,15 @@ impl CriRuntime {
         let request = proto::StatusRequest { verbose: true };
         let answer = self.call(CALL_LIMIT, self.runtime.clone().status(request)).await?;
         Ok(answer.info.get("config").and_then(|text| CniPlaces::of(text)))
+    }
+
+    /// Whether the default runtime has systemd manage its cgroups.
+    pub(crate) async fn uses_systemd_cgroups(&self) -> Result<bool, RuntimeError> {
+        let answer = self.call(CALL_LIMIT, self.runtime.clone().status(proto::StatusRequest { verbose: true })).await?;
+        let config = answer.info.get("config").and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        let containerd = &config.unwrap_or_default()["containerd"];
+        let default = containerd["defaultRuntimeName"].as_str().unwrap_or("runc");
+        Ok(containerd["runtimes"][default]["options"]["SystemdCgroup"] == true)
     }
 
     /// Everything of one pod, or of all. Of all, a pod that the runtime cannot tell everything of is left out; it does
@@ -429,14 +442,22 @@ impl CriRuntime {
     }
 }
 
-/// Wakes waiters at each event of a container's life until the stream ends.
-async fn follow_events(channel: Channel, shared: &Shared) {
-    let topics = ["/tasks/exit", "/tasks/start", "/tasks/oom"];
-    let filters = topics.iter().map(|topic| format!("topic=={topic},namespace==k8s.io")).collect();
-    let Ok(answer) = EventsClient::new(channel).subscribe(SubscribeRequest { filters }).await else { return };
-    let mut stream = answer.into_inner();
-    while let Ok(Some(_event)) = stream.message().await {
-        shared.changed.notify_one();
+/// Wakes waiters whenever a container has ended, until the stream ends. CRI deletes a task just before it reports its exit;
+/// `/tasks/exit` would come too early, and for every exec probe too.
+async fn follow_events(channel: Channel, shared: &Shared, clock: &Clock) -> Result<(), tonic::Status> {
+    let filters = vec![r#"topic=="/tasks/delete",namespace=="k8s.io""#.to_owned()];
+    let mut stream = EventsClient::new(channel).subscribe(SubscribeRequest { filters }).await?.into_inner();
+    let mut pauses = [].iter();
+    loop {
+        let event = match pauses.next() {
+            Some(pause) => clock.timeout(*pause, stream.message()).await.ok(),
+            None => Some(stream.message().await),
+        };
+        match event.transpose()? {
+            Some(None) => return Ok(()),
+            Some(Some(_deleted)) => pauses = LOOKS_AFTER_EVENT.iter(),
+            None => shared.changed.notify_one(),
+        }
     }
 }
 

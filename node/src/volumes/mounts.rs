@@ -112,6 +112,8 @@ impl Volumes {
                 || place.is_some_and(|(_, read_only)| read_only)
                 || content::is_content(volume)
                 || volume.image.is_some(),
+            // Only what the agent has made for this pod alone.
+            selinux_relabel: content::is_content(volume) || volume.empty_dir.is_some(),
             ..Default::default()
         };
         out.set_propagation(match mount.mount_propagation.as_deref() {

@@ -17,13 +17,16 @@ pub(super) fn mount(path: &Path, size: Option<i64>) -> Result<bool, VolumeError>
         return Ok(false);
     }
     let data = size.map_or_else(|| "mode=0777".to_owned(), |size| format!("mode=0777,size={size}"));
-    nix::mount::mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(data.as_str()))
+    let mount = |data: &str| nix::mount::mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), Some(data));
+    // Secrets must not reach a swap device. Kernels before 6.4 lack the option.
+    mount(&format!("{data},noswap"))
+        .or_else(|_unknown| mount(&data))
         .map_err(|source| VolumeError::Mount { path: path.display().to_string(), source })?;
     Ok(true)
 }
 
 /// Unmount all that is mounted at or below `path`, innermost first.
-pub(super) fn unmount_below(path: &Path) -> Result<(), VolumeError> {
+pub(crate) fn unmount_below(path: &Path) -> Result<(), VolumeError> {
     let mut mounts = mounts_below(path)?;
     mounts.sort();
     for mount in mounts.iter().rev() {
@@ -33,7 +36,7 @@ pub(super) fn unmount_below(path: &Path) -> Result<(), VolumeError> {
     Ok(())
 }
 
-pub(super) fn mounts_below(path: &Path) -> Result<Vec<PathBuf>, VolumeError> {
+pub(crate) fn mounts_below(path: &Path) -> Result<Vec<PathBuf>, VolumeError> {
     // The kernel lists paths without symlinks, and the node's directory may be reached through one.
     let path = &std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let table = Path::new("/proc/self/mountinfo");

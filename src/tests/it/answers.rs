@@ -29,7 +29,7 @@ fn bash_completes_commands_and_flags() {
         said(bash)
     };
     assert_eq!(completed("sta", ""), "status\n");
-    assert_eq!(completed("--zo", "server"), "--zone\n");
+    assert_eq!(completed("--zone-", "server"), "--zone-failover\n");
 }
 
 #[test]

@@ -21,12 +21,21 @@ use crate::process::{Process, run};
 const FIRST_PLACE: usize = 20;
 const START_DEADLINE: Duration = Duration::from_secs(120);
 const DNS_ADDRESS: &str = "10.96.0.10";
+/// Prints the address of the Service `web`, as the DNS server in the first argument answers.
+const LOOK_UP_WEB: &str = r"
+import socket, sys
+s = socket.socket(type=socket.SOCK_DGRAM)
+s.settimeout(2)
+s.sendto(b'\0\1\1\0\0\1\0\0\0\0\0\0\3web\7default\3svc\7cluster\5local\0\0\1\0\1', (sys.argv[1], 53))
+print(socket.inet_ntoa(s.recv(512)[-4:]), end='')
+";
 
 /// One `quorate up` and the place it runs in.
 struct Solo {
     name: &'static str,
     dir: PathBuf,
     data: PathBuf,
+    binary: PathBuf,
     prefix: Vec<String>,
     words: Vec<String>,
     kubectl: Kubectl,
@@ -56,7 +65,8 @@ impl Solo {
             prefix: prefix.clone(),
             ..cluster.kubectl.clone()
         };
-        Ok(Self { name, dir, data, prefix, words, kubectl, manager, process: None })
+        let binary = cluster.tools.quorate.clone();
+        Ok(Self { name, dir, data, binary, prefix, words, kubectl, manager, process: None })
     }
 
     /// Starts it and waits until its API is ready by its own word.
@@ -140,6 +150,17 @@ impl Solo {
         self.here(&["bash", "-c", &format!("exec 3<>/dev/tcp/{address}/80")]).is_ok()
     }
 
+    /// Waits until the names that a standby would answer from include `address`.
+    fn await_saved(&self, address: &str) -> Result<()> {
+        let catalog = self.data.join("node/network/dns-catalog.json");
+        await_true("the saved DNS catalog", PODS_DEADLINE, || Ok(std::fs::read_to_string(&catalog)?.contains(address)))
+    }
+
+    /// Runs a subcommand on this node's data directory.
+    fn quorate(&self, words: &[&str]) -> Result<String> {
+        self.here(&[&[path_text(&self.binary)?], words, &["--data-dir", path_text(&self.data)?]].concat())
+    }
+
     /// What there is of the node's network.
     fn network(&self) -> Result<Vec<String>> {
         let mut found: Vec<String> = Vec::new();
@@ -185,8 +206,13 @@ pub fn with_own_containerd(cluster: &mut Cluster) -> Result<()> {
     solo.check("ask")?;
     let before = solo.standing()?;
     let address = text(&solo.kubectl.get(&["pod", "web"])?, "/status/podIP").to_owned();
+    let service = text(&solo.kubectl.get(&["service", "web"])?, "/spec/clusterIP").to_owned();
+    solo.await_saved(&service)?;
     solo.process()?.kill()?;
     ensure!(solo.answers(&address), "the pod does not answer without its agent");
+    await_true("DNS without the agent", PODS_DEADLINE, || {
+        Ok(solo.here(&["python3", "-c", LOOK_UP_WEB, DNS_ADDRESS])? == service)
+    })?;
     solo.start()?;
     solo.check("ask-after-kill")?;
     ensure!(solo.standing()? == before, "after a kill of the agent: {:?}, before: {before:?}", solo.standing()?);
@@ -203,8 +229,25 @@ pub fn with_own_containerd(cluster: &mut Cluster) -> Result<()> {
     let previous = solo.kubectl.run(&["logs", "web", "--previous"])?;
     ensure!(previous.contains("start worker process"), "{previous}");
     ensure!(solo.standing()?[1] == "1", "started again once: {:?}", solo.standing()?);
-    solo.stop()?;
-    solo.ensure_gone()
+    let report = solo.quorate(&["doctor", "--kubeconfig", "kubeconfig"])?;
+    ensure!(report.contains("ok    nodes      all 1 are ready"), "{report}");
+    reset_after_a_crash(&mut solo)
+}
+
+/// A reset refuses a running node, changes nothing unless confirmed, and keeps the volumes.
+fn reset_after_a_crash(solo: &mut Solo) -> Result<()> {
+    let refusal = solo.quorate(&["reset", "--yes"]).err().context("a running node was reset")?.to_string();
+    ensure!(refusal.contains("the node runs"), "{refusal}");
+    solo.process()?.kill()?;
+    let (before, kept) = (solo.network()?, solo.data.join("node/volumes/kept"));
+    std::fs::create_dir_all(&kept)?;
+    let plan = solo.quorate(&["reset", "--dry-run"])?;
+    ensure!(plan.contains("the pods of node solo in its own containerd"), "{plan}");
+    ensure!(solo.quorate(&["reset"]).is_err(), "a reset went ahead unconfirmed");
+    ensure!(solo.network()? == before, "{:?}, before: {before:?}", solo.network()?);
+    solo.quorate(&["reset", "--yes"])?;
+    ensure!(kept.exists() && !solo.data.join("node/pods").exists(), "the wrong files were removed");
+    await_until("nothing of the node to be left", PODS_DEADLINE, || solo.ensure_gone().map(Some))
 }
 
 /// Told to end while its containerd is starting, it leaves none behind.
@@ -255,6 +298,9 @@ pub fn with_a_running_containerd(cluster: &mut Cluster) -> Result<()> {
     let address = text(&solo.kubectl.get(&["pod", "web"])?, "/status/podIP").to_owned();
     solo.stop()?;
     ensure!(solo.answers(&address), "the pod has ended with the agent");
+    await_until("DNS without the agent", PODS_DEADLINE, || {
+        solo.here(&["python3", "-c", LOOK_UP_WEB, DNS_ADDRESS]).map(Some)
+    })?;
     ensure!(solo.network()?.iter().any(|line| line.contains("table ip quorate")), "{:?}", solo.network()?);
     solo.start()?;
     solo.check("ask-again")?;

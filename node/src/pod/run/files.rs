@@ -54,6 +54,7 @@ fn file_mount(container_path: &str, host_path: &Path) -> Mount {
     Mount {
         container_path: container_path.to_owned(),
         host_path: host_path.display().to_string(),
+        selinux_relabel: true,
         ..Default::default()
     }
 }

@@ -45,7 +45,7 @@ impl Worker {
         // The pod's work waits for it.
         let written = api.patch_status(&self.key.name, &parameters, &patch);
         let Ok(written) = self.runner.env.clock.timeout(REPORT_LIMIT, Box::pin(written)).await else {
-            tracing::warn!(pod = %self.key.described(), "the API does not take the status");
+            tracing::debug!(pod = %self.key.described(), "the API does not take the status");
             return Err(REPORT_RETRY);
         };
         match written {
@@ -66,7 +66,12 @@ impl Worker {
                 Ok(())
             }
             Err(error) => {
-                tracing::warn!(pod = %self.key.described(), %error, "status not written");
+                // The Node authorizer refuses the status of a pod that has just been deleted.
+                let is_deleted = matches!(&error, kube::Error::Api(answer) if answer.is_forbidden())
+                    && desired.pod.metadata.deletion_timestamp.is_some();
+                if !is_deleted && !crate::outage::explains(&error) {
+                    tracing::warn!(pod = %self.key.described(), %error, "status not written");
+                }
                 Err(REPORT_RETRY)
             }
         }

@@ -1,0 +1,249 @@
+//! Removes what a node has left on a machine: pods, mounts, cgroups, rules, routes and its own files.
+
+use std::fs::File;
+use std::net::Ipv4Addr;
+use std::os::unix::net::UnixListener;
+use std::path::{Path, PathBuf};
+
+use quorate_env::{Env, Scope, blocking};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::cgroup::Cgroups;
+use crate::cni::protocol::Response;
+use crate::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
+use crate::containerd::{self, Containerd};
+use crate::network::{self, Network};
+use crate::runtime::CriRuntime;
+use crate::volumes::tmpfs;
+use crate::{agent, cni};
+
+const FOOTPRINT_FILE: &str = "footprint.json";
+/// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
+const OWN: [&str; 10] = [
+    "pods",
+    "logs",
+    "cni",
+    "network",
+    "plugins",
+    "plugins_registry",
+    "containerd/root",
+    "containerd/state",
+    "containerd/opt",
+    "containerd/containerd.log",
+];
+const VOLUMES: &str = "volumes";
+
+#[derive(Debug, thiserror::Error)]
+#[error("{doing}: {source}")]
+pub struct ResetError {
+    doing: String,
+    source: Box<dyn std::error::Error + Send + Sync>,
+}
+
+fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(doing: impl ToString) -> impl FnOnce(E) -> ResetError {
+    move |source| ResetError { doing: doing.to_string(), source: source.into() }
+}
+
+/// What a node with real containers uses outside its directory, so that a reset needs none of its flags.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Footprint {
+    node: String,
+    containerd_address: Option<PathBuf>,
+    cgroup_root: String,
+    dns: Option<Ipv4Addr>,
+    cni_bin_dir: PathBuf,
+    cni_conf_dir: PathBuf,
+}
+
+impl Footprint {
+    pub(crate) fn of(config: &Config, network: &network::Config) -> Self {
+        Self {
+            node: config.name.clone(),
+            containerd_address: match &config.runtime {
+                RuntimeChoice::External { address } => {
+                    Some(std::path::absolute(address).unwrap_or_else(|_| address.clone()))
+                }
+                RuntimeChoice::Private | RuntimeChoice::Simulated => None,
+            },
+            cgroup_root: config.cgroup_root.clone(),
+            dns: network.dns.as_ref().map(|dns| dns.address),
+            cni_bin_dir: network.cni.bin_dir.clone(),
+            cni_conf_dir: network.cni.conf_dir.clone(),
+        }
+    }
+
+    pub(crate) async fn save(&self, root: &Path) {
+        if let Err(error) =
+            tokio::fs::write(root.join(FOOTPRINT_FILE), serde_json::to_vec(self).unwrap_or_default()).await
+        {
+            tracing::warn!(%error, "cannot write {FOOTPRINT_FILE}, which `quorate reset` needs");
+        }
+    }
+
+    async fn load(root: &Path) -> Option<Self> {
+        serde_json::from_slice(&tokio::fs::read(root.join(FOOTPRINT_FILE)).await.ok()?).ok()
+    }
+
+    /// Ours in the directories of the machine's containerd.
+    fn cni_files(&self) -> Vec<PathBuf> {
+        let is_external = self.containerd_address.is_some();
+        if is_external { cni::install::installed(&self.cni_bin_dir, &self.cni_conf_dir) } else { Vec::new() }
+    }
+
+    pub(crate) async fn remove_cni_files(root: &Path) {
+        for file in Self::load(root).await.iter().flat_map(Self::cni_files) {
+            if let Err(error) = tokio::fs::remove_file(&file).await {
+                tracing::warn!(%error, file = %file.display(), "a CNI file stays");
+            }
+        }
+    }
+
+    /// As much of the node's configuration as names places.
+    fn config(&self, root: &Path) -> std::io::Result<Config> {
+        let dns = self.dns.unwrap_or(Ipv4Addr::UNSPECIFIED).into();
+        Ok(Config {
+            name: self.node.clone(),
+            addresses: Vec::new(),
+            zone: None,
+            labels: std::collections::BTreeMap::new(),
+            root_dir: root.to_owned(),
+            runtime: RuntimeChoice::Private,
+            image_archives: Vec::new(),
+            network: ClusterNetwork {
+                pod_cidr: None,
+                service_cidr: ipnet::IpNet::default(),
+                dns,
+                domain: String::new(),
+            },
+            server: ServerConfig { listen: None, or_any_port: false, tls: None },
+            cgroup_root: self.cgroup_root.clone(),
+            binary: std::env::current_exe()?,
+            max_pods: 0,
+            run_proxy: true,
+            run_dns: self.dns.is_some(),
+            shutdown_grace: std::time::Duration::ZERO,
+            eviction_hard: crate::eviction::Thresholds::default(),
+        })
+    }
+}
+
+/// A reset that has not begun. No agent can start while it exists.
+#[derive(Debug)]
+pub struct Reset {
+    root: PathBuf,
+    footprint: Option<Footprint>,
+    paths: Vec<PathBuf>,
+    _locks: (File, Option<UnixListener>),
+}
+
+impl Reset {
+    /// `root` is the node's directory.
+    pub async fn prepare(root: &Path, with_volumes: bool) -> Result<Self, ResetError> {
+        let (directory, footprint) = (agent::take(root).map_err(failed("the node runs"))?, Footprint::load(root).await);
+        // The rules and routes of another node on this machine have the same names.
+        let network = footprint.as_ref().map(|_| agent::take_network()).transpose().map_err(failed("cannot reset"))?;
+        if footprint.is_none() && root.join("network").exists() {
+            let cure = "start the node once with this release and stop it, then reset it";
+            return Err(failed(format!("{} is missing", root.join(FOOTPRINT_FILE).display()))(cure));
+        }
+        let names = OWN.into_iter().chain(with_volumes.then_some(VOLUMES)).chain([FOOTPRINT_FILE]);
+        let paths = names.map(|name| root.join(name)).filter(|path| path.exists()).collect();
+        Ok(Self { root: root.to_owned(), footprint, paths, _locks: (directory, network) })
+    }
+
+    /// What [`Self::run`] removes, a line each.
+    pub fn describe(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let Some(footprint) = &self.footprint {
+            let runtime =
+                footprint.containerd_address.as_ref().map(|address| format!("the containerd at {}", address.display()));
+            lines.extend([
+                format!(
+                    "the pods of node {} in {}, and their mounts",
+                    footprint.node,
+                    runtime.as_deref().unwrap_or("its own containerd")
+                ),
+                format!("the cgroup {}", footprint.cgroup_root),
+                "the node's nftables tables, iptables rules, routes, VXLAN device, DNS address and DNS standby"
+                    .to_owned(),
+            ]);
+        }
+        let files = self.footprint.iter().flat_map(Footprint::cni_files).chain(self.paths.iter().cloned());
+        lines.extend(files.map(|path| path.display().to_string()));
+        lines
+    }
+
+    /// The directory of the local volumes, if it has any and they stay.
+    pub fn kept_volumes(&self) -> Option<PathBuf> {
+        let has_any = |path: &PathBuf| std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some());
+        Some(self.root.join(VOLUMES)).filter(|path| !self.paths.contains(path) && has_any(path))
+    }
+
+    /// Can be run again after a failure.
+    pub async fn run(self, env: &Env) -> Result<(), ResetError> {
+        if let Some(footprint) = &self.footprint {
+            let (config, scope) =
+                (footprint.config(&self.root).map_err(failed("this program's path"))?, Scope::root("reset"));
+            let _ends_the_tasks = scope.token().drop_guard();
+            Box::pin(remove_pods(footprint, &config, env, &scope)).await?;
+            Network::remove(&network::Config::of(&config), env, &scope).await.map_err(failed("rules and routes"))?;
+            Cgroups::find(&config.cgroup_root, env.clock.clone()).await.map_err(failed("cgroups"))?.remove_all().await;
+            Footprint::remove_cni_files(&self.root).await;
+        }
+        blocking(move || self.paths.iter().try_for_each(|path| remove(path).map_err(failed(path.display())))).await
+    }
+}
+
+async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &Scope) -> Result<(), ResetError> {
+    let (supervision, is_shared) = (scope.child("containerd"), footprint.containerd_address.is_some());
+    let mut private = None;
+    if !is_shared {
+        let containerd = Containerd::prepare(config, &env.clock).await.map_err(failed("containerd"))?;
+        containerd.launch(&supervision).await.map_err(failed("containerd"))?;
+        private = Some(containerd);
+    }
+    let address = footprint.containerd_address.clone().unwrap_or_else(|| containerd::socket(config));
+    let removed = async {
+        let listener = cni::server::bind(&config.cni_socket()).map_err(failed("the CNI socket"))?;
+        scope.spawn_until_cancelled("cni", approve_calls(listener));
+        let runtime = CriRuntime::connect(&address, env.clock.clone(), scope).map_err(failed("containerd"))?;
+        let pods =
+            runtime.observe(None).await.map_err(failed(format!("start the containerd at {}", address.display())))?;
+        let sandboxes = pods.into_values().flat_map(|pod| pod.sandboxes);
+        for sandbox in sandboxes.filter(|sandbox| !is_shared || sandbox.node == footprint.node) {
+            runtime.stop_sandbox(&sandbox.id).await.map_err(failed(format!("stopping sandbox {}", sandbox.id)))?;
+            runtime.remove_sandbox(&sandbox.id).await.map_err(failed(format!("removing sandbox {}", sandbox.id)))?;
+        }
+        Ok(())
+    };
+    let outcome = Box::pin(removed).await;
+    supervision.cancel();
+    if let Some(containerd) = private {
+        containerd.stop().await;
+    }
+    outcome
+}
+
+/// Answers the CNI plugin in the agent's place: a pod's interface goes with its namespace.
+async fn approve_calls(listener: tokio::net::UnixListener) {
+    let answer = serde_json::to_vec(&Response::Done).unwrap_or_default();
+    while let Ok((mut call, _)) = listener.accept().await {
+        if call.read_to_end(&mut Vec::new()).await.is_ok() {
+            let _caller_gone = call.write_all(&answer).await;
+        }
+    }
+}
+
+/// Never removes through a mount: it may be a persistent volume.
+fn remove(path: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+    if !path.is_dir() || path.is_symlink() {
+        return Ok(std::fs::remove_file(path)?);
+    }
+    tmpfs::unmount_below(path)?;
+    if let Some(mount) = tmpfs::mounts_below(path)?.first() {
+        return Err(format!("{} is still mounted; unmount it and reset again", mount.display()).into());
+    }
+    Ok(std::fs::remove_dir_all(path)?)
+}

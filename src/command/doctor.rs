@@ -1,0 +1,199 @@
+//! `quorate doctor`: checks this machine, before and after the start, and prints the cure for each failure.
+
+use std::io::Write;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use ipnet::Ipv4Net;
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Node;
+use quorate_env::{Clock, Env, Scope};
+use quorate_node::doctor::{self, Finding};
+
+use crate::cli::{Client, Output};
+use crate::{command, flags, node_agent, places};
+
+const PORTS: [(u16, &str); 3] = [(6443, "--listen"), (2380, "--listen-peer"), (10250, "--node-port")];
+const SYNCS: usize = 20;
+/// Every write waits for at least one.
+const SLOW_SYNC: Duration = Duration::from_millis(25);
+const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+/// Certificates and tokens are valid from a little before they were issued.
+const MAX_SKEW: SignedDuration = SignedDuration::from_secs(30);
+
+#[derive(Debug, Args)]
+pub(crate) struct Doctor {
+    /// The data directory, whose disk is measured [default: /var/lib/quorate as root, else $XDG_DATA_HOME/quorate].
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Members that this machine must reach.
+    #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',')]
+    join: Vec<String>,
+    /// The socket of an existing containerd, if the node is to use one.
+    #[arg(long, value_name = "PATH")]
+    containerd_address: Option<PathBuf>,
+    /// The cluster's range of pod addresses.
+    #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
+    cluster_cidr: Ipv4Net,
+    /// The cluster's IPv4 range of Service addresses.
+    #[arg(long, value_name = "CIDR", default_value = "10.96.0.0/16")]
+    service_cidr: Ipv4Net,
+    /// A running cluster, whose nodes and clock are checked too [default: DATA-DIR/kubeconfig, if it exists].
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+}
+
+pub(crate) fn run(flags: &Doctor) -> anyhow::Result<()> {
+    let members = flags::addresses("--join", &flags.join)?;
+    let data_dir = places::data_dir(flags.data_dir.as_deref())?;
+    ensure!(nix::unistd::geteuid().is_root(), "the checks need root, as real containers do: run `sudo quorate doctor`");
+    let findings = command::block_on(async {
+        let (env, scope) = (Env::real(), Scope::root("doctor"));
+        let mut findings = vec![programs(flags.containerd_address.is_none()), address()];
+        findings.extend(doctor::fatal(&env).await);
+        let ranges = [flags.cluster_cidr, flags.service_cidr];
+        findings.extend(doctor::further(&ranges, flags.containerd_address.as_deref(), &env, &scope).await);
+        findings.extend([ports(), disk(&data_dir, &env.clock)]);
+        for member in &members {
+            findings.push(reach(member, &env.clock).await);
+        }
+        if let Some(path) = flags.kubeconfig.clone().or(Some(data_dir.join("kubeconfig")).filter(|path| path.exists()))
+        {
+            let asked = env.clock.timeout(ANSWER_LIMIT * 2, cluster(path, &env.clock)).await;
+            findings.extend(asked.map_err(anyhow::Error::new).flatten().unwrap_or_else(|error| {
+                vec![Finding::warning("cluster", format!("{error:#}"), "start it, or see `quorate status`")]
+            }));
+        }
+        Ok(findings)
+    })?;
+    command::print(&findings.iter().map(line).collect::<String>())?;
+    let failed = findings.iter().filter(|finding| finding.cure.is_some() && !finding.is_warning).count();
+    ensure!(failed == 0, "{failed} of {} checks failed", findings.len());
+    Ok(())
+}
+
+fn line(Finding { subject, seen, cure, is_warning, .. }: &Finding) -> String {
+    match cure {
+        None => format!("ok    {subject:<11}{seen}\n"),
+        Some(cure) => {
+            format!("{}  {subject:<11}{seen}\n      {:<11}{cure}\n", if *is_warning { "warn" } else { "FAIL" }, "cure:")
+        }
+    }
+}
+
+fn programs(with_containerd: bool) -> Finding {
+    match node_agent::check_programs(with_containerd, &std::env::var_os("PATH").unwrap_or_default()) {
+        Ok(()) => Finding::good("programs", if with_containerd { "nft, containerd, ctr and runc" } else { "nft" }),
+        Err(error) => {
+            let text = error.to_string();
+            let (seen, cure) = text.split_once("; ").unwrap_or((&text, ""));
+            Finding::bad("programs", seen.trim_start_matches("--runtime containerd: "), cure)
+        }
+    }
+}
+
+fn address() -> Finding {
+    match places::routed_address() {
+        Some(address) => Finding::good("address", address),
+        None => Finding::warning("address", "there is no default route", "start with --node-address"),
+    }
+}
+
+fn ports() -> Finding {
+    let taken: Vec<_> =
+        PORTS.into_iter().filter(|(port, _)| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_err()).collect();
+    if taken.is_empty() {
+        return Finding::good("ports", "6443, 2380 and 10250 are free");
+    }
+    let (ports, flags): (Vec<String>, Vec<&str>) =
+        taken.into_iter().map(|(port, flag)| (port.to_string(), flag)).unzip();
+    let cure = format!("unless quorate itself has them (`ss -ltnp`), stop that program or set {}", flags.join(", "));
+    Finding::warning("ports", format!("in use: {}", ports.join(", ")), cure)
+}
+
+fn disk(data_dir: &Path, clock: &Clock) -> Finding {
+    let folder = data_dir.ancestors().find(|folder| folder.is_dir()).unwrap_or(data_dir);
+    let path = folder.join(format!(".quorate-doctor-{}", std::process::id()));
+    let measured = std::fs::File::create_new(&path).and_then(|mut file| {
+        std::fs::remove_file(&path)?;
+        let sync = |_| {
+            let began = clock.now();
+            file.write_all(&[0; 4096]).and_then(|()| file.sync_data()).map(|()| clock.now() - began)
+        };
+        (0..SYNCS).map(sync).collect::<std::io::Result<Vec<Duration>>>()
+    });
+    match measured {
+        Ok(mut times) => {
+            times.sort();
+            let median = times[SYNCS / 2];
+            let seen = format!("a sync in {} takes {median:.1?}", folder.display());
+            if median < SLOW_SYNC {
+                Finding::good("disk", seen)
+            } else {
+                Finding::warning("disk", seen, "give a member a --data-dir on an SSD")
+            }
+        }
+        Err(error) => Finding::bad(
+            "disk",
+            format!("{}: {error}", folder.display()),
+            "free some space, or choose another --data-dir",
+        ),
+    }
+}
+
+async fn reach(member: &str, clock: &Clock) -> Finding {
+    let began = clock.now();
+    let connected = clock.timeout(ANSWER_LIMIT, tokio::net::TcpStream::connect(member)).await;
+    match connected.map_err(std::io::Error::other).flatten() {
+        Ok(_) => Finding::good("member", format!("{member} answers in {:.1?}", clock.now() - began)),
+        Err(error) => Finding::bad(
+            "member",
+            format!("{member}: {error}"),
+            "start it with this address in --listen, and open the port in the firewalls",
+        ),
+    }
+}
+
+async fn cluster(kubeconfig: PathBuf, clock: &Clock) -> anyhow::Result<Vec<Finding>> {
+    let (client, _ca) = command::token::connect(&Client { kubeconfig: Some(kubeconfig), output: Output::Text }).await?;
+    let answer = client.send(http::Request::get("/version").body(kube::client::Body::empty())?).await?;
+    let date = answer.headers().get(http::header::DATE).context("the member's answer has no date")?.to_str()?;
+    let skew = clock.wall().duration_since(jiff::fmt::rfc2822::parse(date)?.timestamp()).abs();
+    let seen = format!("{} s from the member's", skew.as_secs());
+    let mut findings = vec![if skew < MAX_SKEW {
+        Finding::good("clock", seen)
+    } else {
+        Finding::bad("clock", seen, "timedatectl set-ntp true")
+    }];
+    let nodes =
+        kube::Api::<Node>::all(client).list(&kube::api::ListParams::default()).await.map_err(command::said)?.items;
+    let before = findings.len();
+    for node in &nodes {
+        let conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        // Every condition but Ready names a fault.
+        findings.extend(
+            conditions
+                .filter(|own| {
+                    (own.type_ == "Ready") != (own.status == "True")
+                        && (own.status != "Unknown" || own.type_ == "Ready")
+                })
+                .map(|own| {
+                    let seen =
+                        format!("{name}: {}={}: {}", own.type_, own.status, own.message.as_deref().unwrap_or_default());
+                    Finding::bad(
+                        "node",
+                        seen,
+                        format!("see `kubectl describe node {name}`, and run `quorate doctor` there"),
+                    )
+                }),
+        );
+    }
+    if findings.len() == before {
+        findings.push(Finding::good("nodes", format!("all {} are ready", nodes.len())));
+    }
+    Ok(findings)
+}
