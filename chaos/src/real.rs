@@ -4,13 +4,14 @@
 //! can write once the leader is struck. Both stand on [`cluster`] (the members), on [`network`] and [`disk`] (what can go
 //! wrong around them), and on `quorate-lab`, which cleans up after them.
 
-mod clock;
 pub mod cluster;
 pub mod command;
 pub mod contact;
-pub mod disk;
 pub mod failover;
 pub mod nemesis;
 pub mod network;
 mod reach;
 pub mod run;
+
+use quorate_lab::clock;
+pub use quorate_lab::disk;

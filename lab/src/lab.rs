@@ -4,7 +4,7 @@
 //! addresses), which vanishes with it; each node gets a named one, `quorate-PID-NODE`, joined to the bridge by a veth.
 //! What a run makes is named after its process, so that [`clean`] finds what a killed run has left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -19,7 +20,7 @@ use quorate_env::answer;
 
 use crate::await_until::await_uninterrupted;
 use crate::process::run_words;
-use crate::zones;
+use crate::router::{self, Router};
 
 const NAMESPACE_PREFIX: &str = "quorate-";
 const DIRECTORY_PREFIX: &str = "quorate-lab-";
@@ -27,6 +28,7 @@ const DIRECTORY_PREFIX: &str = "quorate-lab-";
 pub const FABRIC: &str = "fabric0";
 /// What tests show does not depend on how full the disk of the machine is.
 pub const EVICTION_HARD: &str = "memory.available<10Mi";
+const ZONES: usize = 3;
 /// For killed processes to leave their cgroups.
 const SWEEP_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -87,12 +89,13 @@ impl Lab {
     /// `round_trip` apart. Each member has a network namespace of its own there.
     pub fn spread_over_zones(&mut self, members: usize, round_trip: Duration) -> Result<()> {
         anyhow::ensure!(self.has_namespaces(), "zones need network namespaces: run this as root");
-        zones::build(round_trip)?;
+        Router::start(round_trip / 2, 0)?;
+        (0..ZONES).try_for_each(router::add_subnet)?;
         self.member_namespaces = Some(BTreeMap::new());
         for index in 0..members {
             let (address, namespace) = (self.member_address(index)?, format!("{}m", namespace_name(index)));
             self.node_namespaces.push(namespace.clone());
-            join(&namespace, &format!("member{index}"), &zones::bridge(index % zones::COUNT), address)?;
+            join(&namespace, &format!("member{index}"), &router::bridge(index % ZONES), address)?;
             self.member_namespaces.get_or_insert_default().insert(address, namespace);
         }
         Ok(())
@@ -108,7 +111,7 @@ impl Lab {
         let host = 11 + u8::try_from(index)?;
         match self.kind {
             Kind::Loopback { net } => Ok(Ipv4Addr::new(127, net, 0, host)),
-            Kind::Namespaces if self.member_namespaces.is_some() => zones::address(index % zones::COUNT, host),
+            Kind::Namespaces if self.member_namespaces.is_some() => router::address(index % ZONES, host),
             Kind::Namespaces => {
                 let address = Ipv4Addr::new(172, 31, 0, host);
                 run_words(&["ip", "address", "replace", &format!("{address}/24"), "dev", FABRIC])?;
@@ -132,14 +135,35 @@ impl Lab {
         format!("{}-{node}", cgroups_of(std::process::id()))
     }
 
+    /// A place in a subnet of its own behind the [`Router`], so that every packet to another place passes that.
+    pub fn add_routed(&mut self, index: usize) -> Result<Ipv4Addr> {
+        router::add_subnet(index)?;
+        let (address, namespace) = (router::address(index, 11)?, namespace_name(index));
+        self.node_namespaces.push(namespace.clone());
+        join(&namespace, &Self::port(index), &router::bridge(index), address)?;
+        Ok(address)
+    }
+
+    /// The processes in the network namespace of place `index`, and those of the containers of its `node`.
+    pub fn processes_of(&self, index: usize, node: &str) -> Result<Vec<i32>> {
+        let listed = run_words(&["ip", "netns", "pids", &namespace_name(index)])?;
+        let mut ids: BTreeSet<i32> = listed.split_whitespace().filter_map(|id| id.parse().ok()).collect();
+        let root = self.cgroup_root(node);
+        for cgroup in cgroups("-")?.iter().filter(|cgroup| cgroup.ends_with(&root)) {
+            ids.extend(processes_in(cgroup));
+        }
+        let own = i32::try_from(std::process::id())?;
+        Ok(ids.into_iter().filter(|id| *id > 1 && *id != own).collect())
+    }
+
     /// A node's place: its address and the words that go before a command that runs there.
     pub fn add_node(&mut self, index: usize) -> Result<(Ipv4Addr, Vec<String>)> {
         let host = 101 + u8::try_from(index)?;
         match self.kind {
             Kind::Loopback { net } => Ok((Ipv4Addr::new(127, net, 0, host), Vec::new())),
             Kind::Namespaces => {
-                let (bridge, address) = match self.member_namespaces.as_ref().map(|_| index % zones::COUNT) {
-                    Some(zone) => (zones::bridge(zone), zones::address(zone, host)?),
+                let (bridge, address) = match self.member_namespaces.as_ref().map(|_| index % ZONES) {
+                    Some(zone) => (router::bridge(zone), router::address(zone, host)?),
                     None => (FABRIC.to_owned(), Ipv4Addr::new(172, 31, 0, host)),
                 };
                 let namespace = namespace_name(index);
@@ -196,6 +220,15 @@ fn cgroups_named(wanted: &str) -> Result<Vec<PathBuf>> {
     Ok(candidates.into_iter().filter(is_wanted).collect())
 }
 
+/// A crashed containerd leaves sockets and network namespaces in `/run`; this way they vanish with the lab.
+pub fn isolate_run_directory() -> nix::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    for propagation in [MsFlags::MS_SLAVE, MsFlags::MS_SHARED] {
+        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | propagation, None::<&str>)?;
+    }
+    mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>)
+}
+
 fn enter_fabric() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNET).context("a new network namespace")?;
     for words in [
@@ -238,9 +271,7 @@ fn sweep(dir: &Path, run: u32) {
     let cgroups = cgroups_named(&format!("{}-", cgroups_of(run))).unwrap_or_default();
     for cgroup in &cgroups {
         // Containers do not end with what watches them.
-        let words = ["find", &cgroup.to_string_lossy(), "-name", "cgroup.procs", "-exec", "cat", "{}", "+"];
-        let told = run_words(&words).unwrap_or_default();
-        kill_all(&told.split_whitespace().filter_map(|text| text.parse().ok()).collect::<Vec<_>>());
+        kill_all(&processes_in(cgroup));
     }
     let mounts = std::fs::read_to_string("/proc/thread-self/mounts").unwrap_or_default();
     let below = mounts.lines().rev().filter_map(|line| line.split(' ').nth(1)).filter(|path| path.starts_with(&text));
@@ -253,6 +284,16 @@ fn sweep(dir: &Path, run: u32) {
             run_words(&["find", &folder, "-depth", "-type", "d", "-exec", "rmdir", "{}", "+"]).map(Some)
         }));
     }
+}
+
+/// In a cgroup and below it. Cgroups come and go meanwhile.
+fn processes_in(cgroup: &Path) -> Vec<i32> {
+    let own = std::fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+    let entries = std::fs::read_dir(cgroup).into_iter().flatten().flatten();
+    let children = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    // 0 stands for a process of another PID namespace, and to `kill` for the caller's group.
+    let ids = own.split_whitespace().filter_map(|id| id.parse().ok()).filter(|id| *id > 0);
+    ids.chain(children.flat_map(|child| processes_in(&child.path()))).collect()
 }
 
 fn kill_all(processes: &[i32]) {

@@ -10,17 +10,19 @@
 //! Invariants: nothing is left behind (`lab::leftovers`, looked at by every run of the scenarios); what a killed run has left
 //! names its process, so that [`lab::clean`] can tell it from the runs that go on.
 //!
-//! Tasks: one thread that waits for signals. Bounds: every wait has a deadline, named where it is.
+//! Tasks: one thread that waits for signals, and one for a [`router::Router`]. Bounds: every wait has a deadline, named where it is.
 #![expect(clippy::disallowed_methods, reason = "it lives in real time, as what it runs does")]
 
 pub mod authority;
 pub mod await_until;
+pub mod clock;
+pub mod disk;
 pub mod interrupt;
 pub mod lab;
 pub mod port;
 pub mod process;
 pub mod programs;
+pub mod router;
 pub mod small_disk;
-mod zones;
 
 pub use quorate_env::answer;

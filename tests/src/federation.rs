@@ -16,8 +16,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
 
 use crate::await_until::await_until;
 use crate::cluster::{Runtime, is_ready, path_text};
@@ -71,7 +69,7 @@ impl Federation {
     pub fn enter(tools: Tools, directory: &Path) -> Result<Self> {
         ensure!(nix::unistd::geteuid().is_root(), "a federation lab needs root, for its network namespaces");
         std::fs::create_dir_all(directory)?;
-        isolate_run_directory().context("a mount namespace with a /run of its own")?;
+        lab::isolate_run_directory().context("a mount namespace with a /run of its own")?;
         let federation = Self { machines: Vec::new(), directory: directory.to_owned(), tools, lab: Lab::enter(false)? };
         fault::install()?;
         Ok(federation)
@@ -293,15 +291,6 @@ impl Drop for Federation {
         self.lab.sweep();
         self.lab.ended_in_order();
     }
-}
-
-/// A crashed containerd leaves sockets and network namespaces in `/run`; this way they vanish with the lab.
-fn isolate_run_directory() -> nix::Result<()> {
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    for propagation in [MsFlags::MS_SLAVE, MsFlags::MS_SHARED] {
-        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | propagation, None::<&str>)?;
-    }
-    mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), None::<&str>)
 }
 
 fn words(text: &str) -> Vec<String> {

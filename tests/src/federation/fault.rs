@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 use super::{Federation, HUB, READY_DEADLINE, Role};
 use crate::await_until::await_until;
 use crate::kubectl::text;
-use crate::lab::{self, Lab};
+use crate::lab::Lab;
 use crate::process::{Process, run_words};
 
 const TABLE: &str = "table bridge federation { set cut { type ifname . ifname; }; \
@@ -50,15 +50,7 @@ impl Federation {
         let name = self.resolve(name)?;
         self.kill(&name)?;
         for index in self.select(&name)? {
-            let machine = &self.machines[index];
-            let namespace = machine.namespace.file_name().context("a namespace without a name")?.to_string_lossy();
-            let mut ids = run_words(&["ip", "netns", "pids", &namespace])?;
-            let root = self.lab.cgroup_root(&machine.name);
-            for cgroup in lab::cgroups("-")?.iter().filter(|cgroup| cgroup.ends_with(&root)) {
-                let words = ["find", &cgroup.to_string_lossy(), "-name", "cgroup.procs", "-exec", "cat", "{}", "+"];
-                ids += &run_words(&words).unwrap_or_default();
-            }
-            for id in ids.split_whitespace().filter_map(|id| id.parse().ok()).filter(|id| *id > 1) {
+            for id in self.lab.processes_of(index, &self.machines[index].name)? {
                 let _already_gone = kill(Pid::from_raw(id), Signal::SIGKILL);
             }
         }

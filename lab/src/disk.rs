@@ -11,7 +11,8 @@ use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::statvfs::statvfs;
 use quorate_env::Clock;
-use quorate_lab::process::run_words;
+
+use crate::process::run_words;
 
 /// Room for a long run; the image takes only what is written.
 const IMAGE_BYTES: u64 = 2 << 30;
@@ -83,7 +84,7 @@ impl Disk {
         const SCRIPT: &str = r#"trap '' INT TERM
             fsfreeze --freeze "$1" && { sleep "$2"; fsfreeze --unfreeze "$1"; }"#;
         let mut freezer = Command::new("sh");
-        freezer.args(["-c", SCRIPT, "sh"]).arg(&self.folder).arg(duration.as_secs().to_string());
+        freezer.args(["-c", SCRIPT, "sh"]).arg(&self.folder).arg(duration.as_secs_f64().to_string());
         let freezer = freezer.spawn()?;
         Ok(Stall { freezer, probe: self.folder.join("probe"), clock: Clock::real() })
     }

@@ -18,11 +18,15 @@ pub struct ProcessClock {
 impl ProcessClock {
     /// A clock that is right, set by the file `setting`.
     pub fn new(setting: &Path) -> Result<Self> {
-        let mut candidates = FOLDERS.iter().map(|folder| Path::new(folder).join(LIBRARY));
-        let library = candidates.find(|path| path.is_file()).context("clocks cannot be set: install libfaketime")?;
-        let clock = Self { library, setting: setting.to_owned() };
+        let clock = Self { library: Self::library()?, setting: setting.to_owned() };
         clock.set(0)?;
         Ok(clock)
+    }
+
+    /// The library that such a process preloads.
+    pub fn library() -> Result<PathBuf> {
+        let mut candidates = FOLDERS.iter().map(|folder| Path::new(folder).join(LIBRARY));
+        candidates.find(|path| path.is_file()).context("clocks cannot be set: install libfaketime")
     }
 
     /// Let it be ahead of the machine's clock, or behind it. The process notices within a second.
