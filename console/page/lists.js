@@ -1,0 +1,62 @@
+// The views that are one table each.
+
+import { h } from './dom.js';
+import { age, bytes, cores, count, severity, share } from './format.js';
+import { openHref } from './route.js';
+import { WORKLOADS, events, get, keyOf, nodes, rows, workloads } from './store.js';
+import { table } from './table.js';
+import { badge, meter, muted } from './widgets.js';
+
+const plain = (title, width, field) => ({ title, width, value: (row) => row[field] ?? '' });
+const quiet = (title, width, value) => ({ title, width, value, cell: (row) => muted({ title: value(row) }, value(row)) });
+const since = (field) => ({ title: 'Age', width: '64px', value: (row) => -Date.parse(row[field]), cell: (row) => muted(age(row[field])) });
+const state = (title, width, field) => ({ ...plain(title, width, field), rank: (row) => severity(row[field]), cell: (row) => badge(row[field]) });
+
+const NAME = { ...plain('Name', '3fr', 'name'), cell: ({ name }) => h('strong', { title: name }, name) };
+const NAMESPACE = quiet('Namespace', '1.3fr', (row) => row.namespace);
+const STATUS = state('Status', '170px', 'status');
+
+function load(title, resource, label) {
+  const value = (node) => share(node.load[resource], node.allocatable[resource]);
+  return { title, width: '2fr', value, cell: (node) => meter(value(node), label?.(node)) };
+}
+
+export const replicas = ({ ready, desired, schedule }) => schedule ?? `${count(ready)}/${count(desired)}`;
+
+export const nodesView = table({
+  noun: 'nodes', tables: ['Node', 'Pod'], rows: nodes, sortBy: 'Status', target: openHref,
+  columns: [
+    NAME, STATUS, quiet('Zone', '1.3fr', (node) => node.zone),
+    load('CPU requested', 'cpu'), load('Memory requested', 'memory'), load('Pods', 'pods', (node) => count(node.load.pods)),
+    since('created'),
+  ],
+});
+
+export const workloadsView = table({
+  noun: 'workloads', tables: WORKLOADS, rows: workloads, sortBy: 'Status', target: openHref,
+  columns: [
+    NAME, STATUS, NAMESPACE, quiet('Kind', '120px', (row) => row.table),
+    { title: 'Ready', width: '110px', value: (row) => share(row.ready, row.desired), cell: replicas },
+    quiet('Images', '3fr', (row) => row.images), since('created'),
+  ],
+});
+
+export const podsView = table({
+  noun: 'pods', tables: ['Pod'], rows: () => rows('Pod'), sortBy: 'Status', target: openHref,
+  columns: [
+    NAME, STATUS, NAMESPACE, quiet('Node', '1.5fr', (pod) => pod.node), plain('Restarts', '90px', 'restarts'),
+    { ...plain('CPU req.', '96px', 'cpu'), cell: (pod) => (pod.cpu ? cores(pod.cpu) : muted('–')) },
+    { ...plain('Memory req.', '120px', 'memory'), cell: (pod) => (pod.memory ? bytes(pod.memory) : muted('–')) },
+    since('created'),
+  ],
+});
+
+export const eventsView = table({
+  noun: 'events', tables: ['Event'], rows: events, sortBy: 'Age',
+  target: (event) => get(event.kind, keyOf(event)) && openHref(get(event.kind, keyOf(event))),
+  columns: [
+    since('time'), state('Type', '110px', 'type'), plain('Reason', '1.5fr', 'reason'), quiet('Namespace', '1fr', (row) => row.namespace),
+    { title: 'Object', width: '2.5fr', value: (event) => `${event.kind.toLowerCase()}/${event.name}` },
+    quiet('Message', '5fr', (event) => event.message), plain('Count', '72px', 'count'),
+  ],
+});

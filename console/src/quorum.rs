@@ -1,0 +1,232 @@
+//! From the members' answers to one picture of the quorum, and the choice of the member to read from. Pure.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+/// Addresses that are polled, beside the kubeconfig's.
+const ENDPOINTS_MAX: usize = 16;
+/// A member is silent when its last answer is older than this, plus twice the time that answer took.
+const SILENCE: Duration = Duration::from_millis(750);
+
+/// What `/quorate/v1/status` answers.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Status {
+    member: String,
+    leader: Option<String>,
+    term: u64,
+    applied_index: u64,
+    revision: u64,
+    ready: bool,
+    members: Vec<Peer>,
+    warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Peer {
+    name: String,
+    zone: String,
+    api_address: String,
+    alive: bool,
+    fenced: bool,
+    role: String,
+    witness: bool,
+    joined: Option<bool>,
+    timing: Option<Timing>,
+    figures: Option<Figures>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Timing {
+    round_trips: BTreeMap<String, u64>,
+    ready: bool,
+    applied_index: u64,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Figures {
+    fsync: Option<u64>,
+}
+
+pub(crate) enum Outcome {
+    Status(Status),
+    /// The server lives, but the user may not read the route, or it is not Quorate.
+    Refused(u16, String),
+    Failed(String),
+}
+
+#[derive(Default)]
+struct Endpoint {
+    /// The last one, however old.
+    status: Option<Status>,
+    refusal: Option<(u16, String)>,
+    failure: Option<String>,
+    answers_until: Option<Instant>,
+}
+
+impl Endpoint {
+    fn answers(&self, now: Instant) -> bool {
+        self.answers_until.is_some_and(|until| now < until)
+    }
+
+    fn is_ready(&self) -> bool {
+        self.status.as_ref().is_none_or(|status| status.ready)
+    }
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct View {
+    /// The member that objects are read from, or its address.
+    pub via: String,
+    /// Why no member answers. Everything else is then the last known state.
+    pub lost: Option<String>,
+    pub refusal: Option<(u16, String)>,
+    pub leader: Option<String>,
+    pub term: u64,
+    pub revision: u64,
+    pub has_quorum: bool,
+    pub members: Vec<Member>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Member {
+    pub name: String,
+    pub zone: String,
+    pub address: String,
+    /// The words of `quorate status`, and `unreachable`: the console has lost it, and its peers have not yet.
+    pub state: &'static str,
+    /// Log entries that it has applied fewer than the most advanced member.
+    pub lag: Option<u64>,
+    /// To the leader, in microseconds.
+    pub round_trip: Option<u64>,
+    pub fsync: Option<u64>,
+}
+
+pub(crate) struct Step {
+    pub addresses: Vec<String>,
+    pub chosen: String,
+    pub view: View,
+}
+
+pub(crate) struct Quorum {
+    seed: String,
+    discovers: bool,
+    chosen: String,
+    endpoints: BTreeMap<String, Endpoint>,
+    /// The most authoritative status of the last step that had one.
+    known: Status,
+}
+
+impl Quorum {
+    pub(crate) fn new(seed: &str, discovers: bool) -> Self {
+        let endpoints = [(seed.to_owned(), Endpoint::default())].into();
+        Self { seed: seed.to_owned(), discovers, chosen: seed.to_owned(), endpoints, known: Status::default() }
+    }
+
+    pub(crate) fn record(&mut self, address: &str, outcome: Outcome, began: Instant, now: Instant) {
+        let Some(endpoint) = self.endpoints.get_mut(address) else { return };
+        let answers_until = Some(now + SILENCE + (now - began) * 2);
+        *endpoint = match outcome {
+            Outcome::Status(status) => Endpoint { status: Some(status), answers_until, ..Endpoint::default() },
+            Outcome::Refused(code, why) => {
+                Endpoint { refusal: Some((code, why)), answers_until, ..Endpoint::default() }
+            }
+            Outcome::Failed(why) => {
+                Endpoint { status: endpoint.status.take(), failure: Some(why), ..Endpoint::default() }
+            }
+        };
+    }
+
+    pub(crate) fn step(&mut self, now: Instant) -> Step {
+        // A deposed leader that is cut off still names itself, in an older term.
+        let authority = |status: &&Status| (status.ready, status.term, status.leader.as_ref() == Some(&status.member));
+        if let Some(best) = self.fresh(now).max_by_key(authority) {
+            self.known = best.clone();
+            self.known.members.sort_by(|one, other| one.name.cmp(&other.name));
+        }
+        self.discover();
+        let rank = |(address, endpoint): &(&String, &Endpoint)| {
+            (endpoint.answers(now), endpoint.answers(now) && endpoint.is_ready(), **address == self.chosen)
+        };
+        if let Some((address, _)) = self.endpoints.iter().max_by_key(rank) {
+            self.chosen = address.clone();
+        }
+        Step { addresses: self.endpoints.keys().cloned().collect(), chosen: self.chosen.clone(), view: self.view(now) }
+    }
+
+    fn fresh(&self, now: Instant) -> impl Iterator<Item = &Status> {
+        self.endpoints.values().filter(move |endpoint| endpoint.answers(now)).filter_map(|it| it.status.as_ref())
+    }
+
+    fn discover(&mut self) {
+        let named = self.known.members.iter().map(|peer| &peer.api_address);
+        let named: Vec<&String> =
+            named.filter(|address| self.discovers && !address.is_empty()).take(ENDPOINTS_MAX).collect();
+        self.endpoints.retain(|address, _| *address == self.seed || named.contains(&address));
+        for address in named {
+            self.endpoints.entry(address.clone()).or_default();
+        }
+    }
+
+    fn view(&self, now: Instant) -> View {
+        let (known, own) = (&self.known, &self.endpoints[&self.chosen]);
+        let members: Vec<Member> = known.members.iter().map(|peer| self.member(peer, now)).collect();
+        let voters = || known.members.iter().zip(&members).filter(|(peer, _)| peer.role == "voter");
+        let alive = voters().filter(|(_, member)| !matches!(member.state, "dead" | "not started")).count();
+        let failure = || own.failure.clone().unwrap_or_else(|| "no answer".to_owned());
+        View {
+            via: own.status.as_ref().map_or(&self.chosen, |status| &status.member).clone(),
+            lost: (!own.answers(now)).then(failure),
+            refusal: own.refusal.clone(),
+            leader: known.leader.clone(),
+            term: known.term,
+            revision: known.revision,
+            has_quorum: alive * 2 > voters().count(),
+            warnings: known.warnings.clone(),
+            members,
+        }
+    }
+
+    fn member(&self, peer: &Peer, now: Instant) -> Member {
+        let direct = self.fresh(now).find(|status| status.member == peer.name);
+        // A member that the console has never reached may merely be behind a firewall.
+        let was_reached = self.endpoints.values().filter_map(|it| it.status.as_ref()).any(|it| it.member == peer.name);
+        let is_ready = direct.map(|own| own.ready).or(peer.timing.as_ref().map(|timing| timing.ready));
+        let state = match peer.role.as_str() {
+            _ if peer.joined == Some(false) => "not started",
+            _ if direct.is_none() && !peer.alive => "dead",
+            _ if peer.fenced => "fenced",
+            _ if direct.is_none() && was_reached => "unreachable",
+            "joining" => "catching up",
+            _ if is_ready == Some(false) => "not ready",
+            _ if self.known.leader.as_ref() == Some(&peer.name) => "leader",
+            "learner" => "learner",
+            _ if peer.witness => "witness",
+            _ => "follower",
+        };
+        let applied = direct.map(|own| own.applied_index).or(peer.timing.as_ref().map(|timing| timing.applied_index));
+        let newest = self.fresh(now).map(|status| status.applied_index).max().unwrap_or(self.known.applied_index);
+        let trip = |timing: &Timing| timing.round_trips.get(self.known.leader.as_ref()?).copied();
+        Member {
+            name: peer.name.clone(),
+            zone: peer.zone.clone(),
+            address: peer.api_address.clone(),
+            state,
+            lag: applied.map(|applied| newest.saturating_sub(applied)),
+            round_trip: peer.timing.as_ref().and_then(trip),
+            fsync: peer.figures.as_ref().and_then(|figures| figures.fsync),
+        }
+    }
+}

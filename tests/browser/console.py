@@ -1,0 +1,314 @@
+"""`quorate console` in headless Chromium, in front of real members. `run` gives it a network namespace.
+
+    console.py QUORATE CASE...
+
+QUORATE_SERVER names another binary for the members and nodes, and QUORATE_SCREENSHOTS a directory for pictures.
+"""
+
+import itertools
+import os
+import re
+import signal
+import socket
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+from clusters import Api, Cluster
+from processes import Processes, run, wait
+from webdriver import DOWN, END, ENTER, ESCAPE, TAB, Browser
+
+QUORATE = sys.argv[1]
+SERVER = os.environ.get("QUORATE_SERVER", QUORATE)
+ZONES = ["eu-1a", "eu-1b", "eu-1c"]
+MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>'
+CONSOLES = itertools.count()
+# Records when the page first shows a member as down beside another as the leader.
+STOPWATCH = """
+const state = (selector) => document.querySelector(`${selector} .badge`)?.textContent;
+const shown = () => ['unreachable', 'dead'].includes(state(`[data-member=${arguments[0]}]`)) && state('.member.lead');
+window.shownAt = null;
+const observer = new MutationObserver(() => shown() && (observer.disconnect(), (window.shownAt = Date.now())));
+observer.observe(document.body, { subtree: true, childList: true, characterData: true, attributes: true });
+"""
+
+
+def open_console(processes: Processes, browser: Browser, kubeconfig: Path, *flags: str) -> str:
+    name = f"console{next(CONSOLES)}"
+    processes.start(name, QUORATE, "console", "--kubeconfig", kubeconfig, *flags)
+    url = wait("the console's URL", lambda: re.search(r"^http://127\.0\.0\.1:\d+/\w{32}/$", processes.log(name), re.MULTILINE))[0]
+    browser.open(url)
+    return url
+
+
+def shop(processes: Processes) -> Cluster:
+    cluster = Cluster(SERVER, processes, "m", ZONES)
+    cluster.simulate_nodes(6)
+    cluster.api.create("v1", "Namespace", "", "shop")
+    cluster.api.workload("Deployment", "shop", "web", 12, cpu="8")
+    cluster.api.workload("StatefulSet", "shop", "db", 3, cpu="16")
+    return cluster
+
+
+def lose_leader(cluster: Cluster, browser: Browser, fault: signal.Signals) -> str:
+    browser.shows("#verdict", "Quorum is healthy")
+    [leader] = browser.texts("#leader")
+    browser.script(STOPWATCH, leader)
+    began = time.time()
+    cluster.members[leader].send_signal(fault)
+    took = wait("a new leader on the page", lambda: browser.script("return window.shownAt")) / 1000 - began
+    print(f"  {fault.name} of the leader, and its successor, on the page after {took * 1000:.0f} ms")
+    assert took < 1 or fault != signal.SIGKILL
+    return leader
+
+
+def objects(processes: Processes, browser: Browser) -> None:
+    """Zones, nodes, workloads, events and a pending pod, by keyboard alone; both themes; markup stays text."""
+    cluster = shop(processes)
+    api = cluster.api
+    url = open_console(processes, browser, cluster.admin)
+    browser.shows("#ready-pods", "^15 / 15$")
+    assert browser.texts(".zone h2") == [f"Zone {zone}" for zone in ZONES]
+    status = cluster.status()
+    browser.shows("#leader", f"^{status['leader']}$")
+    browser.shows("#term", f"^{status['term']}$")
+    browser.shows(f"[data-member={status['leader']}]", "leader Lag 0 ")
+
+    browser.press("2")
+    browser.shows("[role=grid] .row", r"^node-0 Ready eu-1a \d+% \d+% [1-9]")
+    browser.press("/node-4")
+    browser.shows("#tally", "^1 of 6$")
+    browser.press(ENTER + ENTER)
+    browser.shows("#panel", "^Node node-4 Ready .* of 64 .* topology.kubernetes.io/zone=eu-1b")
+    browser.shows("#pods", r"(web|db)-\S+ shop Running")
+    browser.has_focus("panel")
+    browser.screenshot("node")
+    browser.press(ESCAPE)
+    browser.has_focus("focus")
+
+    browser.press("3")
+    browser.shows(".row", "^web Ready shop Deployment 12/12 web:1")
+    browser.press(DOWN + "j" + ENTER)
+    browser.shows("#pods", r"^Pods \(12\)")
+    browser.shows("#events", "ScalingReplicaSet deployment/web")
+    api.request("PATCH", "/apis/apps/v1/namespaces/shop/deployments/web", {"spec": {"replicas": 5}})
+    browser.shows("#pods", r"^Pods \(5\)")
+    browser.press(TAB + TAB + ENTER)
+    browser.shows("#panel", "^Pod web-.* Controlled by deployment/web")
+
+    container = {"name": "main", "image": MARKUP, "resources": {"requests": {"cpu": "100"}}}
+    api.create("v1", "Pod", "shop", "giant", spec={"containers": [container]})
+    about = {"kind": "Pod", "namespace": "shop", "name": "giant"}
+    api.create("v1", "Event", "shop", "markup", involvedObject=about, type="Warning", reason="<b>Bold</b>", message=MARKUP)
+    browser.press("1")
+    browser.shows("#attention", "pod shop/giant Pending 0/6 nodes are available")
+    browser.click("#attention a[href*=giant]")
+    browser.shows("#why", "0 of 6 nodes fit.* Insufficient cpu.* What would make it fit")
+    browser.shows("#events", re.escape("<b>Bold</b>") + ".*" + re.escape(MARKUP))
+    browser.shows("#containers", re.escape(MARKUP))
+    browser.screenshot("pending")
+    assert browser.script("return document.querySelectorAll('.workspace :is(img, script, b)').length") == 0
+    browser.press("5")
+    browser.shows(".row", re.escape(MARKUP))
+    assert browser.script("return document.querySelectorAll('.workspace :is(img, script, b)').length") == 0
+    browser.press("?")
+    browser.shows("dialog[open]", "Switch view")
+    browser.press(ESCAPE)
+
+    background = "return getComputedStyle(document.documentElement).backgroundColor"
+    light, dark = "rgb(245, 246, 249)", "rgb(13, 16, 23)"
+    for scheme, colour in [("dark", dark), ("light", light)]:
+        browser.prefer(scheme)
+        assert browser.script(background) == colour
+    browser.press("t")
+    browser.open(url)
+    browser.shows("#link", "Live")
+    assert browser.script(background) == dark, "the choice of a theme outlives a reload"
+    browser.resize(420, 900)
+    browser.screenshot("narrow")
+    assert browser.script("return [document.documentElement, document.querySelector('.page')].every((it) => it.scrollWidth <= 420)")
+
+
+def rights(processes: Processes, browser: Browser) -> None:
+    """The page shows what its user may read, and says what is missing. Without the token it shows nothing."""
+    cluster = Cluster(SERVER, processes, "m", ZONES[:1])
+    for namespace in ("shop", "bank"):
+        cluster.api.create("v1", "Namespace", "", namespace)
+        cluster.api.workload("Deployment", namespace, f"{namespace}-app", 0)
+    group = "rbac.authorization.k8s.io"
+    role, subject = {"apiGroup": group, "kind": "ClusterRole", "name": "view"}, {"kind": "User", "name": "viewer"}
+    cluster.api.create(f"{group}/v1", "RoleBinding", "shop", "viewer", roleRef=role, subjects=[subject])
+    kubeconfig = cluster.kubeconfig("m1", "viewer")
+
+    open_console(processes, browser, kubeconfig)
+    browser.shows(".verdict", "Members not shown .* quorate:member-reader")
+    browser.press("3")
+    browser.shows(".notice", 'User "viewer" cannot list .* --namespace')
+    url = open_console(processes, browser, kubeconfig, "--namespace", "shop")
+    browser.shows("#ready-workloads", "^1 / 1$")
+    browser.screenshot("viewer")
+    browser.press("3")
+    browser.shows(".row", "^shop-app ")
+
+    processes.children[-1].terminate()
+    assert processes.children[-1].wait() == 0
+    browser.shows(".outage", "lost `quorate console`")
+    url = open_console(processes, browser, kubeconfig)
+    browser.open(url.rsplit("/", 2)[0])
+    browser.shows("body", "^Missing or wrong token")
+
+
+def failover(processes: Processes, browser: Browser) -> None:
+    """The leader is killed, first the one that the console reads from; then frozen; then the quorum is lost."""
+    cluster = Cluster(SERVER, processes, "m", ZONES)
+    first = wait("a leader", lambda: cluster.status()["leader"])
+    open_console(processes, browser, cluster.kubeconfig(first))
+    browser.shows("#via", f"^{first}$")
+    for number, fault in enumerate([signal.SIGKILL] * 5 + [signal.SIGSTOP]):
+        lost = lose_leader(cluster, browser, fault)
+        browser.shows("#via", f"^(?!{lost})")
+        cluster.api.address = cluster.addresses[browser.texts("#leader")[0]]
+        cluster.api.workload("Deployment", "default", f"after-{number}", 0)
+        browser.shows("#ready-workloads", f"^{number + 1} / {number + 1}$")
+        browser.shows("#changes", f"{lost} (unreachable|dead)")
+        cluster.kill(lost)
+        cluster.start(lost)
+    browser.shows("#verdict", "Quorum is healthy")
+    cluster.kill("m1")
+    cluster.kill("m2")
+    browser.shows("#verdict", "^No quorum$")
+    browser.screenshot("no-quorum")
+    cluster.kill("m3")
+    browser.shows(".outage", "No member answers .* last known state")
+    for member in cluster.zones:
+        cluster.start(member)
+    browser.shows("#verdict", "Quorum is healthy")
+    cluster.api.workload("Deployment", "default", "after-all", 0)
+    browser.shows("#ready-workloads", "^7 / 7$")
+
+
+def hub(processes: Processes, browser: Browser) -> None:
+    """Member clusters, a placement and the routes of a service, before and after the loss of a cluster."""
+    # Importing clusters probe remote pods. In this namespace every pod address is local, and this answers there.
+    run("ip", "route", "replace", "local", "10.0.0.0/8", "dev", "lo")
+    listener = socket.create_server(("", 8080))
+    threading.Thread(target=lambda: [listener.accept()[0].close() for _ in itertools.count()], daemon=True).start()
+    centre, members = Cluster(SERVER, processes, "hub", ZONES[:1], "--hub"), {}
+
+    def federation(*words: object) -> None:
+        run(SERVER, "federation", *words, "--kubeconfig", centre.admin)
+
+    for number, name in enumerate(["asia", "eu", "us"], 1):
+        members[name] = Cluster(SERVER, processes, name, [f"{name}-1a"], "--cluster-cidr", f"10.{number}.0.0/16")
+        members[name].simulate_nodes(2)
+        federation("join", name, "--member-kubeconfig", members[name].admin, "--region", name, "--network", "flat")
+    members["asia"].api.create("v1", "Namespace", "", "shop")
+    centre.api.create("v1", "Namespace", "", "shop")
+    federation("place", "shop", "--divide", "eu=2,us=1")
+    centre.api.workload("Deployment", "shop", "web", 6, cpu="8")
+    centre.api.create("v1", "Service", "shop", "web", spec={"selector": {"app": "web"}, "ports": [{"port": 8080}]})
+    federation("export", "shop/web")
+
+    open_console(processes, browser, centre.admin)
+    browser.shows("#ready-federation", "^3 / 3$")
+    browser.screenshot("hub-overview")
+    browser.press("2")
+    browser.shows("[data-cluster=eu]", "Ready eu · Direct · 2 of 2 nodes ready")
+    browser.shows("#placements", "shop shop Divide Ready eu 4/4 Applied us 2/2 Applied")
+    browser.shows("[data-from=asia]", "^asia → eu 4 endpoints us 2 endpoints$")
+    browser.shows("[data-from=us]", "^us → eu 4 unused us 2 endpoints$")
+    browser.screenshot("hub")
+    centre.api.request("PATCH", "/apis/apps/v1/namespaces/shop/deployments/web", {"spec": {"replicas": 9}})
+    browser.shows("[data-from=asia]", "^asia → eu 6 endpoints us 3 endpoints$")
+
+    members["us"].kill("us1")
+    browser.shows("[data-cluster=us]", "Unreachable")
+    browser.shows("#placements", r"us \S+ Unreachable")
+    browser.shows("[data-from=us]", "unknown")
+    browser.screenshot("hub-loss")
+    browser.press("3")
+    browser.shows(".row", "^web ")
+    browser.press(ENTER)
+    browser.shows("#copies", "eu 6/6 ready Applied")
+
+
+def scale(processes: Processes, browser: Browser) -> None:
+    """5,000 nodes and 5,000 pods: the page loads, answers keys and shows a failover."""
+    cluster = Cluster(SERVER, processes, "m", ZONES, "--cluster-cidr", "10.128.0.0/9")
+    cluster.simulate_nodes(5000)
+    url = open_console(processes, browser, cluster.admin)
+    browser.shows("#ready-nodes", "^5,000 / 5,000$", deadline=600)
+    for number in range(5):
+        cluster.api.workload("Deployment", "default", f"app-{number}", 1000, cpu=str(4 + 8 * number))
+    browser.shows("#ready-pods", "^5,000 / 5,000$", deadline=600)
+
+    def timed(what: str, limit: float, action: Callable[[], object], selector: str, pattern: str) -> None:
+        began = time.monotonic()
+        action()
+        browser.shows(selector, pattern)
+        took, elements = time.monotonic() - began, browser.script("return document.querySelectorAll('*').length")
+        print(f"  {what}: {took * 1000:.0f} ms, {elements} elements")
+        assert took < limit and elements < 2000
+
+    timed("loading the page", 5, lambda: browser.open(url), "#ready-nodes", "^5,000 / 5,000$")
+    browser.screenshot("scale")
+    timed("opening the nodes", 2, lambda: browser.press("2"), ".row", "^node-0 ")
+    timed("going to the last", 2, lambda: browser.press(END), "#cursor", "^node-4999 ")
+    browser.screenshot("scale-nodes")
+    timed("typing a filter", 2, lambda: browser.press("/node-4242"), "#tally", "^1 of 5,000$")
+    timed("opening the pods", 2, lambda: browser.press(ESCAPE + "4"), ".row", "^app-0-")
+    memory = re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{processes.children[-1].pid}/status").read_text())
+    print(f"  the console's resident memory: {int(memory[1]) * 1024 / 1e6:.0f} MB")
+    browser.press("1")
+    lose_leader(cluster, browser, signal.SIGKILL)
+
+
+def containers(processes: Processes, browser: Browser) -> None:
+    """Logs and usage of real containers. Runs under `quorate-cluster`."""
+    kubeconfig = Path(os.environ["KUBECONFIG"])
+    script = 'echo "$0"; number=0; while sleep 0.2; do echo line $((number += 1)); done'
+    talker = {"name": "talker", "image": "busybox:1", "command": ["sh", "-c", script, MARKUP]}
+    crasher = {"name": "crasher", "image": "busybox:1", "command": ["sh", "-c", "echo last words; exit 1"]}
+    pod = {"terminationGracePeriodSeconds": 1, "containers": [talker, crasher]}
+    template = {"metadata": {"labels": {"app": "talk"}}, "spec": pod}
+    spec = {"selector": {"matchLabels": {"app": "talk"}}, "template": template}
+    Api(kubeconfig).create("apps/v1", "Deployment", "default", "talk", spec=spec)
+    url = open_console(processes, browser, kubeconfig)
+    browser.open(f"{url}#workloads?open=Deployment/default/talk")
+    browser.shows("#log", f"^{re.escape(MARKUP)} line 1 ")
+    seen = int(browser.texts("#log")[0].split()[-1])
+    browser.shows("#log", f" line {seen + 5}")
+    assert browser.script("return document.querySelector('#log').children.length") == 0
+    browser.screenshot("logs")
+    browser.click("#logs option:last-child")
+    browser.shows("#logs", "Previous run")
+    browser.click("#logs button")
+    browser.shows("#log", "^last words$")
+    browser.click("#pods a")
+    browser.shows("#panel", r"Memory [\d.]+ \wiB used")
+
+
+def main() -> None:
+    cases = {case.__name__: case for case in (objects, rights, failover, hub, scale, containers)}
+    unknown = [name for name in sys.argv[2:] if name not in cases]
+    assert not unknown, f"unknown cases {unknown}; choose from {list(cases)}"
+    for name in sys.argv[2:]:
+        print(f"console: {name}", flush=True)
+        with tempfile.TemporaryDirectory() as home, closing(Processes(Path(home))) as processes, closing(Browser(processes)) as browser:
+            try:
+                cases[name](processes, browser)
+                assert (errors := browser.errors()) == [], errors
+            except (AssertionError, TimeoutError):
+                browser.screenshot("failure")
+                for log in sorted(Path(home).glob("*.log")):
+                    print(f"--- {log.name}", *processes.log(log.stem).splitlines()[-5:], sep="\n")
+                print("--- the page's errors", *browser.errors(), sep="\n")
+                raise
+
+
+if __name__ == "__main__":
+    main()
