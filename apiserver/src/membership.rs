@@ -2,7 +2,7 @@
 
 use http::{Response, StatusCode};
 use quorate_api::status::{Reason, Status};
-use quorate_raft_store::{MemberError, MemberId, Store};
+use quorate_raft_store::{MemberError, MemberId, Role, Store};
 use serde::Deserialize;
 
 use crate::attributes::Attributes;
@@ -37,6 +37,10 @@ enum Change {
         name: String,
         by: String,
     },
+    /// Hands leadership to this member. Only the leader can.
+    Transfer {
+        name: String,
+    },
 }
 
 /// Answers with what `GET /quorate/v1/status` would say then.
@@ -59,8 +63,24 @@ async fn apply(store: &Store, change: Change) -> Result<(), Status> {
         Change::Update { name, address } => store.move_member(id(name)?, address).await,
         Change::Remove { name, force } => store.remove_member(id(name)?, *force).await,
         Change::Replace { name, by } => store.replace_member(id(name)?, id(by)?).await,
+        Change::Transfer { name } => return transfer(store, name).await,
     };
     changed.map_err(refusal)
+}
+
+async fn transfer(store: &Store, name: &str) -> Result<(), Status> {
+    let (to, status) = (find(store, name)?, store.status());
+    let conflict = |message: String| Err(Status::failure(Reason::Conflict, message));
+    if status.leader != Some(status.member) {
+        return conflict(format!("{} is not the leader; send this request to the leader", status.name));
+    }
+    if !status.members.iter().any(|member| member.id == to && member.role == Role::Voter && !member.witness) {
+        return conflict(format!("{name} is a learner or a witness, and cannot lead"));
+    }
+    if to != status.member && !store.transfer_leadership_to(to).await {
+        return Err(Status::timeout(&format!("{name} has not taken over"), 0));
+    }
+    Ok(())
 }
 
 fn find(store: &Store, name: &str) -> Result<MemberId, Status> {
