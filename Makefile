@@ -45,9 +45,9 @@ demo: programs ## Bring up a cluster, run the main job end to end, clean up
 demo-federation: programs ## The demo's second act alone: a hub, three clusters, and one of them killed under load
 	$(QUICK)/quorate-demo federation
 
-test: root lint unit cluster-tests zone-loss simulation chaos-short ## What must pass before a change lands
+test: root lint unit cluster-tests zone-loss simulation chaos-short scenarios-short ## What must pass before a change lands
 
-test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
+test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
 test-install: root dist ## Install from the package and by `cargo install`, and run the main job (compiles everything again)
 	tests/install package $(TARGET)/dist/quorate_*.deb
@@ -99,9 +99,25 @@ seeded-bugs: setup ## Bugs seeded on purpose, which the checks of the simulation
 chaos-short: root programs ## Three real members of the store, each fault once under load
 	$(QUICK)/quorate-chaos run --minutes 0.75
 
-chaos: root build seeded-bugs ## The same for MINUTES=N or HOURS=N, drawn from SEED=N; ends with `violations: N`
+chaos: root build seeded-bugs scenarios ## The ready scenarios, then the same for MINUTES=N or HOURS=N, drawn from SEED=N
 	$(BUILT)/quorate-chaos run \
 	  --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),10)) --seed $(or $(SEED),$$RANDOM)
+
+scenarios-short: root programs ## Two ready scenarios pass, one that is too strict fails, and bad input is refused
+	python3 -B tests/chaos/short.py $(QUICK)
+
+scenarios: root build ## The scenarios of examples/chaos/, with reports in the target directory; the upgrade is from UPGRADE_FROM=FILE
+	images/build "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
+	mkdir -p $(TARGET)/scenarios
+	for name in leader-loss split-brain node-loss zone-loss cluster-loss; do \
+	  $(BUILT)/quorate-chaos scenario examples/chaos/$$name.yaml --report $(TARGET)/scenarios/$$name.html || exit; \
+	done
+	$(BUILT)/quorate-chaos scenario examples/chaos/rolling-upgrade.yaml --report $(TARGET)/scenarios/rolling-upgrade.html \
+	  --binary $(or $(UPGRADE_FROM),$(BUILT)/quorate) --upgrade-to $(BUILT)/quorate
+
+scenarios-long: root programs ## Every other fault of scenarios, interrupted runs, and --kubeconfig
+	python3 -B tests/chaos/long.py $(QUICK)
+	$(QUICK)/quorate-cluster -- python3 -B tests/chaos/existing.py $(QUICK)
 
 chaos-federation: root build ## The long forms of the federation scenarios
 	$(TEST_OPTIMISED) --test federation -- --long

@@ -1,12 +1,15 @@
-//! Real and simulated members under faults, from the command line.
+//! Users' scenarios, and real and simulated members under faults, from the command line.
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use quorate_chaos::{real, simulation};
 use quorate_env::answer;
+use quorate_scenario::command::{CleanFlags, ScenarioFlags};
 
-/// Lets faults loose on the store and checks every promise that it makes. Ends with the line `violations: N`.
+const CLEAN: &str = "clean";
+
+/// Injects faults into your application or into the store, and checks what must hold. Ends with the line `violations: N`.
 #[derive(Debug, Parser)]
 #[command(version)]
 struct Cli {
@@ -16,6 +19,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Test an application under the load, faults and expectations of a scenario file. As root, or with --kubeconfig.
+    Scenario(Box<ScenarioFlags>),
     #[command(flatten)]
     Real(real::command::Command),
     #[command(flatten)]
@@ -24,13 +29,23 @@ enum Command {
 
 fn main() -> ExitCode {
     simulation::command::seed_process();
-    let violations = match Cli::parse().command {
-        Command::Real(command) => command.run(),
-        Command::Simulated(command) => command.run(),
-    };
-    match violations {
+    match run(&Cli::command().mut_subcommand(CLEAN, CleanFlags::augment_args).get_matches()) {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => answer::failure(error.as_ref(), &format!("quorate-chaos: {error:#}")),
+    }
+}
+
+/// Returns the number of violations.
+fn run(matches: &ArgMatches) -> anyhow::Result<usize> {
+    if let Some(clean) = matches.subcommand_matches(CLEAN)
+        && let Some(cleaned) = CleanFlags::from_arg_matches(clean)?.run()
+    {
+        return cleaned.map(|()| 0);
+    }
+    match Cli::from_arg_matches(matches)?.command {
+        Command::Scenario(flags) => flags.run(),
+        Command::Real(command) => command.run(),
+        Command::Simulated(command) => command.run(),
     }
 }

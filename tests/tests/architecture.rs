@@ -36,6 +36,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("base2histogram", BTreeSet::new()),
         ("quorate-validation", BTreeSet::from(["quorate-api", "quorate-cel"])),
         ("quorate-lab", BTreeSet::from(["quorate-env"])),
+        ("quorate-scenario", BTreeSet::from(["quorate-api", "quorate-env", "quorate-lab"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-cel", BTreeSet::from(["quorate-api"])),
         (
@@ -46,6 +47,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-controllers", BTreeSet::from(leaf)),
         ("quorate-node", BTreeSet::from(leaf)),
         ("quorate-federation", BTreeSet::from(leaf)),
+        ("quorate-console", BTreeSet::from(leaf)),
         (
             "quorate",
             BTreeSet::from([
@@ -57,6 +59,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-controllers",
                 "quorate-node",
                 "quorate-federation",
+                "quorate-console",
             ]),
         ),
     ])

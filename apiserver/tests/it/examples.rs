@@ -45,8 +45,8 @@ async fn create(world: &World, file: &str) -> BTreeMap<String, Vec<String>> {
 #[tokio::test(start_paused = true)]
 async fn every_example_is_created_and_the_old_ones_are_told_so() {
     let mut told = Vec::new();
-    for entry in std::fs::read_dir(EXAMPLES).unwrap() {
-        let file = entry.unwrap().file_name().into_string().unwrap();
+    for entry in std::fs::read_dir(EXAMPLES).unwrap().flatten().filter(|entry| entry.path().is_file()) {
+        let file = entry.file_name().into_string().unwrap();
         let warnings = create(&world().await, &file).await.into_values().flatten();
         told.extend(
             warnings.map(|warning| format!("{file}: {}", warning.replace(['"', '\\'], "").replace("299 - ", ""))),

@@ -36,7 +36,8 @@ impl Home {
             std::fs::set_permissions(&copy, std::fs::Permissions::from_mode(0o755))?;
         }
         std::fs::create_dir_all(home.0.join("examples"))?;
-        for manifest in std::fs::read_dir(tools::repository().join("examples"))?.flatten() {
+        let examples = std::fs::read_dir(tools::repository().join("examples"))?.flatten();
+        for manifest in examples.filter(|entry| entry.path().is_file()) {
             std::fs::copy(manifest.path(), home.0.join("examples").join(manifest.file_name()))?;
         }
         chown(&home.0, Some(NOBODY), Some(NOBODY))?;

@@ -1,0 +1,194 @@
+//! Runs the steps of a plan. Each fault is injected, held and healed by one function, which returns its evidence.
+
+mod clock;
+mod disk;
+pub(crate) mod drain;
+pub(crate) mod isolate;
+pub(crate) mod leadership;
+mod network;
+pub(crate) mod pods;
+mod process;
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use quorate_env::Random;
+use quorate_lab::await_until::await_until;
+use quorate_lab::interrupt;
+
+use crate::observe::{is_owned_by, ready_pods};
+use crate::plan::choose;
+use crate::recording::FaultRecord;
+use crate::spec::step::{Action, Fault, Step};
+use crate::spec::target::{self, Target};
+use crate::world::World;
+
+/// A load is healthy once its requests have been good for this long.
+const HEALTHY_SECONDS: f64 = 1.0;
+
+/// Waits until every load is healthy and `pods` pods are ready.
+pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<()> {
+    let since = world.now();
+    await_until("a healthy application", world.scenario.settle_timeout, || {
+        let ready = lasting_pods(world);
+        if ready < pods {
+            bail!("{ready} of {pods} pods are ready");
+        }
+        let (recording, now) = (world.recording.lock(), world.now());
+        for (load, spec) in recording.loads.iter().zip(&world.scenario.load) {
+            let recent = || load.requests.iter().rev().take_while(|request| request.start + request.latency >= since);
+            let failure = recent().find(|request| request.error.is_some());
+            let good_since = failure.map_or(since, |request| request.start + request.latency);
+            // A request that is going to time out is not recorded before it does.
+            let window = HEALTHY_SECONDS.max(spec.timeout.as_secs_f64());
+            if now < good_since + window || !recent().any(|request| request.start > good_since) {
+                bail!("{}: {}", load.name, failure.and_then(|request| request.error.as_deref()).unwrap_or("no answer"));
+            }
+        }
+        Ok(Some(()))
+    })
+}
+
+/// The number of ready pods that are not meant to finish.
+pub(crate) fn lasting_pods(world: &World<'_>) -> usize {
+    ready_pods(world, |pod| !is_owned_by(pod, "Job")).len()
+}
+
+/// `healthy_pods` is what to wait for after each fault; none inside a parallel step, whose other faults go on.
+pub(crate) fn run(world: &World<'_>, steps: &[Step], healthy_pods: Option<usize>) {
+    for step in steps.iter().take_while(|_| interrupt::check().is_ok()) {
+        match step {
+            Step::Wait(duration) => drop(world.sleep(*duration)),
+            Step::Sequence(steps) | Step::Random { choices: steps, .. } => run(world, steps, healthy_pods),
+            Step::Parallel(steps) => std::thread::scope(|branches| {
+                for step in steps {
+                    branches.spawn(|| run(world, std::slice::from_ref(step), None));
+                }
+            }),
+            Step::Fault(fault) => inject(world, fault),
+        }
+        if let (Step::Fault(_) | Step::Parallel(_), Some(pods)) = (step, healthy_pods)
+            && interrupt::check().is_ok()
+        {
+            // The expectations decide whether that fails the run.
+            world.progress(
+                settle(world, pods)
+                    .map_or_else(|error| format!("going on without {error:#}"), |()| "healthy".to_owned()),
+            );
+        }
+    }
+}
+
+fn inject(world: &World<'_>, fault: &Fault) {
+    let injection = Injection { world, fault, random: Random::seeded(fault.seed), record: Cell::new(None) };
+    let is_for_pods = fault.target.selector().is_some();
+    let evidence = match fault.action {
+        Action::Pause if is_for_pods => pods::pause(&injection),
+        Action::Kill | Action::Stop if is_for_pods => pods::remove(&injection),
+        Action::Kill | Action::Stop | Action::Pause => process::take_down(&injection),
+        Action::Upgrade => process::upgrade(&injection),
+        Action::Partition | Action::Cut | Action::Delay { .. } | Action::Loss(_) => network::impair(&injection),
+        Action::SlowDisk(by) => disk::slow(&injection, by),
+        Action::FullDisk => disk::fill(&injection),
+        Action::ClockJump { seconds } => clock::jump(&injection, seconds),
+        Action::MoveLeader => leadership::transfer(&injection),
+        Action::Drain => drain::drain(&injection),
+        Action::Isolate => isolate::isolate(&injection),
+    };
+    injection.conclude(evidence);
+}
+
+/// One fault while it runs.
+struct Injection<'a> {
+    world: &'a World<'a>,
+    fault: &'a Fault,
+    random: Random,
+    /// Its place in the recording, once it has begun.
+    record: Cell<Option<usize>>,
+}
+
+impl Injection<'_> {
+    /// The machines that a target is at this moment.
+    fn resolve(&self, target: &Target) -> Result<Vec<usize>> {
+        let testbed = self.world.testbed()?;
+        let topology = &testbed.topology;
+        let leader = |name: &Option<String>| {
+            testbed.leader(
+                target::cluster(topology, name.as_deref()).map_err(|message| anyhow!(message))?,
+                self.world.apis,
+            )
+        };
+        let mut candidates = target.candidates(topology).map_err(|message| anyhow!(message))?;
+        match target {
+            Target::Leader(name) => candidates = vec![vec![leader(name)?]],
+            Target::Follower(name) => {
+                let leader = leader(name)?;
+                candidates.retain(|set| !set.contains(&leader));
+            }
+            Target::LeaderZone => {
+                let leader = leader(&None)?;
+                candidates.retain(|set| set.contains(&leader));
+            }
+            _ => {}
+        }
+        candidates.retain(|set| set.iter().any(|index| !testbed.machines[*index].is_down()));
+        choose(&candidates, &self.random).cloned().with_context(|| format!("{target} is down already"))
+    }
+
+    /// To be called right before the fault is injected.
+    fn begin(&self, targets: Vec<String>) {
+        self.world.progress(format_args!("{}: {}", self.fault, targets.join(", ")));
+        let (mut recording, start) = (self.world.recording.lock(), self.world.now());
+        self.record.set(Some(recording.faults.len()));
+        let (title, line) = (self.fault.to_string(), self.fault.line);
+        recording.faults.push(FaultRecord { title, line, targets, start, end: f64::NAN, ..FaultRecord::default() });
+    }
+
+    /// Waits for the rest of the fault's duration, or until an interruption. Healing comes next.
+    fn hold(&self) {
+        self.world.sleep(self.remaining());
+        self.end();
+    }
+
+    fn remaining(&self) -> Duration {
+        let start = self.record.get().map_or(0.0, |index| self.world.recording.lock().faults[index].start);
+        self.fault.duration.saturating_sub(Duration::from_secs_f64((self.world.now() - start).max(0.0)))
+    }
+
+    fn end(&self) {
+        let mut recording = self.world.recording.lock();
+        if let Some(record) =
+            self.record.get().map(|index| &mut recording.faults[index]).filter(|record| record.end.is_nan())
+        {
+            record.end = self.world.now();
+        }
+    }
+
+    fn conclude(&self, evidence: Result<String>) {
+        if self.record.get().is_none() {
+            self.begin(Vec::new());
+        }
+        self.end();
+        let took_effect = evidence.is_ok();
+        let evidence = evidence.unwrap_or_else(|error| format!("{error:#}"));
+        self.world.progress(format_args!(
+            "{} {}: {evidence}",
+            if took_effect { "done" } else { "FAILED" },
+            self.fault.verb
+        ));
+        if let Some(index) = self.record.take() {
+            let record = &mut self.world.recording.lock().faults[index];
+            (record.took_effect, record.evidence) = (took_effect, evidence);
+        }
+    }
+}
+
+/// Runs `work` on every item at once, and fails if any has failed.
+fn on_each<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> Result<T> + Sync) -> Result<Vec<T>> {
+    let outcomes: Vec<_> = std::thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
+        threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect()
+    });
+    outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|_| Err(anyhow!("a thread panicked")))).collect()
+}

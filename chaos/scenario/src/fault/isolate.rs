@@ -1,0 +1,136 @@
+//! Isolates pods by a NetworkPolicy without rules. Policies add up, so this works only where no other admits traffic.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use quorate_api::selector::{LabelSelector, Operator};
+use serde_json::{Value, json};
+
+use super::Injection;
+use super::pods::{self, Pod};
+use crate::api::{Call, items, text, tolerate};
+use crate::observe::matches;
+use crate::spec::target::Target;
+use crate::world::{RUN_LABEL, World};
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(crate) fn policies(namespace: &str) -> String {
+    format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/networkpolicies")
+}
+
+/// The pods of a target, unless a policy admits traffic to or from one of them.
+pub(crate) fn isolatable(world: &World<'_>, target: &Target) -> Result<Vec<Pod>> {
+    let pods = pods::matching(world, target)?;
+    for (cluster, namespace) in places(&pods) {
+        for policy in world.apis[cluster].list(&policies(namespace), "")? {
+            let mut here = pods.iter().filter(|pod| pod.cluster == cluster && pod.namespace() == namespace);
+            if let Some(pod) = here.find(|pod| admits(&policy, &pod.object)) {
+                let (name, pod) = (text(&policy, "/metadata/name"), pod.title());
+                bail!(
+                    "NetworkPolicy {name} admits traffic of {pod}, which no other policy can deny; remove it or this fault"
+                );
+            }
+        }
+    }
+    Ok(pods)
+}
+
+fn places(pods: &[Pod]) -> BTreeSet<(usize, &str)> {
+    pods.iter().map(|pod| (pod.cluster, pod.namespace())).collect()
+}
+
+fn admits(policy: &Value, pod: &Value) -> bool {
+    let has_rules = |kind: &str, rules: &str| {
+        items(policy, "/spec/policyTypes").iter().any(|own| own == kind) && !items(policy, rules).is_empty()
+    };
+    let selector = policy.pointer("/spec/podSelector").map(|selector| LabelSelector::from_json(Some(selector)));
+    let selects = selector.is_none_or(|selector| selector.map_or(true, |selector| matches(&selector, pod)));
+    selects && (has_rules("Ingress", "/spec/ingress") || has_rules("Egress", "/spec/egress"))
+}
+
+fn policy(name: &str, run_id: &str, selector: &LabelSelector) -> Result<Value> {
+    let mut expressions = Vec::new();
+    for requirement in selector.requirements() {
+        let operator = match requirement.operator() {
+            Operator::Equals | Operator::DoubleEquals | Operator::In => "In",
+            Operator::NotEquals | Operator::NotIn => "NotIn",
+            Operator::Exists => "Exists",
+            Operator::DoesNotExist => "DoesNotExist",
+            _ => bail!("a NetworkPolicy cannot select by {requirement}"),
+        };
+        expressions.push(json!({"key": requirement.key(), "operator": operator, "values": requirement.values()}));
+    }
+    Ok(json!({
+        "metadata": {"name": name, "labels": {RUN_LABEL: run_id}},
+        "spec": {"podSelector": {"matchExpressions": expressions}, "policyTypes": ["Ingress", "Egress"]},
+    }))
+}
+
+pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
+    let (world, fault) = (injection.world, injection.fault);
+    let pods = isolatable(world, &fault.target)?;
+    let name = format!("chaos-{}-{:x}", world.run_id, fault.seed);
+    let policy = policy(&name, &world.run_id, fault.target.selector().context("not a target of pods")?)?;
+    let witness = pods.first().filter(|pod| answers(world, pod));
+    injection.begin(pods.iter().map(Pod::title).collect());
+    let start = world.now();
+    let created = places(&pods).into_iter().try_for_each(|(cluster, namespace)| {
+        tolerate(409, world.apis[cluster].retry(&Call::post(&policies(namespace), &policy)))
+    });
+    let mut silent = None;
+    if created.is_ok() {
+        while silent.is_none() && !injection.remaining().is_zero() && world.sleep(PROBE_INTERVAL) {
+            silent = witness.filter(|pod| !answers(world, pod));
+        }
+        injection.hold();
+    }
+    for (cluster, namespace) in places(&pods) {
+        tolerate(
+            404,
+            world.apis[cluster].retry(&Call::delete(&format!("{}/{name}", policies(namespace)), &json!({}))),
+        )?;
+    }
+    created?;
+    // That the policy exists shows nothing: a network plugin may ignore it.
+    let recording = world.recording.lock();
+    let requests = recording.loads.iter().flat_map(|load| &load.requests);
+    match (silent, requests.filter(|request| request.start >= start && request.error.is_some()).count()) {
+        (Some(pod), _) => Ok(format!("{} stopped answering", pod.title())),
+        (None, 0) => {
+            bail!("no request to the pods failed; check that the network plugin enforces policies, and add a load")
+        }
+        (None, failed) => Ok(format!("requests that failed under the policy: {failed}")),
+    }
+}
+
+/// Whether the pod's first port answers HTTP through the API server, with whatever status.
+fn answers(world: &World<'_>, pod: &Pod) -> bool {
+    let Some(port) = pod.object.pointer("/spec/containers/0/ports/0/containerPort") else { return false };
+    let call = Call::get(&format!("{}:{port}/proxy/", pod.path())).timeout(PROBE_TIMEOUT);
+    world.apis[pod.cluster].send(&call).map_or_else(|failure| !failure.is_transient(), |_| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_policy_with_rules_for_the_pod_admits_its_traffic() {
+        let pod = json!({"metadata": {"labels": {"app": "web"}}});
+        for (spec, expected) in [
+            (json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": [{}]}), true),
+            (json!({"policyTypes": ["Egress"], "egress": [{"ports": [{"port": 53}]}]}), true),
+            (json!({"podSelector": {}, "policyTypes": ["Ingress", "Egress"]}), false),
+            (json!({"podSelector": {}, "policyTypes": ["Egress"], "ingress": [{}]}), false),
+            (
+                json!({"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"], "ingress": [{}]}),
+                false,
+            ),
+        ] {
+            assert_eq!(admits(&json!({"spec": spec}), &pod), expected, "{spec}");
+        }
+    }
+}

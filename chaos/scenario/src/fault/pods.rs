@@ -1,0 +1,144 @@
+//! Pods that are deleted, evicted or paused. Only those of the scenario's namespaces are ever listed.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use quorate_lab::await_until::{await_true, await_until};
+use serde_json::{Value, json};
+
+use super::{Injection, process};
+use crate::api::{Call, text};
+use crate::plan::choose;
+use crate::spec::step::Action;
+use crate::spec::target::Target;
+use crate::world::World;
+
+/// How long a disruption budget may refuse an eviction.
+const EVICTION_DEADLINE: Duration = Duration::from_secs(120);
+const EVICTION_INTERVAL: Duration = Duration::from_secs(1);
+/// Beyond the pod's grace period.
+const REMOVAL_DEADLINE: Duration = Duration::from_secs(60);
+
+pub(crate) struct Pod {
+    pub(crate) cluster: usize,
+    pub(crate) object: Value,
+}
+
+/// The running pods of the scenario's namespaces that match `selector`.
+pub(crate) fn list(world: &World<'_>, selector: &str) -> Result<Vec<Pod>> {
+    let mut pods = Vec::new();
+    for cluster in world.workload_clusters().filter(|cluster| world.testbed.is_none_or(|at| at.has_api(*cluster))) {
+        for namespace in world.scenario.namespace_names() {
+            let objects = world.apis[cluster].list(&format!("/api/v1/namespaces/{namespace}/pods"), selector)?;
+            pods.extend(objects.into_iter().map(|object| Pod { cluster, object }));
+        }
+    }
+    pods.retain(|pod| {
+        text(&pod.object, "/status/phase") == "Running" && pod.object["metadata"]["deletionTimestamp"].is_null()
+    });
+    Ok(pods)
+}
+
+/// Every pod that a target can hit; there is at least one.
+pub(crate) fn matching(world: &World<'_>, target: &Target) -> Result<Vec<Pod>> {
+    let selector = target.selector().context("not a target of pods")?.to_string();
+    let pods = list(world, &selector)?;
+    let namespaces = world.scenario.namespace_names().join(", ");
+    ensure!(!pods.is_empty(), "no running pod in {namespaces} matches {selector}; check the selector and `namespaces`");
+    Ok(pods)
+}
+
+fn begin(injection: &Injection<'_>) -> Result<Vec<Pod>> {
+    let mut pods = matching(injection.world, &injection.fault.target)?;
+    if matches!(injection.fault.target, Target::Pod(_)) {
+        let chosen = choose(&pods, &injection.random).map(Pod::path);
+        let position = pods.iter().position(|pod| Some(pod.path()) == chosen).unwrap_or(0);
+        pods = vec![pods.swap_remove(position)];
+    }
+    injection.begin(pods.iter().map(Pod::title).collect());
+    Ok(pods)
+}
+
+/// `kill` deletes without a grace period; `stop` evicts, which respects disruption budgets.
+pub(super) fn remove(injection: &Injection<'_>) -> Result<String> {
+    let (world, pods) = (injection.world, begin(injection)?);
+    let is_kill = injection.fault.action == Action::Kill;
+    for pod in &pods {
+        if is_kill {
+            let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": pod.uid()}});
+            world.apis[pod.cluster].retry(&Call::delete(&pod.path(), &options)).with_context(|| pod.title())?;
+        } else {
+            pod.evict(world)?;
+        }
+    }
+    pods.iter().try_for_each(|pod| pod.await_removal(world))?;
+    Ok(format!("pods {} and gone: {}", if is_kill { "deleted" } else { "evicted" }, pods.len()))
+}
+
+pub(super) fn pause(injection: &Injection<'_>) -> Result<String> {
+    let (testbed, pods) = (injection.world.testbed()?, begin(injection)?);
+    let mut processes = Vec::new();
+    for pod in &pods {
+        for node in testbed.topology.select(|machine| machine.name == pod.node()) {
+            let is_inside = |pid: &i32| {
+                std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(pod.uid()))
+            };
+            processes.extend(testbed.processes(node)?.into_iter().filter(is_inside));
+        }
+    }
+    process::freeze(injection, &processes)
+}
+
+impl Pod {
+    pub(crate) fn namespace(&self) -> &str {
+        text(&self.object, "/metadata/namespace")
+    }
+
+    pub(crate) fn node(&self) -> &str {
+        text(&self.object, "/spec/nodeName")
+    }
+
+    fn uid(&self) -> &str {
+        text(&self.object, "/metadata/uid")
+    }
+
+    pub(crate) fn title(&self) -> String {
+        format!("{}/{}", self.namespace(), text(&self.object, "/metadata/name"))
+    }
+
+    pub(super) fn path(&self) -> String {
+        format!("/api/v1/namespaces/{}/pods/{}", self.namespace(), text(&self.object, "/metadata/name"))
+    }
+
+    pub(super) fn evict(&self, world: &World<'_>) -> Result<()> {
+        let eviction = json!({
+            "apiVersion": "policy/v1", "kind": "Eviction",
+            "metadata": {"name": self.object["metadata"]["name"], "namespace": self.namespace()},
+            "deleteOptions": {"preconditions": {"uid": self.uid()}},
+        });
+        let call = Call::post(&format!("{}/eviction", self.path()), &eviction);
+        let outcome = await_until(&format!("the eviction of {}", self.title()), EVICTION_DEADLINE, || {
+            match world.apis[self.cluster].json(&call) {
+                Err(failure) if failure.is_transient() || failure.code == Some(429) => {
+                    world.sleep(EVICTION_INTERVAL);
+                    Err(failure.into())
+                }
+                // Gone, or replaced by a pod of the same name.
+                Err(failure) if matches!(failure.code, Some(404 | 409)) => Ok(Some(Ok(()))),
+                outcome => Ok(Some(outcome.map(drop))),
+            }
+        });
+        outcome?.with_context(|| format!("evict {}", self.title()))
+    }
+
+    pub(super) fn await_removal(&self, world: &World<'_>) -> Result<()> {
+        let grace =
+            Duration::from_secs(self.object["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or_default());
+        await_true(&format!("{} to be gone", self.title()), grace.saturating_add(REMOVAL_DEADLINE), || {
+            match world.apis[self.cluster].get(&self.path()) {
+                Err(failure) if failure.code == Some(404) => Ok(true),
+                found => Ok(text(&found?, "/metadata/uid") != self.uid()),
+            }
+        })
+    }
+}

@@ -1,0 +1,177 @@
+//! Machines that are killed, stopped, paused or upgraded.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use quorate_lab::await_until::await_uninterrupted;
+use quorate_lab::interrupt;
+
+use super::{Injection, drain, lasting_pods, on_each, settle};
+use crate::spec::step::Action;
+use crate::spec::target::Target;
+use crate::spec::topology::Role;
+use crate::testbed::Testbed;
+
+const SIGNAL_DEADLINE: Duration = Duration::from_secs(10);
+/// Before a restarted node sends load again: it is Ready a moment before it has its routes to other nodes' pods.
+const NODE_WARM_UP: Duration = Duration::from_secs(1);
+
+pub(super) fn take_down(injection: &Injection<'_>) -> Result<String> {
+    let testbed = injection.world.testbed()?;
+    let mut machines = injection.resolve(&injection.fault.target)?;
+    // What a parallel fault has taken down is that fault's to bring back.
+    machines.retain(|index| !testbed.machines[*index].set_down(true));
+    let _avoided: Vec<_> = machines.iter().map(|index| testbed.machines[*index].avoid()).collect();
+    let outcome = match injection.fault.action {
+        _ if machines.is_empty() => bail!("{} is down already", injection.fault.target),
+        Action::Pause => pause(injection, testbed, &machines),
+        action => {
+            let evidence = if action == Action::Kill {
+                crash(injection, testbed, &machines)
+            } else {
+                stop(injection, testbed, &machines)
+            };
+            restart(injection, testbed, &machines).and(evidence)
+        }
+    };
+    for index in machines {
+        testbed.machines[index].set_down(false);
+    }
+    outcome
+}
+
+fn processes(testbed: &Testbed, machines: &[usize]) -> Result<Vec<i32>> {
+    machines.iter().try_for_each(|index| testbed.machines[*index].pid().map(drop))?;
+    Ok(machines.iter().map(|index| testbed.processes(*index)).collect::<Result<Vec<_>>>()?.concat())
+}
+
+/// A member's process dies on a machine that lives on. Anything larger loses power: containers die, and it falls silent.
+fn crash(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Result<String> {
+    let loses_power = !matches!(injection.fault.target, Target::Leader(_) | Target::Follower(_) | Target::Member(_));
+    let silenced = if loses_power { machines } else { &[] };
+    let victims = processes(testbed, machines)?;
+    injection.begin(testbed.topology.names(machines));
+    on_each(silenced, |index| testbed.machines[*index].set_silent(true))?;
+    signal(&victims, Signal::SIGKILL);
+    let killed = machines.iter().try_for_each(|index| testbed.machines[*index].kill()).and_then(|()| {
+        // A process may have forked since it was listed.
+        await_uninterrupted("every process to die", SIGNAL_DEADLINE, || {
+            let left = machines.iter().map(|index| testbed.processes(*index)).collect::<Result<Vec<_>>>()?.concat();
+            signal(&left, Signal::SIGKILL);
+            Ok(left.iter().all(|pid| state(*pid).is_none_or(|state| state == 'Z')).then_some(()))
+        })
+    });
+    injection.hold();
+    on_each(silenced, |index| testbed.machines[*index].set_silent(false))?;
+    killed.map(|()| format!("processes that died of SIGKILL: {}", victims.len()))
+}
+
+fn stop(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Result<String> {
+    injection.begin(testbed.topology.names(machines));
+    let stopped = shut_down(testbed, machines);
+    injection.hold();
+    stopped.map(|()| "exited with status 0 after SIGTERM".to_owned())
+}
+
+/// Nodes first: they remove their pods through the API.
+fn shut_down(testbed: &Testbed, machines: &[usize]) -> Result<()> {
+    for role in [Role::Node, Role::Member] {
+        let own: Vec<usize> =
+            machines.iter().copied().filter(|index| testbed.topology.machines[*index].role == role).collect();
+        on_each(&own, |index| {
+            let status = testbed.machines[*index].stop()?;
+            ensure!(status.success(), "{} ended with {status} after SIGTERM", testbed.machines[*index].name);
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+fn restart(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Result<()> {
+    if interrupt::check().is_err() {
+        return Ok(());
+    }
+    machines
+        .iter()
+        .filter(|index| !testbed.machines[**index].is_running())
+        .try_for_each(|index| testbed.launch(*index))?;
+    let ready = machines.iter().try_for_each(|index| testbed.await_ready(*index, injection.world.apis));
+    ready.context("it did not come back")?;
+    if machines.iter().any(|index| testbed.topology.machines[*index].role == Role::Node) {
+        injection.world.sleep(NODE_WARM_UP);
+    }
+    Ok(())
+}
+
+fn pause(injection: &Injection<'_>, testbed: &Testbed, machines: &[usize]) -> Result<String> {
+    let victims = processes(testbed, machines)?;
+    injection.begin(testbed.topology.names(machines));
+    freeze(injection, &victims)
+}
+
+/// SIGSTOP, and SIGCONT when the fault ends.
+pub(super) fn freeze(injection: &Injection<'_>, processes: &[i32]) -> Result<String> {
+    signal(processes, Signal::SIGSTOP);
+    let stopped = await_uninterrupted("every process to stop", SIGNAL_DEADLINE, || {
+        // A parent that waits for a stopped child of vfork stays in state D.
+        let states: Vec<char> = processes.iter().filter_map(|pid| state(*pid)).collect();
+        let count = states.iter().filter(|state| **state == 'T').count();
+        Ok((count > 0 && !states.iter().any(|state| matches!(state, 'R' | 'S'))).then_some(count))
+    });
+    injection.hold();
+    signal(processes, Signal::SIGCONT);
+    stopped.map(|count| format!("processes seen stopped by SIGSTOP: {count}"))
+}
+
+fn signal(processes: &[i32], signal: Signal) {
+    for pid in processes {
+        let _already_gone = kill(Pid::from_raw(*pid), signal);
+    }
+}
+
+/// The letter that `ps` shows; none for a process that is gone.
+fn state(pid: i32) -> Option<char> {
+    std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?.rsplit_once(") ")?.1.chars().next()
+}
+
+/// As `docs/operations.md` describes it: members one at a time and the leader last, then the nodes, each drained first.
+pub(super) fn upgrade(injection: &Injection<'_>) -> Result<String> {
+    let (world, testbed) = (injection.world, injection.world.testbed()?);
+    let mut machines = injection.resolve(&injection.fault.target)?;
+    let leaders =
+        (0..world.apis.len()).map(|cluster| testbed.leader(cluster, world.apis)).collect::<Result<Vec<_>>>()?;
+    machines.sort_by_key(|index| (testbed.topology.machines[*index].role == Role::Node, leaders.contains(index)));
+    let (last, others) = machines.split_last().context("no machine")?;
+    let pods = lasting_pods(world);
+    // Each machine is a band of its own in the report, with its own failover time.
+    for index in others {
+        let evidence = upgrade_one(injection, testbed, *index)?;
+        injection.conclude(Ok(evidence));
+        settle(world, pods).context("the upgrade was abandoned")?;
+    }
+    upgrade_one(injection, testbed, *last)
+}
+
+fn upgrade_one(injection: &Injection<'_>, testbed: &Testbed, index: usize) -> Result<String> {
+    let (machine, spec) = (&testbed.machines[index], &testbed.topology.machines[index]);
+    let binary = testbed.programs.upgrade_to.as_ref().context("no --upgrade-to")?;
+    let _avoided = machine.avoid();
+    injection.begin(vec![machine.name.clone()]);
+    let replace = || {
+        ensure!(!machine.set_down(true), "{} is down already", machine.name);
+        let stopped = shut_down(testbed, &[index]);
+        machine.binary.lock().clone_from(binary);
+        let restarted = restart(injection, testbed, &[index]);
+        machine.set_down(false);
+        stopped.and(restarted)
+    };
+    match spec.role {
+        Role::Member => replace()?,
+        Role::Node => drain::while_drained(injection.world, &[(spec.cluster, spec.name.clone())], replace).map(drop)?,
+    }
+    let running = std::fs::read_link(format!("/proc/{}/exe", machine.pid()?))?;
+    ensure!(running == *binary, "{} runs {}", machine.name, running.display());
+    Ok(format!("{} is ready and runs {}", machine.name, binary.display()))
+}

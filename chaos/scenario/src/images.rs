@@ -1,0 +1,117 @@
+//! A scenario's nodes reach no registry, so every image of the manifests must be in an archive.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Result, bail, ensure};
+use quorate_lab::process::run;
+use quorate_lab::programs::cache_dir;
+use serde_json::Value;
+
+use crate::api::{items, text};
+use crate::manifests::Manifest;
+
+/// The image of the ready scenarios, which `images/build` makes.
+const EXAMPLE_IMAGE: &str = "docker.io/quorate/probe:1";
+
+/// The names in an OCI archive, or in one of `docker save`.
+pub(crate) fn names_in(archive: &Path) -> Result<BTreeSet<String>> {
+    ensure!(archive.is_file(), "there is no file {}; create it with `docker save -o FILE IMAGE`", archive.display());
+    let extract = |member: &str| -> Option<Value> {
+        let mut tar = Command::new("tar");
+        tar.args(["--force-local", "--occurrence", "-xOf"]).arg(archive).arg(member);
+        serde_json::from_str(&run(tar).ok()?).ok()
+    };
+    let [index, manifest] = ["index.json", "manifest.json"]
+        .map(|name| extract(name).or_else(|| extract(&format!("./{name}"))).unwrap_or_default());
+    let annotated =
+        items(&index, "/manifests").iter().map(|entry| text(entry, "/annotations/io.containerd.image.name"));
+    let tagged = items(&manifest, "").iter().flat_map(|entry| items(entry, "/RepoTags")).filter_map(Value::as_str);
+    let names: BTreeSet<String> = annotated.chain(tagged).filter(|name| !name.is_empty()).map(normalize).collect();
+    ensure!(
+        !names.is_empty(),
+        "{} holds no named image; create it with `docker save -o FILE IMAGE`",
+        archive.display()
+    );
+    Ok(names)
+}
+
+/// Fails for an image that is not `available`. Returns the archive of the examples' image if that is needed, too.
+pub(crate) fn check(manifests: &[Manifest], available: &BTreeSet<String>) -> Result<Option<PathBuf>> {
+    let mut example = None;
+    for manifest in manifests {
+        for container in containers(&manifest.object) {
+            let image = text(container, "/image");
+            let (name, place) = (normalize(image), manifest.place(image));
+            if name == EXAMPLE_IMAGE && !available.contains(&name) {
+                let folder = cache_dir()?.join("images");
+                let archive = example.insert(folder.join("probe.tar"));
+                ensure!(
+                    archive.is_file(),
+                    "{place}: image {image} is missing; run `images/build {}`",
+                    folder.display()
+                );
+            } else if !available.contains(&name) {
+                bail!(
+                    "{place}: image {image} is in no archive, and the nodes reach no registry; \
+                     run `docker save -o FILE {image}` and list FILE under `images`"
+                );
+            }
+            let policy = text(container, "/imagePullPolicy");
+            if policy == "Always" || policy.is_empty() && name.ends_with(":latest") {
+                bail!(
+                    "{place}: image {image} would be pulled, and the nodes reach no registry; set `imagePullPolicy: IfNotPresent`"
+                );
+            }
+        }
+    }
+    Ok(example)
+}
+
+/// The containers of every pod template in an object, whatever its kind.
+fn containers(value: &Value) -> Vec<&Value> {
+    let Some(fields) = value.as_object() else { return items(value, "").iter().flat_map(containers).collect() };
+    let found = fields.iter().flat_map(|(key, value)| match key.as_str() {
+        "containers" | "initContainers" => items(value, "").iter().filter(|item| item["image"].is_string()).collect(),
+        _ => containers(value),
+    });
+    found.collect()
+}
+
+/// With registry and tag, as containerd stores it.
+fn normalize(image: &str) -> String {
+    let full = match image.split_once('/') {
+        None => format!("docker.io/library/{image}"),
+        Some(("docker.io", rest)) if !rest.contains('/') => format!("docker.io/library/{rest}"),
+        Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => image.to_owned(),
+        Some(_) => format!("docker.io/{image}"),
+    };
+    if full.rsplit('/').next().is_some_and(|last| last.contains(':')) { full } else { full + ":latest" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_names_are_completed() {
+        for (short, full) in [
+            ("nginx", "docker.io/library/nginx:latest"),
+            ("docker.io/nginx:1", "docker.io/library/nginx:1"),
+            ("shop/web:2", "docker.io/shop/web:2"),
+            ("localhost:5000/web", "localhost:5000/web:latest"),
+        ] {
+            assert_eq!(normalize(short), full);
+        }
+    }
+
+    #[test]
+    fn a_missing_image_is_refused_with_its_line() {
+        let text = "# first\n---\napiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - image: shop/web:2\n";
+        let manifests = crate::manifests::parse(Path::new("app.yaml"), text).unwrap();
+        let error = check(&manifests, &BTreeSet::new()).unwrap_err().to_string();
+        assert!(error.starts_with("app.yaml:8: image shop/web:2 is in no archive"), "{error}");
+        assert_eq!(check(&manifests, &BTreeSet::from([normalize("shop/web:2")])).unwrap(), None);
+    }
+}

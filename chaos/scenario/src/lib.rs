@@ -1,0 +1,37 @@
+//! `quorate-chaos scenario`: a user's application under load and faults, with verdicts and reports.
+//!
+//! Knows the `quorate` binary's flags and the public API, and nothing of their internals.
+//!
+//! Start at `spec` (what a scenario file says), then `run` (the phases of a run).
+//!
+//! Flow: `spec::read` → `validate` and `images` refuse bad input → `plan` draws the random faults → `testbed` builds the
+//! clusters, or `existing` connects to one → `load`, `observe` and `fault` write a `recording` → `verdict` → `report`.
+//! Reading, validation, planning, verdicts and reports are pure.
+//!
+//! Invariants, and who checks them:
+//! - bad input is refused with its line before anything starts (`spec::tests`);
+//! - a fault without evidence, or a load without requests, fails the run (`verdict::tests`);
+//! - users' text is escaped in every report (`report::tests`);
+//! - nothing is left behind, also after an interruption (`tests/chaos/`).
+//!
+//! Tasks: scoped threads, one for each load, request in flight, observed member and parallel fault. Bounds: the `MAX_` constants
+//! of `yaml`, `spec`, `plan` and `load`; every wait has a named deadline.
+
+mod api;
+pub mod command;
+mod existing;
+mod fault;
+mod images;
+mod load;
+mod manifests;
+mod observe;
+mod plan;
+mod recording;
+mod report;
+mod run;
+mod spec;
+mod testbed;
+mod validate;
+mod verdict;
+mod world;
+mod yaml;

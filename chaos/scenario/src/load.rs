@@ -1,0 +1,173 @@
+//! Sends each load at its rate, whether or not earlier requests have been answered, and records every outcome.
+
+mod socket;
+
+use std::collections::BTreeSet;
+use std::thread::Scope;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::AttachParams;
+use quorate_api::selector::LabelSelector;
+use quorate_env::Clock;
+use serde_json::json;
+
+use self::socket::Client;
+use crate::api::{Api, Call, escape, text};
+use crate::observe::{matches, ready_pods};
+use crate::recording::{LostWrite, Request, Writes};
+use crate::spec::load::{Load, Probe};
+use crate::validate::sources;
+use crate::world::{RUN_LABEL, World, seconds};
+
+/// A load that has sent this many stops, and fails the run.
+pub(crate) const MAX_REQUESTS: usize = 2_000_000;
+
+pub(crate) fn start<'a>(world: &'a World<'_>, scope: &'a Scope<'a, '_>) -> Result<()> {
+    // Writes begin at the leader, whose loss is the worst case for a client.
+    let first =
+        world.testbed.map(|testbed| anyhow::Ok(testbed.position(testbed.leader(0, world.apis)?))).transpose()?;
+    for (index, load) in world.scenario.load.iter().enumerate() {
+        let nodes = world.testbed.and_then(|testbed| sources(&testbed.topology, load.from.as_ref()).ok());
+        let sender = Sender {
+            world,
+            index,
+            load,
+            nodes: nodes.unwrap_or_default(),
+            api: world.apis[0].starting_at(first.unwrap_or(0)),
+        };
+        scope.spawn(move || sender.run());
+    }
+    Ok(())
+}
+
+struct Sender<'a> {
+    world: &'a World<'a>,
+    index: usize,
+    load: &'a Load,
+    nodes: Vec<usize>,
+    api: Api,
+}
+
+impl Sender<'_> {
+    fn run(&self) {
+        let (clock, interval) = (Clock::real(), Duration::from_secs(1) / self.load.rate);
+        let mut due = clock.now();
+        std::thread::scope(|requests| {
+            for number in 0..2 * MAX_REQUESTS {
+                let is_full = self.world.recording.lock().loads[self.index].requests.len() >= MAX_REQUESTS;
+                if is_full || !self.world.sleep(due.saturating_duration_since(clock.now())) {
+                    break;
+                }
+                requests.spawn(move || self.record(number));
+                // No burst makes up for a stall of this process.
+                due = (due + interval).max(clock.now());
+            }
+        });
+    }
+
+    fn record(&self, number: usize) {
+        let clock = Clock::real();
+        let began = clock.now();
+        let error = self.request(number).err().map(|error| format!("{error:#}"));
+        let latency = seconds(clock.now() - began);
+        let mut recording = self.world.recording.lock();
+        if let Some(start) = self.world.time_of(began) {
+            recording.loads[self.index].requests.push(Request { start, latency, error });
+        }
+    }
+
+    fn request(&self, number: usize) -> Result<()> {
+        let (namespace, timeout) = (self.world.scenario.namespace(), self.load.timeout);
+        match &self.load.probe {
+            Probe::Http { to, path, contains } => {
+                let body = match to.service(namespace).filter(|_| self.world.testbed.is_none()) {
+                    Some((name, namespace)) => {
+                        let (name, namespace) = (escape(name), escape(namespace));
+                        let proxy = format!("/api/v1/namespaces/{namespace}/services/{name}:{}/proxy{path}", to.port);
+                        self.api.send(&Call::get(&proxy).timeout(timeout))?
+                    }
+                    None => self.on_a_node(number, |client| client.get(to, path, &self.api.handle))?,
+                };
+                ensure!(body.contains(contains), "the body lacks {contains:?}");
+                Ok(())
+            }
+            Probe::Tcp(to) => self.on_a_node(number, |client| client.connect(to).map(drop)),
+            Probe::Exec { pods, command } => self.exec(number, pods, command),
+            Probe::ApiWrites { each_member } => self.write(number, *each_member),
+        }
+    }
+
+    /// Nodes take turns. Clients on a node that is down or cut off would say nothing about the application.
+    fn on_a_node<T>(&self, number: usize, request: impl FnOnce(&Client<'_>) -> Result<T>) -> Result<T> {
+        let mut client = Client::new(self.world.scenario.namespace(), self.load.timeout);
+        let Some(testbed) = self.world.testbed else { return request(&client) };
+        let all: Vec<_> = self.nodes.iter().map(|node| &testbed.machines[*node]).collect();
+        let healthy: Vec<_> = all.iter().copied().filter(|node| !node.is_avoided()).collect();
+        let nodes = if healthy.is_empty() { all } else { healthy };
+        let node = nodes[number % nodes.len()];
+        client.enter(&node.namespace)?;
+        request(&client).with_context(|| format!("from {}", node.name))
+    }
+
+    fn exec(&self, number: usize, selector: &LabelSelector, command: &[String]) -> Result<()> {
+        let pods = ready_pods(self.world, |pod| matches(selector, pod));
+        let (cluster, pod) =
+            pods.get(number % pods.len().max(1)).with_context(|| format!("no ready pod matches {selector}"))?;
+        let name = text(pod, "/metadata/name");
+        let api = kube::Api::<Pod>::namespaced(self.world.apis[*cluster].client(), text(pod, "/metadata/namespace"));
+        let exec = async {
+            let options = AttachParams::default().container(text(pod, "/spec/containers/0/name")).stderr(false);
+            let mut process = api.exec(name, command, &options).await?;
+            let (status, mut output) = process.take_status().zip(process.stdout()).context("no streams")?;
+            tokio::io::copy(&mut output, &mut tokio::io::sink()).await?;
+            let status = status.await.context("the connection closed before the command had exited")?;
+            ensure!(status.status.as_deref() == Some("Success"), "{}", status.message.unwrap_or_default());
+            Ok(())
+        };
+        let outcome = self.api.handle.block_on(Clock::real().timeout(self.load.timeout, exec));
+        outcome
+            .unwrap_or_else(|_| Err(anyhow!("no exit within {:?}", self.load.timeout)))
+            .with_context(|| format!("in {name}"))
+    }
+
+    fn write(&self, number: usize, each_member: bool) -> Result<()> {
+        let name = format!("chaos-{}-{}-{number}", self.world.run_id, self.index);
+        let object = json!({"metadata": {"name": name, "labels": {RUN_LABEL: self.world.run_id}}});
+        let call = Call::post(&config_maps(self.world.scenario.namespace()), &object).timeout(self.load.timeout);
+        if each_member {
+            self.api.exchange(number % self.api.members(), &call)?;
+        } else {
+            self.api.send(&call)?;
+        }
+        let now = self.world.now();
+        self.world.acknowledged.lock().push((name, now));
+        Ok(())
+    }
+}
+
+pub(crate) fn config_maps(namespace: &str) -> String {
+    format!("/api/v1/namespaces/{namespace}/configmaps")
+}
+
+/// Reads the acknowledged writes back, from each member by itself.
+pub(crate) fn read_back(world: &World<'_>) -> Result<Writes> {
+    let (acknowledged, api) = (world.acknowledged.lock().clone(), &world.apis[0]);
+    let mut writes = Writes { acknowledged: acknowledged.len(), members: api.members(), lost: Vec::new() };
+    let names =
+        world.testbed.map_or_else(|| vec!["the cluster".to_owned()], |at| at.topology.names(&at.topology.members(0)));
+    for (position, member) in names.iter().enumerate().filter(|_| !acknowledged.is_empty()) {
+        let stored =
+            api.only(position).list(&config_maps(world.scenario.namespace()), &format!("{RUN_LABEL}={}", world.run_id));
+        let stored = stored.with_context(|| format!("cannot read the writes back from {member}"))?;
+        let stored: BTreeSet<&str> = stored.iter().map(|object| text(object, "/metadata/name")).collect();
+        let lost = acknowledged.iter().filter(|(name, _)| !stored.contains(name.as_str()));
+        writes.lost.extend(lost.map(|(name, time)| LostWrite {
+            name: name.clone(),
+            acknowledged: *time,
+            member: member.clone(),
+        }));
+    }
+    Ok(writes)
+}

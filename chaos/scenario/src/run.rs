@@ -1,0 +1,122 @@
+//! The phases of a run: deploy, warm up, inject the faults, read the writes back, clean up.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use quorate_lab::interrupt;
+use tokio::runtime::Runtime;
+
+use crate::api::{items, text};
+use crate::existing::{self, Leftovers};
+use crate::manifests::{self, Manifest};
+use crate::recording::Recording;
+use crate::spec::Scenario;
+use crate::spec::load::Probe;
+use crate::spec::step::{Action, Step, faults};
+use crate::spec::topology::Topology;
+use crate::testbed::{self, Programs, Testbed};
+use crate::world::{World, say};
+use crate::{fault, load, observe};
+
+const MAX_PODS_EXPLAINED: usize = 5;
+/// Before the first fault, so that the report has a healthy stretch to compare with.
+const BASELINE: Duration = Duration::from_secs(1);
+
+/// What was recorded, and what went wrong beside the faults and expectations.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    pub(crate) recording: Recording,
+    pub(crate) errors: Vec<String>,
+}
+
+pub(crate) struct Own<'a> {
+    pub(crate) topology: &'a Topology,
+    pub(crate) manifests: Vec<Manifest>,
+    pub(crate) programs: Programs,
+    pub(crate) keep: bool,
+}
+
+/// Builds the topology, and removes it again. Must be called before any thread is started.
+pub(crate) fn own(scenario: &Scenario, plan: &[Step], run_id: &str, own: Own<'_>) -> Outcome {
+    let run = || {
+        let lab = testbed::enter(own.keep)?;
+        interrupt::watch()?;
+        let runtime = Runtime::new()?;
+        let testbed = Testbed::new(lab, scenario, own.topology, own.programs)?;
+        say(format_args!("logs and data are in {} while the scenario runs", testbed.directory().display()));
+        let apis = testbed.start(&scenario.namespace_names(), runtime.handle())?;
+        let world = World::new(scenario, run_id, &apis, Some(&testbed));
+        say(format_args!("applying objects: {}", own.manifests.len()));
+        manifests::deploy(&own.manifests, &apis[0], scenario.namespace(), scenario.settle_timeout)
+            .map_err(|error| anyhow::anyhow!("{error:#}{}", explain_pods(&world)))?;
+        let mut outcome = exercise(&world, plan);
+        outcome.errors.extend(testbed.crashes());
+        say("cleaning up");
+        anyhow::Ok(outcome)
+    };
+    run().unwrap_or_else(|error| Outcome { errors: vec![format!("{error:#}")], ..Outcome::default() })
+}
+
+pub(crate) fn existing(world: &World<'_>, plan: &[Step]) -> Outcome {
+    let mut outcome = exercise(world, plan);
+    // Only what the run can have made is looked for: the user may have no rights to the rest.
+    let has = |action| faults(plan).iter().any(|fault| fault.action == action);
+    let writes = world.scenario.load.iter().any(|load| matches!(load.probe, Probe::ApiWrites { .. }));
+    let wanted = Leftovers { cordons: has(Action::Drain), policies: has(Action::Isolate), writes };
+    match existing::clean(&world.apis[0], Some(&world.run_id), &world.scenario.namespace_names(), wanted) {
+        Ok(removed) => removed.into_iter().for_each(say),
+        Err(error) => outcome.errors.push(format!(
+            "cannot clean up: {error:#}; run `quorate-chaos clean --kubeconfig FILE --run-id {}`",
+            world.run_id
+        )),
+    }
+    outcome
+}
+
+fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
+    let sample_pods = || world.workload_clusters().for_each(|cluster| observe::sample_pods(world, cluster));
+    let phases = std::thread::scope(|scope| {
+        observe::start(world, scope);
+        let phases = load::start(world, scope).and_then(|()| {
+            say("waiting for the load to succeed");
+            fault::settle(world, 0).context("no fault was injected; check the load, or raise `settleTimeout`")?;
+            sample_pods();
+            world.start_clock();
+            world.sleep(BASELINE);
+            let pods = fault::lasting_pods(world);
+            fault::run(world, plan, Some(pods));
+            interrupt::check()
+        });
+        world.finish();
+        phases
+    });
+    let duration = world.now();
+    let writes = phases.and_then(|()| {
+        sample_pods();
+        load::read_back(world)
+    });
+    let mut recording = std::mem::take(&mut *world.recording.lock());
+    recording.duration = duration;
+    recording.loads.iter_mut().for_each(|load| load.requests.sort_by(|one, other| one.start.total_cmp(&other.start)));
+    let mut errors: Vec<String> = writes.as_ref().err().map(|error| format!("{error:#}")).into_iter().collect();
+    recording.writes = writes.ok();
+    let full = recording.loads.iter().filter(|load| load.requests.len() >= load::MAX_REQUESTS);
+    errors.extend(
+        full.map(|load| format!("{} stopped after {} requests; lower its rate", load.name, load::MAX_REQUESTS)),
+    );
+    Outcome { recording, errors }
+}
+
+/// Why pods are not ready, a line for each.
+fn explain_pods(world: &World<'_>) -> String {
+    let lists = world.workload_clusters().filter_map(|cluster| world.apis[cluster].get("/api/v1/pods").ok());
+    let pods: Vec<_> = lists.flat_map(|list| items(&list, "/items").to_vec()).collect();
+    let lines = pods.iter().filter_map(|pod| {
+        let waiting =
+            items(pod, "/status/containerStatuses").iter().filter_map(|status| status.pointer("/state/waiting"));
+        let unmet = items(pod, "/status/conditions").iter().filter(|condition| condition["status"] == "False");
+        let cause = waiting.chain(unmet).next()?;
+        Some(format!("\npod {}: {} {}", text(pod, "/metadata/name"), text(cause, "/reason"), text(cause, "/message")))
+    });
+    lines.take(MAX_PODS_EXPLAINED).collect()
+}

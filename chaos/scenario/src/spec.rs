@@ -1,0 +1,127 @@
+//! A scenario file, read. `docs/chaos.md` describes the format.
+
+pub(crate) mod expectation;
+pub(crate) mod load;
+pub(crate) mod step;
+pub(crate) mod target;
+#[cfg(test)]
+pub(crate) mod tests;
+pub(crate) mod topology;
+
+use std::io::Read;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use self::expectation::Expectation;
+use self::load::Load;
+use self::step::Step;
+use self::topology::Topology;
+use crate::yaml::{self, Checked, Node};
+
+const MAX_FILE_BYTES: u64 = 16 << 20;
+const MAX_LOADS: usize = 16;
+const DEFAULT_SETTLE: Duration = Duration::from_secs(60);
+const KEYS: [&str; 12] = [
+    "name",
+    "description",
+    "seed",
+    "topology",
+    "images",
+    "namespaces",
+    "manifests",
+    "load",
+    "faults",
+    "expect",
+    "allowQuorumLoss",
+    "settleTimeout",
+];
+
+/// A value and the line that it was read from.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct At<T> {
+    pub(crate) line: usize,
+    pub(crate) value: T,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Scenario {
+    pub(crate) name: String,
+    pub(crate) description: String,
+    pub(crate) seed: u64,
+    /// None for a scenario that runs against an existing cluster.
+    pub(crate) topology: Option<At<Topology>>,
+    pub(crate) images: Vec<At<String>>,
+    /// The first is the default of manifests, Service names and API writes.
+    pub(crate) namespaces: Vec<At<String>>,
+    pub(crate) manifests: Vec<At<String>>,
+    pub(crate) load: Vec<Load>,
+    pub(crate) faults: Vec<Step>,
+    pub(crate) expect: Vec<At<Expectation>>,
+    pub(crate) allow_quorum_loss: bool,
+    /// How long the application may take to become healthy: at the start, and after each fault.
+    pub(crate) settle_timeout: Duration,
+}
+
+impl Scenario {
+    pub(crate) fn namespace_names(&self) -> Vec<&str> {
+        let named: Vec<&str> = self.namespaces.iter().map(|name| name.value.as_str()).collect();
+        if named.is_empty() { vec!["default"] } else { named }
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        self.namespace_names()[0]
+    }
+}
+
+/// `default_name` serves where the file has none.
+pub(crate) fn read(text: &str, default_name: &str) -> Checked<Scenario> {
+    let root = yaml::parse(text)?;
+    let fields = root.fields("a scenario", &KEYS)?;
+    let string = |node: &Node| node.text().map(|text| text.trim().to_owned());
+    let path = |node: &Node| Ok(At { line: node.line, value: string(node)? });
+    let topology = fields.entry("topology").map(|at| Ok(At { line: at.line, value: topology::read(&at.value)? }));
+    let scenario = Scenario {
+        name: fields.or("name", default_name.to_owned(), string)?,
+        description: fields.or("description", String::new(), string)?,
+        seed: fields.or("seed", 1, |node| node.number(0..=usize::MAX))? as u64,
+        topology: topology.transpose()?,
+        images: fields.each("images", path)?,
+        namespaces: fields.each("namespaces", |node| Ok(At { line: node.line, value: node.name(63)? }))?,
+        manifests: fields.each("manifests", path)?,
+        load: fields.each("load", load::read)?,
+        faults: step::read_all(fields.need("faults", "[{kill: leader, for: 5s}]")?)?,
+        expect: fields.each("expect", |node| Ok(At { line: node.line, value: expectation::read(node)? }))?,
+        allow_quorum_loss: fields.or("allowQuorumLoss", false, Node::boolean)?,
+        settle_timeout: fields.or("settleTimeout", DEFAULT_SETTLE, Node::duration)?,
+    };
+    if let Some(extra) = scenario.load.get(MAX_LOADS) {
+        return yaml::refuse(extra.line, format!("more than {MAX_LOADS} loads; remove some"));
+    }
+    Ok(scenario)
+}
+
+/// The text of a file in UTF-8, or in the UTF-16 that PowerShell writes, without a byte order mark.
+pub(crate) fn read_text(path: &Path) -> Result<String> {
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(bytes.len() as u64 <= MAX_FILE_BYTES, "{} is larger than {MAX_FILE_BYTES} bytes; split it", path.display());
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
+            .with_context(|| format!("{} is not valid UTF-16; save it as UTF-8", path.display()))
+    };
+    match bytes.as_slice() {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        all => match std::str::from_utf8(all) {
+            Ok(text) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+            Err(error) => {
+                let line = all[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+                bail!("{}:{line}: the text is not UTF-8; save the file as UTF-8", path.display())
+            }
+        },
+    }
+}

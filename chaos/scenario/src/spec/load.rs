@@ -1,0 +1,134 @@
+//! The steady load: one kind of request at a fixed rate.
+
+use std::time::Duration;
+
+use http::Uri;
+use quorate_api::selector::LabelSelector;
+
+use super::target::{self, Target};
+use crate::yaml::{Checked, Node};
+
+const KINDS: [&str; 4] = ["http", "tcp", "exec", "apiWrites"];
+const MAX_RATE: usize = 200;
+const TIMEOUTS: std::ops::RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
+/// Each request in flight has a thread.
+const MAX_IN_FLIGHT: u128 = 1000;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Load {
+    pub(crate) line: usize,
+    pub(crate) name: String,
+    pub(crate) probe: Probe,
+    /// Requests a second.
+    pub(crate) rate: u32,
+    pub(crate) timeout: Duration,
+    /// The nodes that send HTTP and TCP requests; by default all of them.
+    pub(crate) from: Option<Target>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Probe {
+    Http {
+        to: Endpoint,
+        path: String,
+        contains: String,
+    },
+    Tcp(Endpoint),
+    Exec {
+        pods: LabelSelector,
+        command: Vec<String>,
+    },
+    /// Creates ConfigMaps: through one member until it fails, or through each member in turn.
+    ApiWrites {
+        each_member: bool,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Endpoint {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+impl Endpoint {
+    /// Name and namespace, if the host is `NAME`, `NAME.NAMESPACE.svc` or `NAME.NAMESPACE.svc.cluster.local`.
+    pub(crate) fn service<'a>(&'a self, default_namespace: &'a str) -> Option<(&'a str, &'a str)> {
+        match self.host.split('.').collect::<Vec<_>>()[..] {
+            [name] if name != "localhost" && !name.starts_with('[') => Some((name, default_namespace)),
+            [name, namespace, "svc"] | [name, namespace, "svc", "cluster", "local"] => Some((name, namespace)),
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn read(node: &Node) -> Checked<Load> {
+    let entry = node.kind("load", &KINDS, &["name", "rate", "timeout", "from", "contains", "pods"])?;
+    let (own, default_rate, default_timeout): (&[&str], _, _) = match entry.key.as_str() {
+        "http" => (&["from", "contains"], 20, 1),
+        "tcp" => (&["from"], 20, 1),
+        "exec" => (&["pods"], 1, 5),
+        _ => (&[], 10, 1),
+    };
+    let fields = node.fields(&entry.key, &[&[entry.key.as_str(), "name", "rate", "timeout"], own].concat())?;
+    let value = &entry.value;
+    let probe = match entry.key.as_str() {
+        "http" => {
+            let (to, path) = read_url(value)?;
+            Probe::Http { to, path, contains: fields.or("contains", "", Node::text)?.to_owned() }
+        }
+        "tcp" => match value.text()?.rsplit_once(':').map(|(host, port)| (host, port.parse())) {
+            Some((host, Ok(port))) if !host.is_empty() && !host.contains('/') => {
+                Probe::Tcp(Endpoint { host: host.to_owned(), port })
+            }
+            _ => return value.refuse("invalid address; write HOST:PORT, as in `tcp: db:5432`"),
+        },
+        "exec" if value.is_scalar() || value.list()?.is_empty() => {
+            return value.refuse("write the command as a list of words, as in `exec: [cat, /data/ready]`");
+        }
+        "exec" => {
+            let pods = fields.need("pods", "app=web")?;
+            Probe::Exec { pods: target::selector(pods, pods.text()?)?, command: value.texts()? }
+        }
+        _ => match value.text() {
+            Ok("failover") => Probe::ApiWrites { each_member: false },
+            Ok("each-member") => Probe::ApiWrites { each_member: true },
+            _ => return value.refuse("use `apiWrites: failover` or `apiWrites: each-member`"),
+        },
+    };
+    let load = Load {
+        line: node.line,
+        name: fields.or("name", entry.key.to_ascii_lowercase(), |node| node.name(40))?,
+        probe,
+        rate: u32::try_from(fields.or("rate", default_rate, |node| node.number(1..=MAX_RATE))?).unwrap_or(1),
+        timeout: fields.or("timeout", Duration::from_secs(default_timeout), |node| node.duration_in(TIMEOUTS))?,
+        from: fields.get("from").map(Target::read).transpose()?,
+    };
+    if (load.timeout * load.rate).as_millis() > MAX_IN_FLIGHT * 1000 {
+        return node
+            .refuse(format!("more than {MAX_IN_FLIGHT} requests could be in flight; lower the rate or the timeout"));
+    }
+    Ok(load)
+}
+
+fn read_url(node: &Node) -> Checked<(Endpoint, String)> {
+    let text = node.text()?.trim();
+    let uri = text.parse::<Uri>().unwrap_or_default();
+    // Anything else in the authority, such as a user or a port out of range, would be dropped silently.
+    let is_plain = |host: &str| {
+        let port = uri.port().map(|port| format!(":{}", port.as_str())).unwrap_or_default();
+        !host.is_empty() && uri.authority().is_some_and(|all| all.as_str() == format!("{host}{port}"))
+    };
+    match (uri.scheme_str(), uri.host()) {
+        (Some("http"), Some(host)) if is_plain(host) => {
+            let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+            Ok((
+                Endpoint { host: host.to_owned(), port: uri.port_u16().unwrap_or(80) },
+                format!("{}{query}", uri.path()),
+            ))
+        }
+        (Some("https"), _) => {
+            node.refuse("https is not supported; use a tcp load, or an exec load with a client in a pod")
+        }
+        _ => node.refuse(format!("invalid URL {text:?}; write one such as http://web:8080/healthz")),
+    }
+}

@@ -1,0 +1,194 @@
+//! Faults, and the steps that put them in sequence, in parallel or in a random order.
+
+use std::fmt;
+use std::time::Duration;
+
+use super::target::Target;
+use crate::yaml::{Checked, Entry, Fields, Node};
+
+const MAX_PARALLEL: usize = 16;
+const MAX_DRAWS: usize = 1000;
+const MILLISECOND: Duration = Duration::from_millis(1);
+const MAX_DELAY: Duration = Duration::from_secs(10);
+/// The evidence of a clock jump is a timestamp in whole seconds.
+const MIN_JUMP_SECONDS: i64 = 5;
+/// Each kind of step with the keys that may stand beside it.
+const KINDS: [(&str, &[&str]); 18] = [
+    ("kill", &["for"]),
+    ("stop", &["for"]),
+    ("pause", &["for"]),
+    ("partition", &["from", "for"]),
+    ("cut", &["to", "for"]),
+    ("delay", &["by", "jitter", "to", "for"]),
+    ("loss", &["rate", "to", "for"]),
+    ("slowDisk", &["by", "for"]),
+    ("fullDisk", &["for"]),
+    ("clockJump", &["by", "for"]),
+    ("upgrade", &[]),
+    ("moveLeader", &[]),
+    ("drain", &["for"]),
+    ("isolate", &["for"]),
+    ("wait", &[]),
+    ("sequence", &[]),
+    ("parallel", &[]),
+    ("random", &["count"]),
+];
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Step {
+    Fault(Box<Fault>),
+    Wait(Duration),
+    Sequence(Vec<Step>),
+    Parallel(Vec<Step>),
+    Random { line: usize, count: usize, choices: Vec<Step> },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Fault {
+    pub(crate) line: usize,
+    /// Its key in the file.
+    pub(crate) verb: String,
+    pub(crate) action: Action,
+    pub(crate) target: Target,
+    /// The other end of a network fault; by default every other machine.
+    pub(crate) peer: Option<Target>,
+    /// Zero for a fault that has nothing to heal.
+    pub(crate) duration: Duration,
+    /// Chooses among the target's candidates; set by `plan`.
+    pub(crate) seed: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Action {
+    Kill,
+    Stop,
+    Pause,
+    Partition,
+    Cut,
+    Delay { by: Duration, jitter: Duration },
+    Loss(f64),
+    SlowDisk(Duration),
+    FullDisk,
+    ClockJump { seconds: i64 },
+    Upgrade,
+    MoveLeader,
+    Drain,
+    Isolate,
+}
+
+impl Action {
+    pub(crate) fn is_network(self) -> bool {
+        matches!(self, Self::Partition | Self::Cut | Self::Delay { .. } | Self::Loss(_))
+    }
+}
+
+/// Every fault in or below `steps`.
+pub(crate) fn faults(steps: &[Step]) -> Vec<&Fault> {
+    let below = steps.iter().flat_map(|step| match step {
+        Step::Fault(fault) => vec![&**fault],
+        Step::Wait(_) => Vec::new(),
+        Step::Sequence(steps) | Step::Parallel(steps) | Step::Random { choices: steps, .. } => faults(steps),
+    });
+    below.collect()
+}
+
+pub(super) fn read_all(node: &Node) -> Checked<Vec<Step>> {
+    let steps = node.list()?.iter().map(read).collect::<Checked<Vec<_>>>()?;
+    if steps.is_empty() {
+        node.refuse("the list is empty; add a fault, as in `- {kill: leader, for: 5s}`")
+    } else {
+        Ok(steps)
+    }
+}
+
+fn read(node: &Node) -> Checked<Step> {
+    let options: Vec<&str> = KINDS.iter().flat_map(|(_, options)| options.iter().copied()).collect();
+    let entry = node.kind("fault", &KINDS.map(|(kind, _)| kind), &options)?;
+    let own = KINDS.iter().filter(|(kind, _)| *kind == entry.key).flat_map(|(_, options)| options.iter().copied());
+    let fields = node.fields(&entry.key, &[entry.key.as_str()].into_iter().chain(own).collect::<Vec<_>>())?;
+    Ok(match entry.key.as_str() {
+        "wait" => Step::Wait(entry.value.duration()?),
+        "sequence" => Step::Sequence(read_all(&entry.value)?),
+        "parallel" if entry.value.list()?.len() > MAX_PARALLEL => {
+            return node.refuse(format!("more than {MAX_PARALLEL} steps in parallel; remove some"));
+        }
+        "parallel" => Step::Parallel(read_all(&entry.value)?),
+        "random" => Step::Random {
+            line: entry.line,
+            count: fields.need("count", "5")?.number(1..=MAX_DRAWS)?,
+            choices: read_all(&entry.value)?,
+        },
+        _ => Step::Fault(Box::new(read_fault(entry, fields)?)),
+    })
+}
+
+fn read_fault(entry: &Entry, fields: Fields<'_>) -> Checked<Fault> {
+    let (target, action) = (Target::read(&entry.value)?, read_action(&entry.key, fields)?);
+    let (takes_it, takes) = match action {
+        Action::Kill | Action::Stop | Action::Pause => (true, ""),
+        Action::MoveLeader => {
+            (matches!(target, Target::Follower(None) | Target::Member(Some(_))), "follower or member/NAME")
+        }
+        Action::Drain => (matches!(target, Target::Zone(_) | Target::Node(Some(_))), "zone/NAME or node/NAME"),
+        Action::Isolate => (matches!(target, Target::Pods(_)), "pods/SELECTOR"),
+        _ => (target.selector().is_none(), "a member, node, zone or cluster"),
+    };
+    if !takes_it {
+        return entry.value.refuse(format!("{} cannot target {target}; use {takes}", entry.key));
+    }
+    let removes_pods = matches!(action, Action::Kill | Action::Stop) && target.selector().is_some();
+    let duration = match fields.get("for") {
+        Some(node) if removes_pods => return node.refuse("a deleted pod does not come back; remove `for`"),
+        None if removes_pods || matches!(action, Action::Upgrade | Action::MoveLeader) => Duration::ZERO,
+        _ => fields.need("for", "5s")?.duration()?,
+    };
+    let peer = fields.get("from").or(fields.get("to")).map(Target::read).transpose()?;
+    Ok(Fault { line: entry.line, verb: entry.key.clone(), action, target, peer, duration, seed: 0 })
+}
+
+fn read_action(verb: &str, fields: Fields<'_>) -> Checked<Action> {
+    let by = || fields.need("by", "200ms")?.duration_in(MILLISECOND..=MAX_DELAY);
+    Ok(match verb {
+        "kill" => Action::Kill,
+        "stop" => Action::Stop,
+        "pause" => Action::Pause,
+        "partition" => Action::Partition,
+        "cut" => Action::Cut,
+        "delay" => {
+            let jitter = fields.or("jitter", Duration::ZERO, |node| node.duration_in(Duration::ZERO..=MAX_DELAY))?;
+            Action::Delay { by: by()?, jitter }
+        }
+        "loss" => Action::Loss(fields.need("rate", "10%")?.percentage()?),
+        "slowDisk" => Action::SlowDisk(by()?),
+        "fullDisk" => Action::FullDisk,
+        "clockJump" => {
+            let node = fields.need("by", "-30s")?;
+            let seconds = node.offset()? / 1_000_000_000;
+            if seconds.abs() < MIN_JUMP_SECONDS {
+                return node.refuse(format!("a jump this small cannot be confirmed; use at least {MIN_JUMP_SECONDS}s"));
+            }
+            Action::ClockJump { seconds }
+        }
+        "upgrade" => Action::Upgrade,
+        "moveLeader" => Action::MoveLeader,
+        "drain" => Action::Drain,
+        _ => Action::Isolate,
+    })
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", self.verb, self.target)?;
+        if let Some(peer) = &self.peer {
+            write!(out, " {} {peer}", if self.action == Action::Partition { "from" } else { "to" })?;
+        }
+        match self.action {
+            Action::Delay { by, jitter } if !jitter.is_zero() => write!(out, " by {by:?} + up to {jitter:?}")?,
+            Action::Delay { by, .. } | Action::SlowDisk(by) => write!(out, " by {by:?}")?,
+            Action::Loss(rate) => write!(out, " at {:.1}%", rate * 100.0)?,
+            Action::ClockJump { seconds } => write!(out, " by {seconds:+}s")?,
+            _ => {}
+        }
+        if self.duration.is_zero() { Ok(()) } else { write!(out, " for {:?}", self.duration) }
+    }
+}

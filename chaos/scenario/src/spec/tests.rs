@@ -1,0 +1,162 @@
+//! Reading, validating and planning, as the command does them in turn.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::step::{Step, faults};
+use super::*;
+use crate::plan;
+use crate::validate::{self, Mode};
+
+const OWN: Mode = Mode::Own { has_upgrade_binary: false };
+const EXISTING: Mode = Mode::Existing { allow_cluster_faults: false };
+
+fn checked(text: &str, mode: Mode) -> Result<Scenario, String> {
+    let scenario = read(text, "test").and_then(|scenario| validate::check(&scenario, mode).map(|()| scenario));
+    scenario.map_err(|problem| format!("{}: {}", problem.line, problem.message))
+}
+
+fn assert_refused(text: &str, mode: Mode, beginning: &str) {
+    let message = checked(text, mode).err().unwrap_or_else(|| panic!("accepted: {text}"));
+    assert!(message.starts_with(beginning), "{text}\n{message}");
+}
+
+#[test]
+fn the_ready_scenarios_are_valid() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/chaos");
+    for name in ["leader-loss", "zone-loss", "node-loss", "split-brain", "cluster-loss", "rolling-upgrade"] {
+        let text = read_text(&folder.join(format!("{name}.yaml"))).unwrap();
+        assert_eq!(checked(&text, Mode::Own { has_upgrade_binary: true }).unwrap().name, name);
+    }
+}
+
+#[test]
+fn a_bad_fault_is_refused_with_its_line_and_the_next_step() {
+    for (fault, beginning) in [
+        ("kil: leader", "3: unknown fault \"kil\"; use one of: kill, stop,"),
+        ("kill: leader\n  fro: 5s", "4: unknown key \"fro\" in kill; use one of: kill, for"),
+        ("kill: leader", "3: kill needs `for`, as in `for: 5s`"),
+        ("kill: leader\n  for: 5", "4: invalid duration \"5\" (examples:"),
+        ("kill: leader\n  for: -5s", "4: -5s is out of range"),
+        ("kill: leader\n  for:", "4: the value is missing"),
+        ("kill: leader\n  kill: node", "4: \"kill\" is already set on line 3"),
+        ("kill: leader\n  pause: node", "4: kill and pause are in one item"),
+        ("{kill: boss, for: 1s}", "3: unknown target \"boss\"; use one of: leader,"),
+        ("{kill: node/n9, for: 1s}", "3: unknown node \"n9\"; use one of: node-1, node-2, node-3"),
+        ("{kill: zone/d, for: 1s}", "3: unknown zone \"d\"; use one of: a, b, c"),
+        ("{kill: hub, for: 1s}", "3: the topology is a single cluster"),
+        ("kill: pods/", "3: the label selector is empty"),
+        ("{kill: pod/app=web, for: 1s}", "3: a deleted pod does not come back"),
+        ("{delay: pod/app=web, by: 1s, for: 1s}", "3: delay cannot target pod/app=web"),
+        ("{loss: leader, rate: 0.5, for: 1s}", "3: invalid percentage \"0.5\""),
+        ("{partition: all, for: 1s}", "3: `partition all for 1s` leaves no machine on the other side"),
+        ("{clockJump: leader, by: 1s, for: 1s}", "3: a jump this small cannot be confirmed"),
+        ("upgrade: all", "3: upgrade needs the new binary"),
+        ("moveLeader: node", "3: moveLeader cannot target node; use follower or member/NAME"),
+        ("parallel: []", "3: the list is empty"),
+    ] {
+        assert_refused(&format!("topology: {{}}\nfaults:\n- {fault}\n"), OWN, beginning);
+    }
+}
+
+#[test]
+fn other_mistakes_are_refused_with_their_line() {
+    for (rest, beginning) in [
+        ("expects: []", "3: unknown key \"expects\" in a scenario"),
+        ("expect: [noWriteLost]", "3: unknown expectation \"noWriteLost\""),
+        ("expect: [noAcknowledgedWriteLost]", "3: nothing writes"),
+        ("expect:\n- recovery: {load: web, within: 1s}", "4: unknown load \"web\"; add it under `load`"),
+        ("expect:\n- recovery:\n  load: web", "5: \"load\" stands beside recovery"),
+        ("load:\n- http: web", "4: invalid URL \"web\""),
+        ("load:\n- http: http://web:99999/", "4: invalid URL"),
+        ("load:\n- http: https://web/", "4: https is not supported"),
+        ("load:\n- tcp: db", "4: invalid address"),
+        ("load:\n- {tcp: 'db:1', from: leader}", "4: a load cannot come from leader"),
+        ("load:\n- tcp: a:1\n- tcp: b:1", "5: two loads are named \"tcp\""),
+        ("load:\n- {exec: cat /ready, pods: a=b}", "4: write the command as a list"),
+        ("namespaces: [../x]", "3: invalid name \"../x\""),
+        ("---\nkind: Pod", "4: a second YAML document"),
+        ("name: [", "3: invalid YAML"),
+    ] {
+        assert_refused(&format!("topology: {{}}\nfaults: [wait: 1s]\n{rest}"), OWN, beginning);
+    }
+}
+
+#[test]
+fn a_fault_that_can_destroy_a_quorum_must_be_allowed() {
+    let federation = "{hub: {members: 3}, clusters: [{name: eu}]}";
+    for (topology, fault, is_fatal) in [
+        ("{}", "{kill: leader-zone, for: 1s}", false),
+        ("{zones: [a, b]}", "{kill: leader-zone, for: 1s}", true),
+        ("{zones: [a, b]}", "{kill: zone/b, for: 1s}", false),
+        ("{zones: [a, b]}", "{partition: zone/a, for: 1s}", false),
+        ("{zones: [a, b], members: 4}", "{partition: zone/a, for: 1s}", true),
+        ("{members: 1}", "{pause: leader, for: 1s}", true),
+        ("{}", "{fullDisk: all, for: 1s}", true),
+        ("{}", "{slowDisk: all, by: 50ms, for: 1s}", false),
+        ("{}", "sequence: [{kill: leader, for: 1s}, {kill: follower, for: 1s}]", false),
+        ("{}", "parallel: [{kill: leader, for: 1s}, {partition: follower, for: 1s}]", true),
+        ("{members: 5}", "parallel: [{kill: leader, for: 1s}, {partition: follower, for: 1s}]", false),
+        ("{}", "parallel: [{kill: member/member-1, for: 1s}, {kill: zone/a, for: 1s}, {kill: node, for: 1s}]", false),
+        ("{}", "{random: [{kill: node, for: 1s}, {stop: all, for: 1s}], count: 1}", true),
+        (federation, "{kill: leader, for: 1s}", false),
+        (federation, "{partition: cluster/eu, for: 1s}", false),
+        (federation, "{kill: cluster/eu, for: 1s}", true),
+    ] {
+        let text = format!("topology: {topology}\nfaults:\n- {fault}\n");
+        let refusal = checked(&text, OWN).err();
+        assert_eq!(refusal.is_some(), is_fatal, "{text}{refusal:?}");
+        assert!(refusal.is_none_or(|text| text.starts_with("3: ") && text.ends_with("set `allowQuorumLoss: true`")));
+        checked(&format!("{text}allowQuorumLoss: true"), OWN).unwrap();
+    }
+}
+
+#[test]
+fn an_existing_cluster_gets_only_what_was_permitted() {
+    for (text, beginning) in [
+        ("faults: [kill: pod/a=b]", "1: name the namespaces"),
+        ("faults: [kill: pod/a=b]\ntopology: {}", "2: an existing cluster has its own topology"),
+        ("faults: [kill: pod/a=b]\nmanifests: app.yaml", "2: nothing is installed"),
+        ("namespaces: shop\nfaults: [{kill: leader, for: 1s}]", "2: the API cannot cause `kill leader for 1s`"),
+        ("namespaces: shop\nfaults: [{pause: pod/a=b, for: 1s}]", "2: the API cannot cause"),
+        ("namespaces: shop\nfaults: [{drain: zone/a, for: 1s}]", "2: `drain zone/a for 1s` affects the whole cluster"),
+        ("namespaces: shop\nfaults: [moveLeader: follower]", "2: `moveLeader follower` affects the whole cluster"),
+    ] {
+        assert_refused(text, EXISTING, beginning);
+    }
+    let text = "namespaces: shop\nfaults: [moveLeader: follower, {drain: zone/a, for: 1s}]";
+    checked(text, Mode::Existing { allow_cluster_faults: true }).unwrap();
+}
+
+#[test]
+fn a_seed_repeats_its_plan_and_another_does_not() {
+    let text =
+        "topology: {}\nfaults:\n- count: 12\n  random: [{kill: node, for: 1s}, {pause: leader, for: 2s}, wait: 1s]";
+    let steps = checked(text, OWN).unwrap().faults;
+    let plans = [1, 1, 2].map(|seed| plan::draw(&steps, seed).unwrap());
+    assert!(matches!(&plans[0][..], [Step::Sequence(drawn)] if drawn.len() == 12));
+    assert_eq!(plans[0], plans[1]);
+    assert_ne!(plan::outline(&plans[0]), plan::outline(&plans[2]));
+    let nested = checked("topology: {}\nfaults: [{count: 1000, random: [{count: 1000, random: [wait: 1s]}]}]", OWN);
+    assert!(plan::draw(&nested.unwrap().faults, 1).unwrap_err().message.contains("lower `count`"));
+}
+
+#[test]
+fn machines_go_to_zones_in_turn_and_names_stay_as_typed() {
+    let text = "topology:\n  zones: [no, 007, c]\n  roundTrip: 20 ms\n  roundTrips: [{between: [c, no], time: 80ms}]\n  nodes: 1\n\
+                faults:\n- &first {kill: node, for: 1s}\n- {<<: *first, for: 2s}";
+    let scenario = checked(text, OWN).unwrap();
+    let topology = scenario.topology.unwrap().value;
+    let zones: Vec<&str> = topology.machines.iter().map(|machine| machine.zone.as_str()).collect();
+    assert_eq!(zones, ["no", "007", "c", "no"]);
+    assert_eq!([1, 2, 3].map(|other| topology.round_trip(0, other)), [20, 80, 0].map(Duration::from_millis));
+    let titles: Vec<String> = faults(&scenario.faults).iter().map(ToString::to_string).collect();
+    assert_eq!(titles, ["kill node for 1s", "kill node for 2s"]);
+}
+
+#[test]
+fn aliases_cannot_multiply_without_bound() {
+    let levels = (1..10).map(|level| format!("- &a{level} [{}]", vec![format!("*a{}", level - 1); 10].join(", ")));
+    let text = format!("faults:\n- &a0 x\n{}", levels.collect::<Vec<_>>().join("\n"));
+    assert_refused(&text, OWN, "7: more than 50000 values");
+}

@@ -1,0 +1,145 @@
+//! One machine of a testbed: its `quorate` process, and what faults have done to it.
+
+use std::net::Ipv4Addr;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use quorate_env::Clock;
+use quorate_lab::clock::ProcessClock;
+use quorate_lab::disk::Disk;
+use quorate_lab::lab::Lab;
+use quorate_lab::process::{Process, run_words};
+
+pub(crate) struct Machine {
+    pub(crate) name: String,
+    pub(crate) address: Ipv4Addr,
+    /// Its network namespace, as a file.
+    pub(crate) namespace: PathBuf,
+    /// Only machines that a fault needs them for have a disk and a clock of their own.
+    pub(crate) disk: Option<Disk>,
+    pub(crate) clock: Option<ProcessClock>,
+    pub(crate) binary: Mutex<PathBuf>,
+    /// With the time of its start.
+    process: Mutex<Option<(Process, Timestamp)>>,
+    is_down: AtomicBool,
+    /// How many faults make it a poor place for a client.
+    avoided: AtomicUsize,
+}
+
+/// While it lives, no load is sent from the machine.
+pub(crate) struct Avoided<'a>(&'a Machine);
+
+impl Drop for Avoided<'_> {
+    fn drop(&mut self) {
+        self.0.avoided.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Machine {
+    pub(super) fn new(
+        index: usize,
+        name: &str,
+        address: Ipv4Addr,
+        disk: Option<Disk>,
+        clock: Option<ProcessClock>,
+        binary: &Path,
+    ) -> Self {
+        Self {
+            name: name.to_owned(),
+            address,
+            namespace: Lab::namespace(index),
+            disk,
+            clock,
+            binary: Mutex::new(binary.to_owned()),
+            process: Mutex::new(None),
+            is_down: AtomicBool::new(false),
+            avoided: AtomicUsize::new(0),
+        }
+    }
+
+    pub(super) fn launch(&self, arguments: &[String], token: Option<&str>, logs: &Path) -> Result<()> {
+        let mut command = Command::new("nsenter");
+        command.arg(format!("--net={}", self.namespace.display())).arg(&*self.binary.lock()).args(arguments);
+        command
+            .envs(self.clock.iter().flat_map(ProcessClock::environment))
+            .envs(token.map(|token| ("QUORATE_TOKEN", token)));
+        // Ctrl-C is for this program, which then removes the machines.
+        command.process_group(0);
+        without_proxy(&mut command);
+        let now = Clock::real().wall();
+        *self.process.lock() = Some((Process::spawn(&self.name, logs, command)?, now));
+        Ok(())
+    }
+
+    pub(super) fn launched(&self) -> Timestamp {
+        self.process.lock().as_ref().map_or(Timestamp::MAX, |(_, launched)| *launched)
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.process.lock().as_mut().is_some_and(|(process, _)| process.is_running())
+    }
+
+    pub(crate) fn pid(&self) -> Result<u32> {
+        ensure!(self.is_running(), "{} is not running", self.name);
+        self.process.lock().as_ref().map(|(process, _)| process.id()).context("no process")
+    }
+
+    pub(super) fn log_tail(&self) -> String {
+        self.process.lock().as_ref().map(|(process, _)| process.log_tail()).unwrap_or_default()
+    }
+
+    pub(super) fn crash(&self) -> Option<String> {
+        let status = self.process.lock().as_mut()?.0.ended().ok()??;
+        Some(format!("{} exited by itself ({status}):\n{}", self.name, self.log_tail()))
+    }
+
+    /// SIGKILL for `quorate` alone.
+    pub(crate) fn kill(&self) -> Result<()> {
+        let taken = self.process.lock().take();
+        taken.with_context(|| format!("{} is not running", self.name))?.0.kill()
+    }
+
+    /// SIGTERM, and waits for the exit.
+    pub(crate) fn stop(&self) -> Result<ExitStatus> {
+        let taken = self.process.lock().take();
+        taken.with_context(|| format!("{} is not running", self.name))?.0.stop()
+    }
+
+    /// Lets nothing leave the machine, not even the reset that its kernel sends for a dead process.
+    pub(crate) fn set_silent(&self, is_silent: bool) -> Result<()> {
+        let namespace = format!("--net={}", self.namespace.display());
+        let verb = if is_silent { "add" } else { "delete" };
+        run_words(&["nsenter", &namespace, "ip", "rule", verb, "priority", "1", "blackhole"]).map(drop)
+    }
+
+    /// Whether a fault has killed, stopped or paused it.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_down.load(Ordering::SeqCst)
+    }
+
+    /// Returns whether it was down before.
+    pub(crate) fn set_down(&self, is_down: bool) -> bool {
+        self.is_down.swap(is_down, Ordering::SeqCst)
+    }
+
+    pub(crate) fn avoid(&self) -> Avoided<'_> {
+        self.avoided.fetch_add(1, Ordering::SeqCst);
+        Avoided(self)
+    }
+
+    pub(crate) fn is_avoided(&self) -> bool {
+        self.avoided.load(Ordering::SeqCst) > 0
+    }
+}
+
+/// The user's proxy cannot be reached from the testbed.
+pub(super) fn without_proxy(command: &mut Command) {
+    for name in ["HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"] {
+        command.env_remove(name);
+    }
+}

@@ -1,0 +1,110 @@
+//! What loads, observers and faults share during a run.
+
+use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use parking_lot::Mutex;
+use quorate_env::clock::Instant;
+use quorate_env::{Clock, answer};
+use quorate_lab::interrupt;
+use serde_json::Value;
+
+use crate::api::Api;
+use crate::recording::{LoadRecord, Recording};
+use crate::spec::Scenario;
+use crate::testbed::Testbed;
+
+/// Marks the cordons, policies and ConfigMaps of a run with its id.
+pub(crate) const RUN_LABEL: &str = "chaos.quorate.io/run";
+/// How soon a wait notices the end of the run.
+const TICK: Duration = Duration::from_millis(50);
+
+pub(crate) struct World<'a> {
+    pub(crate) scenario: &'a Scenario,
+    pub(crate) run_id: String,
+    /// One for each cluster; the hub's comes first.
+    pub(crate) apis: &'a [Api],
+    /// None for an existing cluster.
+    pub(crate) testbed: Option<&'a Testbed>,
+    pub(crate) recording: Mutex<Recording>,
+    /// By cluster: the pods of the scenario's namespaces, as last listed.
+    pub(crate) pods: Mutex<Vec<Vec<Value>>>,
+    /// The name of each acknowledged write, and when it was acknowledged.
+    pub(crate) acknowledged: Mutex<Vec<(String, f64)>>,
+    origin: Mutex<Instant>,
+    is_over: AtomicBool,
+}
+
+impl<'a> World<'a> {
+    pub(crate) fn new(scenario: &'a Scenario, run_id: &str, apis: &'a [Api], testbed: Option<&'a Testbed>) -> Self {
+        let loads = scenario.load.iter().map(|load| LoadRecord { name: load.name.clone(), requests: Vec::new() });
+        Self {
+            scenario,
+            run_id: run_id.to_owned(),
+            apis,
+            testbed,
+            recording: Mutex::new(Recording { loads: loads.collect(), ..Recording::default() }),
+            pods: Mutex::new(vec![Vec::new(); apis.len()]),
+            acknowledged: Mutex::default(),
+            origin: Mutex::new(Clock::real().now()),
+            is_over: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn testbed(&self) -> Result<&'a Testbed> {
+        self.testbed.context("this needs a topology")
+    }
+
+    /// The indexes of the clusters that run pods, which a hub does not.
+    pub(crate) fn workload_clusters(&self) -> std::ops::Range<usize> {
+        usize::from(self.apis.len() > 1)..self.apis.len()
+    }
+
+    /// In seconds, rounded to microseconds; none for an instant of the warm-up.
+    pub(crate) fn time_of(&self, instant: Instant) -> Option<f64> {
+        instant.checked_duration_since(*self.origin.lock()).map(seconds)
+    }
+
+    pub(crate) fn now(&self) -> f64 {
+        self.time_of(Clock::real().now()).unwrap_or_default()
+    }
+
+    /// Ends the warm-up: from now on time counts.
+    pub(crate) fn start_clock(&self) {
+        let mut recording = self.recording.lock();
+        *self.origin.lock() = Clock::real().now();
+        recording.restart();
+    }
+
+    pub(crate) fn finish(&self) {
+        self.is_over.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns false, and early, if the run is over or interrupted.
+    pub(crate) fn sleep(&self, duration: Duration) -> bool {
+        let clock = Clock::real();
+        let deadline = clock.now() + duration;
+        while !self.is_over.load(Ordering::SeqCst) && interrupt::check().is_ok() {
+            match deadline.saturating_duration_since(clock.now()) {
+                Duration::ZERO => return true,
+                left => std::thread::sleep(left.min(TICK)),
+            }
+        }
+        false
+    }
+
+    pub(crate) fn progress(&self, line: impl Display) {
+        say(format_args!("{:7.1}s  {line}", self.now()));
+    }
+}
+
+pub(crate) fn seconds(duration: Duration) -> f64 {
+    (duration.as_secs_f64() * 1e6).round() / 1e6
+}
+
+/// A closed standard output must not end a run before it has cleaned up. Text from a cluster must not steer the terminal.
+pub(crate) fn say(line: impl Display) {
+    let _unread = answer::say(line.to_string().replace(|letter: char| letter.is_control() && letter != '\n', " "));
+}

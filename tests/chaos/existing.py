@@ -1,0 +1,103 @@
+"""Scenarios with --kubeconfig: quorate-cluster --nodes 2 -- python3 -B tests/chaos/existing.py PROGRAMS"""
+
+import json
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+from harness import EXAMPLES, finish, read_until, run_tests, start, wait
+
+KUBECONFIG = Path(os.environ["KUBECONFIG"])
+LABEL = "chaos.quorate.io/run"
+
+
+def kubectl(*words, stdin=None):
+    return subprocess.run(["kubectl", *words], input=stdin, capture_output=True, text=True, check=True).stdout
+
+
+def pods(namespace):
+    return kubectl("get", "pods", "-n", namespace, "-o", "name").split()
+
+
+def marked():
+    return sorted(kubectl("get", "nodes,networkpolicies,configmaps", "-A", "-l", LABEL, "-o", "name").split())
+
+
+def cordoned():
+    return kubectl("get", "nodes", "--field-selector=spec.unschedulable=true", "-o", "name").split()
+
+
+def begin(faults, *flags, **more):
+    file = KUBECONFIG.with_name("scenario.yaml")
+    file.write_text(json.dumps({"namespaces": ["shop"], "faults": faults, **more}))
+    return start("scenario", file, "--kubeconfig", KUBECONFIG, *flags)
+
+
+def nothing_happens_without_consent():
+    before, kill = pods("shop"), [{"kill": "pods/app=web"}]
+    assert "can hit: shop/web-" in finish(begin(kill, "--dry-run"), 0)
+    for typed in ["", "no\n"]:
+        assert "not confirmed" in finish(begin(kill), 1, typed)
+    assert "--allow-cluster-faults" in finish(begin([{"drain": "node/node-1", "for": "1s"}], "--yes"), 1)
+    assert "no running pod in shop matches app=db" in finish(begin([*kill, {"kill": "pod/app=db"}], "--yes"), 1)
+    assert pods("shop") == before
+
+
+def isolation_is_refused_beside_a_policy_that_admits():
+    policy = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "open"}, "spec": {"podSelector": {}, "ingress": [{}]}}
+    kubectl("create", "-n", "shop", "-f", "-", stdin=json.dumps(policy))
+    assert "NetworkPolicy open admits traffic of shop/web-" in finish(begin([{"isolate": "pods/app=web", "for": "1s"}], "--yes"), 1)
+    kubectl("delete", "-n", "shop", "networkpolicy", "open")
+
+
+def faults_stay_in_their_namespace():
+    others, before = pods("other"), pods("shop")
+    faults = [{"kill": "pods/app=web"}, {"stop": "pod/app=web"}, {"isolate": "pods/app=web", "for": "5s"}, {"drain": "node/node-1", "for": "1s"}]
+    load = [{"http": "http://web/", "rate": 5}, {"apiWrites": "failover", "rate": 2}]
+    finish(begin(faults, "--allow-cluster-faults", load=load, expect=["noAcknowledgedWriteLost"]), 0, "yes\n")
+    assert not set(pods("shop")) & set(before)
+    assert (pods("other"), marked(), cordoned()) == (others, [], [])
+
+
+def cordons_and_policies_are_removed_after_a_signal():
+    kubectl("cordon", "node-2")
+    for number in [signal.SIGINT, signal.SIGKILL]:
+        faults = [{"parallel": [{"isolate": "pods/app=web", "for": "10m"}, {"drain": "node/node-1", "for": "10m"}, {"drain": "node/node-2", "for": "10m"}]}]
+        process = begin(faults, "--allow-cluster-faults", "--yes")
+        read_until(process, "run id")
+        wait("a cordon and a policy", lambda: len(marked()) == 2)
+        process.send_signal(number)
+        finish(process, 1 if number == signal.SIGINT else -number)
+        if number == signal.SIGKILL:
+            assert "uncordoned node node-1" in finish(start("clean", "--kubeconfig", KUBECONFIG), 0)
+        assert (marked(), cordoned()) == ([], ["node/node-2"]), "the cordon of node-2 was not the run's"
+    kubectl("uncordon", "node-2")
+
+
+def leadership_moves():
+    def status():
+        return json.loads(kubectl("get", "--raw", "/quorate/v1/status"))
+
+    first, move = status()["leader"], [{"moveLeader": "follower"}]
+    follower = next(member for member in status()["members"] if member["name"] != first)
+    words = ["kubectl", f"--server=https://{follower['apiAddress']}", "create", "--raw", "/quorate/v1/members", "-f", "-"]
+    refused = subprocess.run(words, input=json.dumps({"action": "transfer", "name": follower["name"]}), capture_output=True, text=True, check=False)
+    assert "is not the leader" in refused.stderr, refused
+    assert "--allow-cluster-faults" in finish(begin(move, "--yes"), 1)
+    output = finish(begin(move, "--allow-cluster-faults", "--yes", load=[{"apiWrites": "failover"}], expect=["noAcknowledgedWriteLost"]), 0)
+    assert f"took over from {first}" in output, output
+
+
+for name in ["shop", "other"]:
+    kubectl("create", "namespace", name)
+    kubectl("apply", "-n", name, "-f", EXAMPLES / "app/web.yaml")
+for name in ["shop", "other"]:
+    kubectl("rollout", "status", "-n", name, "deployment/web", "--timeout=3m")
+run_tests(
+    nothing_happens_without_consent,
+    isolation_is_refused_beside_a_policy_that_admits,
+    faults_stay_in_their_namespace,
+    cordons_and_policies_are_removed_after_a_signal,
+    leadership_moves,
+)
