@@ -4,7 +4,7 @@ topology: {members: 3, nodes: 1}
 manifests: [app/web.yaml]
 load:
 - {name: web, http: "http://web/", timeout: 2s}
-- {name: writes, apiWrites: failover}
+- {name: writes, apiWrites: failover, timeout: 2s}
 faults:
 - {kill: leader, for: 6s}
 - {pause: leader, for: 6s}

@@ -75,6 +75,13 @@ def cordons_and_policies_are_removed_after_a_signal():
     kubectl("uncordon", "node-2")
 
 
+def a_lost_write_is_found():
+    process = begin([{"wait": "5s"}], "--yes", load=[{"apiWrites": "failover", "timeout": "5s"}], expect=["noAcknowledgedWriteLost"])
+    lost = wait("a write", marked)[0]
+    kubectl("delete", "-n", "shop", lost)
+    assert f"ConfigMap {lost.removeprefix('configmap/')} was acknowledged" in finish(process, 1)
+
+
 def leadership_moves():
     def status():
         return json.loads(kubectl("get", "--raw", "/quorate/v1/status"))
@@ -99,5 +106,6 @@ run_tests(
     isolation_is_refused_beside_a_policy_that_admits,
     faults_stay_in_their_namespace,
     cordons_and_policies_are_removed_after_a_signal,
+    a_lost_write_is_found,
     leadership_moves,
 )

@@ -48,6 +48,7 @@ def bad_input():
             ("manifests: [pod.yaml]", [], "pod.yaml:6: image shop/web:2 is in no archive"),
             ("manifests: [none.yaml]", [], "s.yaml:3: there is no file none.yaml"),
             ("images: [pod.yaml]", [], f"s.yaml:3: {folder}/pod.yaml holds no named image"),
+            ("expect: [readyReplicas: {pods: a=b, atLeast: 1}]", [], "s.yaml:3: no pod of the manifests in default matches a=b"),
             ("lod: []", [], 's.yaml:3: unknown key "lod"'),
             ("", ["--report", "report.pdf"], "unknown format of the report report.pdf"),
         ]:

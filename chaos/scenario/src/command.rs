@@ -8,6 +8,7 @@ use clap::Args;
 use quorate_env::{Clock, Random};
 use quorate_lab::clock::ProcessClock;
 use quorate_lab::interrupt;
+use quorate_lab::process::run_words;
 use quorate_lab::programs::{on_path, quorate_binary};
 use tokio::runtime::Runtime;
 
@@ -128,6 +129,8 @@ impl ScenarioFlags {
             archives.push(path);
         }
         archives.extend(images::check(&objects, &available)?);
+        let values: Vec<_> = objects.iter().map(|manifest| &manifest.object).collect();
+        validate::selectors::check(scenario, &values).map_err(|problem| self.locate(problem))?;
         let binary = self.binary.clone().map_or_else(quorate_binary, Ok)?;
         let upgrade_to = self.upgrade_to.as_deref().map(program).transpose()?;
         let programs = Programs { binary: program(&binary)?, upgrade_to, archives };
@@ -139,6 +142,10 @@ impl ScenarioFlags {
         }
         let line = scenario.topology.as_ref().map_or(1, |topology| topology.line);
         check_machine(scenario, topology).with_context(|| self.place(line))?;
+        for path in [&programs.binary].into_iter().chain(&programs.upgrade_to) {
+            let version = run_words(&[&path.to_string_lossy(), "version"]);
+            version.with_context(|| format!("{} does not run; name a `quorate` binary", path.display()))?;
+        }
         Ok(Some(run::own(scenario, plan, run_id, Own { topology, manifests: objects, programs, keep: self.keep })))
     }
 

@@ -73,11 +73,21 @@ pub(crate) fn existing(world: &World<'_>, plan: &[Step]) -> Outcome {
     outcome
 }
 
+/// Ends loads and observers when dropped, so that a panic, too, reaches the cleanup.
+struct Finish<'a>(&'a World<'a>);
+
+impl Drop for Finish<'_> {
+    fn drop(&mut self) {
+        self.0.finish();
+    }
+}
+
 fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
     let sample_pods = || world.workload_clusters().for_each(|cluster| observe::sample_pods(world, cluster));
     let phases = std::thread::scope(|scope| {
+        let _finish = Finish(world);
         observe::start(world, scope);
-        let phases = load::start(world, scope).and_then(|()| {
+        load::start(world, scope).and_then(|()| {
             say("waiting for the load to succeed");
             fault::settle(world, 0).context("no fault was injected; check the load, or raise `settleTimeout`")?;
             sample_pods();
@@ -86,9 +96,7 @@ fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
             let pods = fault::lasting_pods(world);
             fault::run(world, plan, Some(pods));
             interrupt::check()
-        });
-        world.finish();
-        phases
+        })
     });
     let duration = world.now();
     let writes = phases.and_then(|()| {

@@ -77,6 +77,17 @@ impl Scenario {
 
 /// `default_name` serves where the file has none.
 pub(crate) fn read(text: &str, default_name: &str) -> Checked<Scenario> {
+    read_fields(text, default_name).map_err(|mut problem| {
+        // Text copied from a web page has them, and no editor shows them.
+        if let Some(index) = text.lines().take(problem.line).position(|line| line.contains('\u{a0}')) {
+            let hint = format!(" (line {} has a non-breaking space; replace it with a plain one)", index + 1);
+            problem.message.push_str(&hint);
+        }
+        problem
+    })
+}
+
+fn read_fields(text: &str, default_name: &str) -> Checked<Scenario> {
     let root = yaml::parse(text)?;
     let fields = root.fields("a scenario", &KEYS)?;
     let string = |node: &Node| node.text().map(|text| text.trim().to_owned());

@@ -1,6 +1,7 @@
 //! What a scenario must satisfy beyond its syntax: names exist, and the faults suit the cluster that it runs on.
 
 mod quorum;
+pub(crate) mod selectors;
 
 use crate::spec::Scenario;
 use crate::spec::expectation::Expectation;

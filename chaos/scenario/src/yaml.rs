@@ -80,8 +80,12 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn next(&mut self) -> Checked<Event<'a>> {
         for next in self.parser.by_ref() {
-            let (event, span) =
-                next.or_else(|error| refuse(error.marker().line(), format!("invalid YAML: {}", error.info())))?;
+            let (event, span) = next.or_else(|error| {
+                refuse(
+                    error.marker().line(),
+                    format!("invalid YAML: {}; check the indentation and quotes", error.info()),
+                )
+            })?;
             self.line = span.start.line();
             if !matches!(event, Event::Comment(..) | Event::Anchor(..)) {
                 return Ok(event);

@@ -76,6 +76,10 @@ fn other_mistakes_are_refused_with_their_line() {
         ("load:\n- {exec: cat /ready, pods: a=b}", "4: write the command as a list"),
         ("namespaces: [../x]", "3: invalid name \"../x\""),
         ("---\nkind: Pod", "4: a second YAML document"),
+        (
+            "seed: 1\u{a0}0",
+            "3: invalid number \"1\\u{a0}0\"; use a whole number from 0 to 18446744073709551615 (line 3 has a non-breaking",
+        ),
         ("name: [", "3: invalid YAML"),
     ] {
         assert_refused(&format!("topology: {{}}\nfaults: [wait: 1s]\n{rest}"), OWN, beginning);

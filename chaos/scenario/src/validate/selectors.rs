@@ -1,0 +1,86 @@
+//! Finds label selectors that no pod of the manifests can match, which is nearly always a typing mistake.
+
+use quorate_api::selector::{LabelSelector, Requirement};
+use serde_json::{Map, Value};
+
+use crate::api::{items, text};
+use crate::spec::Scenario;
+use crate::spec::expectation::Expectation;
+use crate::spec::load::Probe;
+use crate::spec::step::faults;
+use crate::yaml::{Checked, refuse};
+
+/// Labels that controllers add to a template's, beside those under `kubernetes.io`.
+const ADDED_LABELS: [&str; 4] = ["pod-template-hash", "controller-revision-hash", "job-name", "controller-uid"];
+
+pub(crate) fn check(scenario: &Scenario, objects: &[&Value]) -> Checked<()> {
+    // An application with rights of its own, such as an operator, can create any pod.
+    if objects.iter().any(|object| text(object, "/kind").ends_with("RoleBinding")) {
+        return Ok(());
+    }
+    let namespaces = scenario.namespace_names();
+    let is_named = |namespace: &str| namespace.is_empty() || namespaces.contains(&namespace);
+    let own = objects.iter().filter(|object| is_named(text(object, "/metadata/namespace")));
+    let pods: Vec<Map<String, Value>> = own.flat_map(|object| pod_labels(object)).collect();
+    let is_added = |term: &Requirement| {
+        let key = term.key();
+        ADDED_LABELS.contains(&key) || key.contains("kubernetes.io/") && !key.starts_with("app.kubernetes.io/")
+    };
+    for (line, selector) in selectors(scenario) {
+        if !pods.iter().any(|labels| selector.requirements().iter().all(|term| is_added(term) || term.matches(labels)))
+        {
+            let namespaces = namespaces.join(", ");
+            return refuse(
+                line,
+                format!(
+                    "no pod of the manifests in {namespaces} matches {selector}; check the labels and `namespaces`"
+                ),
+            );
+        }
+    }
+    Ok(())
+}
+
+fn selectors(scenario: &Scenario) -> Vec<(usize, &LabelSelector)> {
+    let loads = scenario.load.iter().filter_map(|load| match &load.probe {
+        Probe::Exec { pods, .. } => Some((load.line, pods)),
+        _ => None,
+    });
+    let targets = faults(&scenario.faults).into_iter().filter_map(|fault| Some((fault.line, fault.target.selector()?)));
+    let expectations = scenario.expect.iter().filter_map(|at| match &at.value {
+        Expectation::ReadyReplicas { pods, .. } => Some((at.line, pods)),
+        _ => None,
+    });
+    loads.chain(targets).chain(expectations).collect()
+}
+
+/// The labels of every pod and pod template in an object.
+fn pod_labels(value: &Value) -> Vec<Map<String, Value>> {
+    if items(value, "/spec/containers").is_empty() {
+        return value.as_object().into_iter().flat_map(Map::values).flat_map(pod_labels).collect();
+    }
+    vec![value["metadata"]["labels"].as_object().cloned().unwrap_or_default()]
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_selector_must_match_a_pod_of_the_named_namespaces() {
+        let workload = |namespace: &str, app: &str| {
+            let template = json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [{}]}});
+            json!({"metadata": {"namespace": namespace}, "spec": {"template": template}})
+        };
+        let (web, db, binding) = (workload("", "web"), workload("other", "db"), json!({"kind": "RoleBinding"}));
+        for (selector, is_known) in
+            [("app=web", true), ("app=web,apps.kubernetes.io/pod-index=0", true), ("app=wbe", false), ("app=db", false)]
+        {
+            let scenario = crate::spec::read(&format!("faults:\n- kill: pod/{selector}"), "test").unwrap();
+            assert_eq!(check(&scenario, &[&web, &db]).map_err(|at| at.line), if is_known { Ok(()) } else { Err(2) });
+            check(&scenario, &[&web, &binding]).unwrap();
+        }
+    }
+}
