@@ -2,7 +2,17 @@
 
 import signal
 
-from harness import EXAMPLES, HERE, build_images, finish, leftovers, read_until, run_tests, scenario, start
+from harness import (
+    EXAMPLES,
+    HERE,
+    build_images,
+    finish,
+    leftovers,
+    read_until,
+    run_tests,
+    scenario,
+    start,
+)
 
 
 def machine_faults():
