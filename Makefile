@@ -47,7 +47,7 @@ demo-federation: programs ## The demo's second act alone: a hub, three clusters,
 
 test: root lint unit cluster-tests zone-loss simulation chaos-short scenarios-short ## What must pass before a change lands
 
-test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
+test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
 test-install: root dist ## Install from the package and by `cargo install`, and run the main job (compiles everything again)
 	tests/install package $(TARGET)/dist/quorate_*.deb
@@ -85,6 +85,10 @@ cluster-tests-long: root programs ## The same scenarios with their long forms
 
 zone-loss: root programs ## Three zones in routed subnets, 20 ms apart: one is lost under load, and returns
 	$(ZONE_LOSS)
+
+test-browser: root programs ## The console and a scenario's report in headless Chromium, which it installs; CASES='A B' picks cases of the console
+	tests/browser/run $(QUICK) $(CASES)
+	$(if $(CASES),,python3 -B tests/chaos/browser.py $(QUICK))
 
 simulation: programs ## Three simulated members under the faults of 500 seeds
 	$(QUICK)/quorate-chaos simulate --seeds 500

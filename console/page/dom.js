@@ -36,10 +36,16 @@ export function patch(parent, children) {
       node = fresh;
     }
     if (child instanceof Tree) update(node, child);
-    else if (node.data !== child) node.data = child;
+    else if (node.data !== child) write(node, child);
     node = node.nextSibling;
   }
   while (parent.childNodes.length > children.length) parent.lastChild.remove();
+}
+
+/** Appending keeps the user's selection in a log that grows. */
+function write(node, data) {
+  if (data.startsWith(node.data)) node.appendData(data.slice(node.length));
+  else node.data = data;
 }
 
 function fits(node, child) {

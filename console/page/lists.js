@@ -12,9 +12,9 @@ const quiet = (title, width, value) => ({ title, width, value, cell: (row) => mu
 const since = (field) => ({ title: 'Age', width: '64px', value: (row) => -Date.parse(row[field]), cell: (row) => muted(age(row[field])) });
 const state = (title, width, field) => ({ ...plain(title, width, field), rank: (row) => severity(row[field]), cell: (row) => badge(row[field]) });
 
-const NAME = { ...plain('Name', '3fr', 'name'), cell: ({ name }) => h('strong', { title: name }, name) };
-const NAMESPACE = quiet('Namespace', '1.3fr', (row) => row.namespace);
-const STATUS = state('Status', '170px', 'status');
+const NAME = { ...plain('Name', 'minmax(150px, 3fr)', 'name'), cell: ({ name }) => h('strong', { title: name }, name) };
+const NAMESPACE = quiet('Namespace', 'minmax(96px, 1.3fr)', (row) => row.namespace);
+const STATUS = state('Status', 'minmax(120px, 1.7fr)', 'status');
 
 function load(title, resource, label) {
   const value = (node) => share(node.load[resource], node.allocatable[resource]);
@@ -27,7 +27,7 @@ export const nodesView = table({
   noun: 'nodes', tables: ['Node', 'Pod'], rows: nodes, sortBy: 'Status', target: openHref,
   columns: [
     NAME, STATUS, quiet('Zone', '1.3fr', (node) => node.zone),
-    load('CPU requested', 'cpu'), load('Memory requested', 'memory'), load('Pods', 'pods', (node) => count(node.load.pods)),
+    load('CPU req.', 'cpu'), load('Memory req.', 'memory'), load('Pods', 'pods', (node) => count(node.load.pods)),
     since('created'),
   ],
 });
@@ -35,8 +35,8 @@ export const nodesView = table({
 export const workloadsView = table({
   noun: 'workloads', tables: WORKLOADS, rows: workloads, sortBy: 'Status', target: openHref,
   columns: [
-    NAME, STATUS, NAMESPACE, quiet('Kind', '120px', (row) => row.table),
-    { title: 'Ready', width: '110px', value: (row) => share(row.ready, row.desired), cell: replicas },
+    NAME, STATUS, NAMESPACE, quiet('Kind', '108px', (row) => row.table),
+    { title: 'Ready', width: 'minmax(72px, 1fr)', value: (row) => share(row.ready, row.desired), cell: replicas },
     quiet('Images', '3fr', (row) => row.images), since('created'),
   ],
 });

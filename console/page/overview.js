@@ -60,16 +60,17 @@ function headline(quorum, samples, isHub) {
   const below = quorum.refusal ? refusalAdvice(quorum.refusal) : `${up} of ${plural(quorum.members.length, 'member')} up · revision ${count(quorum.revision)}`;
   return h('section.headline',
     h('.verdict', h('h1', { class: colour, id: 'verdict', role: 'status' }, words), h('p.muted.number', below)),
-    !quorum.refusal && h('.figures', figure('Leader', quorum.leader ?? 'none', 'leader'), figure('Term', count(quorum.term), 'term'), figure('Writes/s', count(Math.round(rate)))),
+    !quorum.refusal && h('.figures', figure('Leader', (quorum.hasQuorum && quorum.leader) || 'none', 'leader'), figure('Term', count(quorum.term), 'term'), figure('Writes/s', count(Math.round(rate)))),
     h('.figures',
       isHub ? tallyFigure('Clusters', 'Cluster', 'federation') : tallyFigure('Nodes', 'Node', 'nodes'),
       tallyFigure('Workloads', 'Deployment', 'workloads'),
       !isHub && tallyFigure('Pods', 'Pod', 'pods')));
 }
 
-function attention() {
-  const all = troubles();
-  const item = (row) => entry([muted(`${row.table.toLowerCase()} `), link(row, row.key)], badge(row.status), row.message);
+function attention(members) {
+  const down = members.filter(({ state }) => isTrouble(state)).map(({ name, state }) => ({ table: 'Member', name, status: state }));
+  const all = [...down, ...troubles()];
+  const item = (row) => entry([muted(`${row.table.toLowerCase()} `), row.key ? link(row, row.key) : row.name], badge(row.status), row.message);
   const nothing = watchNotice('Pod') ?? empty('Nothing is failing or waiting.');
   return card('Needs attention', all.length > 0 && count(all.length), h('div', { id: 'attention' }, all.length > 0 ? list(all, ENTRIES_SHOWN, item) : nothing));
 }
@@ -81,11 +82,15 @@ function recentEvents() {
 
 export function overview() {
   const [quorum, history, isHub] = ['quorum', 'timeline', 'hub'].map((key) => get('console', key));
+  const { namespace } = get('console', 'about');
   return h('.page', { id: 'focus', tabindex: -1 },
     headline(quorum, history.samples, isHub),
-    h('.stack', quorum.warnings.map((warning) => h('p.notice.warn', warning))),
+    h('.stack',
+      quorum.members.length > 0 && !quorum.hasQuorum && h('p.notice.bad', 'Nothing can be written, and objects are shown as they last were. Start the members that are down.'),
+      quorum.warnings.map((warning) => h('p.notice.warn', warning)),
+      namespace && size('Node') > 0 && h('p.notice.idle', `The load of nodes counts only the pods of the namespace ${namespace}.`)),
     isHub && clusters(),
     zones(quorum.members),
     quorum.members.length > 0 && timeline(quorum.members, history),
-    h('.split', attention(), recentEvents()));
+    h('.split', attention(quorum.members), recentEvents()));
 }

@@ -115,9 +115,9 @@ impl Members {
             loop {
                 let began = clock.now();
                 let outcome = poll(&client, &clock).await;
-                let now = clock.now();
+                let (now, pause) = (clock.now(), outcome.pause());
                 quorum.lock().record(&address, outcome, began, now);
-                while next <= now {
+                while next <= now + pause {
                     next += POLL_PERIOD;
                 }
                 clock.sleep_until(next).await;
@@ -132,7 +132,9 @@ async fn poll(client: &kube::Client, clock: &Clock) -> Outcome {
             Ok(status) => Outcome::Status(status),
             Err(error) => Outcome::Failed(format!("invalid answer from {STATUS_PATH}: {error}")),
         },
-        Ok(Err(kube::Error::Api(status))) if status.code < 500 => Outcome::Refused(status.code, status.message),
+        Ok(Err(kube::Error::Api(status))) if matches!(status.code, 401 | 403 | 404) => {
+            Outcome::Refused(status.code, status.message)
+        }
         Ok(Err(error)) => Outcome::Failed(cause(&error)),
         Err(elapsed) => Outcome::Failed(elapsed.to_string()),
     }

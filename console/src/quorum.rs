@@ -13,6 +13,8 @@ use tokio::time::Instant;
 const ENDPOINTS_MAX: usize = 16;
 /// A member is silent when its last answer is older than this, plus twice the time that answer took.
 const SILENCE: Duration = Duration::from_millis(750);
+/// A server that refuses the route is asked this much later: it logs and audits each refusal.
+const REFUSED_PAUSE: Duration = Duration::from_secs(5);
 
 /// What `/quorate/v1/status` answers.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -62,6 +64,13 @@ pub(crate) enum Outcome {
     /// The server lives, but the user may not read the route, or it is not Quorate.
     Refused(u16, String),
     Failed(String),
+}
+
+impl Outcome {
+    /// The least time until the next poll.
+    pub(crate) fn pause(&self) -> Duration {
+        if matches!(self, Self::Refused(..)) { REFUSED_PAUSE } else { Duration::ZERO }
+    }
 }
 
 #[derive(Default)]
@@ -137,7 +146,7 @@ impl Quorum {
 
     pub(crate) fn record(&mut self, address: &str, outcome: Outcome, began: Instant, now: Instant) {
         let Some(endpoint) = self.endpoints.get_mut(address) else { return };
-        let answers_until = Some(now + SILENCE + (now - began) * 2);
+        let answers_until = Some(now + outcome.pause() + SILENCE + (now - began) * 2);
         *endpoint = match outcome {
             Outcome::Status(status) => Endpoint { status: Some(status), answers_until, ..Endpoint::default() },
             Outcome::Refused(code, why) => {

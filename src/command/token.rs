@@ -1,5 +1,6 @@
 //! `quorate token`: the secrets with which machines join, made, listed and taken back.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -141,10 +142,19 @@ pub(crate) async fn create(
 /// A client from a kubeconfig, and the digest of the authority that it trusts.
 pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, String)> {
     let path = places::kubeconfig(flags.kubeconfig.as_deref())?;
+    let config = configure(&path).await?;
+    let authorities = config.root_cert.clone().unwrap_or_default();
+    let first = authorities.first().with_context(|| format!("{}: no certificate authority", path.display()))?;
+    let ca_hash = pki::digest(first);
+    Ok((kube::Client::try_from(config)?, ca_hash))
+}
+
+/// The settings of a client, from the current context of a kubeconfig.
+pub(crate) async fn configure(path: &Path) -> anyhow::Result<kube::Config> {
     let hint = || format!("{}: name the cluster's kubeconfig with --kubeconfig", path.display());
     // What is read next names the file a second time if it is not there.
-    std::fs::File::open(&path).with_context(hint)?;
-    let file = Kubeconfig::read_from(&path).with_context(hint)?;
+    std::fs::File::open(path).with_context(hint)?;
+    let file = Kubeconfig::read_from(path).with_context(hint)?;
     let names_proxy =
         file.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|own| own.proxy_url.is_some());
     let mut config =
@@ -153,10 +163,7 @@ pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, Str
     config.default_retry = false;
     // `HTTPS_PROXY` is set on many machines for their image pulls; members are reached directly.
     config.proxy_url = config.proxy_url.filter(|_| names_proxy);
-    let authorities = config.root_cert.clone().unwrap_or_default();
-    let first = authorities.first().with_context(|| format!("{}: no certificate authority", path.display()))?;
-    let ca_hash = pki::digest(first);
-    Ok((kube::Client::try_from(config)?, ca_hash))
+    Ok(config)
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ import json
 import re
 import ssl
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +16,17 @@ from processes import DEADLINE, Processes, run, wait
 
 # The tests have a network namespace of their own, so these are free.
 PORTS = itertools.count(7001)
+# Connections over which many requests are sent.
+LANES = 16
+
+
+def exchange(connection: http.client.HTTPSConnection, method: str, path: str, body: Any) -> Any:
+    content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
+    connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": content_type})
+    response = connection.getresponse()
+    answer = response.read()
+    assert response.status < 300, f"{method} {path}: {answer!r}"
+    return json.loads(answer)
 
 
 class Api:
@@ -29,14 +42,20 @@ class Api:
         self.address = fields["server"].removeprefix("https://")
 
     def request(self, method: str, path: str, body: Any = None, address: str = "") -> Any:
-        connection = http.client.HTTPSConnection(address or self.address, context=self.tls, timeout=DEADLINE)
-        content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": content_type})
-        response = connection.getresponse()
-        answer = response.read()
-        connection.close()
-        assert response.status < 300, f"{method} {path}: {answer!r}"
-        return json.loads(answer)
+        with closing(self.connect(address)) as connection:
+            return exchange(connection, method, path, body)
+
+    def connect(self, address: str = "") -> http.client.HTTPSConnection:
+        return http.client.HTTPSConnection(address or self.address, context=self.tls, timeout=DEADLINE)
+
+    def send_all(self, requests: list[tuple[str, str, Any]]) -> None:
+        def send(lane: int) -> None:
+            with closing(self.connect()) as connection:
+                for request in requests[lane::LANES]:
+                    exchange(connection, *request)
+
+        with ThreadPoolExecutor(LANES) as pool:
+            list(pool.map(send, range(LANES)))
 
     def create(self, api_version: str, kind: str, namespace: str, name: str, **fields: Any) -> Any:
         root = "/api/v1" if api_version == "v1" else f"/apis/{api_version}"
@@ -44,8 +63,8 @@ class Api:
         body = {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, **fields}
         return wait(f"{kind} {name} to be accepted", lambda: self.request("POST", f"{root}{scope}/{kind.lower()}s", body))
 
-    def workload(self, kind: str, namespace: str, name: str, replicas: int, cpu: str = "500m", image: str = "") -> None:
-        container = {"name": name, "image": image or f"{name}:1", "resources": {"requests": {"cpu": cpu, "memory": "2Gi"}}}
+    def workload(self, kind: str, namespace: str, name: str, replicas: int, cpu: int = 1) -> None:
+        container = {"name": name, "image": f"{name}:1", "resources": {"requests": {"cpu": cpu, "memory": f"{cpu * 2}Gi"}}}
         template = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [container]}}
         spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": template}
         self.create("apps/v1", kind, namespace, name, spec=spec)
@@ -66,8 +85,7 @@ class Cluster:
             self.start(member)
         self.admin = self.kubeconfig(f"{name}1")
         self.api = Api(self.admin)
-        for address in self.addresses.values():
-            wait(f"{address} to serve", lambda at=address: self.api.request("GET", "/api/v1/namespaces/default", address=at))
+        wait("all members", lambda: all(self.api.request("GET", "/api/v1/namespaces/default", address=at) for at in self.addresses.values()))
 
     def start(self, member: str) -> None:
         initial = ",".join(f"{name}={peer}" for name, peer in self.peers.items())

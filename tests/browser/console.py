@@ -26,6 +26,7 @@ QUORATE = sys.argv[1]
 SERVER = os.environ.get("QUORATE_SERVER", QUORATE)
 ZONES = ["eu-1a", "eu-1b", "eu-1c"]
 MARKUP = '<img src=x onerror="document.title=1"><script>document.title=1</script>'
+CHURN_PERIOD = 0.05
 CONSOLES = itertools.count()
 # Records when the page first shows a member as down beside another as the leader.
 STOPWATCH = """
@@ -49,8 +50,8 @@ def shop(processes: Processes) -> Cluster:
     cluster = Cluster(SERVER, processes, "m", ZONES)
     cluster.simulate_nodes(6)
     cluster.api.create("v1", "Namespace", "", "shop")
-    cluster.api.workload("Deployment", "shop", "web", 12, cpu="8")
-    cluster.api.workload("StatefulSet", "shop", "db", 3, cpu="16")
+    cluster.api.workload("Deployment", "shop", "web", 12, cpu=8)
+    cluster.api.workload("StatefulSet", "shop", "db", 3, cpu=16)
     return cluster
 
 
@@ -148,7 +149,7 @@ def rights(processes: Processes, browser: Browser) -> None:
     browser.shows(".verdict", "Members not shown .* quorate:member-reader")
     browser.press("3")
     browser.shows(".notice", 'User "viewer" cannot list .* --namespace')
-    url = open_console(processes, browser, kubeconfig, "--namespace", "shop")
+    open_console(processes, browser, kubeconfig, "--namespace", "shop")
     browser.shows("#ready-workloads", "^1 / 1$")
     browser.screenshot("viewer")
     browser.press("3")
@@ -181,6 +182,7 @@ def failover(processes: Processes, browser: Browser) -> None:
     cluster.kill("m1")
     cluster.kill("m2")
     browser.shows("#verdict", "^No quorum$")
+    browser.shows("#attention", "member m1 dead member m2 dead")
     browser.screenshot("no-quorum")
     cluster.kill("m3")
     browser.shows(".outage", "No member answers .* last known state")
@@ -192,12 +194,12 @@ def failover(processes: Processes, browser: Browser) -> None:
 
 
 def hub(processes: Processes, browser: Browser) -> None:
-    """Member clusters, a placement and the routes of a service, before and after the loss of a cluster."""
+    """Member clusters, a placement and the routes of a service, also after the loss of the hub's leader and of a cluster."""
     # Importing clusters probe remote pods. In this namespace every pod address is local, and this answers there.
     run("ip", "route", "replace", "local", "10.0.0.0/8", "dev", "lo")
     listener = socket.create_server(("", 8080))
     threading.Thread(target=lambda: [listener.accept()[0].close() for _ in itertools.count()], daemon=True).start()
-    centre, members = Cluster(SERVER, processes, "hub", ZONES[:1], "--hub"), {}
+    centre, members = Cluster(SERVER, processes, "hub", ZONES, "--hub"), {}
 
     def federation(*words: object) -> None:
         run(SERVER, "federation", *words, "--kubeconfig", centre.admin)
@@ -209,7 +211,7 @@ def hub(processes: Processes, browser: Browser) -> None:
     members["asia"].api.create("v1", "Namespace", "", "shop")
     centre.api.create("v1", "Namespace", "", "shop")
     federation("place", "shop", "--divide", "eu=2,us=1")
-    centre.api.workload("Deployment", "shop", "web", 6, cpu="8")
+    centre.api.workload("Deployment", "shop", "web", 6, cpu=8)
     centre.api.create("v1", "Service", "shop", "web", spec={"selector": {"app": "web"}, "ports": [{"port": 8080}]})
     federation("export", "shop/web")
 
@@ -222,6 +224,11 @@ def hub(processes: Processes, browser: Browser) -> None:
     browser.shows("[data-from=asia]", "^asia → eu 4 endpoints us 2 endpoints$")
     browser.shows("[data-from=us]", "^us → eu 4 unused us 2 endpoints$")
     browser.screenshot("hub")
+    # The hub's leader serves the view that routes are read through.
+    lost = centre.status()["leader"]
+    centre.kill(lost)
+    centre.api.address = next(address for name, address in centre.addresses.items() if name != lost)
+    browser.shows("#link", f"Member {lost} is")
     centre.api.request("PATCH", "/apis/apps/v1/namespaces/shop/deployments/web", {"spec": {"replicas": 9}})
     browser.shows("[data-from=asia]", "^asia → eu 6 endpoints us 3 endpoints$")
 
@@ -236,15 +243,40 @@ def hub(processes: Processes, browser: Browser) -> None:
     browser.shows("#copies", "eu 6/6 ready Applied")
 
 
+def fill(api: Api, count: int) -> None:
+    """Nodes with a running pod each. They are objects only: so many agents would leave the browser no CPU."""
+    ready = [{"type": "Ready", "status": "True"}]
+    pods, numbers = "/api/v1/namespaces/default/pods", range(count)
+
+    def node(number: int) -> object:
+        metadata = {"name": f"node-{number}", "labels": {"topology.kubernetes.io/zone": ZONES[number % len(ZONES)]}}
+        return {"metadata": metadata, "status": {"conditions": ready, "allocatable": {"cpu": 64, "memory": "256Gi", "pods": 110}}}
+
+    def pod(number: int) -> object:
+        container = {"name": "app", "image": "app:1", "resources": {"requests": {"cpu": number * 7 % 60, "memory": "64Gi"}}}
+        return {"metadata": {"name": f"app-{number}"}, "spec": {"nodeName": f"node-{number}", "containers": [container]}}
+
+    api.create("v1", "ServiceAccount", "default", "default")
+    api.send_all([("POST", "/api/v1/nodes", node(number)) for number in numbers])
+    api.send_all([("POST", pods, pod(number)) for number in numbers])
+    api.send_all([("PATCH", f"{pods}/app-{number}/status", {"status": {"phase": "Running", "conditions": ready}}) for number in numbers])
+
+
 def scale(processes: Processes, browser: Browser) -> None:
-    """5,000 nodes and 5,000 pods: the page loads, answers keys and shows a failover."""
-    cluster = Cluster(SERVER, processes, "m", ZONES, "--cluster-cidr", "10.128.0.0/9")
-    cluster.simulate_nodes(5000)
+    """5,000 nodes and 5,000 pods, while nodes keep changing: the page loads, answers keys and shows a failover."""
+    cluster = Cluster(SERVER, processes, "m", ZONES, "--without", "controllers,scheduler")
+    fill(cluster.api, 5000)
     url = open_console(processes, browser, cluster.admin)
-    browser.shows("#ready-nodes", "^5,000 / 5,000$", deadline=600)
-    for number in range(5):
-        cluster.api.workload("Deployment", "default", f"app-{number}", 1000, cpu=str(4 + 8 * number))
-    browser.shows("#ready-pods", "^5,000 / 5,000$", deadline=600)
+    browser.shows("#ready-pods", "^5,000 / 5,000$")
+    done = threading.Event()
+
+    def churn() -> None:
+        for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
+            cluster.api.request("PATCH", f"/api/v1/nodes/node-{100 + number // 2 % 100}", {"spec": {"unschedulable": number % 2 == 0}})
+            done.wait(CHURN_PERIOD)
+
+    changing = threading.Thread(target=churn, daemon=True)
+    changing.start()
 
     def timed(what: str, limit: float, action: Callable[[], object], selector: str, pattern: str) -> None:
         began = time.monotonic()
@@ -260,9 +292,12 @@ def scale(processes: Processes, browser: Browser) -> None:
     timed("going to the last", 2, lambda: browser.press(END), "#cursor", "^node-4999 ")
     browser.screenshot("scale-nodes")
     timed("typing a filter", 2, lambda: browser.press("/node-4242"), "#tally", "^1 of 5,000$")
-    timed("opening the pods", 2, lambda: browser.press(ESCAPE + "4"), ".row", "^app-0-")
+    timed("opening the pods", 2, lambda: browser.press(ESCAPE + "4"), ".row", "^app-0 ")
     memory = re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{processes.children[-1].pid}/status").read_text())
     print(f"  the console's resident memory: {int(memory[1]) * 1024 / 1e6:.0f} MB")
+    assert changing.is_alive()
+    done.set()
+    changing.join()
     browser.press("1")
     lose_leader(cluster, browser, signal.SIGKILL)
 
@@ -311,4 +346,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     main()

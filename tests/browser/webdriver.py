@@ -26,7 +26,7 @@ def program(name: str) -> str:
 
 class Browser:
     def __init__(self, processes: Processes) -> None:
-        processes.start("chromedriver", program("chromedriver"), "--port=0")
+        processes.start("chromedriver", "env", f"TMPDIR={processes.home}", program("chromedriver"), "--port=0")
         started = wait("ChromeDriver", lambda: re.search(r"successfully on port (\d+)", processes.log("chromedriver")))
         self.port, self.session = int(started[1]), "/session"
         # Chromium does not start as root with its sandbox.

@@ -84,3 +84,11 @@ fn members_that_were_never_reached_are_shown_as_their_peers_see_them() {
         assert_eq!(step.addresses, addresses);
     }
 }
+
+#[test]
+fn a_server_that_refuses_the_route_is_not_lost_between_its_rare_polls() {
+    let (mut quorum, now) = (Quorum::new("a", true), Clock::real().now());
+    quorum.record("a", Outcome::Refused(403, "forbidden".to_owned()), now, now);
+    let view = quorum.step(now + REFUSED_PAUSE).view;
+    assert_eq!((view.lost, view.refusal), (None, Some((403, "forbidden".to_owned()))));
+}
