@@ -70,7 +70,7 @@ pub enum Error {
     Listen { address: SocketAddr, source: std::io::Error },
     #[error("cannot use the kubeconfig's credentials")]
     Credentials(#[source] Box<kube::Error>),
-    #[error("cannot reach {server}: {cause}; start that member, or use the kubeconfig of another")]
+    #[error("cannot reach {server}: {cause}; check that this member runs and the kubeconfig is for its cluster")]
     Unreachable { server: String, cause: String },
     #[error("{server} rejects the kubeconfig's credentials; write a new one with `quorate kubeconfig`")]
     Unauthorized { server: String },

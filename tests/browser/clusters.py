@@ -112,3 +112,8 @@ class Cluster:
         zones = ",".join(self.zones.values())
         flags = ["--simulated-nodes", count, "--name", "node", "--zone", zones, "--kubeconfig", self.admin]
         self.processes.start(f"{self.name}-nodes", self.quorate, "node", *flags)
+
+        def usable() -> int:
+            return sum(not node["spec"].get("taints") for node in self.api.request("GET", "/api/v1/nodes")["items"])
+
+        wait(f"{count} nodes without a taint", lambda: usable() == count)

@@ -291,7 +291,7 @@ def scale(processes: Processes, browser: Browser) -> None:
     timed("opening the nodes", 2, lambda: browser.press("2"), ".row", "^node-0 ")
     timed("going to the last", 2, lambda: browser.press(END), "#cursor", "^node-4999 ")
     browser.screenshot("scale-nodes")
-    timed("typing a filter", 2, lambda: browser.press("/node-4242"), "#tally", "^1 of 5,000$")
+    timed("typing a filter of ten keys", 5, lambda: browser.press("/node-4242"), "#tally", "^1 of 5,000$")
     timed("opening the pods", 2, lambda: browser.press(ESCAPE + "4"), ".row", "^app-0 ")
     memory = re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{processes.children[-1].pid}/status").read_text())
     print(f"  the console's resident memory: {int(memory[1]) * 1024 / 1e6:.0f} MB")

@@ -53,7 +53,8 @@ async fn a_bad_start_names_the_cause_and_the_next_step() {
     let taken = member.address.to_string();
     assert_eq!(refusal(&taken).await, format!("cannot listen on {taken} (choose another address with --listen)"));
     member.kill().await;
-    let expected = "Connection refused (os error 111); start that member, or use the kubeconfig of another";
+    let expected =
+        "Connection refused (os error 111); check that this member runs and the kubeconfig is for its cluster";
     assert_eq!(refusal("127.0.0.1:0").await, format!("cannot reach {taken}: {expected}"));
 }
 
