@@ -16,6 +16,7 @@ faults:
 - parallel:
   - {clockJump: leader, by: 1h, for: 3s}
   - {clockJump: node, by: -30s, for: 3s}
+- {clockJump: follower, by: -30s, for: 2s}
 - count: 3
   random:
   - {kill: member, for: 1s}

@@ -97,7 +97,11 @@ pub(crate) fn deploy(manifests: &[Manifest], api: &Api, namespace: &str, deadlin
     let mut paths = Vec::new();
     for manifest in manifests {
         let path = manifest.path(api, namespace).with_context(|| manifest.title())?;
-        api.retry(&Call::apply(&path, &manifest.object)).with_context(|| manifest.title())?;
+        let call = Call::apply(&path, &manifest.object);
+        // Server-side apply answers a value of the wrong type with 500, which no retry cures.
+        let applied =
+            api.json(&call).or_else(|failure| if failure.code == Some(500) { Err(failure) } else { api.retry(&call) });
+        applied.with_context(|| manifest.title())?;
         paths.push(path);
     }
     for (manifest, path) in manifests.iter().zip(paths) {

@@ -56,7 +56,7 @@ pub(crate) fn start<'a>(world: &'a World<'_>, scope: &'a Scope<'a, '_>) {
 fn sample_member(world: &World<'_>, testbed: &Testbed, member: usize) {
     let machine = &testbed.topology.machines[member];
     let asked = Clock::real().now();
-    let view = testbed.status(member, world.apis).map(http::Response::into_body);
+    let view = testbed.status(member, world.apis);
     let mut recording = world.recording.lock();
     let state = match &view {
         Err(_) => State::Down,

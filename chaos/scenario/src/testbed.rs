@@ -227,10 +227,10 @@ impl Testbed {
     }
 
     /// The member's own view of its cluster.
-    pub(crate) fn status(&self, member: usize, apis: &[Api]) -> Result<http::Response<Value>> {
+    pub(crate) fn status(&self, member: usize, apis: &[Api]) -> Result<Value> {
         let call = Call::get(STATUS_PATH).timeout(STATUS_TIMEOUT);
         let response = apis[self.topology.machines[member].cluster].exchange(self.position(member), &call)?;
-        Ok(response.map(|body| serde_json::from_str(&body).unwrap_or_default()))
+        Ok(serde_json::from_str(response.body())?)
     }
 
     /// The member that a majority reports as its leader.
@@ -238,8 +238,7 @@ impl Testbed {
         let members = self.topology.members(cluster);
         await_until("a leader that a majority follows", LEADER_DEADLINE, || {
             let up = members.iter().filter(|member| !self.machines[**member].is_down());
-            let views: Vec<Value> =
-                up.filter_map(|member| self.status(*member, apis).ok()).map(http::Response::into_body).collect();
+            let views: Vec<Value> = up.filter_map(|member| self.status(*member, apis).ok()).collect();
             let votes =
                 |member: usize| views.iter().filter(|view| view["leader"] == self.machines[member].name).count();
             Ok(members

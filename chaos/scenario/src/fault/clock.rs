@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use quorate_env::Clock;
-use quorate_lab::await_until::await_true;
+use quorate_lab::await_until::await_until;
+use serde_json::json;
 
 use super::{Injection, on_each};
+use crate::api::{Call, Failure, text};
+use crate::load::config_maps;
 use crate::spec::topology::Role;
 use crate::world::World;
 
@@ -24,26 +27,41 @@ pub(super) fn jump(injection: &Injection<'_>, seconds: i64) -> Result<String> {
     };
     injection.begin(testbed.topology.names(&machines));
     set(seconds)?;
-    let shown = on_each(&machines, |index| {
-        // An old timestamp would look like a clock that is behind.
-        let before = shown_time(world, *index).ok();
-        await_true(&format!("{} to show the new time", testbed.machines[*index].name), EVIDENCE_DEADLINE, || {
-            let shown = shown_time(world, *index)?;
-            Ok(Some(shown) != before && (shown - Clock::real().wall().as_second() - seconds).abs() <= TOLERANCE_SECONDS)
-        })
-    });
+    let evidence = on_each(&machines, |index| await_jump(world, *index, seconds));
     injection.hold();
     set(0)?;
-    shown.map(|_| format!("its timestamps were {seconds:+} s from this machine's clock"))
+    let mut evidence = evidence?;
+    evidence.dedup();
+    Ok(evidence.join("; "))
 }
 
-/// Seconds since the epoch: a member's `Date` header, or the last renewal of a node's Lease.
+fn await_jump(world: &World<'_>, index: usize, seconds: i64) -> Result<String> {
+    // An old timestamp would look like a clock that is behind.
+    let before = shown_time(world, index).ok();
+    let what = format!("{} to show the new time", world.testbed()?.machines[index].name);
+    await_until(&what, EVIDENCE_DEADLINE, || match shown_time(world, index) {
+        Err(error) if error.downcast_ref::<Failure>().is_some_and(|failure| failure.code == Some(401)) => {
+            Ok(Some("it rejected a valid client certificate".to_owned()))
+        }
+        shown => {
+            let shown = shown?;
+            let has_jumped = (shown - Clock::real().wall().as_second() - seconds).abs() <= TOLERANCE_SECONDS;
+            Ok((has_jumped && Some(shown) != before)
+                .then(|| format!("its timestamps were {seconds:+} s from this machine's clock")))
+        }
+    })
+}
+
+/// Seconds since the epoch: the creation time that a member gives an object, or the last renewal of a node's Lease.
 fn shown_time(world: &World<'_>, index: usize) -> Result<i64> {
     let testbed = world.testbed()?;
     if testbed.topology.machines[index].role == Role::Node {
         return Ok(testbed.lease_renewal(index, world.apis)?.as_second());
     }
-    let response = testbed.status(index, world.apis)?;
-    let date = response.headers().get(http::header::DATE).context("no Date header")?;
-    Ok(jiff::fmt::rfc2822::parse(date.to_str()?)?.timestamp().as_second())
+    // Not the Date header: the HTTP server caches it, and never moves it backwards.
+    let path = format!("{}?dryRun=All", config_maps(world.scenario.namespace()));
+    let call = Call::post(&path, &json!({"metadata": {"generateName": "clock-"}}));
+    let response = world.apis[testbed.topology.machines[index].cluster].exchange(testbed.position(index), &call)?;
+    let object = serde_json::from_str(response.body())?;
+    Ok(text(&object, "/metadata/creationTimestamp").parse::<jiff::Timestamp>()?.as_second())
 }
