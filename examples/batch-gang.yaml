@@ -15,6 +15,7 @@ apiVersion: batch/v1
 kind: Job
 metadata: {name: ranks}
 spec:
+  backoffLimit: 0 # one rank cannot start again without the others
   completionMode: Indexed
   completions: 4
   parallelism: 4

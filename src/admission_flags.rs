@@ -13,7 +13,7 @@ pub(crate) struct AdmissionFlags {
     /// Admission plugins beside upstream's default ones and NodeRestriction: AlwaysDeny, AlwaysPullImages,
     /// DenyServiceExternalIPs, EventRateLimit, ExtendedResourceToleration, ImagePolicyWebhook,
     /// LimitPodHardAntiAffinityTopology, NamespaceAutoProvision, OwnerReferencesPermissionEnforcement, PodNodeSelector,
-    /// PodTolerationRestriction.
+    /// PodTolerationRestriction, SchedulerName.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub enable_admission_plugins: Vec<String>,
     /// Admission plugins to leave out, such as ServiceAccount; give all members the same.

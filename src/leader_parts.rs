@@ -192,7 +192,9 @@ impl Parts {
         }
         let client = client(&self.server, Identity::new(TENANCY_USER, &[]).authenticated(), fence);
         let names = self.scheduling.profiles.iter().map(|profile| profile.name.clone()).collect();
-        let config = tenancy::Config::new(client, names, tenancy::Link::default());
+        let mut config = tenancy::Config::new(client, names, tenancy::Link::default());
+        config.packing =
+            self.scheduling.profiles.iter().filter(|own| own.packs()).map(|own| own.name.clone()).collect();
         let link = config.link.clone();
         scope.spawn_lasting("tenancy", tenancy::run(config, self.env.clone(), scope.child("tenancy")));
         Some(link)

@@ -80,9 +80,14 @@ fn remedies(view: &View, pod: &PodInfo, refused: &[(&NodeState, Objection)]) -> 
             best.0 = state;
         }
     }
+    let is_too_small =
+        |state: &NodeState| pod.requests.iter().any(|(name, wanted)| wanted > state.node.allocatable.get(name));
+    if view.nodes().all(is_too_small) && !refused.is_empty() {
+        return vec!["add a larger node, or request less: it exceeds every node, even an empty one".to_owned()];
+    }
     // Rules run in order, so a node that fails a later one has passed more.
     let mut remedies: Vec<String> = closest.into_values().rev().map(|(state, rule)| remedy(pod, state, rule)).collect();
-    if let Some(plan) = preemption::plan(view, pod, 0) {
+    if let Some(plan) = preemption::plan(view, pod, 0).filter(|_| !pod.is_in_group()) {
         let victims: Vec<String> = plan.victims.iter().map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         remedies.insert(0, format!("wait: the scheduler preempts {} on node {}", victims.join(", "), plan.node));
     }
@@ -109,6 +114,9 @@ fn remedy(pod: &PodInfo, state: &NodeState, rule: Rule) -> String {
         Rule::Resources => {
             let short: Vec<String> =
                 shortfall(pod, state).map(|(resource, missing, _)| amount(resource, missing)).collect();
+            if short.is_empty() {
+                return format!("wait: node {node} holds the room for a reservation or a nominated pod");
+            }
             format!("free {} on node {node}, or request that much less", short.join(" and "))
         }
         Rule::Volumes => format!("provide volumes for its claims that node {node} can reach"),

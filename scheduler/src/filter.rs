@@ -169,8 +169,12 @@ impl<'a> Situation<'a> {
     /// The pod must also fit once the pods nominated for the node have arrived, unless it outranks them.
     fn objection_of_nominees(&self, candidate: &Candidate<'_>) -> Option<Objection> {
         let nominees = self.view.preemption.nominees(&candidate.node().name);
-        let mut nominees =
-            nominees.filter(|other| other.priority >= self.pod.priority && other.key != self.pod.key).peekable();
+        // The binding of a group's pod takes no reservation, whatever its priority.
+        let holds = |other: &PodInfo| {
+            other.priority >= self.pod.priority
+                || (self.pod.is_in_group() && other.key.1.starts_with(crate::tenancy::reservation::PLACEHOLDER))
+        };
+        let mut nominees = nominees.filter(|other| holds(other) && other.key != self.pod.key).peekable();
         nominees.peek()?;
         let (mut situation, mut filled) = (self.clone(), candidate.clone());
         for nominee in nominees {

@@ -95,7 +95,7 @@ pub(crate) fn plan(
 
 /// Takes the victims for one member off the view, and spends their budgets so that the next member's choice sees that.
 fn make_room(view: &mut View, pod: &PodInfo, companions: Companions<'_>, victims: &mut Vec<PodInfo>) -> Option<String> {
-    let found = preemption::plan(view, pod, victims.len() as u64)?;
+    let found = preemption::plan_with(view, pod, victims.len() as u64, companions)?;
     for key in found.victims.iter().flat_map(|key| companions(key).into_iter().chain([key.clone()])) {
         if view.placed(&key).is_some_and(|other| other.priority < pod.priority)
             && let Some(victim) = view.remove_pod(&key)

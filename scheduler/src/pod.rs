@@ -91,7 +91,7 @@ impl PodInfo {
             never_preempts: spec.get("preemptionPolicy").and_then(Value::as_str) == Some("Never"),
             spec: Map::new(),
         };
-        let kept = ["nodeSelector", "affinity", "tolerations"];
+        let kept = ["nodeSelector", "affinity", "tolerations", "schedulingGroup"];
         let spec = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone()))).collect();
         if info.key.1.is_empty() { Err(Unreadable::Lacks("name")) } else { Ok(Self { spec, ..info }) }
     }
@@ -104,6 +104,10 @@ impl PodInfo {
             && self.spread == other.spread
             && self.requests == other.requests
             && self.priority == other.priority
+    }
+
+    pub(crate) fn is_in_group(&self) -> bool {
+        self.spec.contains_key("schedulingGroup")
     }
 
     pub fn namespace(&self) -> &str {

@@ -5,8 +5,8 @@ pub(crate) mod state;
 
 use std::collections::BTreeMap;
 
-pub(crate) use plan::is_waiting;
 pub use plan::{Plan, plan};
+pub(crate) use plan::{is_waiting, plan_with};
 
 use crate::filter::{Candidate, Objection, Situation};
 use crate::view::NodeState;

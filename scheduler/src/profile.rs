@@ -40,6 +40,14 @@ pub(crate) struct Fit {
     pub(crate) resources: Vec<(String, i64)>,
 }
 
+impl Profile {
+    /// Whether it fills nodes, or has turned spreading off.
+    pub fn packs(&self) -> bool {
+        self.fit.packs
+            || SCORES.iter().zip(self.weights).any(|(score, weight)| score.name == "PodTopologySpread" && weight == 0)
+    }
+}
+
 impl Default for Profile {
     fn default() -> Self {
         let fit = Fit { packs: false, resources: vec![(CPU.to_owned(), 1), (MEMORY.to_owned(), 1)] };

@@ -3,6 +3,7 @@
 //! [`plan::plan`] is the pure centre. This shell writes the limits into the pool's status, where the binding's transaction
 //! reads them; then passes the admitted pods to the scheduler, evicts what is reclaimed, and gives waiting pods their reason.
 
+mod limits;
 mod model;
 mod plan;
 mod share;
@@ -20,11 +21,14 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::node::NodeInfo;
 use crate::tenancy::mirror::Mirror;
-use crate::tenancy::rest::{CONFLICT, NOT_FOUND, PODS, POOLS, Resource, Rest, Subject};
+use crate::tenancy::rest::{BUDGETS, CONFLICT, NODES, NOT_FOUND, PODS, POOLS, Resource, Rest, Subject};
 use crate::tenancy::{Admission, Link};
+use crate::view::View;
+use limits::Budget;
 pub(crate) use model::is_resource_name;
-use model::{Pod, Pool, Spec};
+use model::{Group, Pod, Pool, Spec};
 use plan::{Observed, Plan};
 pub(crate) use status::quantity;
 
@@ -44,8 +48,12 @@ struct Controller {
     rest: Rest,
     wake: Arc<Notify>,
     pods: Mirror<Pod>,
-    /// The `minCount` of each PodGroup; watched from the first pod that names one.
-    groups: Option<Mirror<(String, usize)>>,
+    budgets: Mirror<Budget>,
+    nodes: Mirror<NodeInfo>,
+    /// The nodes without any pod, with the version of `nodes` that it shows.
+    empty: Option<(u64, View)>,
+    /// Watched from the first pod that names one.
+    groups: Option<Mirror<(String, Group)>>,
     scope: Scope,
     /// By pool.
     memory: BTreeMap<String, Memory>,
@@ -57,6 +65,8 @@ struct Memory {
     evicted: BTreeSet<String>,
     /// When and why the eviction was refused.
     protected: BTreeMap<String, (Instant, String)>,
+    /// Whether the empty nodes could hold the unit that this pending pod leads, and that unit's size.
+    fits: BTreeMap<String, (bool, usize)>,
     /// The message last written. Another scheduler may overwrite the condition; the two must not take turns.
     reported: BTreeMap<String, String>,
 }
@@ -79,6 +89,9 @@ pub(crate) async fn run(rest: Rest, link: Link, scope: Scope) {
         }
         let controller = controller.get_or_insert_with(|| Controller {
             pods: Mirror::start(&rest, &scope, (PODS, None), Pod::from_json, &wake),
+            budgets: Mirror::start(&rest, &scope, (BUDGETS, None), Budget::from_json, &wake),
+            nodes: Mirror::start(&rest, &scope, (NODES, None), |node| NodeInfo::from_json(node).ok(), &wake),
+            empty: None,
             rest: rest.clone(),
             wake: Arc::clone(&wake),
             groups: None,
@@ -94,6 +107,7 @@ impl Controller {
     /// Returns whether nothing is left to retry.
     async fn round(&mut self, pools: Vec<Arc<Pool>>, link: &Link) -> bool {
         self.memory.retain(|uid, _| pools.iter().any(|pool| pool.uid == *uid));
+        self.follow_nodes();
         let (mut admission, mut plans, mut is_settled) = (Admission::default(), Vec::new(), true);
         for (pool, spec) in model::in_force(&pools) {
             let spec = match spec {
@@ -120,22 +134,49 @@ impl Controller {
         is_settled
     }
 
+    fn follow_nodes(&mut self) {
+        let version = self.nodes.version();
+        if self.empty.as_ref().is_none_or(|(shown, _)| *shown != version)
+            && let Some(nodes) = self.nodes.all()
+        {
+            let mut view = View::default();
+            for node in nodes.into_values() {
+                view.put_node(NodeInfo::clone(&node));
+            }
+            self.empty = Some((version, view));
+            self.memory.values_mut().for_each(|memory| memory.fits.clear());
+        }
+    }
+
     /// Plans until every victim's eviction would be allowed, so that no pod is evicted for room that cannot be completed.
-    /// None until the pods have been listed.
+    /// None until everything has been listed.
     async fn plan(&mut self, pool: &Pool, spec: &Spec, memory: &mut Memory) -> Option<Plan> {
         let pods = spec.tenants.iter().map(|tenant| self.pods.within(&tenant.namespace)).collect::<Option<Vec<_>>>()?;
-        let groups = self.min_counts(spec, &pods);
-        if !memory.evicted.is_empty() {
-            let live: BTreeSet<&String> = pods.iter().flatten().map(|pod| &pod.uid).collect();
-            memory.evicted.retain(|uid| live.contains(uid));
+        let (groups, budgets) = (self.groups(spec, &pods), self.budgets.all()?.into_values().collect::<Vec<_>>());
+        let (_, empty) = self.empty.as_mut()?;
+        if !memory.evicted.is_empty() || !memory.fits.is_empty() {
+            let is_bound: BTreeMap<&String, bool> = pods.iter().flatten().map(|pod| (&pod.uid, pod.bound)).collect();
+            memory.evicted.retain(|uid| is_bound.contains_key(uid));
+            // Other members, or another minCount, may make a gang fit.
+            memory.fits.retain(|uid, (fits, size)| is_bound.get(uid) == Some(&false) && (*fits || *size == 1));
         }
         let now = self.rest.env.clock.now();
         memory.protected.retain(|_, (since, _)| now < *since + PROTECTED_FOR);
         let mut allowed = BTreeSet::new();
         loop {
             let protected = memory.protected.keys().cloned().collect();
-            let observed = Observed { pods: &pods, groups: &groups, evicted: &memory.evicted, protected: &protected };
+            let unfit = &memory.fits.iter().filter(|(_, (fits, _))| !fits).map(|(uid, _)| uid.clone()).collect();
+            let observed =
+                Observed { pods: &pods, groups: &groups, evicted: &memory.evicted, protected: &protected, unfit };
             let plan = plan::plan(&pool.key.1, spec, &observed);
+            if !memory.could_fit(empty, &plan.claimants) {
+                continue;
+            }
+            let over_budget = limits::over_budget(&plan.victims, &pods, &budgets);
+            if !over_budget.is_empty() {
+                memory.protected.extend(over_budget.into_iter().map(|(uid, why)| (uid, (now, why))));
+                continue;
+            }
             let untried: Vec<&Arc<Pod>> = plan.victims.iter().filter(|pod| allowed.insert(pod.uid.clone())).collect();
             if untried.is_empty() {
                 return Some(plan);
@@ -149,7 +190,7 @@ impl Controller {
         }
     }
 
-    fn min_counts(&mut self, spec: &Spec, pods: &[Vec<Arc<Pod>>]) -> Vec<BTreeMap<String, usize>> {
+    fn groups(&mut self, spec: &Spec, pods: &[Vec<Arc<Pod>>]) -> Vec<BTreeMap<String, Group>> {
         if self.groups.is_none() && pods.iter().flatten().any(|pod| pod.group.is_some()) {
             self.groups = Some(Mirror::start(&self.rest, &self.scope, (POD_GROUPS, None), model::group, &self.wake));
         }
@@ -208,6 +249,17 @@ impl Controller {
 }
 
 impl Memory {
+    /// Whether all units could fit; each is tried once.
+    fn could_fit(&mut self, empty: &mut View, units: &[Vec<Arc<Pod>>]) -> bool {
+        let mut all = true;
+        for unit in units {
+            let known =
+                self.fits.entry(unit[0].uid.clone()).or_insert_with(|| (limits::could_fit(empty, unit), unit.len()));
+            all &= known.0;
+        }
+        all
+    }
+
     fn note(&mut self, pod: &Pod, answer: Result<(), crate::tenancy::ApiError>, now: Instant, dry_run: bool) {
         match answer {
             Ok(()) if dry_run => {}

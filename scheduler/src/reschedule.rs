@@ -10,10 +10,12 @@ mod history;
 mod plan;
 mod planner;
 pub(crate) mod policy;
+mod replacement;
 mod request;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -24,6 +26,9 @@ use crate::tenancy::rest::Rest;
 use cluster::Cluster;
 pub use plan::Plan;
 pub use request::Request;
+
+/// Plans that are made in one run, each without the controllers that the last one found unable to replace a pod.
+const MAX_PLANS: usize = 8;
 
 /// Why a run ended early. Moves that were complete by then stay.
 #[derive(Debug, thiserror::Error)]
@@ -93,14 +98,34 @@ pub fn run<'a>(
         if apply {
             apply::prepare(&rest, request, report).await?;
         }
-        let started = rest.env.clock.now();
-        let mut cluster = Cluster::read(&rest).await?;
-        let (read, own) = (rest.env.clock.now(), request.clone());
-        let plan = quorate_env::blocking(move || goals::plan(&mut cluster, &own)).await;
-        report(Progress::Planned { plan: &plan, reading: read - started, planning: rest.env.clock.now() - read });
+        let plan = make_plan(&rest, request, report).await?;
         if apply {
             apply::apply(&rest, request, &plan, report).await?;
         }
         Ok(plan)
     })
+}
+
+async fn make_plan(rest: &Rest, request: &Request, report: Report<'_>) -> Result<Plan, Error> {
+    let mut doubts = BTreeMap::new();
+    for _ in 0..MAX_PLANS {
+        let started = rest.env.clock.now();
+        let mut cluster = Cluster::read(rest).await?;
+        cluster.facts.doubts.extend(doubts.clone());
+        let (read, own) = (rest.env.clock.now(), request.clone());
+        let mut plan = quorate_env::blocking(move || goals::plan(&mut cluster, &own)).await;
+        let (planning, new) = (rest.env.clock.now() - read, replacement::doubts(rest, &plan).await?);
+        if new.is_empty() {
+            for name in &request.namespaces {
+                if rest.get(&format!("/api/v1/namespaces/{name}")).await?.is_none() {
+                    plan.unmet.push(format!("namespace {name} does not exist"));
+                }
+            }
+            report(Progress::Planned { plan: &plan, reading: read - started, planning });
+            return Ok(plan);
+        }
+        doubts.extend(new);
+    }
+    let why = doubts.into_values().next().unwrap_or_default();
+    Err(Error::Blocked(format!("too many controllers cannot replace their pods; of one pod, {why}")))
 }

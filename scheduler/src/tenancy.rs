@@ -38,12 +38,14 @@ pub struct Config {
     pub client: kube::Client,
     /// The names that the linked scheduler serves; empty if none runs.
     pub scheduler_names: Vec<String>,
+    /// Those of them whose profile does not spread pods.
+    pub packing: Vec<String>,
     pub link: Link,
 }
 
 impl Config {
     pub fn new(client: kube::Client, scheduler_names: Vec<String>, link: Link) -> Self {
-        Self { client, scheduler_names, link }
+        Self { client, scheduler_names, packing: Vec::new(), link }
     }
 }
 
@@ -89,7 +91,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                     } else if resource == RESERVATIONS {
                         Box::pin(reservation::run(rest, link, names, part.clone()))
                     } else {
-                        Box::pin(crate::reschedule::policy::run(rest, names, part.clone()))
+                        Box::pin(crate::reschedule::policy::run(rest, config.clone(), part.clone()))
                     };
                     part.spawn_until_cancelled(plural, controller);
                     running.insert(plural, part);

@@ -69,6 +69,9 @@ pub(crate) struct Reschedule {
     /// The names that the built-in scheduler serves. Pods of other schedulers are not moved.
     #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "default-scheduler")]
     scheduler_names: Vec<String>,
+    /// Those of them whose profile packs. Their pods are neither spread by default nor balanced.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    packing_schedulers: Vec<String>,
     /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
@@ -102,7 +105,8 @@ impl Reschedule {
 }
 
 pub(crate) fn run(flags: &Reschedule) -> anyhow::Result<()> {
-    let request = Request::from_json(&flags.spec()?, flags.scheduler_names.clone())?;
+    let request = Request::from_json(&flags.spec()?, flags.scheduler_names.clone())?
+        .with_packing(flags.packing_schedulers.clone());
     command::block_on(async {
         let cluster = Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
         let (client, _ca) = command::token::connect(&cluster).await?;

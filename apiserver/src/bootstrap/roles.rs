@@ -385,7 +385,8 @@ pub(super) const SYSTEM_ROLES: &[RoleRow] = &[
             on(READ, "scheduling.k8s.io", "podgroups"),
             on(READ, "storage.k8s.io", "csidrivers csinodes csistoragecapacities storageclasses"),
             on("patch", "core", "nodes pods/status"),
-            on("create", "core", "pods/eviction"),
+            // Pods only as a dry run.
+            on("create", "core", "pods pods/eviction"),
             named("create get patch", "core", "configmaps", "rescheduler-moves"),
             EVENTS,
         ],

@@ -1,11 +1,12 @@
 //! Which pods to preempt, on which node: the fewest and least important, within disruption budgets where there is a choice.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
 use crate::filter::{Candidate, Situation};
+use crate::gang::Companions;
 use crate::pod::{PodInfo, PodKey};
 use crate::sample;
 use crate::view::{NodeState, View};
@@ -28,12 +29,18 @@ type Cost = (usize, i64, i64, usize, Reverse<Timestamp>);
 
 /// None if no set of lower-priority pods makes room, or if the pod may not preempt.
 pub fn plan(view: &View, pod: &PodInfo, sequence: u64) -> Option<Plan> {
+    plan_with(view, pod, sequence, &|_| Vec::new())
+}
+
+/// The pods that would leave with a victim count in the cost, but are not listed.
+pub(crate) fn plan_with(view: &View, pod: &PodInfo, sequence: u64, companions: Companions<'_>) -> Option<Plan> {
     let situation = Situation::of(view, pod);
     if pod.never_preempts || situation.obstacle().is_some() {
         return None;
     }
     let mut best: Option<(Cost, Plan)> = None;
-    let candidates = sample::order(view, sequence, CANDIDATES).filter_map(|state| on_node(&situation, state));
+    let candidates =
+        sample::order(view, sequence, CANDIDATES).filter_map(|state| on_node(&situation, state, companions));
     for (found, candidate) in (1..).zip(candidates) {
         if best.as_ref().is_none_or(|(cost, _)| candidate.0 < *cost) {
             best = Some(candidate);
@@ -54,7 +61,7 @@ pub(crate) fn is_waiting(view: &View, pod: &PodInfo) -> bool {
 
 /// Removes every pod of lower priority, then puts back as many as possible: first those that a budget protects, and within
 /// each group the most important first.
-fn on_node(original: &Situation<'_>, state: &NodeState) -> Option<(Cost, Plan)> {
+fn on_node(original: &Situation<'_>, state: &NodeState, companions: Companions<'_>) -> Option<(Cost, Plan)> {
     let (view, pod) = (original.view, original.pod);
     let mut lower: Vec<&PodInfo> = state.pods.values().filter(|other| other.priority < pod.priority).collect();
     if lower.is_empty() || !original.objection(state)?.refusal.removable {
@@ -69,7 +76,9 @@ fn on_node(original: &Situation<'_>, state: &NodeState) -> Option<(Cost, Plan)> 
         return None;
     }
     let started = |pod: &PodInfo| view.preemption.started.get(&pod.key).copied().unwrap_or(Timestamp::MAX);
-    let importance = |pod: &&PodInfo| (view.preemption.is_leaving(pod), Reverse(pod.priority), started(pod));
+    let importance = |pod: &&PodInfo| {
+        (view.preemption.is_leaving(pod), Reverse(pod.priority), Reverse(companions(&pod.key).len()), started(pod))
+    };
     lower.sort_by_cached_key(importance);
     let mut order: Vec<(bool, &PodInfo)> = protected(view, &lower).into_iter().zip(lower).collect();
     order.sort_by_key(|(is_protected, _)| !is_protected);
@@ -85,10 +94,13 @@ fn on_node(original: &Situation<'_>, state: &NodeState) -> Option<(Cost, Plan)> 
     }
     victims.sort_by_key(|pod| (Reverse(pod.priority), started(pod)));
     let first = victims.first()?;
-    let violations = protected(view, &victims).into_iter().filter(|is_protected| *is_protected).count();
+    let mut seen: BTreeSet<PodKey> = victims.iter().map(|victim| victim.key.clone()).collect();
+    let further = victims.iter().flat_map(|victim| companions(&victim.key)).filter(|key| seen.insert(key.clone()));
+    let all: Vec<&PodInfo> = victims.iter().copied().chain(further.filter_map(|key| view.placed(&key))).collect();
+    let violations = protected(view, &all).into_iter().filter(|is_protected| *is_protected).count();
     // The offset makes every priority positive, so that fewer victims always sum to less.
-    let sum = victims.iter().map(|victim| victim.priority - i64::from(i32::MIN)).sum();
-    let cost = (violations, first.priority, sum, victims.len(), Reverse(started(first)));
+    let sum = all.iter().map(|victim| victim.priority - i64::from(i32::MIN)).sum();
+    let cost = (violations, first.priority, sum, all.len(), Reverse(started(first)));
     let victims = victims.iter().map(|victim| victim.key.clone()).collect();
     Some((cost, Plan { node: state.node.name.clone(), victims, violations }))
 }

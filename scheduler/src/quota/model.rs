@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::WAITING;
 use super::status::quantity;
-use crate::pod::PodKey;
+use crate::pod::{PodInfo, PodKey};
 use crate::tenancy::rest::{condition, items, key, text};
 
 /// One amount for each resource of a pool, in the order of [`Spec::resources`].
@@ -130,6 +130,10 @@ pub(super) struct Pod {
     pub(super) bound: bool,
     pub(super) deleting: bool,
     pub(super) group: Option<String>,
+    /// Of a ready pod, whose eviction spends a budget.
+    pub(super) labels: Option<BTreeMap<String, String>>,
+    /// Of a pending pod.
+    pub(super) placement: Option<Box<PodInfo>>,
     /// Of a pending pod: its resourceVersion, and the message of its condition if that says that it waits for quota.
     pub(super) version: String,
     pub(super) reported: String,
@@ -155,14 +159,25 @@ impl Pod {
             bound,
             deleting,
             group: spec["schedulingGroup"]["podGroupName"].as_str().map(str::to_owned),
+            labels: (condition(pod, "Ready")["status"] == "True")
+                .then(|| serde_json::from_value(pod["metadata"]["labels"].clone()).unwrap_or_default()),
+            placement: if bound { None } else { PodInfo::from_json(pod).ok().map(Box::new) },
             version: if bound { "" } else { text(pod, "/metadata/resourceVersion") }.to_owned(),
             reported: if scheduled["reason"] == WAITING { text(scheduled, "/message") } else { "" }.to_owned(),
         })
     }
 }
 
-/// The name of a PodGroup, and how many of its pods bind together.
-pub(super) fn group(group: &Value) -> Option<(String, usize)> {
-    let count = group["spec"]["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(1);
-    Some((key(group).1, usize::try_from(count).ok()?.max(1)))
+/// A PodGroup.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Group {
+    /// How many of its pods bind together.
+    pub(super) min_count: usize,
+    pub(super) leaves_together: bool,
+}
+
+pub(super) fn group(group: &Value) -> Option<(String, Group)> {
+    let min_count =
+        usize::try_from(group["spec"]["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(1)).ok()?.max(1);
+    Some((key(group).1, Group { min_count, leaves_together: group["spec"]["disruptionMode"]["all"].is_object() }))
 }

@@ -8,17 +8,18 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::model::{Amounts, Pod, Spec};
+use super::model::{Amounts, Group, Pod, Spec};
 use super::share::{Claim, divide};
 
 /// `pods` and `groups` have an entry for each tenant; the sets hold UIDs.
 pub(super) struct Observed<'a> {
     pub(super) pods: &'a [Vec<Arc<Pod>>],
-    /// The `minCount` of each PodGroup.
-    pub(super) groups: &'a [BTreeMap<String, usize>],
+    pub(super) groups: &'a [BTreeMap<String, Group>],
     pub(super) evicted: &'a BTreeSet<String>,
     /// Pods that cannot be evicted now.
     pub(super) protected: &'a BTreeSet<String>,
+    /// Pending pods that no node could hold.
+    pub(super) unfit: &'a BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -27,6 +28,8 @@ pub(super) struct Plan {
     pub(super) accounts: Vec<Account>,
     pub(super) admitted: Vec<Arc<Pod>>,
     pub(super) waiting: Vec<(Arc<Pod>, String)>,
+    /// The pending units that were chosen.
+    pub(super) claimants: Vec<Vec<Arc<Pod>>>,
     /// Least important first.
     pub(super) victims: Vec<Arc<Pod>>,
     /// A pod within its share waits for room that protected pods hold.
@@ -42,7 +45,7 @@ pub(super) struct Account {
     pub(super) waiting: usize,
 }
 
-/// What is admitted or evicted as a whole: a pod, or the first `minCount` pods of a gang.
+/// What is admitted or evicted as a whole: a pod, the first `minCount` pods of a gang, or all bound pods of a group that leaves together.
 struct Unit {
     tenant: usize,
     pods: Vec<Arc<Pod>>,
@@ -76,6 +79,11 @@ pub(super) fn plan(pool: &str, spec: &Spec, observed: &Observed<'_>) -> Plan {
                 plan.wait(&unit, &format!("it needs more {} than QuotaPool {pool} has in all", spec.resources[at]));
                 continue;
             }
+            // It holds no share, and the scheduler reports what it lacks.
+            if !unit.bound && observed.unfit.contains(&unit.pods[0].uid) {
+                plan.admitted.extend(unit.pods);
+                continue;
+            }
             add(&mut plan.accounts[tenant].demand, &sum(spec, unit.pods.iter().chain(&unit.followers)), 1);
             units.push(unit);
         }
@@ -95,6 +103,7 @@ pub(super) fn plan(pool: &str, spec: &Spec, observed: &Observed<'_>) -> Plan {
     fill_shares(spec, &plan.accounts, &mut units);
     choose(spec, &mut units);
     plan.victims = victims(spec, &units);
+    plan.claimants = units.iter().filter(|unit| unit.chosen && !unit.bound).map(|unit| unit.pods.clone()).collect();
     plan.admit(pool, spec, &units);
     plan
 }
@@ -149,8 +158,11 @@ fn units_of(spec: &Spec, tenant: usize, observed: &Observed<'_>, passed: &mut Ve
         }
     }
     for (name, mut pods) in gangs {
-        let count = observed.groups[tenant].get(name).copied().unwrap_or(usize::MAX);
+        let group = observed.groups[tenant].get(name);
+        let count = group.map_or(usize::MAX, |group| group.min_count);
         let is_complete = pods.len() >= count;
+        let together = pods.iter().filter(|pod| pod.bound && group.is_some_and(|group| group.leaves_together));
+        let count = count.max(together.count());
         let further = pods.split_off(count.min(pods.len()));
         let (bound, pending): (Vec<_>, Vec<_>) = pods.into_iter().partition(|pod| pod.bound);
         parts.push((bound, Vec::new()));
@@ -185,8 +197,13 @@ fn fill_shares(spec: &Spec, accounts: &[Account], units: &mut [Unit]) {
     for units in units.chunk_by_mut(|a, b| a.tenant == b.tenant) {
         let tenant = units[0].tenant;
         let (mut left, mut total) = (accounts[tenant].share.clone(), vec![0; spec.resources.len()]);
+        let mut left_for_pending = left.clone();
         for unit in units {
-            unit.beyond = lacking(&unit.amounts, &left);
+            unit.beyond = lacking(&unit.amounts, if unit.bound { &left } else { &left_for_pending });
+            // What a running pod leaves of the share, because it exceeds that, is no claim against that pod.
+            if unit.beyond.is_none() || unit.bound {
+                add(&mut left_for_pending, &unit.amounts, -1);
+            }
             if unit.beyond.is_none() || unit.protected {
                 add(&mut left, &unit.amounts, -1);
             }

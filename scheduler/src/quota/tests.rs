@@ -5,15 +5,17 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
-use super::model::{Pod, Pool, Spec, in_force};
+use super::limits::{Budget, could_fit, over_budget};
+use super::model::{Group, Pod, Pool, Spec, in_force};
 use super::plan::{Observed, Plan, plan};
 
 /// A pool of whole CPUs whose evicted pods are replaced, as a controller would.
 struct World {
     spec: Spec,
     pods: Vec<Vec<Arc<Pod>>>,
-    groups: Vec<BTreeMap<String, usize>>,
+    groups: Vec<BTreeMap<String, Group>>,
     protected: BTreeSet<String>,
+    unfit: BTreeSet<String>,
     created: usize,
     /// Bindings and evictions, in order.
     log: Vec<String>,
@@ -29,6 +31,7 @@ impl World {
             pods: vec![Vec::new(); tenants.len()],
             groups: vec![BTreeMap::new(); tenants.len()],
             protected: BTreeSet::new(),
+            unfit: BTreeSet::new(),
             created: 0,
             log: Vec::new(),
         }
@@ -50,8 +53,12 @@ impl World {
     }
 
     fn plan(&self) -> Plan {
-        let evicted = &BTreeSet::new();
-        plan("p", &self.spec, &Observed { pods: &self.pods, groups: &self.groups, evicted, protected: &self.protected })
+        let (evicted, unfit) = (&BTreeSet::new(), &self.unfit);
+        plan(
+            "p",
+            &self.spec,
+            &Observed { pods: &self.pods, groups: &self.groups, evicted, protected: &self.protected, unfit },
+        )
     }
 
     /// Runs to a fixed point; gives the CPUs that each tenant uses.
@@ -125,7 +132,7 @@ fn pre_3_a_borrower_is_preempted_once_and_does_not_return_before_its_preemptor()
 #[test]
 fn gangs_are_admitted_whole_and_one_that_exceeds_the_pool_evicts_nothing() {
     let mut world = World::new(5, &[(1, 0), (1, 0)]);
-    world.groups = vec![[("a".to_owned(), 3), ("huge".to_owned(), 6)].into(), [("b".to_owned(), 3)].into()];
+    world.groups = vec![[gang("a", 3, false), gang("huge", 6, false)].into(), [gang("b", 3, false)].into()];
     world.submit(0, "a", 3, 1, 0);
     world.submit(1, "b", 4, 1, 0);
     world.submit(0, "huge", 6, 1, 9);
@@ -145,6 +152,67 @@ fn nothing_is_evicted_for_room_that_a_protected_pod_keeps_incomplete() {
     world.submit(0, "a", 1, 4, 0);
     assert_eq!(world.settle(), [0, 4]);
     assert!(world.plan().is_blocked && world.evictions().is_empty());
+}
+
+fn gang(name: &str, min_count: usize, leaves_together: bool) -> (String, Group) {
+    (name.to_owned(), Group { min_count, leaves_together })
+}
+
+#[test]
+fn a_group_that_leaves_together_is_reclaimed_whole() {
+    for (leaves_together, victims) in [(false, 2), (true, 8)] {
+        let mut world = World::new(8, &[(1, 4), (1, 0)]);
+        world.groups[1] = [gang("b", 4, leaves_together)].into();
+        world.submit(1, "b", 8, 1, 0);
+        assert_eq!(world.settle(), [0, 8]);
+        world.submit(0, "a", 1, 2, 0);
+        assert_eq!(world.plan().victims.len(), victims);
+    }
+}
+
+#[test]
+fn a_small_pod_of_low_priority_does_not_displace_its_tenants_large_one() {
+    let mut world = World::new(10, &[(1, 0), (1, 0)]);
+    world.submit(0, "large", 1, 6, 9);
+    world.submit(1, "b", 1, 4, 0);
+    world.settle();
+    world.submit(1, "waiting", 1, 3, 0);
+    world.submit(0, "small", 1, 1, -5);
+    assert_eq!(world.settle(), [6, 4]);
+    assert!(world.evictions().is_empty());
+}
+
+#[test]
+fn a_pod_that_no_node_could_hold_claims_nothing() {
+    let mut empty = crate::view::View::default();
+    let node = json!({"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": 3, "pods": 9}}});
+    empty.put_node(crate::node::NodeInfo::from_json(&node).unwrap());
+    let pod = |name: usize| {
+        let spec = json!({"containers": [{"resources": {"requests": {"cpu": 2}}}]});
+        Arc::new(Pod::from_json(&json!({"metadata": {"name": name.to_string()}, "spec": spec})).unwrap())
+    };
+    assert_eq!([vec![pod(0)], vec![pod(0), pod(1)]].map(|unit| could_fit(&mut empty, &unit)), [true, false]);
+    let mut world = World::new(4, &[(1, 4), (1, 0)]);
+    world.submit(1, "b", 4, 1, 0);
+    world.settle();
+    world.submit(0, "a", 1, 4, 0);
+    world.unfit.insert(world.pods[0][0].uid.clone());
+    assert!(world.plan().victims.is_empty());
+}
+
+#[test]
+fn nothing_is_evicted_if_a_budget_allows_only_some_of_the_victims() {
+    for (allowed, victims) in [(3, 0), (4, 4)] {
+        let mut world = World::new(8, &[(1, 4), (1, 0)]);
+        world.submit(1, "b", 8, 1, 0);
+        world.settle();
+        world.pods[1].iter_mut().for_each(|pod| Arc::make_mut(pod).labels = Some(BTreeMap::new()));
+        world.submit(0, "a", 1, 4, 0);
+        let budget = json!({"metadata": {"namespace": "t1"}, "spec": {"selector": {}}, "status": {"disruptionsAllowed": allowed}});
+        let budgets = [Arc::new(Budget::from_json(&budget).unwrap())];
+        world.protected = over_budget(&world.plan().victims, &world.pods, &budgets).into_keys().collect();
+        assert_eq!((world.plan().victims.len(), world.plan().is_blocked), (victims, victims == 0));
+    }
 }
 
 #[test]

@@ -16,11 +16,8 @@ use crate::pod::{PodInfo, PodKey};
 use crate::quota::quantity;
 use crate::tenancy::ApiError;
 use crate::tenancy::reservation::{HELD, NO_SCHEDULER};
-use crate::tenancy::rest::{
-    BUDGETS, CONFLICT, NOT_FOUND, PODS, RESERVATIONS, Resource, Rest, Subject, text, time_text,
-};
+use crate::tenancy::rest::{BUDGETS, CONFLICT, NODES, NOT_FOUND, PODS, RESERVATIONS, Rest, Subject, text, time_text};
 
-const NODES: Resource = Resource::new("v1", "nodes", "Node");
 const POLL_FIRST: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// For the leader to confirm the reservations.
@@ -68,7 +65,7 @@ pub(super) async fn apply(rest: &Rest, request: &Request, plan: &Plan, report: R
 
 async fn warn_of(rest: &Rest, key: &PodKey, budget: &Budget) {
     let message = "It allows no eviction, which keeps the rescheduler from moving its pods";
-    rest.event(Subject(BUDGETS, key, &budget.uid), "Warning", "BlocksRescheduling", message).await;
+    rest.warn_once(Subject(BUDGETS, key, &budget.uid), "BlocksRescheduling", message).await;
 }
 
 /// Paces a loop up to a deadline.

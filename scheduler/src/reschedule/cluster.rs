@@ -19,7 +19,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// With the value `false`, either keeps a pod where it is.
 const OPT_OUT: [&str; 2] = ["scheduling.quorate.io/reschedule", "cluster-autoscaler.kubernetes.io/safe-to-evict"];
 /// The controllers whose templates are compared with their pods.
-const OWNERS: [Resource; 4] = [
+pub(super) const OWNERS: [Resource; 4] = [
     Resource::new("apps/v1", "replicasets", "ReplicaSet"),
     Resource::new("apps/v1", "statefulsets", "StatefulSet"),
     Resource::new("v1", "replicationcontrollers", "ReplicationController"),
@@ -43,6 +43,8 @@ pub(super) struct Facts {
     pub(super) budgets: BTreeMap<PodKey, Budget>,
     /// Their next pod would not be the replacement: they have a pending pod, or a reservation.
     pub(super) busy_owners: BTreeSet<OwnerKey>,
+    /// Why an owner could not replace a pod.
+    pub(super) doubts: BTreeMap<OwnerKey, String>,
     /// Namespaces of pools in which pods wait.
     pub(super) contended: BTreeSet<String>,
     pub(super) recent_moves: usize,
@@ -145,7 +147,14 @@ impl Cluster {
                 }
             }
             _ if spec["template"].is_object() && object.pointer("/metadata/deletionTimestamp").is_none() => {
-                facts.templates.insert((namespace, kind.to_owned(), name), placement(&spec["template"]["spec"]));
+                let (owner, failure) = ((namespace, kind.to_owned(), name), condition(object, "ReplicaFailure"));
+                if failure["status"] == "True" {
+                    facts.doubts.insert(
+                        owner.clone(),
+                        format!("its controller cannot create pods: {}", text(failure, "/message")),
+                    );
+                }
+                facts.templates.insert(owner, placement(&spec["template"]["spec"]));
             }
             _ => {}
         }

@@ -81,7 +81,10 @@ impl Planner<'_> {
         };
         let obstacle = Situation::of(self.view, &pod).obstacle().map(|(_, why)| why);
         let waits = self.facts.contended.contains(&key.0).then(|| "pods are waiting in its QuotaPool".to_owned());
-        if let Some(why) = obstacle.or(waits).or_else(|| pod.gated.then(|| "it has scheduling gates".to_owned())) {
+        let member = pod.is_in_group().then(|| "it is bound only with its PodGroup".to_owned());
+        if let Some(why) =
+            obstacle.or(waits).or(member).or_else(|| pod.gated.then(|| "it has scheduling gates".to_owned()))
+        {
             return self.plan.unmet.push(format!("room would not help pod {name}: {why}"));
         }
         let reason = format!("makes room for {name}");
@@ -166,10 +169,21 @@ impl Planner<'_> {
         })
     }
 
+    fn most_siblings(&self, node: usize) -> usize {
+        let mut counts = BTreeMap::new();
+        for owner in self.state(node).into_iter().flat_map(|state| state.pods.values()).filter_map(owner_of) {
+            *counts.entry(owner).or_default() += 1;
+        }
+        counts.into_values().max().unwrap_or(0)
+    }
+
     /// Nodes take turns, one move each: a node that gave away all it can would get pods of the next one back.
     fn fit(&mut self) {
-        let in_service = (0..self.names.len()).filter(|node| self.is_in_service(*node));
-        let mut turns: VecDeque<_> = in_service.map(|node| (node, self.pods_on(node).into_iter())).collect();
+        let mut in_service: Vec<usize> = (0..self.names.len()).filter(|node| self.is_in_service(*node)).collect();
+        // Otherwise a lone pod takes the better place, and a second move refills its node from a crowded one.
+        in_service.sort_by_cached_key(|node| Reverse(self.most_siblings(*node)));
+        let mut turns: VecDeque<_> =
+            in_service.into_iter().map(|node| (node, self.pods_on(node).into_iter())).collect();
         while let Some((node, mut keys)) = turns.pop_front() {
             // The pods of one owner on one node are alike.
             let (mut content, moves) = (BTreeSet::new(), self.moves.len());
@@ -250,7 +264,7 @@ impl Planner<'_> {
                 let Some(pod) = self.lift(&key) else { continue };
                 let (next, ceiling) = (unbound(&pod), if before > mean + tolerance { mean } else { mean - tolerance });
                 let mut nodes = vec![from];
-                if self.load(from, &none) < before {
+                if self.load(from, &none) < before && !self.is_packed(&pod) {
                     nodes.extend(self.targets(&next, SAMPLE, &|node| loads[node] < ceiling));
                 }
                 let preferences = self.preferences(&next, &nodes);

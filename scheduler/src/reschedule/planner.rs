@@ -127,8 +127,10 @@ impl<'a> Planner<'a> {
         let (facts, request, limits) = (self.facts, self.request, &self.request.limits);
         let own = facts.pods.get(&pod.key).filter(|own| own.uid == pod.uid && !pod.deleting).ok_or("it has changed")?;
         let owner = owner_of(pod);
+        let doubt = owner.as_ref().and_then(|owner| facts.doubts.get(owner));
         let rules = [
             (own.pinned.is_some(), own.pinned.unwrap_or_default()),
+            (doubt.is_some(), doubt.map_or("", String::as_str)),
             (self.moved.contains(&pod.key), "it is moved already"),
             (
                 !request.namespaces.is_empty() && !request.namespaces.contains(&pod.key.0),
@@ -230,11 +232,17 @@ impl<'a> Planner<'a> {
         found
     }
 
+    /// Its scheduler does not spread pods, so neither may a plan.
+    pub(super) fn is_packed(&self, pod: &PodInfo) -> bool {
+        self.request.packing.contains(&pod.scheduler_name)
+    }
+
     /// Comparable among these nodes only.
     pub(super) fn preferences(&self, pod: &PodInfo, nodes: &[usize]) -> Vec<Preference> {
         let states: Vec<&NodeState> = nodes.iter().filter_map(|node| self.state(*node)).collect();
         let mut all = vec![Preference::default(); states.len()];
-        for score in SCORES {
+        let is_packed = self.is_packed(pod) && pod.spread.is_empty();
+        for score in SCORES.iter().filter(|score| !is_packed || score.name != "PodTopologySpread") {
             let Some(at) = PREFERENCES.iter().position(|name| *name == score.name) else { continue };
             for (own, rated) in all.iter_mut().zip((score.rate)(self.view, pod, &states)) {
                 own[at] = rated;

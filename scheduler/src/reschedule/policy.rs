@@ -1,4 +1,4 @@
-//! Runs each ReschedulePolicy at its interval, and at once when it has changed. One plan runs at a time.
+//! Runs each ReschedulePolicy at its interval, and at once when it has changed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,18 +7,21 @@ use std::time::Duration;
 use jiff::Timestamp;
 use quorate_env::Scope;
 use serde_json::{Value, json};
-use tokio::sync::Mutex;
+use tokio::sync::Semaphore;
 
 use super::{Progress, Request};
+use crate::tenancy::Config;
 use crate::tenancy::mirror::Mirror;
 use crate::tenancy::rest::{POLICIES, Rest, Subject, key, next_condition, text};
 
 /// Lines of a plan in the status.
 const SHOWN: usize = 50;
+/// Each run holds a reading of the cluster. Reservations keep concurrent ones apart.
+const RUNS_AT_ONCE: usize = 4;
 
 /// Ends only by being dropped. A policy that is changed or deleted stops where it is.
-pub(crate) async fn run(rest: Rest, scheduler_names: Vec<String>, scope: Scope) {
-    let (wake, turn) = (Arc::default(), Arc::<Mutex<()>>::default());
+pub(crate) async fn run(rest: Rest, config: Config, scope: Scope) {
+    let (wake, turn) = (Arc::default(), Arc::new(Semaphore::new(RUNS_AT_ONCE)));
     let policies = Mirror::start(&rest, &scope, (POLICIES, None), |policy| Some(policy.clone()), &wake);
     let mut running: BTreeMap<(String, Option<i64>), Scope> = BTreeMap::new();
     loop {
@@ -29,10 +32,7 @@ pub(crate) async fn run(rest: Rest, scheduler_names: Vec<String>, scope: Scope) 
             let id = (text(&policy, "/metadata/uid").to_owned(), policy["metadata"]["generation"].as_i64());
             let part = earlier.remove(&id).unwrap_or_else(|| {
                 let (part, policy) = (scope.child("policy"), Value::clone(&policy));
-                part.spawn_until_cancelled(
-                    "run",
-                    keep(rest.clone(), policy, scheduler_names.clone(), Arc::clone(&turn)),
-                );
+                part.spawn_until_cancelled("run", keep(rest.clone(), policy, config.clone(), Arc::clone(&turn)));
                 part
             });
             running.insert(id, part);
@@ -43,7 +43,7 @@ pub(crate) async fn run(rest: Rest, scheduler_names: Vec<String>, scope: Scope) 
     }
 }
 
-async fn keep(rest: Rest, mut policy: Value, scheduler_names: Vec<String>, turn: Arc<Mutex<()>>) {
+async fn keep(rest: Rest, mut policy: Value, config: Config, turn: Arc<Semaphore>) {
     let interval = Duration::from_secs(policy["spec"]["intervalSeconds"].as_u64().unwrap_or(600));
     loop {
         let is_current = policy["status"]["observedGeneration"] == policy["metadata"]["generation"];
@@ -51,8 +51,8 @@ async fn keep(rest: Rest, mut policy: Value, scheduler_names: Vec<String>, turn:
             let passed = Duration::try_from(rest.env.clock.wall().duration_since(last)).unwrap_or_default();
             rest.env.clock.sleep(interval.saturating_sub(passed)).await;
         }
-        let _turn = turn.lock().await;
-        let status = once(&rest, &policy, scheduler_names.clone()).await;
+        let _turn = turn.acquire().await;
+        let status = once(&rest, &policy, &config).await;
         if let Err(error) =
             rest.set_status(Subject(POLICIES, &key(&policy), text(&policy, "/metadata/uid")), &status).await
         {
@@ -63,7 +63,7 @@ async fn keep(rest: Rest, mut policy: Value, scheduler_names: Vec<String>, turn:
 }
 
 /// Gives the status after the run.
-async fn once(rest: &Rest, policy: &Value, scheduler_names: Vec<String>) -> Value {
+async fn once(rest: &Rest, policy: &Value, config: &Config) -> Value {
     let (started, dry_run) = (rest.now(), policy["spec"]["dryRun"] == true);
     let (mut lines, mut planned, mut moved) = (Vec::new(), 0, 0_usize);
     let mut note = |progress: Progress<'_>| match progress {
@@ -73,12 +73,19 @@ async fn once(rest: &Rest, policy: &Value, scheduler_names: Vec<String>) -> Valu
         Progress::Moved { .. } => moved += 1,
         Progress::Cordoned(_) => {}
     };
-    let outcome = match Request::from_json(&policy["spec"], scheduler_names) {
+    let outcome = match Request::from_json(&policy["spec"], config.scheduler_names.clone())
+        .map(|own| own.with_packing(config.packing.clone()))
+    {
         Ok(request) => super::run(rest.client.clone(), &request, !dry_run, rest.env.clone(), &mut note).await,
         Err(error) => Err(error),
     };
     let (is_complete, reason, message) = match outcome {
         Ok(plan) if !plan.is_complete() => (false, "GoalNotReached", plan.unmet.join("; ")),
+        Ok(plan) if plan.moves() == 0 && !plan.blocking.is_empty() => {
+            let budgets: Vec<String> =
+                plan.blocking.keys().take(SHOWN).map(|(namespace, name)| format!("{namespace}/{name}")).collect();
+            (false, "Blocked", format!("disruption budgets allow no eviction: {}", budgets.join(", ")))
+        }
         Ok(_) => (true, if dry_run { "DryRun" } else { "Applied" }, String::new()),
         Err(error) => (false, error.reason(), error.to_string()),
     };

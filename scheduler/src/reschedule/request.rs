@@ -18,6 +18,8 @@ pub struct Request {
     pub(super) namespaces: Vec<String>,
     #[serde(skip)]
     pub(super) scheduler_names: Vec<String>,
+    #[serde(skip)]
+    pub(super) packing: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
@@ -85,6 +87,12 @@ impl Limits {
 }
 
 impl Request {
+    /// The pods of these schedulers are neither spread by default nor balanced.
+    #[must_use]
+    pub fn with_packing(self, packing: Vec<String>) -> Self {
+        Self { packing, ..self }
+    }
+
     /// Only pods of `scheduler_names` are moved: those that the built-in scheduler serves.
     pub fn from_json(spec: &Value, scheduler_names: Vec<String>) -> Result<Self, Error> {
         let invalid = |why: String| Err(Error::Invalid(why));

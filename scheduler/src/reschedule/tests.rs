@@ -125,6 +125,25 @@ fn res_2_a_preference_moves_a_pod_only_when_the_node_has_room() {
     assert!(world.rounds(10, &json!({"fit": true}), &json!({})).is_empty());
     world.pods.pop();
     assert_eq!(world.rounds(10, &json!({"fit": true}), &json!({})), ["web-1 n0"]);
+    for (pod, node) in world.pods.iter_mut().zip(["n1", "n2", "n2"]) {
+        pod["spec"]["nodeName"] = node.into();
+    }
+    assert_eq!(
+        world.rounds(10, &json!({"fit": true}), &json!({})).first().unwrap(),
+        "web-2 n0",
+        "the crowded node gives"
+    );
+}
+
+#[test]
+fn the_pods_of_a_packing_scheduler_stay_together() {
+    let mut world = World::new(&[8, 8]);
+    for at in 0..4 {
+        world.pod(&format!("web-{at}"), "n0", 1);
+    }
+    let spread = request(json!({"fit": true, "balance": {"tolerancePercent": 10}}), json!({}));
+    let packed = spread.clone().with_packing(vec!["own".to_owned()]);
+    assert_eq!([spread, packed].map(|own| goals::plan(&mut world.cluster(), &own).moves()), [2, 0]);
 }
 
 #[test]

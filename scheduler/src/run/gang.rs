@@ -43,6 +43,8 @@ struct Attempt {
 /// How a request about a group ended.
 pub(super) enum Settled {
     Binding(PodKey, Result<(), String>),
+    /// For a reason that room does not cure: admission, or the size of the transaction.
+    Denied(PodKey, String),
     /// With whether the conditions were written.
     Status(PodKey, bool),
 }
@@ -50,6 +52,10 @@ pub(super) enum Settled {
 impl Gangs {
     pub(super) fn forget(&mut self, pod: &PodKey) {
         self.groups.forget(pod);
+    }
+
+    pub(super) fn companions(&self, victim: &PodKey) -> Vec<PodKey> {
+        self.groups.companions(victim)
     }
 
     /// Whether the pod is bound with its gang, and not by itself.
@@ -148,6 +154,10 @@ impl Scheduler {
                 let why = format!(
                     "waiting for {min_count} pods (minCount) of one scheduler, within quota and without scheduling gates"
                 );
+                // The group's condition is final once the gang has run.
+                if self.gangs.groups.was_scheduled(&key) {
+                    self.reporter.unschedulable(pod, &format!("PodGroup {:?} is {why}", key.1));
+                }
                 self.gangs.groups.report(&key, Condition::unschedulable("Unschedulable", why));
             }
         }
@@ -185,7 +195,8 @@ impl Scheduler {
             Err(shortfall) => shortfall,
         };
         // While earlier victims are terminating, the gang waits instead of preempting more.
-        if !members.iter().any(|pod| preemption::is_waiting(&self.view, pod)) {
+        let is_denied = self.gangs.groups.members(key).is_some_and(|members| members.is_denied);
+        if !is_denied && !members.iter().any(|pod| preemption::is_waiting(&self.view, pod)) {
             let nominated: Vec<&PodInfo> =
                 members.iter().filter(|pod| self.view.preemption.nomination(&pod.key).is_some()).collect();
             for pod in &nominated {
@@ -296,6 +307,10 @@ impl Scheduler {
         let (key, outcome) = match settled {
             Settled::Status(key, is_written) => return self.gangs.groups.reported(&key, is_written),
             Settled::Binding(key, outcome) => (key, outcome),
+            Settled::Denied(key, why) => {
+                self.gangs.groups.deny(&key);
+                (key, Err(why))
+            }
         };
         let Some(Attempt { placements, count, .. }) = self.gangs.attempts.remove(&key) else { return };
         for pod in placements {

@@ -107,7 +107,8 @@ impl Scheduler {
             return None;
         }
         let client = self.config.client.clone();
-        let plan = would_help.then(|| preemption::plan(&self.view, pod, self.sequence)).flatten();
+        let companions = |victim: &PodKey| self.gangs.companions(victim);
+        let plan = would_help.then(|| preemption::plan_with(&self.view, pod, self.sequence, &companions)).flatten();
         let Some(Plan { node, victims: keys, .. }) = plan else {
             self.view.preemption.nomination(&pod.key)?;
             self.withdraw_nomination(&pod.key);

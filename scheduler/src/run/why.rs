@@ -15,7 +15,8 @@ use crate::filter::Situation;
 use crate::metrics::Metrics;
 use crate::pod::{PodInfo, PodKey, Unreadable};
 use crate::quota;
-use crate::tenancy::rest::condition;
+use crate::tenancy::reservation::Reservation;
+use crate::tenancy::rest::{RESERVATIONS, Rest, condition};
 use crate::view::View;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -41,10 +42,16 @@ pub fn why(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Re
     Box::pin(async move {
         let (view, pod, object) = read(client, key, env).await?;
         let (text, scheduled) = (explain(&view, &pod), condition(&object, "PodScheduled"));
-        Ok(match scheduled["message"].as_str().filter(|_| scheduled["reason"] == quota::WAITING) {
-            Some(why) => text.replacen('\n', &format!("\nIt waits for quota: {why}.\n"), 1),
-            None => text,
-        })
+        let why = scheduled["message"].as_str();
+        let note = match object["spec"]["schedulingGroup"]["podGroupName"].as_str() {
+            _ if scheduled["reason"] == quota::WAITING => format!("It waits for quota: {}.", why.unwrap_or_default()),
+            Some(group) if pod.node_name.is_empty() => {
+                let why = why.map_or_else(|| format!("see `kubectl describe podgroup {group}`"), str::to_owned);
+                format!("It is bound with its PodGroup: {why}.\nWhat follows holds for this pod alone.")
+            }
+            _ => return Ok(text),
+        };
+        Ok(text.replacen('\n', &format!("\n{note}\n"), 1))
     })
 }
 
@@ -72,8 +79,16 @@ fn read(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Resul
         let pod = api.get(&key.1).await.map_err(|error| WhyError::Api(Box::new(error)))?;
         let object = serde_json::to_value(pod).map_err(Unreadable::from)?;
         let pod = PodInfo::from_json(&object)?;
-        let mut view = snapshot(client, &pod.scheduler_name, &env, LIST_TIMEOUT).await?;
+        let mut view = snapshot(client.clone(), &pod.scheduler_name, &env, LIST_TIMEOUT).await?;
         view.remove_pod(&key);
+        let mut reserve = |object: &Value| {
+            if let Some(Reservation { placeholder, .. }) =
+                Reservation::from_json(object).filter(|own| !own.is_for(&pod))
+            {
+                view.preemption.nominate(&placeholder, &placeholder.node_name);
+            }
+        };
+        let _explained_without_them = Rest::new(client, env).each(&RESERVATIONS.path("", ""), &mut reserve).await;
         Ok((view, pod, object))
     })
 }

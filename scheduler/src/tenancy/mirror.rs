@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -23,6 +24,7 @@ type Objects<T> = BTreeMap<PodKey, Arc<T>>;
 /// The watch ends when this is dropped.
 pub(crate) struct Mirror<T> {
     objects: Arc<Mutex<Option<Objects<T>>>>,
+    version: Arc<AtomicU64>,
     scope: Scope,
 }
 
@@ -41,11 +43,12 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
         project: fn(&Value) -> Option<T>,
         wake: &Arc<Notify>,
     ) -> Self {
-        let mirror = Self { objects: Arc::default(), scope: scope.child(resource.plural) };
+        let mirror = Self { objects: Arc::default(), version: Arc::default(), scope: scope.child(resource.plural) };
         let api: Api<DynamicObject> = Api::all_with(rest.client.clone(), &resource.erased());
         let config = Config { label_selector: label.map(str::to_owned), ..Config::default() };
         let mut events = quorate_reflector::watcher(api, config);
         let (objects, wake, env) = (Arc::clone(&mirror.objects), Arc::clone(wake), rest.env.clone());
+        let version = Arc::clone(&mirror.version);
         mirror.scope.spawn_until_cancelled("watch", async move {
             let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
             let mut listed = Objects::new();
@@ -55,6 +58,7 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
                     Ok(event) => {
                         backoff.reset();
                         if take_in(event, project, &mut listed, &objects) {
+                            version.fetch_add(1, Ordering::Release);
                             wake.notify_one();
                         }
                     }
@@ -66,6 +70,11 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
             }
         });
         mirror
+    }
+
+    /// Rises after each change.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 
     /// None until the first list is complete.

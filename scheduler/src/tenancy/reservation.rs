@@ -15,6 +15,8 @@ use crate::pod::PodInfo;
 /// The scheduler knows the reservation, so the pod that it is for can be evicted.
 pub(crate) const HELD: &str = "Held";
 pub(crate) const NO_SCHEDULER: &str = "NoScheduler";
+/// Begins the name of a reservation's placeholder.
+pub(crate) const PLACEHOLDER: &str = "reservation:";
 /// How often expiry is checked, and a failed write is retried.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -36,7 +38,7 @@ impl Reservation {
         let ((namespace, name), spec, metadata) = (key(reservation), &reservation["spec"], &reservation["metadata"]);
         let pod = json!({
             "metadata": {
-                "namespace": namespace, "name": format!("reservation:{name}"),
+                "namespace": namespace, "name": format!("{PLACEHOLDER}{name}"),
                 "uid": metadata["uid"], "resourceVersion": metadata["resourceVersion"],
             },
             "spec": {

@@ -31,6 +31,7 @@ const OWN: &str = "scheduling.quorate.io/v1alpha1";
 pub(crate) const POOLS: Resource = Resource::new(OWN, "quotapools", "QuotaPool");
 pub(crate) const RESERVATIONS: Resource = Resource::new(OWN, "reservations", "Reservation");
 pub(crate) const POLICIES: Resource = Resource::new(OWN, "reschedulepolicies", "ReschedulePolicy");
+pub(crate) const NODES: Resource = Resource::new("v1", "nodes", "Node");
 pub(crate) const PODS: Resource = Resource::new("v1", "pods", "Pod");
 pub(crate) const BUDGETS: Resource = Resource::new("policy/v1", "poddisruptionbudgets", "PodDisruptionBudget");
 pub(crate) const DEFINITIONS: Resource =
@@ -189,10 +190,27 @@ impl Rest {
     }
 
     /// Best effort. `kind` is `Normal` or `Warning`.
-    pub(crate) async fn event(&self, Subject(of, key, uid): Subject<'_>, kind: &str, reason: &str, message: &str) {
+    pub(crate) async fn event(&self, about: Subject<'_>, kind: &str, reason: &str, message: &str) {
+        self.record(json!({"generateName": format!("{}-", about.1.1)}), about, kind, reason, message).await;
+    }
+
+    /// For a state that lasts: there is one such event until it expires.
+    pub(crate) async fn warn_once(&self, about: Subject<'_>, reason: &str, message: &str) {
+        let name = format!("{}.{}", about.2, reason.to_lowercase());
+        self.record(json!({"name": name}), about, "Warning", reason, message).await;
+    }
+
+    async fn record(
+        &self,
+        metadata: Value,
+        Subject(of, key, uid): Subject<'_>,
+        kind: &str,
+        reason: &str,
+        message: &str,
+    ) {
         let (namespace, now) = (if key.0.is_empty() { "default" } else { &key.0 }, self.now());
         let event = json!({
-            "apiVersion": "v1", "kind": "Event", "metadata": {"generateName": format!("{}-", key.1)},
+            "apiVersion": "v1", "kind": "Event", "metadata": metadata,
             "involvedObject": {"apiVersion": of.api_version, "kind": of.kind, "namespace": key.0, "name": key.1, "uid": uid},
             "type": kind, "reason": reason, "message": message, "source": {"component": COMPONENT},
             "firstTimestamp": now, "lastTimestamp": now, "count": 1,

@@ -28,6 +28,7 @@ const WATCH_RETRY_MAX: Duration = Duration::from_secs(30);
 /// A binding whose outcome is unknown is sent so often. If the first was committed, the next is refused and the watch shows it.
 const BIND_ATTEMPTS: u32 = 6;
 const REQUEST_TIMEOUT: u16 = 408;
+const DENIALS: [u16; 4] = [400, 403, 413, 422];
 
 pub(in crate::run) async fn watch(client: kube::Client, inputs: mpsc::Sender<Input>, env: Env) {
     let api: Api<DynamicObject> = Api::all_with(client, &ApiResource::erase::<PodGroup>(&()));
@@ -84,30 +85,33 @@ pub(super) fn bind(
         json!({"apiVersion": "guard.quorate.io/v1alpha1", "kind": "GangBinding", "bindings": bindings}).to_string();
     let (client, env, group) = (client.clone(), env.clone(), group.clone());
     Box::pin(async move {
-        let outcome = send(&client, &env, &group.0, &body).await;
-        Done::Gang(Settled::Binding(group, outcome))
+        Done::Gang(match send(&client, &env, &group.0, &body).await {
+            Err((code, why)) if DENIALS.contains(&code) => Settled::Denied(group, why),
+            outcome => Settled::Binding(group, outcome.map_err(|(_, why)| why)),
+        })
     })
 }
 
-async fn send(client: &kube::Client, env: &Env, namespace: &str, body: &str) -> Result<(), String> {
+/// The error has the status of a refusal, else 0.
+async fn send(client: &kube::Client, env: &Env, namespace: &str, body: &str) -> Result<(), (u16, String)> {
     let path = Request::new(format!("/apis/guard.quorate.io/v1alpha1/namespaces/{namespace}/gangbindings"));
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
     let mut unknown = String::new();
     for _ in 0..BIND_ATTEMPTS {
-        let request = path.create(&PostParams::default(), body.into()).map_err(|error| error.to_string())?;
+        let request = path.create(&PostParams::default(), body.into()).map_err(|error| (0, error.to_string()))?;
         unknown = match env.clock.timeout(ANSWER_LIMIT, client.request_text(request)).await {
             Ok(Ok(_status)) => return Ok(()),
             Ok(Err(kube::Error::Api(status)))
                 if (400..500).contains(&status.code) && status.code != REQUEST_TIMEOUT =>
             {
-                return Err(status.message.clone());
+                return Err((status.code, status.message.clone()));
             }
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),
         };
         env.clock.sleep(backoff.next_delay()).await;
     }
-    Err(unknown)
+    Err((0, unknown))
 }
 
 pub(super) fn report(

@@ -65,6 +65,8 @@ pub(super) struct Members {
     /// As the watch shows them, and not terminating.
     pub(super) bound: BTreeSet<PodKey>,
     pub(super) unbound: BTreeSet<PodKey>,
+    /// Their binding was denied, so they preempt no more until a pod joins or the group changes.
+    pub(super) is_denied: bool,
 }
 
 #[derive(Debug, Default)]
@@ -111,6 +113,9 @@ impl Groups {
         }
         let spec = |group: &Group| (group.uid.clone(), group.min_count);
         let has_changed = old.as_ref().map(spec) != group.as_ref().map(spec);
+        if let Some(members) = self.members.get_mut(key).filter(|_| has_changed) {
+            members.is_denied = false;
+        }
         self.known.extend(group.map(|group| (key.clone(), group)));
         has_changed
     }
@@ -134,12 +139,22 @@ impl Groups {
     /// Returns whether the pod was not known as a member.
     pub(super) fn put_member(&mut self, pod: &PodKey, group: &PodKey, is_bound: bool) -> bool {
         let is_new = !self.group_of.contains_key(pod);
+        let is_denied = !is_new && !is_bound && self.members(group).is_some_and(|members| members.is_denied);
         self.forget(pod);
         self.group_of.insert(pod.clone(), group.clone());
         let members = self.members.entry(group.clone()).or_default();
+        members.is_denied = is_denied;
         let set = if is_bound { &mut members.bound } else { &mut members.unbound };
         set.insert(pod.clone());
         is_new
+    }
+
+    pub(super) fn deny(&mut self, group: &PodKey) {
+        self.members.entry(group.clone()).and_modify(|members| members.is_denied = true);
+    }
+
+    pub(super) fn was_scheduled(&self, group: &PodKey) -> bool {
+        self.get(group).is_some_and(|group| group.is_scheduled)
     }
 
     pub(super) fn forget(&mut self, pod: &PodKey) {
