@@ -128,6 +128,9 @@ pub(crate) struct Save {
     /// Read the data directory of a stopped member instead, with its whole log applied.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["kubeconfig", "endpoints"])]
     pub data_dir: Option<PathBuf>,
+    /// With --data-dir: also read a member that was fenced or rolled back.
+    #[arg(long, requires = "data_dir")]
+    pub force: bool,
     #[command(flatten)]
     pub keys: crate::command::recover::Keys,
 }

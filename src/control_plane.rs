@@ -80,6 +80,7 @@ impl Founding {
     /// At the start. What this member has may be older than the cluster's, so a difference is confirmed; where nobody can
     /// confirm it, [`Founding::settled`] judges later.
     async fn judge(&self, storage: &Storage) -> anyhow::Result<()> {
+        crate::migration::first_start::check(storage, self.cluster.pod_network.cidr).await?;
         let Err(refused) = founding::check(storage, &self.cluster, self.own_pki()).await else {
             self.check_mask_size(storage).await?;
             return hub_role::check(storage, self.is_hub).await;

@@ -6,5 +6,6 @@ mod decrypt;
 mod definition;
 pub(crate) mod etcd_snapshot;
 pub(crate) mod export;
+pub(crate) mod first_start;
 pub(crate) mod import;
 mod registry;

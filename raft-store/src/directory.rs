@@ -94,8 +94,8 @@ pub fn expect_no_etcd_data(path: &Path) -> Result<(), OpenError> {
         return Ok(());
     }
     Err(OpenError::Config(format!(
-        "data directory {path} holds etcd's data, which quorate does not read in place; import it with `quorate snapshot \
-         restore {path}/member/snap/db --skip-hash-check --data-dir NEW` (docs/migration.md), or give this member an empty directory",
+        "data directory {path} holds etcd's data, which quorate does not read in place; start etcd on it, run `etcdctl \
+         snapshot save FILE` and `quorate snapshot restore FILE --data-dir NEW` (docs/migration.md), or give this member an empty directory",
         path = path.display()
     )))
 }

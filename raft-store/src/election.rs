@@ -74,6 +74,8 @@ impl Elections {
 
     pub(crate) fn limits(&self) -> Limits {
         let leader = self.lease.lock().leader();
+        // A leader gets no heartbeats that would let old delays expire.
+        self.timing.note_delay(Duration::ZERO, self.clock.now());
         self.timing.limits(&self.timers, leader)
     }
 

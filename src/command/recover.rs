@@ -2,23 +2,30 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use quorate_env::Env;
 use quorate_raft_store::backup::{self, BUMP_REVISION, Survivor};
-use quorate_raft_store::{Config, Disk, Sealing};
+use quorate_raft_store::{Config, Disk, SealRule, Sealing};
 
 use crate::sealing::{AtRest, Keyring};
 use crate::{command, places};
+
+const DIAL_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
     /// The data directory of the stopped member.
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
+    /// Go on although the member was fenced or rolled back, or a quorum of the others accepts connections.
+    #[arg(long)]
+    pub force: bool,
     #[command(flatten)]
     pub keys: Keys,
 }
@@ -43,19 +50,71 @@ impl Keys {
         if !Keyring::is_in(data_dir) && flags.encryption_provider_config.is_none() {
             return flags.seal.sealing(Vec::new());
         }
-        Ok(command::block_on(Keyring::open(&flags, data_dir, env))?.sealing)
+        let has_own_key = Keyring::has_local_key(data_dir);
+        // Otherwise a key would be created in the directory.
+        flags.seal.unseal = !has_own_key && self.seal_key_file.is_none();
+        let mut sealing = command::block_on(Keyring::open(&flags, data_dir, env))?.sealing;
+        // The member's --seal-resources are not known here. It decrypts the rest again when it starts.
+        let rest = sealing.retired.first().filter(|_| has_own_key).cloned();
+        sealing.rules.extend(rest.map(|sealer| SealRule { prefix: Vec::new(), sealer: Some(sealer) }));
+        Ok(sealing)
     }
+}
+
+/// Opens a stopped member's store through a copy at `scratch`.
+pub(crate) fn open(
+    data_dir: &Path,
+    scratch: &Path,
+    sealing: &Sealing,
+    force: bool,
+    env: &Env,
+) -> anyhow::Result<Survivor> {
+    let survivor = Survivor::open_doubtful(&data_dir.join("store"), scratch, sealing, &env.random)?;
+    if !force {
+        survivor
+            .expect_sound()
+            .context("this member may lack acknowledged writes; use another one, or pass --force")?;
+    }
+    Ok(survivor)
+}
+
+/// A recovery beside a working cluster would make two that take writes under one CA.
+fn expect_no_quorum(members: &[(String, String)], own: &str) -> anyhow::Result<()> {
+    let answers = |address: &str| {
+        address
+            .to_socket_addrs()
+            .into_iter()
+            .flatten()
+            .any(|address| TcpStream::connect_timeout(&address, DIAL_LIMIT).is_ok())
+    };
+    let running: Vec<&str> =
+        members.iter().filter(|(name, at)| name != own && answers(at)).map(|(name, _)| name.as_str()).collect();
+    ensure!(
+        running.len() * 2 <= members.len(),
+        "members {} accept connections, and are a quorum: start this member again, or use `quorate member replace {own}`; \
+         if that cluster is beyond repair, stop them or pass --force",
+        running.join(", ")
+    );
+    Ok(())
 }
 
 pub(crate) fn run(flags: &Recover) -> anyhow::Result<()> {
     let (env, data_dir) = (Env::real(), places::data_dir(Some(&flags.data_dir))?);
     let (store, sealing) = (data_dir.join("store"), flags.keys.sealing(&data_dir, &env)?);
-    let survivor = Survivor::open(&store, &store.with_extension("copy"), &sealing, &env.random)?;
+    let survivor = open(&data_dir, &store.with_extension("copy"), &sealing, flags.force, &env)?;
+    if !flags.force {
+        expect_no_quorum(&survivor.members()?, survivor.name())?;
+    }
     let own = survivor.members()?.into_iter().find(|(name, _)| name == survivor.name());
     let (name, address) = (survivor.name(), own.unwrap_or_default().1);
     let outcome = replace(&survivor, &store, &address, &sealing, &env)?;
-    let list = if address.is_empty() { String::new() } else { format!(" with --initial-members {name}={address}") };
-    Ok(command::print(&format!("{outcome}\nstart it{list}, then add members with `quorate member add`\n"))?)
+    let list = if address.is_empty() {
+        String::new()
+    } else {
+        format!(" and with --initial-members {name}={address} (`quorate store`: --initial-cluster, with a URL)")
+    };
+    let next = format!("start it without --join and --witness{list}, then add members with `quorate member add`");
+    Ok(command::print(&format!("{outcome}\n{next}\nthe lost members must never start again with their old data\n"))?)
 }
 
 /// etcd's flag. Left on over restarts, it does nothing to a directory that it has recovered and that is still alone.

@@ -61,7 +61,7 @@ fn from_directory(flags: &Save, data_dir: &Path) -> anyhow::Result<Summary> {
     let env = Env::real();
     let scratch = flags.file.with_added_extension(format!("copy-{}", std::process::id()));
     let sealing = flags.keys.sealing(data_dir, &env)?;
-    let survivor = backup::Survivor::open(&data_dir.join("store"), &scratch, &sealing, &env.random)?;
+    let survivor = command::recover::open(data_dir, &scratch, &sealing, flags.force, &env)?;
     Ok(survivor.save(Landing::begin(&flags.file)?, env.clock.wall())?)
 }
 
@@ -159,8 +159,10 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
     let FromEtcd { target, skip_hash_check, drop_auth, skip_unconvertible } = flags.from_etcd;
     if target.is_some() || skip_hash_check || drop_auth || skip_unconvertible {
         let file = flags.file.display();
+        std::fs::File::open(&flags.file).with_context(|| file.to_string())?;
         bail!(
-            "{file} is no snapshot of etcd: leave out --for, --skip-hash-check, --drop-auth and --skip-unconvertible"
+            "{file} is truncated or damaged, or no snapshot of etcd; for one of Quorate, leave out --for, --skip-hash-check, \
+             --drop-auth and --skip-unconvertible"
         );
     }
     let made = with_keys(flags.encryption_provider_config.as_deref(), &data_dir, |find, sealing| {

@@ -153,7 +153,7 @@ pub(crate) async fn ask_member(client: &kube::Client, clock: &Clock) -> anyhow::
     let request = http::Request::get(STATUS_PATH).body(Vec::new())?;
     let answer = clock.timeout(ANSWER_LIMIT, client.request(request)).await;
     answer.map_err(anyhow::Error::new).and_then(|own| Ok(own?)).context(
-        "no member answers there: name another one, by its kubeconfig or --store, or reach all by `quorate balancer`",
+        "no member answers there: name another one, by its kubeconfig or --endpoints, or reach all by `quorate balancer`",
     )
 }
 

@@ -31,6 +31,13 @@ const MAX_NAMED: usize = 20;
 /// Returns what to print.
 pub(crate) fn run(wanted: &backup::Restore, flags: &Flags) -> anyhow::Result<String> {
     ensure!(wanted.replay.is_none(), "--archive cannot follow a snapshot of etcd");
+    let path = std::fs::canonicalize(&flags.file)?;
+    ensure!(
+        !(path.ends_with("snap/db") && path.ancestors().nth(2).is_some_and(|member| member.join("wal").is_dir())),
+        "{} is in etcd's data directory, and lacks the writes that are only in its WAL: start etcd and run `etcdctl snapshot \
+         save`, or stop it cleanly and restore a copy of the file",
+        flags.file.display()
+    );
     let snapshot = EtcdSnapshot::open(&flags.file, !flags.from_etcd.skip_hash_check)?;
     ensure!(
         !snapshot.has_auth || flags.from_etcd.drop_auth,
@@ -41,6 +48,10 @@ pub(crate) fn run(wanted: &backup::Restore, flags: &Flags) -> anyhow::Result<Str
     let (restored, notes) = match target(flags, &snapshot)? {
         Target::Server => for_server(wanted, flags, &snapshot, &env)?,
         Target::Store => {
+            ensure!(
+                flags.encryption_provider_config.is_none() && !flags.from_etcd.skip_unconvertible,
+                "a restore for `quorate store` converts nothing: leave out --encryption-provider-config and --skip-unconvertible"
+            );
             let revision = Revision(snapshot.revision);
             let restored = backup::import(wanted, revision, &Sealing::default(), &env.random, &mut |import| {
                 for (id, seconds) in &snapshot.leases {

@@ -9,6 +9,7 @@ use quorate_api::{resource, schema};
 use quorate_apiserver::registry::{Registry, Row};
 use quorate_apiserver::storage::Home;
 use quorate_apiserver::storage::stored::{self, HeaderFields};
+use serde_json::Value;
 
 pub(super) const PREFIX: &str = "/registry/";
 /// kube-apiserver's own state, which is no object and is rebuilt from the objects.
@@ -48,6 +49,7 @@ pub(super) fn convert(registry: &Registry, path: &str, value: &[u8]) -> anyhow::
         json::decode(value, None, FieldValidation::Ignore)?.value
     };
     super::definition::to_v1(&mut value);
+    graduate(registry, &mut value)?;
     let mut object = Object::from_value(value)?;
     object.uid().context("the object has no UID")?;
     let key_in =
@@ -77,6 +79,22 @@ pub(super) fn convert(registry: &Registry, path: &str, value: &[u8]) -> anyhow::
     Ok(Converted { row: Some(Arc::clone(row)), object, key, record })
 }
 
+/// kube-apiserver stores a kind at its beta version for a release after it has become `v1`, and until the object is written
+/// again. Such an object is relabelled, unless it has a field that `v1` lacks.
+fn graduate(registry: &Registry, value: &mut Value) -> anyhow::Result<()> {
+    let text = |field: &str| value[field].as_str().unwrap_or_default().to_owned();
+    let (version, kind) = (text("apiVersion"), text("kind"));
+    let Some((group, _)) = version.split_once("/v1beta").filter(|_| registry.by_kind(&version, &kind).is_none()) else {
+        return Ok(());
+    };
+    if let Some(row) = registry.by_kind(&format!("{group}/v1"), &kind) {
+        value["apiVersion"] = format!("{group}/v1").into();
+        let checked = json::check(value.clone(), schema::for_gvk(&row.resource.storage), FieldValidation::Strict);
+        checked.with_context(|| format!("{version} {kind} is not served, and differs from v1"))?;
+    }
+    Ok(())
+}
+
 /// kube-apiserver's key for one of ours; none for what is no object.
 pub(super) fn upstream_key(key: &str) -> Option<String> {
     let (group, rest) = key.strip_prefix("local/")?.split_once('/').filter(|(group, _)| *group != "-")?;
@@ -93,6 +111,20 @@ pub(super) fn upstream_key(key: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_object_stored_at_a_beta_version_becomes_v1_if_it_has_no_other_fields() {
+        let registry = Registry::built_in(resource::table(), true);
+        let converted = |spec: Value| {
+            let bundle = serde_json::json!({
+                "apiVersion": "certificates.k8s.io/v1beta1", "kind": "ClusterTrustBundle", "metadata": {"name": "a", "uid": "u"}, "spec": spec,
+            });
+            convert(&registry, "clustertrustbundles/a", bundle.to_string().as_bytes())
+                .map(|own| own.object.api_version().to_owned())
+        };
+        assert_eq!(converted(serde_json::json!({"trustBundle": "x"})).unwrap(), "certificates.k8s.io/v1");
+        assert!(converted(serde_json::json!({"other": 1})).unwrap_err().to_string().ends_with("differs from v1"));
+    }
 
     #[test]
     fn keys_are_exported_where_kube_apiserver_looks() {

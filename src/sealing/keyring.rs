@@ -47,6 +47,10 @@ impl Keyring {
         [LOCAL_KEYS, WRAPPED_KEYS].iter().any(|file| data_dir.join(file).exists())
     }
 
+    pub(crate) fn has_local_key(data_dir: &Path) -> bool {
+        data_dir.join(LOCAL_KEYS).exists()
+    }
+
     pub(crate) async fn open(flags: &AtRest, data_dir: &Path, env: &Env) -> anyhow::Result<Self> {
         let metrics = Metrics::new()?;
         let client = Client { env: env.clone(), latency: metrics.latency.clone() };

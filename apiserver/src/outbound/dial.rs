@@ -54,6 +54,15 @@ impl tower::Service<Uri> for Dialer {
     }
 }
 
+/// A pooled connection to a machine that is lost would cost the next call its whole timeout. This closes it within 6 s.
+fn probe_while_idle(stream: &TcpStream) -> nix::Result<()> {
+    use nix::sys::socket::{setsockopt, sockopt};
+    setsockopt(stream, sockopt::TcpKeepIdle, &3)?;
+    setsockopt(stream, sockopt::TcpKeepInterval, &1)?;
+    setsockopt(stream, sockopt::TcpKeepCount, &3)?;
+    setsockopt(stream, sockopt::KeepAlive, &true)
+}
+
 impl Route {
     async fn connect(&self) -> Result<Dialled, Fault> {
         let stream = self.dial().await?;
@@ -70,7 +79,12 @@ impl Route {
         while let Some(address) = addresses.next() {
             let limit = if addresses.len() == 0 { CONNECT_LIMIT } else { IMPATIENT_LIMIT };
             let reason = match self.outbound.env.clock.timeout(limit, dial_tcp(address)).await {
-                Ok(Ok(stream)) => return Ok(stream),
+                Ok(Ok(stream)) => {
+                    if let Err(error) = probe_while_idle(&stream) {
+                        tracing::debug!(%error, "no TCP keep-alive");
+                    }
+                    return Ok(stream);
+                }
                 Ok(Err(error)) => format!("connect: {}", words_of(&error)),
                 Err(_elapsed) => "i/o timeout".to_owned(),
             };

@@ -23,7 +23,7 @@ use crate::disk::{CheckpointDirectory, DiskError, Family, StateDisk, View};
 use crate::error::OpenError;
 use crate::seal::disks::SealedDisks;
 use crate::seal::{Sealing, Seals};
-use crate::{fence, machine, mvcc};
+use crate::{fence, machine, mvcc, rollback};
 
 const PRIVATE: u32 = 0o700;
 
@@ -48,6 +48,21 @@ impl std::fmt::Debug for Survivor {
 impl Survivor {
     /// Open the store's directory at `path` through a copy at `scratch`, which is replaced now and removed on drop.
     pub fn open(path: &Path, scratch: &Path, sealing: &Sealing, random: &Random) -> Result<Self, BackupError> {
+        let survivor = Self::open_doubtful(path, scratch, sealing, random)?;
+        survivor.expect_sound()?;
+        Ok(survivor)
+    }
+
+    /// Fails for a member that was fenced, or found to be an older copy: its data may not be what the cluster had.
+    pub fn expect_sound(&self) -> Result<(), BackupError> {
+        if let Some(detail) = fence::load(&*self.log).map_err(|error| OpenError::of_disk(&self.path, error))? {
+            return Err(OpenError::Fenced { path: self.path.clone(), detail }.into());
+        }
+        Ok(rollback::expect_unmarked(&*self.log, &self.path)?)
+    }
+
+    /// As [`Self::open`], without [`Self::expect_sound`].
+    pub fn open_doubtful(path: &Path, scratch: &Path, sealing: &Sealing, random: &Random) -> Result<Self, BackupError> {
         let foreign = || BackupError::Foreign { path: path.to_owned(), kind: "data directory" };
         if !path.join(directory::LOG).is_dir() {
             return Err(foreign());
@@ -71,9 +86,6 @@ impl Survivor {
         })?;
         if let Some(sealed) = &sealed {
             (state, log) = (sealed.state.clone(), sealed.log.clone());
-        }
-        if let Some(detail) = fence::load(&*log).map_err(disk)? {
-            return Err(OpenError::Fenced { path: path.to_owned(), detail }.into());
         }
         let name = directory::identity(&*log).map_err(disk)?.ok_or_else(foreign)?.name;
         let seals = sealed.map(|sealed| sealed.seals);

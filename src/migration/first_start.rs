@@ -1,0 +1,40 @@
+//! Refuses a first start of `quorate server` that does not fit what was imported, before bootstrap makes it permanent.
+
+use anyhow::{bail, ensure};
+use ipnet::Ipv4Net;
+use quorate_apiserver::storage::{Home, Storage};
+use quorate_apiserver::{founding, pod_cidr};
+use quorate_raft_store::{Consistency, Range};
+use serde_json::Value;
+
+/// kube-apiserver's default namespace, as the etcd API stores it.
+const UNCONVERTED: &str = "etcd//registry/namespaces/default";
+
+/// By this member's copy. What cannot be read here is reported by the checks that follow.
+pub(crate) async fn check(storage: &Storage, cluster_cidr: Ipv4Net) -> anyhow::Result<()> {
+    if !matches!(pod_cidr::recorded(storage).await, Ok(None)) {
+        return Ok(());
+    }
+    if matches!(founding::exists(storage, Consistency::Local).await, Ok(false))
+        && matches!(storage.store().get(UNCONVERTED, Consistency::Local).await, Ok((Some(_), _)))
+    {
+        bail!(
+            "this store holds kube-apiserver's keys, and would be served as an empty cluster: start `quorate store` on it, or \
+             restore etcd's snapshot with `--for server`"
+        );
+    }
+    let nodes = Range { keys_only: true, ..Range::prefix(Home::new("", "nodes").range("").0) };
+    let Ok(page) = storage.page(nodes, Consistency::Local).await else { return Ok(()) };
+    for stored in page.items {
+        let Ok(Some(node)) = storage.get_key(stored.key, Consistency::Local).await else { continue };
+        let Ok(node) = node.object() else { continue };
+        let range = node.get("/spec/podCIDR").and_then(Value::as_str).and_then(|range| range.parse::<Ipv4Net>().ok());
+        ensure!(
+            range.is_none_or(|range| cluster_cidr.contains(&range)),
+            "--cluster-cidr {cluster_cidr} lacks the pod range {} of node {}: give the old cluster's range",
+            range.unwrap_or_default(),
+            node.name()
+        );
+    }
+    Ok(())
+}
