@@ -1,6 +1,7 @@
 //! How machines become nodes, and how nodes find the members: the two endpoints under `/quorate/v1`.
 
 mod reserved;
+pub(crate) mod revoked;
 
 use http::{Response, StatusCode};
 use quorate_api::name::GroupResource;
@@ -59,17 +60,26 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
     let server = &call.server;
     if call.identity.node_name().is_none() {
         check_name_is_free(server.storage(), &request.node).await?;
+        revoked::before_issuing(server.storage(), &request.node, server.env().clock.wall().as_second()).await?;
+    } else if let Some(why) = revoked::objection(call, &request.node).await? {
+        return Err(Status::forbidden(&GroupResource::new("", "nodes"), &request.node, why));
     }
     let pki =
         server.pki().ok_or_else(|| Status::service_unavailable("this server has no authority to certify nodes"))?;
     let settings = &server.config().cluster;
     let client = pki.sign_node_client(&request.node, &request.client_csr).map_err(unsigned)?;
     let asker = call.parts.extensions.get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());
-    let reserved = Reserved::new(&server.config().served_names, &server.storage().store().status().members, asker);
+    let mut reserved = Reserved::new(&server.config().served_names, &server.storage().store().status().members, asker);
+    reserved.add_other_nodes(server.storage(), &request.node, &request.serving_csr, asker).await?;
     let free = |name: &Name<'_>| {
         let is_reserved = reserved.has(name);
         if is_reserved {
-            tracing::warn!(node = request.node, ?name, ?asker, "a name of the API is left out of a node's certificate");
+            tracing::warn!(
+                node = request.node,
+                ?name,
+                ?asker,
+                "a name of the API or of another node is left out of a node's certificate"
+            );
         }
         !is_reserved
     };

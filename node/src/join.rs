@@ -182,7 +182,12 @@ async fn up_to_date(kept: Record, token: Option<&Token>, joining: &Joining, env:
         }
     };
     let limit = if matches!(standing, Standing::Expired(_)) { JOIN_LIMIT } else { RENEW_LIMIT };
-    match ask::certify(joining, credential, limit, env).await {
+    let mut certified = ask::certify(joining, credential, limit, env).await;
+    // The certificate of a deleted node proves nothing.
+    if let (Err(JoinError::Refused(_)), Some(token)) = (&certified, unused) {
+        certified = ask::certify(joining, Credential::Token(token, None), limit, env).await;
+    }
+    match certified {
         Ok(record) => {
             membership::store(&path, &record).await?;
             Ok(record)

@@ -61,7 +61,10 @@ pub(super) async fn validate(
         ("", "nodes", _) => nodes(node, request, object),
         ("", "persistentvolumeclaims", "status") => claim_status(node, request, object),
         ("", "persistentvolumeclaims", _) => Err("may only update PVC status".to_owned()),
-        ("certificates.k8s.io", "certificatesigningrequests", "") => certificates::signing_request(request, object),
+        ("certificates.k8s.io", "certificatesigningrequests", "") => {
+            let revoked = crate::join::revoked::objection(request.call, node).await?;
+            revoked.map_or_else(|| certificates::signing_request(request, object), Err)
+        }
         ("certificates.k8s.io", "podcertificaterequests", _) => {
             certificates::pod_request(node, request, object, storage, authorizer).await?
         }

@@ -1,11 +1,16 @@
 //! The names by which clients know the API. One authority signs for members and nodes, so a node with one of them in its
-//! serving certificate could pass as a member and collect tokens.
+//! serving certificate could pass as a member and collect tokens. With another node's address it could pass as that node.
 
 use std::net::{IpAddr, SocketAddr};
 
+use quorate_api::status::Status;
 use quorate_raft_store::MemberStatus;
+use rcgen::SanType;
+use serde_json::Value;
 
 use crate::pki::authority::Name;
+use crate::registry::certificates::x509;
+use crate::storage::{Home, Storage};
 
 #[derive(Default)]
 pub(super) struct Reserved {
@@ -27,6 +32,33 @@ impl Reserved {
         }
         addresses.extend(served.iter().filter_map(|name| name.parse::<IpAddr>().ok()));
         Self { hosts: hosts.map(|host| host.to_ascii_lowercase()).collect(), addresses }
+    }
+
+    /// Reserves the addresses of all Nodes but `node`, except the one that the request comes from. The Nodes are read only
+    /// if `request_pem` asks for a further address.
+    pub(super) async fn add_other_nodes(
+        &mut self,
+        storage: &Storage,
+        node: &str,
+        request_pem: &str,
+        asker: Option<IpAddr>,
+    ) -> Result<(), Status> {
+        let Some(asker) = asker.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_loopback()) else { return Ok(()) };
+        let blocks = x509::blocks(request_pem.as_bytes());
+        let request = blocks.first().and_then(|block| x509::Request::from_der(block.contents()));
+        let is_further = |name: &SanType| matches!(name, SanType::IpAddress(ip) if ip.to_canonical() != asker);
+        if request.is_some_and(|request| !request.names.iter().any(is_further)) {
+            return Ok(());
+        }
+        let (nodes, _revision) = storage.all(&Home::new("", "nodes"), "").await?;
+        for other in nodes.iter().filter_map(|stored| stored.object().ok()).filter(|other| other.name() != node) {
+            let listed = other.get("/status/addresses").and_then(Value::as_array).into_iter().flatten();
+            // Machines behind one NAT share their external address.
+            let internal = listed.filter(|address| address["type"] == "InternalIP");
+            let addresses = internal.filter_map(|address| address["address"].as_str()?.parse::<IpAddr>().ok());
+            self.addresses.extend(addresses.map(|ip| ip.to_canonical()).filter(|ip| *ip != asker));
+        }
+        Ok(())
     }
 
     pub(super) fn has(&self, name: &Name<'_>) -> bool {

@@ -21,7 +21,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub const LEAF_VALIDITY: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const ROOT_VALIDITY: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 /// Certificates begin a little in the past, so that a client whose clock is behind accepts them.
-const BACKDATE: Duration = Duration::from_secs(5 * 60);
+pub(crate) const BACKDATE: Duration = Duration::from_secs(5 * 60);
 /// More names than any node or member has; a request with more is refused.
 const MAX_REQUEST_NAMES: usize = 64;
 

@@ -8,10 +8,14 @@ use http::{Method, Request};
 use http_body_util::BodyExt;
 use quorate_apiserver::backup::SNAPSHOT_PATH;
 use quorate_apiserver::bootstrap::{self, Settings, token::Token};
+use quorate_apiserver::identity::Peer;
+use quorate_apiserver::join::JOIN_PATH;
 use quorate_apiserver::pki::Pki;
 use quorate_apiserver::{Config, Identity, Server};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
 use crate::world::{Answer, World};
@@ -59,6 +63,25 @@ pub(crate) async fn rooted_in(cluster: Settings) -> Rooted {
 impl Rooted {
     pub(crate) async fn by(&self, identity: Identity, method: Method, path: &str, body: &Value) -> Answer {
         self.world.by(identity, method, path, body).await
+    }
+
+    /// As a client at `address` with a certificate.
+    async fn presenting(&self, certificate: &Value, address: &str, path: &str, body: &Value) -> Answer {
+        let certificate = CertificateDer::from_pem_slice(certificate.as_str().unwrap().as_bytes()).unwrap();
+        let peer =
+            Peer { address: format!("{address}:1").parse().ok(), certificate: Some(certificate), ..Peer::default() };
+        let body = http_body_util::Full::new(Bytes::from(body.to_string())).map_err(|never| match never {});
+        let request = Request::post(path).header("content-type", "application/json").extension(peer);
+        Answer::read(self.world.server.handle(request.body(body.boxed_unsync()).unwrap()).await).await
+    }
+
+    /// The answer to a join with a new token.
+    async fn join(&self, request: &Value) -> Answer {
+        let token = Token::generate(&self.env);
+        let secret = token.object(&self.env, Duration::from_secs(3600));
+        self.world.post("/api/v1/namespaces/kube-system/secrets", &secret).await.expect(201);
+        let text = token.with_ca_hash(&self.pki.ca_hash());
+        self.bearing(text.rsplit_once('.').unwrap().0, Method::POST, JOIN_PATH, request).await.expect(200)
     }
 
     /// As a client on the network with a bearer token.
@@ -389,6 +412,48 @@ async fn a_ready_nodes_name_is_not_given_away() {
     become_ready("True").await;
     cluster.world.delete("/api/v1/nodes/n1", &Value::Null).await.expect(200);
     cluster.bearing(bearer, Method::POST, join, &request).await.expect(200);
+}
+
+fn join_request(names: &[&str]) -> Value {
+    let asked = rcgen::CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
+    let csr = asked.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+    json!({"node": names[0], "clientCsr": csr, "servingCsr": csr})
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_node_renews_nothing_until_it_joins_again() {
+    let (cluster, request, node) = (rooted().await, join_request(&["n1"]), json!({"metadata": {"name": "n1"}}));
+    let old = cluster.join(&request).await.field("/clientCert");
+    cluster.presenting(&old, "10.0.0.1", "/api/v1/nodes", &node).await.expect(201);
+    cluster.presenting(&old, "10.0.0.1", JOIN_PATH, &request).await.expect(200);
+    cluster.world.delete("/api/v1/nodes/n1", &Value::Null).await.expect(200);
+    cluster.presenting(&old, "10.0.0.1", "/api/v1/nodes", &node).await.expect(201);
+    let csr =
+        base64::Engine::encode(&base64::engine::general_purpose::STANDARD, request["clientCsr"].as_str().unwrap());
+    let spec = json!({"request": csr, "signerName": "example.com/a", "usages": ["client auth"]});
+    let signing = json!({"metadata": {"name": "n1"}, "spec": spec});
+    for (path, body) in [(JOIN_PATH, &request), ("/apis/certificates.k8s.io/v1/certificatesigningrequests", &signing)] {
+        let refusal = cluster.presenting(&old, "10.0.0.1", path, body).await.expect(403);
+        assert!(refusal.message().ends_with("was issued; join it with a new token"), "{}", refusal.message());
+    }
+    let new = cluster.join(&request).await.field("/clientCert");
+    cluster.presenting(&new, "10.0.0.1", JOIN_PATH, &request).await.expect(200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_serving_certificate_lacks_the_addresses_of_other_nodes() {
+    let (cluster, request) = (rooted().await, join_request(&["n1", "10.0.0.2", "10.0.0.3"]));
+    let other =
+        json!({"metadata": {"name": "n2"}, "status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.2"}]}});
+    cluster.world.post("/api/v1/nodes", &other).await.expect(201);
+    let own = cluster.join(&request).await.field("/clientCert");
+    // Two nodes may share a machine.
+    for (from, has_it) in [("10.0.0.1", false), ("10.0.0.2", true)] {
+        let pem = cluster.presenting(&own, from, JOIN_PATH, &request).await.expect(200).field("/servingCert");
+        let der = CertificateDer::from_pem_slice(pem.as_str().unwrap().as_bytes()).unwrap();
+        let has = |last: u8| der.windows(6).any(|bytes| bytes == [0x87, 4, 10, 0, 0, last]);
+        assert_eq!((has(2), has(3)), (has_it, true), "{from}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -23,7 +23,7 @@ const ROLE_LABEL: &str = "kubernetes.io/role";
 
 pub(crate) static STRATEGY: Strategy = Strategy {
     rechecks_prefix: true,
-    guards: Some(crate::pod_cidr::guards),
+    guards: Some(crate::join::revoked::guards),
     default,
     validate_create: rules::create,
     validate_update: |new, old| [rules::create(new), rules::update(new, old)].concat(),
