@@ -1,5 +1,7 @@
 //! What a plan may ask for: the closed list of writes and notes.
 
+pub(crate) mod burst;
+
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::ObjectReference;

@@ -89,6 +89,11 @@ impl<K: Projected> Store<K> {
         self.read().values().cloned().collect()
     }
 
+    /// The objects of all namespaces that `wanted` accepts.
+    pub(crate) fn filter(&self, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        self.read().values().filter(|object| wanted(object)).cloned().collect()
+    }
+
     /// The objects of a namespace that `wanted` accepts, by name.
     pub fn select(&self, namespace: &str, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
         let objects = self.read();

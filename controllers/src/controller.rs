@@ -98,7 +98,7 @@ pub(crate) fn base(
     extended: &Arc<extension::Cache>,
 ) -> Vec<Box<dyn Controller>> {
     let mut controllers = unamended(config, options, env);
-    controllers.push(Box::new(statefulset::with_retention(extended)));
+    controllers.push(Box::new(statefulset::WithBackoff::new(statefulset::with_retention(extended), env.clock.clone())));
     controllers.push(Box::new(endpointslice::with_hints(extended)));
     controllers
 }

@@ -21,10 +21,12 @@
 
 pub mod action;
 pub mod cache;
+mod census;
 pub mod controller;
 pub mod discovery;
 pub mod execute;
 mod extension;
+mod failures;
 pub mod metrics;
 pub mod notes;
 pub mod observe;

@@ -15,17 +15,15 @@ use super::revisions::{self, Begun, HASH_LABEL};
 use super::{look_when_available, nodefit, reference};
 use crate::action::{Action, Note, Plan, Target};
 use crate::cache::{Cache, Change};
+use crate::failures::Failures;
 use crate::projection::{ControllerRevision, DaemonSet, DaemonSetStatus, Node, Pod, Projected};
 use crate::resource::Kind;
 use crate::runner::{Controller, Pass, PassError};
 
-mod failures;
 mod place;
 mod roll;
 #[cfg(test)]
 mod tests;
-
-use failures::Failures;
 
 /// Pods that one pass creates or deletes at most.
 const BURST: usize = 250;
@@ -85,7 +83,8 @@ impl Controller for DaemonSets {
         Box::pin(async move {
             let Some(mut observed) = observe(&pass, &key) else { return Ok(Plan::nothing()) };
             let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-            observed.waits = failures.waits(&observed.set, &observed.pods, self.env.clock.now());
+            let set = (observed.set.uid(), observed.set.status.observed_generation);
+            observed.waits = failures.waits(set, &observed.pods, place::node_of, self.env.clock.now());
             Ok(plan(&observed, pass.now))
         })
     }

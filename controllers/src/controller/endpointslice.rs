@@ -83,8 +83,8 @@ fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
     let service = pass.cache.services.get(key)?;
     let pods = pass.cache.pods.select(service.namespace(), |pod| selects(&service, pod));
     let slices = slices::managed_slices(&pass.cache, key, MANAGER);
-    let nodes = pass.cache.nodes.all();
-    let zones = nodes.iter().filter_map(|node| Some((node.name().to_owned(), node.zone()?.clone()))).collect();
+    let nodes = pods.iter().filter_map(|pod| pass.cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name)));
+    let zones = nodes.filter_map(|node| Some((node.name().to_owned(), node.zone()?.clone()))).collect();
     Some(Observed { service, pods, slices, zones })
 }
 

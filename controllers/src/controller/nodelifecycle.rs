@@ -75,16 +75,12 @@ impl Controller for NodeLifecycle {
         "node-controller"
     }
 
-    fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+    fn wakes(&self, _: &Cache, change: &Change) -> Vec<ObjectKey> {
         match change {
             // One node's readiness may release or hold the eviction of those that are not ready.
             Change::Node(delta) => {
-                let ready = |node: &Option<Arc<Node>>| node.as_deref().map(Node::is_ready);
-                if ready(&delta.old) == ready(&delta.new) {
-                    return vec![delta.key.clone()];
-                }
-                let unready = cache.nodes.all().into_iter().filter(|node| !node.is_ready());
-                unready.map(|node| node.key()).chain([delta.key.clone()]).collect()
+                let unready = lock(&self.zones).note(&delta.key.name, delta.old.as_deref(), delta.new.as_deref());
+                unready.iter().map(ObjectKey::cluster).chain([delta.key.clone()]).collect()
             }
             Change::Lease(delta) => vec![ObjectKey::cluster(&delta.key.name)],
             _ => Vec::new(),
@@ -100,10 +96,11 @@ impl Controller for NodeLifecycle {
             };
             let lease = pass.cache.leases.find(LEASES, &key.name);
             let grace_left = self.grace_left(&node, lease.as_deref());
-            let troubled = grace_left.is_none() || !node.is_ready();
-            let all = if troubled { pass.cache.pods.all() } else { Vec::new() };
-            let pods = all.into_iter().filter(|pod| pod.spec.node_name == key.name).collect();
-            let eviction = self.eviction(&node, &pass.cache);
+            let is_unknown = condition(&node.status.conditions, "Ready").is_some_and(|own| own.status == "Unknown");
+            let is_silent = grace_left.is_none() || is_unknown;
+            let pods =
+                if is_silent { pass.cache.pods.filter(|pod| pod.spec.node_name == key.name) } else { Vec::new() };
+            let eviction = self.eviction(&node);
             let evict_after = if let Eviction::After(left) = eviction { Some(left) } else { None };
             let evict = eviction == Eviction::Allowed;
             Ok(plan(&Observed { node, pods, grace_left, evict, evict_after }, pass.now))
@@ -125,22 +122,21 @@ impl NodeLifecycle {
         self
     }
 
-    fn eviction(&self, node: &Node, cache: &Cache) -> Eviction {
+    fn eviction(&self, node: &Node) -> Eviction {
         let mut zones = lock(&self.zones);
         if node.is_ready() {
             zones.settle(node.name());
             return Eviction::Held;
         }
-        let all = cache.nodes.all();
         // With every node silent the trouble is more likely ours than theirs.
-        if !all.iter().any(|node| node.is_ready()) {
+        if !zones.census.has_ready() {
             return Eviction::Held;
         }
         if plan::is_given_up(node) {
             zones.settle(node.name());
             return Eviction::Allowed;
         }
-        zones.eviction(node, &all, self.env.clock.now())
+        zones.eviction(node, self.env.clock.now())
     }
 
     fn grace_left(&self, node: &Node, lease: Option<&Lease>) -> Option<Duration> {

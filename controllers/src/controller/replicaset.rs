@@ -187,8 +187,9 @@ fn manage(observed: &Observed, pods: &[Arc<Pod>], now: Timestamp) -> Option<Acti
     let wanted = usize::try_from(owner.replicas).unwrap_or(0);
     let announce = Announce { about: reference(owner.kind, owner), words: Words::Pod };
     if pods.len() < wanted {
-        let missing = (wanted - pods.len()).min(BURST);
-        return Some(Action::CreatePods { pods: vec![pod_from_template(owner); missing], announce });
+        let pod = pod_from_template(owner);
+        let missing = pod.in_burst((wanted - pods.len()).min(BURST));
+        return Some(Action::CreatePods { pods: vec![pod; missing], announce });
     }
     if pods.len() == wanted {
         return None;

@@ -111,7 +111,9 @@ pub fn keep<O: Projected>(
     own.sort_by_key(|revision| (revision.revision, revision.created()));
     let newest = own.last().map_or(0, |revision| revision.revision);
     let mut history = History::default();
-    if let Some(current) = own.iter().rev().find(|revision| revision.data == data) {
+    if let Some(current) =
+        own.iter().rev().find(|revision| revision.data == data || bare(&revision.data) == bare(&data))
+    {
         hash_of(current).clone_into(&mut history.hash);
         current.name().clone_into(&mut history.name);
         if current.revision < newest {
@@ -134,6 +136,21 @@ pub fn keep<O: Projected>(
             .map(|revision| Action::Delete(Delete::of(target(revision), Some(revision.uid().to_owned())))),
     );
     history
+}
+
+/// Without what Go's encoder writes for nothing. Up to 1.33, every revision has `creationTimestamp: null` in its template.
+fn bare(value: &Value) -> Value {
+    let is_void =
+        |name: &str, own: &Value| own.is_null() || (matches!(name, "metadata" | "resources") && *own == json!({}));
+    match value {
+        Value::Object(fields) => fields
+            .iter()
+            .map(|(name, own)| (name.clone(), bare(own)))
+            .filter(|(name, own)| !is_void(name, own))
+            .collect(),
+        Value::Array(items) => items.iter().map(bare).collect(),
+        other => other.clone(),
+    }
 }
 
 fn target(revision: &ControllerRevision) -> Target {
@@ -167,6 +184,16 @@ fn create<O: Projected>(owner: &Owner<'_, O>, history: &History, data: Value, nu
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_revision_of_an_older_kubernetes_holds_the_same_template() {
+        let ours =
+            json!({"metadata": {"labels": {"a": "b"}}, "spec": {"volumes": [{"emptyDir": {}}], "containers": [{}]}});
+        let mut theirs = ours.clone();
+        theirs["metadata"]["creationTimestamp"] = Value::Null;
+        theirs["spec"]["containers"][0]["resources"] = json!({});
+        assert_eq!(bare(&theirs), ours);
+    }
 
     #[test]
     fn a_forged_template_has_objects_where_fields_are_set() {

@@ -18,11 +18,14 @@ use crate::projection::{ControllerRevision, Pod, Projected, StatefulSet, Statefu
 use crate::resource::Kind;
 use crate::runner::{Pass, Pure};
 
+mod backoff;
 mod identity;
 mod order;
 mod retention;
 #[cfg(test)]
 mod tests;
+
+pub(super) use backoff::WithBackoff;
 
 #[derive(Clone, Debug)]
 pub struct Observed {

@@ -12,7 +12,8 @@ use serde_json::json;
 use super::nodefit::tolerates;
 use super::{reference, seconds};
 use crate::action::{Action, Delete, Note, Patch, PatchKind, Plan, Target};
-use crate::cache::{Cache, Change};
+use crate::cache::{Cache, Change, Delta};
+use crate::census::Census;
 use crate::projection::{Node, Pod, Projected, Taint, Toleration};
 use crate::resource::Kind;
 use crate::runner::{Controller, Pass, PassError};
@@ -33,11 +34,31 @@ pub struct TaintEviction {
     seen: Mutex<BTreeMap<ObjectKey, Timestamp>>,
     /// In a lost zone, pods do not wait out the default toleration.
     fails_over: bool,
+    /// Kept only with `fails_over`.
+    census: Mutex<Census>,
 }
 
 impl TaintEviction {
     pub(super) fn with_zone_failover(self, fails_over: bool) -> Self {
         Self { fails_over, ..self }
+    }
+
+    fn census(&self) -> std::sync::MutexGuard<'_, Census> {
+        self.census.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the change. Returns the nodes of the zones that count as lost since.
+    fn newly_lost(&self, delta: &Delta<Node>) -> Vec<String> {
+        let Some(zone) = delta.latest().filter(|_| self.fails_over).map(|node| node.failure_domain()) else {
+            return Vec::new();
+        };
+        let mut census = self.census();
+        let (had_ready, was_lost) = (census.has_ready(), census.is_lost(&zone));
+        census.note(&delta.key.name, delta.new.as_deref());
+        if census.has_ready() && !had_ready {
+            return census.unready().cloned().collect();
+        }
+        if census.is_lost(&zone) && !was_lost { census.unready_in(&zone).cloned().collect() } else { Vec::new() }
     }
 }
 
@@ -66,17 +87,12 @@ impl Controller for TaintEviction {
             },
             Change::Node(delta) => {
                 let taints = |node: &Option<Arc<Node>>| node.as_ref().map(|node| executing(node)).unwrap_or_default();
-                if taints(&delta.old) == taints(&delta.new) {
+                let mut names: BTreeSet<String> = self.newly_lost(delta).into_iter().collect();
+                names.extend((taints(&delta.old) != taints(&delta.new)).then(|| delta.key.name.clone()));
+                if names.is_empty() {
                     return Vec::new();
                 }
-                // This node may be the last of its zone to fall silent.
-                let zone = delta.new.as_ref().filter(|_| self.fails_over).map(|node| node.failure_domain());
-                let is_concerned = |node: &&Arc<Node>| !node.is_ready() && Some(node.failure_domain()) == zone;
-                let nodes = if zone.is_some() { cache.nodes.all() } else { Vec::new() };
-                let mut names: BTreeSet<&str> = nodes.iter().filter(is_concerned).map(|node| node.name()).collect();
-                names.insert(&delta.key.name);
-                let pods = cache.pods.all();
-                pods.iter().filter(|pod| names.contains(pod.spec.node_name.as_str())).map(|pod| pod.key()).collect()
+                cache.pods.filter(|pod| names.contains(&pod.spec.node_name)).iter().map(|pod| pod.key()).collect()
             }
             _ => Vec::new(),
         }
@@ -98,7 +114,7 @@ impl Controller for TaintEviction {
             let first_seen = *seen.entry(key).or_insert(pass.now);
             if self.fails_over
                 && waits_by_default(&pod, &taints)
-                && node.is_some_and(|node| node.is_in_lost_zone(&pass.cache.nodes.all()))
+                && node.is_some_and(|node| self.census().is_lost(&node.failure_domain()))
             {
                 return Ok(Plan::of(evict(&pod, pass.now)));
             }

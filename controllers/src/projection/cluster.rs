@@ -120,13 +120,6 @@ impl Node {
         super::condition(&self.status.conditions, "Ready").is_some_and(|ready| ready.status == "True")
     }
 
-    /// No node of this node's zone is ready, but one of another zone is.
-    pub(crate) fn is_in_lost_zone(&self, all: &[std::sync::Arc<Self>]) -> bool {
-        let zone = self.failure_domain();
-        let mut ready = all.iter().filter(|other| other.is_ready()).peekable();
-        self.zone().is_some() && ready.peek().is_some() && ready.all(|other| other.failure_domain() != zone)
-    }
-
     /// Region and zone: where nodes fail together.
     pub fn failure_domain(&self) -> (String, String) {
         let label = |key: &str| self.metadata.labels.as_ref().and_then(|labels| labels.get(key)).cloned();

@@ -78,8 +78,8 @@ fn actions(
     let announce = || Announce { about: reference(Kind::DaemonSet, set), words: Words::Pod };
     let mut actions = notes;
     create.dedup();
-    create.truncate(BURST);
-    if !create.is_empty() {
+    if let Some(first) = create.first() {
+        create.truncate(pod(set, first, hash).in_burst(BURST));
         let pods = create.iter().map(|node| pod(set, node, hash)).collect();
         actions.push(Action::CreatePods { pods, announce: announce() });
     }

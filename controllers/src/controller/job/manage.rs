@@ -38,11 +38,14 @@ pub(super) fn step(tally: &Tally<'_>, retry_at: Option<i64>, now: Timestamp) -> 
     }
     let wait_until = retry_at.filter(|second| *second > now.as_second() && job.spec.backoff_limit_per_index.is_none());
     if wait_until.is_some() {
-        Step { wait_until, ..Step::default() }
-    } else if job.is_indexed() {
+        return Step { wait_until, ..Step::default() };
+    }
+    let pod = pods::from_template(job);
+    let missing = pod.in_burst(missing);
+    if job.is_indexed() {
         start_indexes(tally, missing, now)
     } else {
-        Step { create: vec![pods::from_template(job); missing], ..Step::default() }
+        Step { create: vec![pod; missing], ..Step::default() }
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{Row, Version, identity, revision_of, wanted};
+use crate::action::burst::BURST_BYTES;
 use crate::action::{Action, Announce, Create, Delete, Target, Words};
 use crate::controller::reference;
 use crate::projection::{Pod, Projected};
@@ -16,7 +17,9 @@ const BURST: usize = 250;
 pub(super) fn steps(row: &Row<'_>) -> Vec<Action> {
     let in_order = !is_parallel(row);
     let (mut actions, mut pods) = (Vec::new(), Vec::new());
+    let mut bytes = 0;
     for ordinal in wanted(row.set) {
+        let planned = (actions.len(), pods.len());
         let settled = match row.seats.get(&ordinal) {
             None => {
                 let name = format!("{}-{ordinal}", row.set.name());
@@ -36,7 +39,11 @@ pub(super) fn steps(row: &Row<'_>) -> Vec<Action> {
                 row.is_available(pod)
             }
         };
-        if (in_order && !settled) || pods.len() == BURST {
+        let claims = actions[planned.0..]
+            .iter()
+            .filter_map(|own| if let Action::Create(claim) = own { Some(claim) } else { None });
+        bytes += claims.chain(&pods[planned.1..]).map(Create::bytes).sum::<usize>();
+        if (in_order && !settled) || pods.len() == BURST || bytes >= BURST_BYTES {
             return with_new(row, actions, pods);
         }
     }

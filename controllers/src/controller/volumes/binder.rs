@@ -63,7 +63,9 @@ fn actions(cache: &Cache, claim: &PersistentVolumeClaim) -> Vec<Action> {
     }
     let Some(volume) = cache.volumes.get(&ObjectKey::cluster(name)) else {
         let text = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
-        return if is_completed { lost(claim, "ClaimLost", text) } else { Vec::new() };
+        let waits =
+            || vec![normal(claim, "FailedBinding", format!("waiting for volume {name:?}, which does not exist"))];
+        return if is_completed { lost(claim, "ClaimLost", text) } else { waits() };
     };
     if volume.is_for(claim) || (is_completed && volume.spec.claim_ref.is_none()) {
         return bind(&volume, claim);

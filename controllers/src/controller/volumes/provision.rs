@@ -19,6 +19,7 @@ use crate::projection::persistent::{
 
 /// On nodes: where the agent keeps the directories.
 const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
+const NO_ATTRIBUTES: &str = "volumeAttributesClassName is not supported; remove it";
 
 pub(crate) fn controller() -> Pure {
     Pure { name: "local_provisioner", account: LOCAL_ACCOUNT, component: LOCAL_ACCOUNT, wakes, plan }
@@ -45,7 +46,11 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let claim = claim.as_ref();
     if !claim.spec.volume_name.is_empty() {
         let volume = cache.volumes.get(&ObjectKey::cluster(&claim.spec.volume_name));
-        return Plan::of(volume.map(|volume| expand(&volume, claim)).unwrap_or_default());
+        let Some(volume) = volume else { return Plan::nothing() };
+        let is_ours = volume.annotations().get(PROVISIONED_BY).is_some_and(|name| name == LOCAL_PROVISIONER);
+        let ignored = (is_ours && !claim.spec.volume_attributes_class_name.is_empty())
+            .then(|| warning(claim, "VolumeModifyFailed", format!("{LOCAL_PROVISIONER}: {NO_ATTRIBUTES}")));
+        return Plan::of(expand(&volume, claim).into_iter().chain(ignored).collect());
     }
     let name = format!("pvc-{}", claim.uid());
     let is_asked = claim.annotations().get(STORAGE_PROVISIONER).is_some_and(|asked| asked == LOCAL_PROVISIONER);
@@ -87,7 +92,7 @@ fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<&'
         ),
         (spec.selector.is_some(), "a claim with a selector binds only to an existing volume; remove the selector"),
         (spec.data_source_ref.is_some(), "data sources are not supported; remove dataSource and dataSourceRef"),
-        (!spec.volume_attributes_class_name.is_empty(), "volumeAttributesClassName is not supported; remove it"),
+        (!spec.volume_attributes_class_name.is_empty(), NO_ATTRIBUTES),
     ];
     checks.into_iter().find_map(|(fails, why)| fails.then_some(why))
 }

@@ -1,4 +1,4 @@
-//! A daemon that fails at once would be replaced without end: each failure on a node makes the next one wait longer.
+//! A pod that fails at once would be replaced without end: each failure in one place, a node or an ordinal, makes the next one wait longer.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,22 +6,21 @@ use std::time::Duration;
 
 use quorate_env::clock::Instant;
 
-use super::place::node_of;
-use crate::projection::{DaemonSet, Pod, Projected};
+use crate::projection::{Pod, Projected};
 
 /// The first wait, and the longest; it doubles with each failure in between.
 const INITIAL: Duration = Duration::from_secs(1);
 const MAX: Duration = Duration::from_secs(15 * 60);
 /// After this long without a failure the waits begin anew.
 const FORGOTTEN: Duration = MAX.saturating_mul(2);
-/// Nodes whose failures are remembered; the oldest ones are forgotten beyond it.
+/// Places whose failures are remembered; the oldest ones are forgotten beyond it.
 const REMEMBERED: usize = 65_536;
 
-/// The set's uid, the generation it has acted on, and the node: a new template starts anew.
+/// The set's uid, the generation it has acted on, and the place: a new template starts anew.
 type Key = (String, i64, String);
 
 #[derive(Debug, Default)]
-pub(super) struct Failures(BTreeMap<Key, Failure>);
+pub(crate) struct Failures(BTreeMap<Key, Failure>);
 
 #[derive(Debug)]
 struct Failure {
@@ -32,17 +31,22 @@ struct Failure {
 }
 
 impl Failures {
-    /// The nodes whose failed pod has to wait. The others may lose theirs now, and that counts.
-    pub(super) fn waits(&mut self, set: &DaemonSet, pods: &[Arc<Pod>], now: Instant) -> BTreeMap<String, Duration> {
+    /// The places whose failed pod has to wait. The others may lose theirs now, and that counts.
+    pub(crate) fn waits(
+        &mut self,
+        (uid, generation): (&str, i64),
+        pods: &[Arc<Pod>],
+        place_of: fn(&Pod) -> String,
+        now: Instant,
+    ) -> BTreeMap<String, Duration> {
         let mut waits = BTreeMap::new();
-        let failed = pods
-            .iter()
-            .filter(|pod| pod.status.phase == "Failed" && !pod.is_deleting() && pod.is_controlled_by(set.uid()));
+        let failed =
+            pods.iter().filter(|pod| pod.status.phase == "Failed" && !pod.is_deleting() && pod.is_controlled_by(uid));
         for pod in failed {
-            let node = node_of(pod);
-            let key = (set.uid().to_owned(), set.status.observed_generation, node.clone());
+            let place = place_of(pod);
+            let key = (uid.to_owned(), generation, place.clone());
             if let Some(left) = self.judge(key, pod.uid(), now) {
-                waits.insert(node, left);
+                waits.insert(place, left);
             }
         }
         waits
