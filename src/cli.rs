@@ -38,6 +38,8 @@ pub(crate) enum Command {
     Reset(crate::command::reset::Reset),
     /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
     Status(Box<Status>),
+    /// Serve a live, read-only web page of the cluster or hub, on loopback.
+    Console(crate::command::console::Console),
     /// Explain why a pod is pending or was placed where it is, and what would make it fit.
     Why(crate::command::why::Why),
     /// Plan moves of pods to other nodes, and with --apply carry them out.

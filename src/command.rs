@@ -3,6 +3,7 @@
 pub(crate) mod balancer;
 pub(crate) mod cni;
 pub(crate) mod completion;
+pub(crate) mod console;
 pub(crate) mod doctor;
 pub(crate) mod federation;
 pub(crate) mod install;

@@ -24,6 +24,7 @@ mod leader_parts;
 mod logging;
 mod memory;
 mod migration;
+mod multiplexed;
 mod node_agent;
 mod open_files;
 mod pace;
@@ -113,6 +114,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Kubeconfig(flags) => command::kubeconfig::run(&flags),
         Command::Token(token) => command::token::run(&token),
         Command::Pki(pki) => command::pki::run(&pki),
+        Command::Console(flags) => command::console::run(&flags),
         Command::Why(flags) => command::why::run(&flags),
         Command::Reschedule(flags) => command::reschedule::run(&flags),
         Command::Install(flags) => command::install::run(&flags),

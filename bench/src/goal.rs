@@ -41,8 +41,8 @@ impl Goal {
     }
 
     pub fn is_for(&self, report: &str, figure: &str) -> bool {
-        let words = report.split(' ').map(|word| if word.parse::<u64>().is_ok() { "N" } else { word });
-        self.figure == figure && words.eq(self.report.split(' '))
+        let words = report.split([' ', ',']).map(|word| if word.parse::<u64>().is_ok() { "N" } else { word });
+        self.figure == figure && words.eq(self.report.split([' ', ',']))
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -35,11 +36,14 @@ use crate::runtime::{Runtime, RuntimeHealth, SimulatedRuntime};
 
 /// Nodes that register at once.
 const REGISTRATIONS_IN_FLIGHT: usize = 16;
-/// Each request in flight takes a connection. Heartbeats have their own share, so that pods cannot starve them.
+/// Heartbeats have their own share, so that pods cannot starve them.
 const HEARTBEATS_IN_FLIGHT: usize = 64;
 const POD_REQUESTS_IN_FLIGHT: usize = 128;
 /// Pod events that wait for one node; the shared watch waits when a node's queue is full.
 const QUEUED_EVENTS: usize = 64;
+/// kube-controller-manager gives a Node its range after the Node is created.
+const RANGE_LIMIT: Duration = Duration::from_secs(30);
+const RANGE_POLL: Duration = Duration::from_millis(50);
 /// Given to the nodes' tasks to end.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the pod network has no range left; delete \
@@ -69,16 +73,19 @@ pub fn run(
                 options,
                 env,
                 scope: parts.clone(),
+                awaits_ranges: AtomicBool::new(true),
             };
             let routes = Box::pin(fleet.start_all(configs)).await?;
             route_pods(client, routes).await;
             Err(AgentError::Part("the watch of pods has ended".to_owned()))
         };
+        // It holds the nodes' queues, so it must outlive their tasks.
+        let mut life = std::pin::pin!(life);
         let ended = tokio::select! {
             biased;
             failure = parts.failed() => Err(AgentError::Part(failure)),
             () = scope.cancelled() => Ok(()),
-            ended = life => ended,
+            ended = &mut life => ended,
         };
         let unfinished = parts.close(STOP_LIMIT).await.len();
         if unfinished > 0 {
@@ -96,6 +103,8 @@ struct Fleet {
     options: Options,
     env: Env,
     scope: Scope,
+    /// Off once a Node has come with its range, or one wait was in vain.
+    awaits_ranges: AtomicBool,
 }
 
 impl Fleet {
@@ -113,6 +122,26 @@ impl Fleet {
         Ok(routes)
     }
 
+    async fn range(&self, registered: &Node, name: &str) -> Option<IpNet> {
+        let range = |node: &Node| node.spec.as_ref()?.pod_cidr.as_ref()?.parse::<IpNet>().ok();
+        if let Some(range) = range(registered) {
+            // One that was there before may have got its range late.
+            if registered.status.as_ref().is_none_or(|status| status.conditions.is_none()) {
+                self.awaits_ranges.store(false, Ordering::Relaxed);
+            }
+            return Some(range);
+        }
+        let deadline = self.env.clock.now() + RANGE_LIMIT;
+        while self.awaits_ranges.load(Ordering::Relaxed) && self.env.clock.now() < deadline {
+            self.env.clock.sleep(RANGE_POLL).await;
+            if let Some(range) = self.nodes.get(&reflector::ObjectRef::new(name)).as_deref().and_then(range) {
+                return Some(range);
+            }
+        }
+        self.awaits_ranges.store(false, Ordering::Relaxed);
+        None
+    }
+
     fn start(&self, mut config: Config) -> BoxFuture<'_, Result<Option<(String, Route)>, AgentError>> {
         Box::pin(async move {
             (config.runtime, config.addresses, config.server.listen) = (RuntimeChoice::Simulated, Vec::new(), None);
@@ -128,7 +157,7 @@ impl Fleet {
             let idle = Runtime::Simulated(SimulatedRuntime::new(self.env.clone(), IpNet::default()));
             let first = registration(&Arc::new(config.clone()), &idle);
             let node = first.register().await;
-            let Some(range) = node.spec.and_then(|spec| spec.pod_cidr?.parse::<IpNet>().ok()) else {
+            let Some(range) = self.range(&node, &config.name).await else {
                 events.record(node_reference(&config.name), Level::Warning, "CIDRNotAvailable", NO_RANGE.to_owned());
                 first.never_ready(NO_RANGE).start(node.status, &self.scope);
                 return Ok(None);

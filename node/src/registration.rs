@@ -20,6 +20,7 @@ use crate::config::{Config, RuntimeChoice};
 use crate::events::{Level, Recorder, node_reference};
 use crate::machine::{self, Capacity, Levels, Pressure};
 use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion};
+use crate::volumes::persistent::node_object;
 
 /// How often the node looks at itself.
 const STATUS_PERIOD: Duration = Duration::from_secs(10);
@@ -178,7 +179,9 @@ impl Registration {
         labels.extend(self.config.zone.iter().map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone.clone())));
         labels.extend(self.config.labels.clone());
         let told: Vec<&str> = self.config.labels.keys().map(String::as_str).collect();
-        let annotations = BTreeMap::from([(ANNOTATION_LABELS.to_owned(), told.join(","))]);
+        let mut annotations = BTreeMap::from([(ANNOTATION_LABELS.to_owned(), told.join(","))]);
+        annotations
+            .extend(self.fleet.as_ref().map(|_| (node_object::VOLUMES_DIRECTORY.to_owned(), "/simulated".to_owned())));
         let cidr = self.config.network.pod_cidr.map(|cidr| cidr.to_string());
         Node {
             metadata: ObjectMeta {
@@ -259,6 +262,10 @@ impl Registration {
                     *reported = None;
                 }
             }
+        }
+        let watched = self.fleet.as_ref().and_then(|nodes| nodes.get(&ObjectRef::new(&self.config.name)));
+        if let Some(answers) = watched.as_deref().and_then(node_object::all_deleted) {
+            api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(answers)).await?;
         }
         let status = self.status(now, reported.as_ref().map(|reported| &reported.status)).await;
         if let Some(last) = reported

@@ -148,7 +148,10 @@ impl Reset {
             let cure = "start the node once with this release and stop it, then reset it";
             return Err(failed(format!("{} is missing", root.join(FOOTPRINT_FILE).display()))(cure));
         }
-        let names = OWN.into_iter().chain(with_volumes.then_some(VOLUMES)).chain([FOOTPRINT_FILE]);
+        let names = OWN
+            .into_iter()
+            .chain([VOLUMES, "volumes-created"].into_iter().filter(|_| with_volumes))
+            .chain([FOOTPRINT_FILE]);
         let paths = names.map(|name| root.join(name)).filter(|path| path.exists()).collect();
         Ok(Self { root: root.to_owned(), footprint, paths, _locks: (directory, network) })
     }

@@ -19,6 +19,7 @@ use crate::pod::run::{HostParts, Runner};
 use crate::pod::storage::own_volumes;
 use crate::runtime::{ContainerState, Runtime, RuntimeError, Usage};
 use crate::volumes::disk_usage;
+use crate::volumes::persistent::BuiltIn;
 
 /// A runtime that hangs must not delay the measurement of memory for longer than this.
 const IMAGES_DIR_LIMIT: Duration = Duration::from_secs(2);
@@ -57,6 +58,8 @@ pub(crate) struct PodStats {
     pub processes: Option<u64>,
     /// The `emptyDir` volumes on the node's disk, by name.
     pub volumes: Vec<(String, Disk)>,
+    /// The volumes of the built-in class on that disk. Measured only for an eviction.
+    pub claims: Vec<(BuiltIn, Disk)>,
 }
 
 impl PodStats {
@@ -154,6 +157,20 @@ impl Collector {
             all.insert(uid, stats);
         }
         Ok(all)
+    }
+
+    /// Adds the claims to `stats`, which is keyed by pod uid.
+    pub(crate) async fn measure_claims(&self, stats: &mut BTreeMap<String, PodStats>) {
+        let device = async |path: &std::path::Path| tokio::fs::metadata(path).await.ok().map(|found| found.dev());
+        let (Some(host), own) = (&self.host, device(&self.config.root_dir).await) else { return };
+        for (uid, stats) in stats {
+            for volume in host.volumes.built_in(uid) {
+                if device(&volume.path).await == own {
+                    let disk = walk(volume.path.clone()).await;
+                    stats.claims.push((volume, disk));
+                }
+            }
+        }
     }
 
     async fn measure_on_host(&self, host: &HostParts, pod: &Pod, with_disk: bool, stats: &mut PodStats) {

@@ -171,6 +171,9 @@ impl Volumes {
         let directory = self.volume_dir(&uid, &volume.name);
         let group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()).and_then(|c| c.fs_group);
         if let Some(source) = &volume.empty_dir {
+            if is_huge_pages(source) {
+                return Err(VolumeError::Unsupported);
+            }
             let limit = size_limit(source)?;
             let is_in_memory = source.medium.as_deref() == Some("Memory");
             return blocking(move || {
@@ -239,6 +242,11 @@ impl Volumes {
             Err(source) => Err(VolumeError::io(&directory, source)),
         })
         .await
+    }
+
+    /// The pod's volumes of the built-in class that are on the node's own file system.
+    pub(crate) fn built_in(&self, uid: &str) -> Vec<persistent::BuiltIn> {
+        self.persistent.as_ref().map(|own| own.built_in(uid)).unwrap_or_default()
     }
 
     /// When the first of the pod's tokens and certificates wants to be renewed.
@@ -313,6 +321,10 @@ async fn remove_tree(directory: PathBuf) -> Result<(), VolumeError> {
 }
 
 /// In bytes. One that cannot be read is not none: nobody could rely on it then.
+pub(crate) fn is_huge_pages(source: &EmptyDirVolumeSource) -> bool {
+    source.medium.as_deref().is_some_and(|medium| medium.starts_with("HugePages"))
+}
+
 fn size_limit(source: &EmptyDirVolumeSource) -> Result<Option<i64>, VolumeError> {
     let Some(limit) = &source.size_limit else { return Ok(None) };
     let quantity =

@@ -4,7 +4,7 @@ use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
 use quorate_node::config::{ClusterNetwork, Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
 
-use crate::cli::{Client, Node, NodeFlags, Output, RuntimeKind};
+use crate::cli::{Node, NodeFlags, RuntimeKind};
 use crate::{command, flags, logging, node_agent, places, shutdown};
 
 pub(crate) fn run(flags: &Node, count: u32) -> anyhow::Result<()> {
@@ -13,8 +13,8 @@ pub(crate) fn run(flags: &Node, count: u32) -> anyhow::Result<()> {
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
-        let cluster = Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
-        let (client, _ca) = command::token::connect(&cluster).await?;
+        let cluster = command::token::configure(&places::kubeconfig(flags.kubeconfig.as_deref())?).await?;
+        let client = crate::multiplexed::client(cluster)?;
         let scope = Scope::root("simulated-nodes");
         let mut nodes = quorate_node::fleet::run(configs, options, Env::real(), scope.clone(), client);
         shutdown::notify_service_manager("READY=1");

@@ -88,7 +88,7 @@ impl Evictor {
         let resource = victim::resource(breach.signal);
         self.node_event("EvictionThresholdMet", format!("Attempting to reclaim {resource}"));
         let is_disk = !matches!(breach.signal, Signal::MemoryAvailable | Signal::PidAvailable);
-        if is_disk && self.collect_garbage().await {
+        if is_disk && self.collect_garbage(breach.signal).await {
             self.runner.env.clock.sleep(SETTLE_TIME).await;
         }
         match self.measure().await {
@@ -161,10 +161,13 @@ impl Evictor {
     }
 
     /// Removes everything that no pod needs. Returns whether there was anything.
-    async fn collect_garbage(&mut self) -> bool {
+    async fn collect_garbage(&mut self, signal: Signal) -> bool {
         let (all, active) = (self.shared.pods.all(), self.active_pods());
         let containers = self.garbage.remove_dead_containers(&all, &|pod| self.is_finished(pod)).await;
-        let images = self.garbage.remove_unused_images(&active, u64::MAX, Duration::ZERO).await;
+        let is_elsewhere =
+            matches!(signal, Signal::NodefsAvailable | Signal::NodefsInodesFree) && self.collector.has_image_fs().await;
+        let images =
+            self.garbage.remove_unused_images(&active, if is_elsewhere { 0 } else { u64::MAX }, Duration::ZERO).await;
         let mut has_removed = false;
         for (reason, removed) in [("ContainerGCFailed", containers), ("ImageGCFailed", images.map(|sizes| sizes.len()))]
         {
@@ -179,7 +182,13 @@ impl Evictor {
     /// Evicts one pod and waits until its resources are free. Returns false if no pod may be evicted.
     async fn evict(&mut self, breach: Breach, is_disk: bool) -> Result<bool, RuntimeError> {
         let pods = self.active_pods();
-        let stats = self.collector.pods(&pods, is_disk).await?;
+        let mut stats = self.collector.pods(&pods, is_disk).await?;
+        if is_disk {
+            self.collector.measure_claims(&mut stats).await;
+        }
+        for message in stats.values().flat_map(victim::overfull_claims) {
+            self.node_event("VolumeFull", message);
+        }
         let has_image_fs = is_disk && self.collector.has_image_fs().await;
         let Some(pod) = victim::choose(&pods, &stats, breach.signal, has_image_fs) else { return Ok(false) };
         let key = PodKey::of(pod);

@@ -53,6 +53,9 @@ pub fn domain_name(pod: &Pod, domain: &str) -> Option<String> {
     Some(format!("{}.{subdomain}.{namespace}.svc.{domain}", hostname(pod)))
 }
 
+/// Of a pod's labels, and again of its annotations, the runtime gets so much. It lists all sandboxes in one message of 16 MiB.
+const METADATA_BYTES_MAX: usize = 16 << 10;
+
 /// What the sandbox configuration depends on beside the pod.
 #[derive(Clone, Debug)]
 pub struct SandboxContext<'a> {
@@ -77,9 +80,9 @@ pub fn sandbox_config(
         Some(full) if as_fqdn => full,
         Some(_) | None => hostname(pod),
     };
-    let mut annotations = pod.metadata.annotations.clone().unwrap_or_default();
+    let mut annotations = shortest(pod.metadata.annotations.as_ref());
     annotations.insert(ANNOTATION_GRACE.into(), super::spec_grace(pod).as_secs().to_string());
-    let mut labels = pod.metadata.labels.clone().unwrap_or_default();
+    let mut labels = shortest(pod.metadata.labels.as_ref());
     labels.extend(labels_of(&key));
     labels.insert(LABEL_NODE.into(), context.node.to_owned());
     Ok(proto::PodSandboxConfig {
@@ -101,6 +104,18 @@ pub fn sandbox_config(
             sysctls: security::sysctls(pod),
         }),
     })
+}
+
+/// As many of a pod's labels or annotations as fit into [`METADATA_BYTES_MAX`], the shortest first.
+fn shortest(entries: Option<&BTreeMap<String, String>>) -> BTreeMap<String, String> {
+    let mut entries: Vec<(&String, &String)> = entries.into_iter().flatten().collect();
+    entries.sort_by_key(|(key, value)| key.len() + value.len());
+    let mut used = 0;
+    let fitting = entries.into_iter().take_while(|(key, value)| {
+        used += key.len() + value.len();
+        used <= METADATA_BYTES_MAX
+    });
+    fitting.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 fn labels_of(key: &PodKey) -> [(String, String); 3] {
@@ -276,6 +291,12 @@ fn oom_score(qos: Qos, memory_request: i64, node_memory_bytes: i64) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_runtime_gets_the_short_annotations_of_a_pod_with_too_many() {
+        let all = [("a", METADATA_BYTES_MAX - 9), ("b", 9), ("c", 0)].map(|(key, size)| (key.into(), "x".repeat(size)));
+        assert_eq!(shortest(Some(&all.into())).into_keys().collect::<Vec<_>>(), ["b", "c"]);
+    }
 
     #[test]
     fn limits_become_kernel_values() {

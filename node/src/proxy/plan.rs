@@ -12,6 +12,9 @@ use crate::network::catalog::{Group, Kind, Protocol, Service, ServicePort};
 
 /// Endpoints of one port that are programmed; the rest gets no traffic from this node.
 pub const MAX_BACKENDS: usize = 4096;
+/// Ports times endpoints of one Service that are programmed, and that are looked at to choose them.
+const MAX_SLOTS: usize = 1 << 17;
+const MAX_CANDIDATES: usize = 1 << 22;
 /// External addresses times ports of one Service that are programmed: one object can ask for hundreds of millions.
 const MAX_EXTERNAL_FRONTS: usize = 1 << 16;
 
@@ -78,10 +81,10 @@ pub(crate) fn plan_with_hints<'a>(
     if cluster_ips(service).next().is_none() {
         return plan;
     }
-    let groups: Vec<&Group> = groups.collect();
+    let groups: Vec<(&Group, PortNumbers<'_>)> = groups.map(|group| (group, port_numbers(group))).collect();
     plan.cluster_addresses = cluster_ips(service).filter(|address| from.own_dns != Some(*address)).collect();
     for port in &service.ports {
-        plan.add_port(service, port, &Endpoints::of(&groups, port, from, hints), from);
+        plan.add_port(service, port, &Endpoints::of(&groups, port, service.ports.len(), from, hints), from);
     }
     plan.drop_unused_pools();
     plan
@@ -113,16 +116,27 @@ struct Candidate {
 }
 
 impl Endpoints {
-    fn of(groups: &[&Group], port: &ServicePort, from: &Viewpoint, hints: &Hints) -> Self {
-        let candidates: Vec<Candidate> = groups.iter().flat_map(|group| candidates(group, port, from)).collect();
+    /// The Service's `ports` share its bounds.
+    fn of(
+        groups: &[(&Group, PortNumbers<'_>)],
+        port: &ServicePort,
+        ports: usize,
+        from: &Viewpoint,
+        hints: &Hints,
+    ) -> Self {
+        let of_port = groups.iter().filter_map(|(group, numbers)| {
+            Some(candidates(group, (*numbers.get(&(port.name.as_str(), port.protocol))?)?, from))
+        });
+        let candidates: Vec<Candidate> = of_port.flatten().take(MAX_CANDIDATES / ports).collect();
+        let most = (MAX_SLOTS / ports).clamp(1, MAX_BACKENDS);
         let mut all = usable(candidates.iter());
         if candidates.iter().any(|candidate| candidate.ready) {
             hints.narrow(&mut all);
         }
         let mut local = usable(candidates.iter().filter(|candidate| candidate.local));
-        let left_out = all.len().saturating_sub(MAX_BACKENDS);
+        let left_out = all.len().saturating_sub(most);
         for backends in [&mut all, &mut local] {
-            if let Some(first_left_out) = backends.iter().nth(MAX_BACKENDS).copied() {
+            if let Some(first_left_out) = backends.iter().nth(most).copied() {
                 backends.split_off(&first_left_out);
             }
         }
@@ -130,21 +144,21 @@ impl Endpoints {
     }
 }
 
-fn candidates<'a>(group: &'a Group, port: &ServicePort, from: &'a Viewpoint) -> impl Iterator<Item = Candidate> + 'a {
-    let number = group
-        .ports
-        .iter()
-        .find(|candidate| candidate.name == port.name && candidate.protocol == port.protocol)
-        .and_then(|found| found.port);
-    number.into_iter().flat_map(move |number| {
-        group.endpoints.iter().filter_map(move |endpoint| {
-            let IpAddr::V4(address) = endpoint.address else { return None };
-            Some(Candidate {
-                backend: Backend { address, port: number },
-                local: endpoint.node.as_deref() == Some(&from.node),
-                ready: endpoint.ready,
-                last_resort: endpoint.serving && endpoint.terminating,
-            })
+type PortNumbers<'a> = BTreeMap<(&'a str, Protocol), Option<u16>>;
+
+/// Of two ports with one name the first counts.
+fn port_numbers(group: &Group) -> PortNumbers<'_> {
+    group.ports.iter().rev().map(|port| ((port.name.as_str(), port.protocol), port.port)).collect()
+}
+
+fn candidates<'a>(group: &'a Group, port: u16, from: &'a Viewpoint) -> impl Iterator<Item = Candidate> + 'a {
+    group.endpoints.iter().filter_map(move |endpoint| {
+        let IpAddr::V4(address) = endpoint.address else { return None };
+        Some(Candidate {
+            backend: Backend { address, port },
+            local: endpoint.node.as_deref() == Some(&from.node),
+            ready: endpoint.ready,
+            last_resort: endpoint.serving && endpoint.terminating,
         })
     })
 }

@@ -113,6 +113,9 @@ async fn choose(node: &Node, key: &PodKey, name: &str, previous: bool) -> Result
     }
     match newest {
         Some(container) if container.state != ContainerState::Created => Ok(container),
+        None if node.pods.find(&key.namespace, &key.name).is_some_and(|own| crate::pod::manager::is_over(&own)) => {
+            Err(Refusal::bad_request(format!("container \"{name}\" in pod \"{pod}\" is terminated")))
+        }
         Some(_) | None => {
             let reason = waiting_reason(node, key, name);
             Err(Refusal::bad_request(format!("container \"{name}\" in pod \"{pod}\" is waiting to start: {reason}")))

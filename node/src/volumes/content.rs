@@ -14,6 +14,8 @@ use crate::pod::fields::{self, Addresses};
 
 /// Of one volume, which is gathered in memory. An object has 1 MiB at most, but a pod may name it any number of times.
 const PAYLOAD_BYTES_MAX: usize = 64 << 20;
+/// Of all these volumes of a pod, which get equal shares.
+const POD_BYTES_MAX: usize = 512 << 20;
 const DEFAULT_MODE: i32 = 0o644;
 /// Life of a token that names none, in seconds.
 const DEFAULT_TOKEN_SECONDS: i64 = 3600;
@@ -36,13 +38,16 @@ pub struct Payload {
     /// Must not reach a disk.
     pub secret: bool,
     size: usize,
+    /// The volumes that share [`POD_BYTES_MAX`].
+    shares: usize,
 }
 
 impl Payload {
     fn put(&mut self, path: &str, bytes: Vec<u8>, mode: i32) -> Result<(), VolumeError> {
         self.size += path.len() + bytes.len();
-        if self.size > PAYLOAD_BYTES_MAX {
-            return Err(VolumeError::TooLarge(PAYLOAD_BYTES_MAX));
+        let most = PAYLOAD_BYTES_MAX.min(POD_BYTES_MAX / self.shares.max(1));
+        if self.size > most {
+            return Err(VolumeError::TooLarge(most));
         }
         self.files.insert(path.to_owned(), File { bytes, mode: mode.unsigned_abs() & 0o777 });
         Ok(())
@@ -76,7 +81,8 @@ impl Volumes {
         addresses: &Addresses,
     ) -> Result<Option<Payload>, VolumeError> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        let mut payload = Payload::default();
+        let shares = crate::pod::spec(pod).volumes.iter().flatten().filter(|own| is_content(own)).count();
+        let mut payload = Payload { shares, ..Payload::default() };
         if let Some(source) = &volume.config_map {
             let found = self.objects.config_map(namespace, &source.name).await;
             if let Some(object) = optional(found, source.optional)? {
@@ -259,6 +265,12 @@ fn select(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_volumes_of_a_pod_share_one_bound() {
+        let fits = |shares| Payload { shares, ..Payload::default() }.put("", vec![0; 1 << 20], 0).is_ok();
+        assert_eq!([1, 512, 513].map(fits), [true, true, false]);
+    }
 
     #[test]
     fn tokens_are_renewed_late_in_their_life_and_at_least_daily() {

@@ -24,14 +24,25 @@ use crate::pod::PodKey;
 
 mod claim;
 mod csi;
+mod directories;
 mod expansion;
 mod local;
-mod node_object;
+pub(crate) mod node_object;
 mod ownership;
 mod record;
 
 /// How often a mounted volume is checked for free space, expanded and republished.
 const CHECK_PERIOD: SignedDuration = SignedDuration::from_secs(60);
+const NO_PLUGIN: &str = "only local, hostPath and csi volumes can be mounted; use a CSI driver";
+
+/// A mounted volume of the built-in class.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct BuiltIn {
+    pub(crate) claim: String,
+    pub(crate) path: PathBuf,
+    /// As the claim asked when it was mounted.
+    pub(crate) bytes: u64,
+}
 
 #[derive(Debug)]
 pub(crate) struct Persistent {
@@ -74,7 +85,11 @@ pub(super) fn error(pod: &Pod, volume: &Volume, why: String) -> VolumeError {
 pub(crate) async fn check(objects: &Objects, env: &Env, node: &str, pod: &Pod) -> Result<(), SetUpError> {
     let rest = Rest::new(objects.client(), env.clock.clone());
     for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
-        if let Err(why) = Box::pin(claim::resolve(&rest, env, node, (pod, volume), false)).await {
+        let is_foreign = |bound: &claim::Bound| {
+            ["local", "hostPath", "csi"].iter().all(|own| bound.volume["spec"].get(own).is_none())
+        };
+        let resolved = Box::pin(claim::resolve(&rest, env, node, (pod, volume), false)).await;
+        if let Some(why) = resolved.map_or_else(Some, |bound| bound.filter(is_foreign).map(|_| NO_PLUGIN.to_owned())) {
             return Err(SetUpError { volume: volume.name.clone(), source: error(pod, volume, why) });
         }
     }
@@ -93,6 +108,12 @@ impl Persistent {
         let root = std::path::absolute(&config.root_dir).unwrap_or_else(|_| config.root_dir.clone());
         let (is_simulated, pods) = (config.runtime == RuntimeChoice::Simulated, config.pods_dir());
         let records = if is_simulated { BTreeMap::new() } else { blocking(move || record::load(&pods)).await };
+        if !is_simulated {
+            let (root, now) = (root.clone(), env.clock.wall());
+            if let Err(error) = blocking(move || directories::begin(&root, now)).await {
+                tracing::warn!(%error, "cannot record the node's first start; a volume that a reinstallation lost is not noticed");
+            }
+        }
         let rest = Rest::new(objects.client(), env.clock.clone());
         let this = Arc::new(Self {
             drivers: Drivers::new(config.name.clone(), &root, rest.clone(), env.clock.clone()),
@@ -151,6 +172,15 @@ impl Persistent {
         Ok(())
     }
 
+    pub(super) fn built_in(&self, uid: &str) -> Vec<BuiltIn> {
+        let records = self.records.lock();
+        let own = records.iter().filter(|((pod, _), _)| pod == uid).filter_map(|(_, record)| {
+            let (claim, bytes) = record.built_in.clone()?;
+            Some(BuiltIn { claim, path: self.volumes_dir().join(&record.id), bytes })
+        });
+        own.collect()
+    }
+
     /// Whether another pod of this node has the volume.
     fn is_shared(&self, uid: &str, id: &str) -> bool {
         self.records.lock().iter().any(|((pod, _), record)| pod != uid && record.id == id)
@@ -203,6 +233,11 @@ impl Persistent {
         self.check_space(at, &record).await;
         let outcome = if record.csi.as_ref().is_some_and(|csi| csi.is_refreshed) {
             self.set_up(pod, volume).await
+        } else if record.is_expandable && record.csi.is_some() {
+            match claim::resolve(&self.rest, &self.env, &self.node, (pod, volume), true).await {
+                Ok(Some(bound)) if bound.awaits_expansion() => self.set_up(pod, volume).await,
+                resolved => resolved.map(drop),
+            }
         } else if record.is_expandable {
             self.expand_local(at, &record).await
         } else {

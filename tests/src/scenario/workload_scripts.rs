@@ -20,6 +20,9 @@ pub fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
     }
     if runtime == Runtime::Containerd {
         all.push(("workloads: hpa.yaml and kubectl top", |cluster| play(cluster, "hpa")));
+        all.push(("workloads: a DaemonSet, annotated init containers and a budget", |cluster| {
+            play(cluster, "manifests")
+        }));
         if is_long() {
             all.push(("workloads: Job policies, and counts while members are killed", |cluster| {
                 play(cluster, "job-policies")

@@ -38,6 +38,11 @@ impl Runner {
                 }
             }
         }
+        let containers = crate::pod::containers(pod);
+        let mut mounts = containers.iter().flat_map(|(_, container)| container.volume_mounts.iter().flatten());
+        if let Some(mount) = mounts.find(|mount| mount.recursive_read_only.as_deref() == Some("Enabled")) {
+            return Err(crate::volumes::MountError::RecursiveReadOnly { volume: mount.name.clone() }.to_string());
+        }
         persistent::check(&self.objects, &self.env, &self.config.name, pod).await.map_err(|error| error.to_string())
     }
 
@@ -90,7 +95,9 @@ impl Runner {
 }
 
 fn is_supported(volume: &Volume) -> bool {
-    let is_local = volume.empty_dir.is_some() || volume.host_path.is_some() || volume.image.is_some();
+    let is_local = volume.empty_dir.as_ref().is_some_and(|own| !crate::volumes::is_huge_pages(own))
+        || volume.host_path.is_some()
+        || volume.image.is_some();
     let is_content = volume.config_map.is_some() || volume.secret.is_some();
     let is_projected = volume.downward_api.is_some() || volume.projected.is_some();
     let is_claim = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() || volume.csi.is_some();

@@ -155,6 +155,9 @@ fn endpoints_beyond_the_bound_are_counted() {
     let plan = plan(&service, slice.groups.iter(), &Viewpoint::default());
     let largest = plan.pools.values().map(|pool| pool.backends.len()).max();
     assert_eq!((largest, plan.left_out), (Some(MAX_BACKENDS), 3));
+    let ports = (1..=64).map(|port| ServicePort { port, ..service.ports[0].clone() }).collect();
+    let wide = super::plan(&Service { ports, ..service }, slice.groups.iter(), &Viewpoint::default());
+    assert_eq!(wide.pools.values().map(|pool| pool.backends.len()).sum::<usize>(), MAX_SLOTS);
 }
 
 #[test]

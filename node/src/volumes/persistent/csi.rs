@@ -145,9 +145,9 @@ impl Persistent {
             handle: handle.to_owned(),
             staging: (bound.is_some() && driver.has(Feature::StageUnstageVolume)).then_some(staging),
             is_attached: bound.is_some() && settings["attachRequired"] != false,
-            is_refreshed: settings["requiresRepublish"] == true
-                || (bound.is_some() && driver.has(Feature::ExpandVolume)),
+            is_refreshed: settings["requiresRepublish"] == true,
         };
+        record.is_expandable = bound.is_some() && driver.has(Feature::ExpandVolume) && !record.read_only;
         let directory = self.pod_dir(at.uid).join("volumes/kubernetes.io~csi").join(&at.volume.name);
         if record.csi.as_ref() != Some(&publication) {
             (record.path, record.csi) = (directory.join("mount"), Some(publication.clone()));

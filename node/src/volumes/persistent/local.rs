@@ -3,19 +3,19 @@
 //! A plain directory is handed to the runtime by its own path. Nothing is then mounted in the pod's directory, and removing
 //! that directory cannot reach the data.
 
-use std::fs::Permissions;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use quorate_api::quantity::Quantity;
 use quorate_env::blocking;
 use serde_json::Value;
 
 use super::claim::{self, Bound};
 use super::record::Record;
-use super::{Persistent, Use};
+use super::{NO_PLUGIN, Persistent, Use, directories};
 use crate::volumes::rest::text;
-use crate::volumes::{DIRECTORY_MODE, host, tmpfs, with_causes};
+use crate::volumes::{host, tmpfs, with_causes};
 
 const PROVISIONER: &str = "quorate.io/local";
 /// The exit code of `blkid` for a device without any signature.
@@ -31,14 +31,19 @@ impl Persistent {
             blocking(move || host::check(&path, &kind)).await.map_err(|error| with_causes(&error))?;
             return self.keep(at, record).await.map(|()| false);
         }
-        let source =
-            spec.get("local").ok_or("only local, hostPath and csi volumes can be mounted; use a CSI driver")?;
+        let source = spec.get("local").ok_or(NO_PLUGIN)?;
         let (name, mut path) = (text(&metadata["name"]), PathBuf::from(text(&source["path"])));
         // Found by its name, so that it survives a move of the node's directory.
         let is_built_in =
             metadata["annotations"]["pv.kubernetes.io/provisioned-by"] == PROVISIONER && path.ends_with(name);
         if is_built_in {
             path = self.volumes_dir().join(name);
+            let size = Quantity::parse(text(&spec["capacity"]["storage"])).unwrap_or_default().value().unsigned_abs();
+            record.built_in =
+                Some((format!("{}/{}", text(&spec["claimRef"]["namespace"]), text(&spec["claimRef"]["name"])), size));
+            let (root, name, created) =
+                (self.root.clone(), name.to_owned(), text(&metadata["creationTimestamp"]).parse().ok());
+            blocking(move || directories::provide(&root, &name, created)).await?;
         }
         let mut options = bound.mount_options();
         let needs_mount = !options.is_empty();
@@ -53,9 +58,6 @@ impl Persistent {
         record.is_expandable = !is_built_in && !record.read_only;
         record.path = blocking(move || {
             let described = |error: std::io::Error| format!("path {:?}: {error}", path.display().to_string());
-            if is_built_in {
-                provision(&path).map_err(described)?;
-            }
             let found = std::fs::metadata(&path).map_err(described)?.file_type();
             match (found.is_block_device(), found.is_dir()) {
                 (true, _) if is_block => Ok(path),
@@ -104,17 +106,6 @@ fn grow(fs_type: &str, device: &Path, mounted: &Path) -> Result<Command, String>
     let mut command = Command::new(program);
     command.args(words).arg(path);
     Ok(command)
-}
-
-/// The mode is set before the directory gets its name, so a crash cannot leave one that containers may not write to.
-fn provision(path: &Path) -> std::io::Result<()> {
-    if path.try_exists()? {
-        return Ok(());
-    }
-    let partial = path.with_extension("partial");
-    std::fs::create_dir_all(&partial)?;
-    std::fs::set_permissions(&partial, Permissions::from_mode(DIRECTORY_MODE))?;
-    std::fs::rename(partial, path)
 }
 
 struct Mount {

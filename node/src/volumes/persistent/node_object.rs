@@ -13,16 +13,27 @@ use kube::runtime::{WatchStreamExt, watcher};
 use quorate_env::blocking;
 use serde_json::{Value, json};
 
-use super::Persistent;
-use crate::volumes::remove;
+use super::{Persistent, directories};
 use crate::volumes::rest::{checked, items, text};
 
-const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
+pub(crate) const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 const DELETE_PREFIX: &str = "delete.volumes.quorate.io/";
 const DONE: &str = "done";
 /// How often the last known state of the Node is looked at again, which repeats whatever has failed.
 const REPAIR_PERIOD: Duration = Duration::from_secs(10);
+
+/// For a node that has no directories: the patch that answers its open requests, if it has any.
+pub(crate) fn all_deleted(node: &Node) -> Option<Value> {
+    let open = node
+        .metadata
+        .annotations
+        .iter()
+        .flatten()
+        .filter(|(key, state)| key.starts_with(DELETE_PREFIX) && *state != DONE);
+    let answers: serde_json::Map<String, Value> = open.map(|(key, _)| (key.clone(), DONE.into())).collect();
+    (!answers.is_empty()).then(|| json!({"metadata": {"annotations": answers}}))
+}
 
 impl Persistent {
     fn node_path(&self) -> String {
@@ -98,7 +109,8 @@ impl Persistent {
             return Ok(());
         }
         tracing::info!(directory = %directory.display(), "deleting a released volume");
-        blocking(move || remove::tree(&directory).map_err(|error| format!("{}: {error}", directory.display()))).await
+        let (root, name) = (self.root.clone(), volume.to_owned());
+        blocking(move || directories::delete(&root, &name)).await
     }
 
     fn in_use(&self) -> BTreeSet<String> {

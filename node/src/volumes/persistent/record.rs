@@ -24,8 +24,10 @@ pub(super) struct Record {
     pub(super) is_block: bool,
     /// The first set-up has finished, with its change of ownership.
     pub(super) is_ready: bool,
-    /// A `local` volume of the administrator, whose file system the node may have to grow.
+    /// The node may have to grow its file system, or have its driver do that.
     pub(super) is_expandable: bool,
+    /// Of a volume of the built-in class: its claim, and the bytes that this asked for.
+    pub(super) built_in: Option<(String, u64)>,
     pub(super) csi: Option<Publication>,
     #[serde(skip)]
     pub(super) check_at: Option<Timestamp>,
@@ -38,7 +40,7 @@ pub(super) struct Publication {
     pub(super) handle: String,
     pub(super) staging: Option<PathBuf>,
     pub(super) is_attached: bool,
-    /// The driver republishes or expands volumes while they are mounted.
+    /// The driver republishes volumes while they are mounted.
     pub(super) is_refreshed: bool,
 }
 

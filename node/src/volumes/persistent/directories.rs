@@ -1,0 +1,84 @@
+//! The directories of the built-in class. One that has existed is never made anew: an empty one in its place would make a
+//! database start afresh. So each is marked outside `volumes`, which may be a disk that failed to mount.
+
+use std::fs::{self, Permissions};
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use jiff::{SignedDuration, Timestamp};
+
+use crate::volumes::{DIRECTORY_MODE, remove};
+
+const MARKS: &str = "volumes-created";
+/// Among the marks: when this node directory was first used. An older volume was made for an earlier installation.
+const SINCE: &str = ".since";
+/// Between the node's clock and the members'.
+const MAX_SKEW: SignedDuration = SignedDuration::from_mins(5);
+
+pub(super) fn begin(root: &Path, now: Timestamp) -> std::io::Result<()> {
+    let marks = root.join(MARKS);
+    fs::create_dir_all(&marks)?;
+    if marks.join(SINCE).exists() { Ok(()) } else { fs::write(marks.join(SINCE), now.to_string()) }
+}
+
+fn missing(path: &Path) -> String {
+    let path = path.display();
+    format!(
+        "the volume's directory {path} is missing: mount its disk or restore it, or give up its data with `mkdir -m 777 {path}`"
+    )
+}
+
+/// `created` is the time of the PersistentVolume.
+pub(super) fn provide(root: &Path, name: &str, created: Option<Timestamp>) -> Result<(), String> {
+    let (path, marks) = (root.join("volumes").join(name), root.join(MARKS));
+    let described = |error: std::io::Error| format!("{}: {error}", path.display());
+    if !path.try_exists().map_err(described)? {
+        let since = fs::read_to_string(marks.join(SINCE)).ok().and_then(|text| text.parse::<Timestamp>().ok());
+        if marks.join(name).exists()
+            || since.zip(created).is_some_and(|(since, created)| since.duration_since(created) > MAX_SKEW)
+        {
+            return Err(missing(&path));
+        }
+        create(&path).map_err(described)?;
+    }
+    fs::create_dir_all(&marks).and_then(|()| fs::write(marks.join(name), "")).map_err(described)
+}
+
+/// The mode is set before the directory gets its name, so a crash cannot leave one that containers may not write to.
+fn create(path: &Path) -> std::io::Result<()> {
+    let partial = path.with_extension("partial");
+    fs::create_dir_all(&partial)?;
+    fs::set_permissions(&partial, Permissions::from_mode(DIRECTORY_MODE))?;
+    fs::rename(partial, path)
+}
+
+/// The mark goes first, so that a deletion that was interrupted can be repeated.
+pub(super) fn delete(root: &Path, name: &str) -> Result<(), String> {
+    let (path, mark) = (root.join("volumes").join(name), root.join(MARKS).join(name));
+    if mark.exists() && !path.exists() {
+        return Err(missing(&path));
+    }
+    let unmarked =
+        fs::remove_file(mark).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) });
+    unmarked.and_then(|()| remove::tree(&path)).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_has_existed_is_not_made_anew() {
+        let (root, now) = (tempfile::tempdir().unwrap(), Timestamp::from_second(10_000).unwrap());
+        let (root, path) = (root.path(), root.path().join("volumes/a"));
+        begin(root, now).unwrap();
+        assert_eq!(provide(root, "a", Some(Timestamp::UNIX_EPOCH)), Err(missing(&path)), "of an earlier installation");
+        provide(root, "a", Some(now)).unwrap();
+        fs::remove_dir(&path).unwrap();
+        assert_eq!([provide(root, "a", Some(now)), delete(root, "a")], [Err(missing(&path)), Err(missing(&path))]);
+        fs::create_dir(&path).unwrap();
+        assert_eq!([provide(root, "a", Some(now)), delete(root, "a"), delete(root, "a")], [Ok(()), Ok(()), Ok(())]);
+        assert!(!path.exists());
+    }
+}
