@@ -113,6 +113,18 @@ async fn while_an_agent_runs(machine: &Machine, api: &Api, story: impl Future<Ou
 const TRAP: &str = "trap 'echo term >> /data/story; exit 0' TERM; echo start >> /data/story; \
     cat /data/story > /dev/termination-log; while true; do sleep 0.1; done";
 
+/// A container is Running before its shell has set the trap.
+async fn until_told(machine: &Machine, story: &str) {
+    let clock = Clock::real();
+    let has_it = |uid| std::fs::read_to_string(machine.volume(uid, "data").join("story")).is_ok_and(|own| own == story);
+    let told = async {
+        while !["uid-keeper", "uid-critical"].into_iter().all(has_it) {
+            clock.sleep(Duration::from_millis(20)).await;
+        }
+    };
+    clock.timeout(Duration::from_secs(60), told).await.expect("both containers have set their trap");
+}
+
 fn pods_leave_with_their_node_and_come_back_with_it() {
     let machine = Machine::new();
     Machine::run(async {
@@ -132,6 +144,7 @@ fn pods_leave_with_their_node_and_come_back_with_it() {
             for name in ["keeper", "critical", "job"] {
                 api.until(name, "Running", |pod| phase(pod) == "Running").await;
             }
+            until_told(&machine, "start\n").await;
         })
         .await;
         assert_eq!(machine.leftovers(), Vec::<String>::new());
@@ -156,8 +169,8 @@ fn pods_leave_with_their_node_and_come_back_with_it() {
                 (&status["restartCount"], &status["lastState"]["terminated"]["exitCode"]),
                 (&json!(1), &json!(0))
             );
-            let told = machine.volume("uid-keeper", "data").join("story");
-            assert!(std::fs::read_to_string(told).unwrap().starts_with("start\nhook\nterm\n"));
+            api.until("critical", "ready again", ready).await;
+            until_told(&machine, "start\nhook\nterm\nstart\n").await;
             assert_eq!(phase(&shown("job")), "Failed");
             for name in ["keeper", "critical", "job"] {
                 api.delete_pod(name, 2);
