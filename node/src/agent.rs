@@ -264,8 +264,11 @@ async fn start(
             .with_pressure(shared.pressure.subscribe());
     let registered = registration.register().await;
     registration.start(registered.status, &scopes.node);
-    if !simulated {
+    if let (Some(host), Runtime::Cri(cri)) = (&host, &runtime) {
         let network = network_config(&config, &runtime, &health, &env).await?;
+        if cri.uses_systemd_cgroups().await? {
+            host.cgroups.use_systemd();
+        }
         Footprint::of(&config, &network).save(&config.root_dir).await;
         let handle = Network::start_with(network, options.dns_standby, &env, &scopes.network, client.clone()).await?;
         if let Err(error) = handle.loaded().await {
@@ -366,9 +369,6 @@ async fn network_config(
                 }
             }
         };
-        if runtime.uses_systemd_cgroups().await? {
-            return Err(AgentError::Runtime(RuntimeError::Unavailable(crate::doctor::SYSTEMD_CGROUPS.to_owned())));
-        }
         if let Some(places) = places {
             (network.cni.bin_dir, network.cni.conf_dir) = (places.bin_dir, places.conf_dir);
         }

@@ -4,6 +4,8 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use quorate_env::{Clock, blocking};
@@ -13,6 +15,7 @@ use crate::pod::config::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
 use crate::pod::{ContainerKind, PodKey, Qos, containers, qos};
 
 mod fencing;
+mod systemd;
 mod usage;
 
 pub(crate) use usage::Gauge;
@@ -35,8 +38,10 @@ pub struct CgroupError {
 
 #[derive(Clone, Debug)]
 pub struct Cgroups {
-    /// Absolute, as the runtime is told it.
+    /// Absolute, as the cgroupfs driver names it.
     root: PathBuf,
+    /// Known only once the runtime has answered, and therefore shared by the clones.
+    is_systemd: Arc<AtomicBool>,
     hierarchies: Vec<Hierarchy>,
     ends_whole: bool,
     clock: Clock,
@@ -67,12 +72,30 @@ impl Cgroups {
             }
             _ => false,
         };
-        Ok(Self { root, hierarchies, ends_whole, clock, fencing: None })
+        Ok(Self { root, is_systemd: Arc::default(), hierarchies, ends_whole, clock, fencing: None })
     }
 
     /// Whether a container can be ended as a whole for want of memory: where version 2 counts it.
     pub fn end_as_a_whole(&self) -> bool {
         self.ends_whole
+    }
+
+    /// Makes all cgroups slices of systemd. To be called before the first pod.
+    pub(crate) fn use_systemd(&self) {
+        self.is_systemd.store(true, Ordering::Release);
+    }
+
+    fn is_systemd(&self) -> bool {
+        self.is_systemd.load(Ordering::Acquire)
+    }
+
+    fn is_unified(&self) -> bool {
+        self.hierarchies.iter().all(|hierarchy| hierarchy.is_v2)
+    }
+
+    /// Where the driver keeps a cgroup.
+    fn placed(&self, path: PathBuf) -> PathBuf {
+        if self.is_systemd() { systemd::slice_path(&path) } else { path }
     }
 
     fn qos_path(&self, class: Qos) -> PathBuf {
@@ -85,46 +108,96 @@ impl Cgroups {
 
     /// The parent of a pod's sandbox and containers.
     pub fn pod_path(&self, pod: &Pod) -> PathBuf {
-        self.qos_path(qos(pod)).join(format!("pod{}", PodKey::of(pod).uid))
+        self.placed(self.qos_path(qos(pod)).join(format!("pod{}", PodKey::of(pod).uid)))
     }
 
     /// Make a pod's cgroup with its limits; again, if it is there.
     pub async fn make(&self, pod: &Pod) -> Result<(), CgroupError> {
         let (path, limits, hierarchies) = (self.pod_path(pod), PodLimits::of(pod), self.hierarchies.clone());
-        let made = blocking(move || {
-            hierarchies.iter().try_for_each(|hierarchy| {
-                hierarchy.make(&path)?;
-                hierarchy.limit(&path, &limits);
-                Ok(())
-            })
-        });
-        made.await?;
+        if self.is_systemd() {
+            systemd::set(&self.clock, &path, &systemd::properties(&limits, self.is_unified())).await?;
+            systemd::start(&self.clock, &path).await?;
+        } else {
+            let made = blocking(move || {
+                hierarchies.iter().try_for_each(|hierarchy| {
+                    hierarchy.make(&path)?;
+                    hierarchy.limit(&path, &limits);
+                    Ok(())
+                })
+            });
+            made.await?;
+        }
         self.weigh(qos(pod)).await;
         Ok(())
     }
 
     pub async fn remove(&self, pod: &Pod) {
-        self.remove_path(&self.pod_path(pod)).await;
+        let path = self.pod_path(pod);
+        if self.is_systemd() {
+            self.remove_slice(&path).await;
+        } else {
+            self.remove_path(&path).await;
+        }
         self.weigh(qos(pod)).await;
     }
 
     /// A class competes with each Guaranteed pod for CPU: Burstable by the sum of its pods' requests, BestEffort with the least.
     async fn weigh(&self, class: Qos) {
-        let (path, hierarchies) = (self.qos_path(class), self.hierarchies.clone());
-        if class != Qos::Guaranteed {
-            blocking(move || hierarchies.iter().for_each(|own| own.weigh(&path, class == Qos::Burstable))).await;
+        if class == Qos::Guaranteed {
+            return;
+        }
+        let (path, hierarchies, is_systemd) =
+            (self.placed(self.qos_path(class)), self.hierarchies.clone(), self.is_systemd());
+        let slice = path.clone();
+        let for_systemd = blocking(move || {
+            let (own, weight) =
+                hierarchies.iter().find_map(|own| Some((own, own.weight(&path, class == Qos::Burstable)?)))?;
+            if is_systemd {
+                return Some(if own.is_v2 { weight } else { systemd::weight_of_shares(weight) });
+            }
+            set(&own.directory(&path), own.weight_file(), &weight.to_string());
+            None
+        });
+        if let Some(weight) = for_systemd.await {
+            self.set_properties(&slice, &[format!("CPUWeight={weight}")]).await;
         }
     }
 
-    /// Remove the pods' cgroups and the root above them, at the end of the agent.
-    pub async fn remove_all(&self) {
-        self.remove_path(&self.root).await;
-        // A cgroup with limits is the administrator's, and must bound the next start too.
-        let usage = self.node_usage().await;
-        let is_limited = usage.memory.limit.is_some() || usage.pids.limit.is_some();
-        if let Some(own) = self.root.parent().filter(|own| *own != Path::new("/") && !is_limited) {
-            self.remove_path(own).await;
+    async fn set_properties(&self, slice: &Path, properties: &[String]) {
+        if let Err(error) = systemd::set(&self.clock, slice, properties).await {
+            tracing::warn!(%error, cause = %error.source, "cgroup values not set");
         }
+    }
+
+    /// Remove the pods' cgroups and the root above them, at the end of the agent. Those of either driver go, since a reset
+    /// does not know which one was used.
+    pub async fn remove_all(&self) {
+        let own = self.root.parent().filter(|own| *own != Path::new("/"));
+        for path in std::iter::once(self.root.as_path()).chain(own) {
+            let slice = systemd::slice_path(path);
+            if self.hierarchies.iter().any(|hierarchy| hierarchy.directory(&slice).exists())
+                && self.may_remove(path, &slice).await
+            {
+                self.remove_slice(&slice).await;
+            }
+            if self.may_remove(path, path).await {
+                self.remove_path(path).await;
+            }
+        }
+    }
+
+    /// A root with limits is the administrator's, and must bound the next start too.
+    async fn may_remove(&self, path: &Path, placed: &Path) -> bool {
+        let usage = self.usage(placed.to_owned()).await;
+        path == self.root || (usage.memory.limit.is_none() && usage.pids.limit.is_none())
+    }
+
+    async fn remove_slice(&self, slice: &Path) {
+        if let Err(error) = systemd::remove(&self.clock, slice).await {
+            tracing::warn!(%error, cause = %error.source, "cgroup not removed");
+        }
+        // On cgroup v1 the runtime creates the directories of controllers that systemd does not manage.
+        self.remove_path(slice).await;
     }
 
     async fn remove_path(&self, path: &Path) {
@@ -219,16 +292,19 @@ impl Hierarchy {
         Ok(())
     }
 
-    fn weigh(&self, path: &Path, by_children: bool) {
-        let (file, least, most) = if self.is_v2 { ("cpu.weight", 1, 10_000) } else { ("cpu.shares", 2, 262_144) };
-        let directory = self.directory(path);
+    fn weight_file(&self) -> &'static str {
+        if self.is_v2 { "cpu.weight" } else { "cpu.shares" }
+    }
+
+    /// The sum of the children's weights, or the least. `None` where the cgroup has no CPU controller.
+    fn weight(&self, path: &Path, by_children: bool) -> Option<i64> {
+        let (least, most) = if self.is_v2 { (1, 10_000) } else { (2, 262_144) };
+        let (directory, file) = (self.directory(path), self.weight_file());
         let children = std::fs::read_dir(&directory).into_iter().flatten().flatten().filter(|_| by_children);
         let weight = |child: std::fs::DirEntry| {
-            std::fs::read_to_string(child.path().join(file)).ok()?.trim().parse::<u64>().ok()
+            std::fs::read_to_string(child.path().join(file)).ok()?.trim().parse::<i64>().ok()
         };
-        if directory.join(file).exists() {
-            set(&directory, file, &children.filter_map(weight).sum::<u64>().clamp(least, most).to_string());
-        }
+        directory.join(file).exists().then(|| children.filter_map(weight).sum::<i64>().clamp(least, most))
     }
 
     fn limit(&self, path: &Path, limits: &PodLimits) {
@@ -246,8 +322,7 @@ impl Hierarchy {
             set(&directory, "memory.limit_in_bytes", &memory.to_string());
         }
         if self.is_v2 && directory.join("cgroup.controllers").exists() {
-            let weight = 1 + ((limits.cpu_shares - 2) * 9999) / 262_142;
-            set(&directory, "cpu.weight", &weight.clamp(1, 10_000).to_string());
+            set(&directory, "cpu.weight", &limits.cpu_weight().to_string());
             if let Some(quota) = limits.cpu_quota {
                 set(&directory, "cpu.max", &format!("{quota} {CPU_PERIOD_US}"));
             }
@@ -285,6 +360,11 @@ struct PodLimits {
 }
 
 impl PodLimits {
+    /// The shares on the scale of version 2.
+    fn cpu_weight(&self) -> i64 {
+        (1 + ((self.cpu_shares - 2) * 9999) / 262_142).clamp(1, 10_000)
+    }
+
     fn of(pod: &Pod) -> Self {
         let mut request = 0;
         let mut init_request = 0;
@@ -358,9 +438,8 @@ mod tests {
         let limits = ["cpu.weight", "cpu.max", "memory.max"].map(|file| read(&format!("kubepods/podu/{file}")));
         assert_eq!(limits, ["39", "50000 100000", "1048576"]);
         std::fs::write(mount.path().join("kubepods/cpu.weight"), "100").unwrap();
-        for (by_children, weight) in [(true, "39"), (false, "1")] {
-            hierarchy.weigh(Path::new("/kubepods"), by_children);
-            assert_eq!(read("kubepods/cpu.weight"), weight);
+        for (by_children, weight) in [(true, 39), (false, 1)] {
+            assert_eq!(hierarchy.weight(Path::new("/kubepods"), by_children), Some(weight));
         }
     }
 

@@ -8,13 +8,11 @@ use quorate_env::{Env, Scope, blocking};
 use rtnetlink::{LinkVeth, LinkVxlan};
 
 use crate::network::netlink::{self, Doing};
-use crate::network::{host_firewall, routes};
+use crate::network::{firewalld, host_firewall, routes};
 use crate::proxy::ruleset::{self, Constants, Reload};
-use crate::proxy::{Delta, nft, presence};
+use crate::proxy::{Delta, nft};
 use crate::runtime::CriRuntime;
 
-pub(crate) const SYSTEMD_CGROUPS: &str = "this containerd has SystemdCgroup = true, and the node manages cgroups without systemd; \
-                                          set it to false and restart containerd, or leave out --containerd-address";
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,8 +48,7 @@ pub async fn fatal(env: &Env) -> Vec<Finding> {
 /// The other checks. `ranges` are those of pods and Services.
 pub async fn further(ranges: &[Ipv4Net], containerd_address: Option<&Path>, env: &Env, scope: &Scope) -> Vec<Finding> {
     let vxlan = link("vxlan", LinkVxlan::new("a", 1).build()).await;
-    let mut findings =
-        vec![Finding { is_warning: true, ..vxlan }, firewall(ranges, env).await, overlap(ranges, scope).await];
+    let mut findings = vec![Finding { is_warning: true, ..vxlan }, firewall(env).await, overlap(ranges, scope).await];
     findings.push(resolver(&tokio::fs::read_to_string("/proc/net/tcp").await.unwrap_or_default()));
     if let Some(address) = containerd_address {
         findings.push(containerd(address, env, scope).await);
@@ -114,13 +111,13 @@ async fn link(module: &'static str, device: rtnetlink::packet_route::link::LinkM
     }
 }
 
-async fn firewall(ranges: &[Ipv4Net], env: &Env) -> Finding {
-    if presence::has_chain("inet firewalld", "filter_FORWARD").await == Some(true) {
-        let sources: Vec<String> = ranges.iter().map(|range| format!("--add-source={range}")).collect();
-        let cure = format!("firewall-cmd --permanent --zone=trusted {} && firewall-cmd --reload", sources.join(" "));
+async fn firewall(env: &Env) -> Finding {
+    if firewalld::is_running().await {
+        let cure =
+            "firewall-cmd --permanent --add-port={6443,2380,10250}/tcp --add-port=8472/udp && firewall-cmd --reload";
         return Finding::warning(
             "firewall",
-            "firewalld drops pod traffic unless the cluster's ranges are trusted",
+            "firewalld may refuse connections from the cluster's other machines",
             cure,
         );
     }
@@ -172,8 +169,15 @@ async fn containerd(address: &Path, env: &Env, scope: &Scope) -> Finding {
         Ok::<_, crate::runtime::RuntimeError>((runtime.version().await?.version, runtime.uses_systemd_cgroups().await?))
     };
     match asked.await {
-        Ok((version, false)) => Finding::good("containerd", format!("{version} at {}", address.display())),
-        Ok((version, true)) => Finding::bad("containerd", version, SYSTEMD_CGROUPS),
+        Ok((_, true)) if !Path::new("/run/systemd/system").exists() => Finding::bad(
+            "containerd",
+            "it has SystemdCgroup = true, but systemd is not running",
+            "set it to false and restart containerd, or leave out --containerd-address",
+        ),
+        Ok((version, is_systemd)) => {
+            let driver = if is_systemd { "systemd" } else { "cgroupfs" };
+            Finding::good("containerd", format!("{version} at {}, with the {driver} cgroup driver", address.display()))
+        }
         Err(error) => {
             Finding::bad("containerd", error, "start it, and take cri out of disabled_plugins in its configuration")
         }

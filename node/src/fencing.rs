@@ -97,9 +97,21 @@ impl Shared {
 pub(crate) async fn advertise(config: &mut Config, env: &Env) {
     config.labels.remove(NODE_LABEL);
     if config.runtime != RuntimeChoice::Simulated
+        && !has_systemd_cgroups(config, env).await
         && Cgroups::find(&config.cgroup_root, env.clock.clone()).await.is_ok_and(|found| found.limits_processes())
     {
         config.labels.insert(NODE_LABEL.to_owned(), "true".to_owned());
+    }
+}
+
+/// False while the runtime does not answer; should it turn out to have them, the node refuses marked pods.
+async fn has_systemd_cgroups(config: &Config, env: &Env) -> bool {
+    let RuntimeChoice::External { address } = &config.runtime else { return false };
+    let scope = Scope::root("cgroup-driver");
+    let _ends_the_tasks = scope.token().drop_guard();
+    match crate::runtime::CriRuntime::connect(address, env.clock.clone(), &scope) {
+        Ok(runtime) => runtime.uses_systemd_cgroups().await.unwrap_or(false),
+        Err(_reported_at_the_start) => false,
     }
 }
 
@@ -161,9 +173,9 @@ pub(crate) async fn admit(runner: &Runner, at: &Situation) -> Option<Admission> 
         _ if name.workload.len().max(name.decision.len()) > NAME_MAX => {
             format!("{WORKLOAD_ANNOTATION} and {DECISION_ANNOTATION} must have at most {NAME_MAX} bytes")
         }
-        None => {
-            "this node cannot enforce at-most-one, which needs real containers and the pids cgroup controller".into()
-        }
+        None => "this node cannot enforce at-most-one, which needs real containers, the pids cgroup controller and a \
+             containerd without SystemdCgroup = true"
+            .into(),
         Some((fencing, cgroup)) => {
             return at.ending.run_until_cancelled(Box::pin(fencing.acquire(cgroup, name, at, &runner.events))).await;
         }

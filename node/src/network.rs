@@ -39,6 +39,7 @@ pub mod catalog;
 pub mod dataplane;
 mod details;
 pub mod feed;
+pub(crate) mod firewalld;
 pub(crate) mod host_firewall;
 pub mod ipam;
 pub mod link;
@@ -216,7 +217,8 @@ impl Network {
         } else {
             standby::dismiss(&config.state_dir).await;
         }
-        scope.spawn_lasting_until_cancelled("host-firewall", host_firewall::keep_open(own_dns, env.clock.clone()));
+        let firewall = host_firewall::keep_open(own_dns, config.state_dir.clone(), env.clock.clone());
+        scope.spawn_lasting_until_cancelled("host-firewall", firewall);
         let mtu = config.mtu.or(uplink.and_then(|(_, mtu)| mtu));
         let source = uplink.map(|_| main_address);
         let pods = Arc::new(PodNetwork { ipam, netlink, dataplane: dataplane.clone(), policy, mtu, source });
@@ -241,7 +243,7 @@ impl Network {
             netlink::remove_host_address(&netlink, lo, dns.address).await?;
         }
         netlink::delete_link(&netlink, vxlan::DEVICE).await?;
-        host_firewall::remove(&env.clock).await;
+        host_firewall::remove(&config.state_dir, &env.clock).await;
         let tables = [ruleset::TABLE, source_ranges::TABLE, vxlan::TABLE, policy::TABLE];
         nft::run(&env.clock, &tables.map(nft::removal).concat()).await?;
         Ok(())

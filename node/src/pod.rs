@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 
 pub mod admission;
 pub mod config;
+pub(crate) mod counters;
 pub mod dns;
 pub mod environment;
 pub mod expansion;

@@ -232,7 +232,11 @@ impl Task {
             if self.kind == Kind::Startup && self.state().startup == Some(true) {
                 return;
             }
-            let verdict = self.check().run().await;
+            let (verdict, warning) = self.check().run_with_warning().await;
+            if let Some(warning) = warning {
+                let message = format!("{} probe warning: {warning}", self.kind.title());
+                self.events.container(&self.pod, &self.field, Level::Warning, "ProbeWarning", message);
+            }
             self.tell(&verdict);
             if let Some(holds) = streak.counted(&verdict, &self.probe) {
                 self.record(holds);

@@ -27,6 +27,7 @@ pub mod plan;
 pub(crate) mod presence;
 pub mod ruleset;
 pub(crate) mod source_ranges;
+pub(crate) mod sysctls;
 pub(crate) mod topology;
 
 pub use element::{Backend, Chain, Key, Value, Verdict};

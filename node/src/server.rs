@@ -19,17 +19,19 @@ use hyper_util::service::TowerToHyperService;
 use k8s_openapi::List;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::{Env, Scope};
+use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::{Config, ServerConfig};
 use crate::pod::manager::Pods;
 use crate::pod::run::HostParts;
-use crate::runtime::Runtime;
+use crate::runtime::{ContainerState, Runtime};
 use crate::stats::Collector;
 
 mod identity;
 mod log;
+mod machine_logs;
 mod metrics;
 mod places;
 mod resource;
@@ -198,6 +200,10 @@ fn router(node: Node) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
         .route("/pods", get(pods))
+        .route("/runningpods", get(running_pods))
+        .route("/runningpods/", get(running_pods))
+        .route("/logs/", get(machine_logs::serve))
+        .route("/logs/{*path}", get(machine_logs::serve))
         .route("/metrics", get(metrics::metrics))
         .route("/metrics/resource", get(resource::metrics))
         .route("/stats/summary", get(summary::summary))
@@ -210,7 +216,24 @@ fn router(node: Node) -> Router {
 }
 
 async fn pods(State(node): State<Node>) -> Response {
-    let items = node.pods.all().iter().map(|pod| pod.as_ref().clone()).collect();
+    pod_list(node.pods.all().iter().map(|pod| pod.as_ref().clone()).collect())
+}
+
+/// What the runtime runs, whatever the API says.
+async fn running_pods(State(node): State<Node>) -> Result<Response, Refusal> {
+    let observed = node.runtime.observe().await.map_err(|error| Refusal::internal(error.to_string()))?;
+    let ours = observed.values().filter(|pod| crate::pod::manager::is_ours(pod, &node.config.name, true));
+    let items = ours.filter_map(|pod| {
+        let sandbox = pod.sandboxes.iter().find(|sandbox| sandbox.ready)?;
+        let running = pod.containers.iter().filter(|container| container.state == ContainerState::Running);
+        let containers: Vec<_> = running.map(|own| json!({"name": own.name, "image": own.image})).collect();
+        let metadata = json!({"name": sandbox.name, "namespace": sandbox.namespace, "uid": sandbox.uid});
+        serde_json::from_value(json!({"metadata": metadata, "spec": {"containers": containers}})).ok()
+    });
+    Ok(pod_list(items.collect()))
+}
+
+fn pod_list(items: Vec<Pod>) -> Response {
     match serde_json::to_vec(&List::<Pod> { items, ..Default::default() }) {
         Ok(list) => ([(header::CONTENT_TYPE, "application/json")], list).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),

@@ -212,7 +212,7 @@ impl Volumes {
             for path in nested {
                 make_directory(&directory.join(path))?;
             }
-            atomic::write(&directory, &payload.files, group, &env)
+            atomic::write(&directory, &payload.files, &payload.owners, group, &env)
         })
         .await
     }
@@ -237,7 +237,7 @@ impl Volumes {
         let group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()).and_then(|c| c.fs_group);
         let env = self.env.clone();
         blocking(move || match directory.try_exists() {
-            Ok(true) => atomic::write(&directory, &payload.files, group, &env),
+            Ok(true) => atomic::write(&directory, &payload.files, &payload.owners, group, &env),
             Ok(false) => Ok(()),
             Err(source) => Err(VolumeError::io(&directory, source)),
         })

@@ -22,9 +22,10 @@ impl Cgroups {
         self.process_hierarchy().is_some()
     }
 
-    /// The pod's directory in the hierarchy of the `pids` controller.
+    /// The pod's directory in the hierarchy of the `pids` controller. A slice has none that will do: systemd can reset the
+    /// limit that keeps a fenced pod from starting processes.
     pub(crate) fn process_directory(&self, pod: &Pod) -> Option<PathBuf> {
-        Some(self.process_hierarchy()?.directory(&self.pod_path(pod)))
+        Some(self.process_hierarchy().filter(|_| !self.is_systemd())?.directory(&self.pod_path(pod)))
     }
 
     fn process_hierarchy(&self) -> Option<&Hierarchy> {

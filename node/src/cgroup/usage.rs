@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::blocking;
 
-use super::{Cgroups, Hierarchy, PodLimits};
+use super::{Cgroups, Hierarchy, PodLimits, systemd};
 
 /// Version 1 writes "no limit" as a number close to the largest one.
 const UNLIMITED: i64 = 1 << 60;
@@ -32,12 +32,12 @@ impl Cgroups {
     /// Of the cgroup that `--cgroup-root` names. Limits that an administrator sets on it bound the node.
     pub(crate) async fn node_usage(&self) -> CgroupUsage {
         match self.root.parent().filter(|own| *own != Path::new("/")) {
-            Some(own) => self.usage(own.to_owned()).await,
+            Some(own) => self.usage(self.placed(own.to_owned())).await,
             None => CgroupUsage::default(),
         }
     }
 
-    async fn usage(&self, path: PathBuf) -> CgroupUsage {
+    pub(super) async fn usage(&self, path: PathBuf) -> CgroupUsage {
         let hierarchies = self.hierarchies.clone();
         blocking(move || {
             let first = |read: fn(&Hierarchy, &Path) -> Option<Gauge>| {
@@ -75,6 +75,9 @@ impl Cgroups {
 
     async fn set_limits(&self, pod: &Pod, limits: PodLimits) {
         let (path, hierarchies) = (self.pod_path(pod), self.hierarchies.clone());
+        if self.is_systemd() {
+            return self.set_properties(&path, &systemd::properties(&limits, self.is_unified())).await;
+        }
         blocking(move || {
             for hierarchy in &hierarchies {
                 hierarchy.limit(&path, &limits);

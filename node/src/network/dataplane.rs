@@ -164,6 +164,9 @@ pub(super) fn start_with(
         clock: env.clock.clone(),
         parts,
     };
+    if owner.parts.proxy {
+        owner.health.serve_node();
+    }
     let token = scope.clone();
     scope.spawn_lasting("dataplane", async move { owner.run(feed, inbox, &token).await });
     (Dataplane { commands, progress }, peers)
@@ -338,6 +341,7 @@ impl Owner {
     /// Only once the rules are in force: a load balancer sends traffic as soon as a check succeeds.
     fn serve_health_checks(&mut self, dirty: &BTreeSet<ServiceKey>) {
         self.health.set_proxy_healthy(true);
+        self.health.set_node_leaving(self.details.is_leaving(&self.parts.viewpoint.node));
         let catalog = self.parts.catalog.read();
         for key in dirty.iter().filter(|_| self.parts.proxy) {
             let port = self.details.exposure(key).and_then(|exposure| exposure.health_check_port);
@@ -366,6 +370,8 @@ impl Owner {
             tracing::info!(%error, "the rules of an earlier version are replaced");
             nft::run(&self.clock, &text(Reload::Replace)).await?;
         }
+        // The settings exist only once the rules have loaded the module.
+        crate::proxy::sysctls::raise();
         self.chains = content.chains();
         self.loaded = true;
         Ok(())

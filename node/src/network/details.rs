@@ -14,6 +14,7 @@ use crate::proxy::topology::{Hints, SliceHints};
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// With the value `always`, pod traffic to and from the node is encapsulated even on a shared link.
 const VXLAN_LABEL: &str = "quorate.io/vxlan";
+const SCALE_DOWN_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
 #[derive(Debug)]
 pub(super) enum Detail {
@@ -26,13 +27,17 @@ pub(super) enum Detail {
 pub(super) struct NodeLabels {
     zone: Option<String>,
     forces_vxlan: bool,
+    is_leaving: bool,
 }
 
 impl NodeLabels {
     pub(super) fn of(node: &Node) -> Self {
         let label = |key: &str| node.metadata.labels.as_ref()?.get(key);
         let forces_vxlan = label(VXLAN_LABEL).is_some_and(|value| value == "always");
-        Self { zone: label(ZONE_LABEL).cloned(), forces_vxlan }
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let is_leaving =
+            node.metadata.deletion_timestamp.is_some() || taints.any(|taint| taint.key == SCALE_DOWN_TAINT);
+        Self { zone: label(ZONE_LABEL).cloned(), forces_vxlan, is_leaving }
     }
 }
 
@@ -88,6 +93,10 @@ impl Details {
             changed.services.extend(self.hinted.keys().cloned());
         }
         changed
+    }
+
+    pub(super) fn is_leaving(&self, node: &str) -> bool {
+        self.nodes.get(node).is_some_and(|node| node.is_leaving)
     }
 
     fn take_replaced(&mut self, event: &Event) -> Self {

@@ -5,13 +5,14 @@
 //! rules that an administrator wrote still come first. NetworkPolicies are in a table of their own and stay in force.
 
 use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use quorate_env::Clock;
 use tokio::process::Command;
 
-use crate::proxy::presence;
+use super::firewalld;
 use crate::proxy::ruleset::MASQUERADE_BIT;
 
 /// Docker may start, and ufw may reload, at any time.
@@ -54,8 +55,13 @@ fn additions(listing: &str, exceptions: &[(&str, String)]) -> Vec<String> {
 }
 
 async fn iptables(clock: &Clock, arguments: &str) -> std::io::Result<String> {
-    let mut command = Command::new("iptables");
-    command.arg("-w").args(arguments.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
+    run(clock, "iptables", &format!("-w {arguments}")).await
+}
+
+/// Returns the program's output.
+pub(super) async fn run(clock: &Clock, program: &str, arguments: &str) -> std::io::Result<String> {
+    let mut command = Command::new(program);
+    command.args(arguments.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
     let output = clock.timeout(DEADLINE, command.output()).await.map_err(std::io::Error::other)??;
     if !output.status.success() {
         return Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
@@ -76,22 +82,15 @@ async fn add_missing(clock: &Clock, exceptions: &[(&str, String)]) -> std::io::R
 }
 
 /// Never returns.
-pub(super) async fn keep_open(own_dns: Option<Ipv4Addr>, clock: Clock) {
+pub(super) async fn keep_open(own_dns: Option<Ipv4Addr>, state_dir: PathBuf, clock: Clock) {
     let exceptions = exceptions(own_dns);
-    let (mut is_failing, mut knows_firewalld) = (false, false);
+    let mut is_failing = false;
     loop {
-        let outcome = add_missing(&clock, &exceptions).await;
+        let outcome = add_missing(&clock, &exceptions).await.and(firewalld::open(&state_dir, &clock).await);
         if let (Err(error), false) = (&outcome, is_failing) {
-            tracing::warn!(%error, "cannot check or change iptables; a firewall may drop pod traffic");
+            tracing::warn!(%error, "cannot check or change iptables or firewalld; a firewall may drop pod traffic");
         }
         is_failing = outcome.is_err();
-        if !knows_firewalld && presence::has_chain("inet firewalld", "filter_FORWARD").await == Some(true) {
-            knows_firewalld = true;
-            tracing::warn!(
-                "firewalld is running and drops pod traffic unless the pod range is trusted: firewall-cmd --permanent \
-                 --zone=trusted --add-source=CLUSTER-CIDR && firewall-cmd --reload"
-            );
-        }
         clock.sleep(CHECK_EVERY).await;
     }
 }
@@ -101,7 +100,8 @@ pub(crate) async fn drops_input(clock: &Clock) -> bool {
 }
 
 /// Deletes the rules that were added.
-pub(super) async fn remove(clock: &Clock) {
+pub(super) async fn remove(state_dir: &Path, clock: &Clock) {
+    firewalld::remove(state_dir, clock).await;
     let listing = iptables(clock, "-S").await.unwrap_or_default();
     for rule in
         listing.lines().filter(|line| line.contains(&format!("{COMMENT} "))).filter_map(|line| line.strip_prefix("-A "))

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -19,6 +18,7 @@ use quorate_env::{Scope, blocking};
 use tokio::sync::{mpsc, oneshot};
 
 use super::admission::{self, Refusal};
+use super::counters::Counters;
 use super::run::Runner;
 use super::shared::Shared;
 use super::worker::{self, Desired, Handle};
@@ -41,16 +41,11 @@ const ENDED_MAX: usize = 256;
 
 /// The pods of this node as the API shows them, for the node's server.
 #[derive(Clone, Debug, Default)]
-pub struct Pods(Arc<RwLock<BTreeMap<String, Arc<Pod>>>>, Arc<AtomicU64>);
+pub struct Pods(Arc<RwLock<BTreeMap<String, Arc<Pod>>>>, Arc<Counters>);
 
 impl Pods {
-    /// How often a status was written again because another client had changed it.
-    pub(crate) fn status_repairs(&self) -> u64 {
-        self.1.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn count_status_repair(&self) {
-        self.1.fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn counters(&self) -> &Counters {
+        &self.1
     }
 
     pub fn all(&self) -> Vec<Arc<Pod>> {

@@ -100,14 +100,20 @@ impl Check {
     }
 
     pub async fn run(&self) -> Verdict {
-        match &self.action {
+        self.run_with_warning().await.0
+    }
+
+    /// The warning is that of a redirect that was not followed, which counts as a success.
+    pub(super) async fn run_with_warning(&self) -> (Verdict, Option<&'static str>) {
+        let verdict = match &self.action {
             Action::Exec(exec) => self.exec(exec).await,
             Action::Assume => Verdict::Healthy,
-            Action::Http { request } => self.http(request).await,
+            Action::Http { request } => return self.http(request).await,
             Action::Tcp { host, port } => self.tcp(host, *port).await,
             Action::Grpc { host, port, service } => self.grpc(host, *port, service).await,
             Action::Impossible(why) => Verdict::Unknown(why.clone()),
-        }
+        };
+        (verdict, None)
     }
 
     async fn grpc(&self, host: &str, port: u16, service: &str) -> Verdict {
@@ -148,16 +154,19 @@ impl Check {
         }
     }
 
-    async fn http(&self, request: &http::Request) -> Verdict {
-        match self.env.clock.timeout(self.timeout, http::get(request)).await {
-            Ok(Ok(answer)) if (200..400).contains(&answer.status) => Verdict::Healthy,
+    async fn http(&self, request: &http::Request) -> (Verdict, Option<&'static str>) {
+        let verdict = match self.env.clock.timeout(self.timeout, http::get(request)).await {
+            Ok(Ok(answer)) if (200..400).contains(&answer.status) => {
+                return (Verdict::Healthy, (answer.status >= 300).then_some("Probe terminated redirects"));
+            }
             Ok(Ok(answer)) => Verdict::Unhealthy(format!("HTTP probe failed with statuscode: {}", answer.status)),
             Ok(Err(error)) => Verdict::Unhealthy(format!("Get \"{}\": {error}", request.url())),
             Err(_elapsed) => Verdict::Unhealthy(format!(
                 "Get \"{}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
                 request.url()
             )),
-        }
+        };
+        (verdict, None)
     }
 
     async fn tcp(&self, host: &str, port: u16) -> Verdict {

@@ -1,9 +1,9 @@
-//! Serves `healthCheckNodePort`: tells a load balancer whether this node has a ready endpoint of a Service whose
-//! `externalTrafficPolicy` is `Local`.
+//! Answers load balancers' health checks as kube-proxy does: on a `healthCheckNodePort` whether this node has a ready endpoint
+//! of a Service whose `externalTrafficPolicy` is `Local`, and on port 10256 whether the node should get traffic at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -28,11 +28,17 @@ const MAX_CONNECTIONS: usize = 64;
 const CONNECTION_DEADLINE: Duration = Duration::from_secs(5);
 /// Pause after a port could not be bound or a connection could not be accepted.
 const RETRY: Duration = Duration::from_secs(1);
+const NODE_HEALTH: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 10256);
+const PROXY_MODE: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::LOCALHOST, 10249);
+
+/// The response to a request for a path.
+type Responder = Arc<dyn Fn(&str) -> Response<Full<Bytes>> + Send + Sync>;
 
 #[derive(Debug)]
 pub(crate) struct HealthChecks {
     servers: BTreeMap<ServiceKey, Server>,
     proxy_healthy: Arc<AtomicBool>,
+    node_leaving: Arc<AtomicBool>,
     clock: Clock,
     scope: Scope,
 }
@@ -53,7 +59,26 @@ struct Check {
 
 impl HealthChecks {
     pub(crate) fn new(env: &Env, scope: &Scope) -> Self {
-        Self { servers: BTreeMap::new(), proxy_healthy: Arc::default(), clock: env.clock.clone(), scope: scope.clone() }
+        let (proxy_healthy, node_leaving) = (Arc::default(), Arc::default());
+        Self { servers: BTreeMap::new(), proxy_healthy, node_leaving, clock: env.clock.clone(), scope: scope.clone() }
+    }
+
+    /// Opens the ports that belong to no Service.
+    pub(crate) fn serve_node(&self) {
+        let (healthy, leaving, clock) = (self.proxy_healthy.clone(), self.node_leaving.clone(), self.clock.clone());
+        let health: Responder = Arc::new(move |path| {
+            node_response(path, healthy.load(Ordering::Relaxed), leaving.load(Ordering::Relaxed), clock.wall())
+        });
+        let mode: Responder =
+            Arc::new(|path| if path == "/proxyMode" { Response::new(Full::from("nftables")) } else { not_found() });
+        for (address, respond) in [(NODE_HEALTH, health), (PROXY_MODE, mode)] {
+            self.scope.spawn_until_cancelled("health-check", serve(address, respond, self.clock.clone()));
+        }
+    }
+
+    /// A node that is being removed asks load balancers to drain it.
+    pub(crate) fn set_node_leaving(&self, leaving: bool) {
+        self.node_leaving.store(leaving, Ordering::Relaxed);
     }
 
     /// While the rules cannot be written, every check fails.
@@ -89,57 +114,56 @@ impl HealthChecks {
         let stop = CancellationToken::new();
         let (served, clock, stopped) = (check.clone(), self.clock.clone(), stop.clone());
         self.scope.spawn_until_cancelled("health-check", async move {
-            stopped.run_until_cancelled(served.serve(&clock)).await;
+            let address = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port);
+            stopped.run_until_cancelled(serve(address, Arc::new(move |_| served.response()), clock)).await;
         });
         Server { check, _stop: stop.drop_guard() }
     }
 }
 
-impl Check {
-    async fn serve(&self, clock: &Clock) {
-        let listener = self.bind(clock).await;
-        let mut connections = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
-                    Ok((stream, _)) => connections.push(clock.timeout(CONNECTION_DEADLINE, self.answer(stream))),
-                    Err(error) => {
-                        tracing::warn!(service = %self.service, %error, "cannot accept a health check");
-                        clock.sleep(RETRY).await;
-                    }
-                },
-                Some(_ended) = connections.next() => {}
-            }
-        }
-    }
-
-    async fn bind(&self, clock: &Clock) -> TcpListener {
-        let mut reported = false;
-        loop {
-            match TcpListener::bind((Ipv4Addr::UNSPECIFIED, self.port)).await {
-                Ok(listener) => return listener,
-                Err(error) if !reported => {
-                    reported = true;
-                    tracing::warn!(
-                        service = %self.service, port = self.port, %error,
-                        "cannot listen on the healthCheckNodePort; retrying until the port is free"
-                    );
+async fn serve(address: SocketAddrV4, respond: Responder, clock: Clock) {
+    let listener = bind(address, &clock).await;
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => match accepted {
+                Ok((stream, _)) => connections.push(clock.timeout(CONNECTION_DEADLINE, answer(stream, respond.clone()))),
+                Err(error) => {
+                    tracing::warn!(%address, %error, "cannot accept a health check");
+                    clock.sleep(RETRY).await;
                 }
-                Err(_) => {}
+            },
+            Some(_ended) = connections.next() => {}
+        }
+    }
+}
+
+async fn bind(address: SocketAddrV4, clock: &Clock) -> TcpListener {
+    let mut reported = false;
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => return listener,
+            Err(error) if !reported => {
+                reported = true;
+                tracing::warn!(%address, %error, "cannot listen for health checks; retrying until the port is free");
             }
-            clock.sleep(RETRY).await;
+            Err(_) => {}
         }
+        clock.sleep(RETRY).await;
     }
+}
 
-    async fn answer(&self, stream: TcpStream) {
-        let service = hyper::service::service_fn(|_request| std::future::ready(Ok::<_, Infallible>(self.response())));
-        let mut http = hyper::server::conn::http1::Builder::new();
-        if let Err(error) = http.keep_alive(false).serve_connection(TokioIo::new(stream), service).await {
-            tracing::debug!(%error, "a health check ended early");
-        }
+async fn answer(stream: TcpStream, respond: Responder) {
+    let service = hyper::service::service_fn(move |request: http::Request<hyper::body::Incoming>| {
+        std::future::ready(Ok::<_, Infallible>(respond(request.uri().path())))
+    });
+    let mut http = hyper::server::conn::http1::Builder::new();
+    if let Err(error) = http.keep_alive(false).serve_connection(TokioIo::new(stream), service).await {
+        tracing::debug!(%error, "a health check ended early");
     }
+}
 
-    /// Status, headers and fields are kube-proxy's.
+impl Check {
     fn response(&self) -> Response<Full<Bytes>> {
         let (count, healthy) =
             (self.local_endpoints.load(Ordering::Relaxed), self.proxy_healthy.load(Ordering::Relaxed));
@@ -148,12 +172,49 @@ impl Check {
             "localEndpoints": count,
             "serviceProxyHealthy": healthy,
         });
-        let mut response = Response::new(Full::from(format!("{body:#}")));
-        *response.status_mut() = if count > 0 && healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-        let headers = response.headers_mut();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-        headers.insert("x-load-balancing-endpoint-weight", count.into());
+        let mut response = verdict(count > 0 && healthy, format!("{body:#}"));
+        response.headers_mut().insert("x-load-balancing-endpoint-weight", count.into());
         response
+    }
+}
+
+fn node_response(path: &str, healthy: bool, leaving: bool, now: jiff::Timestamp) -> Response<Full<Bytes>> {
+    let mut body = json!({"lastUpdated": now.to_string(), "currentTime": now.to_string(), "healthy": healthy});
+    match path {
+        "/livez" => verdict(healthy, body.to_string()),
+        "/healthz" => {
+            body["nodeEligible"] = (!leaving).into();
+            verdict(healthy && !leaving, body.to_string())
+        }
+        _ => not_found(),
+    }
+}
+
+fn verdict(is_good: bool, json: String) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::from(json));
+    *response.status_mut() = if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+fn not_found() -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::from("404 page not found\n"));
+    *response.status_mut() = StatusCode::NOT_FOUND;
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leaving_node_is_alive_but_wants_no_traffic() {
+        let status =
+            |path, healthy, leaving| node_response(path, healthy, leaving, jiff::Timestamp::UNIX_EPOCH).status();
+        assert_eq!([status("/healthz", true, false), status("/livez", true, true)], [200, 200]);
+        assert_eq!([status("/healthz", true, true), status("/livez", false, false)], [503, 503]);
+        assert_eq!(status("/", true, false), 404);
     }
 }

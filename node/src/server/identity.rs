@@ -177,7 +177,8 @@ fn needed(method: &Method, path: &str) -> (&'static str, &'static [&'static str]
     match path.split('/').nth(1).unwrap_or_default() {
         "metrics" => (verb, &["metrics"]),
         "stats" => (verb, &["stats"]),
-        "pods" => (verb, &["pods", "proxy"]),
+        "logs" => (verb, &["log"]),
+        "pods" | "runningpods" => (verb, &["pods", "proxy"]),
         "healthz" => (verb, &["healthz", "proxy"]),
         "configz" => (verb, &["configz", "proxy"]),
         // A WebSocket begins with GET, but who may only read must not run commands.

@@ -3,7 +3,7 @@
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use prometheus::{Encoder, IntCounter, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{Encoder, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder};
 
 use super::{Node, Refusal};
 use crate::runtime::ContainerState;
@@ -35,8 +35,14 @@ pub(super) async fn metrics(State(node): State<Node>) -> Result<Response, Refusa
     }
     let help = "Pod statuses that were written again because another client had changed them.";
     let repairs = IntCounter::new("quorate_node_pod_status_repairs_total", help).map_err(failed)?;
-    repairs.inc_by(node.pods.status_repairs());
+    repairs.inc_by(node.pods.counters().status_repairs.load(std::sync::atomic::Ordering::Relaxed));
     registry.register(Box::new(repairs)).map_err(failed)?;
+    let options = Opts::new("kubelet_terminated_containers_total", "Containers that have exited.");
+    let terminated = IntCounterVec::new(options, &["container_type", "exit_code", "reason"]).map_err(failed)?;
+    for ((kind, code, reason), count) in node.pods.counters().terminations.lock().iter() {
+        terminated.with_label_values(&[*kind, code.to_string().as_str(), reason.as_str()]).inc_by(*count);
+    }
+    registry.register(Box::new(terminated)).map_err(failed)?;
     let mut text = Vec::new();
     TextEncoder::new().encode(&registry.gather(), &mut text).map_err(failed)?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())

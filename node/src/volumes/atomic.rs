@@ -22,6 +22,7 @@ const GROUP_READ: u32 = 0o440;
 pub(super) fn write(
     directory: &Path,
     files: &BTreeMap<String, File>,
+    owners: &BTreeMap<String, u32>,
     group: Option<i64>,
     env: &Env,
 ) -> Result<(), VolumeError> {
@@ -38,6 +39,10 @@ pub(super) fn write(
     for (path, file) in files {
         let Some(relative) = safe(path) else { continue };
         write_file(&version_dir, &relative, file, group)?;
+        if let Some(owner) = owners.get(path) {
+            let path = version_dir.join(relative);
+            std::os::unix::fs::chown(&path, Some(*owner), None).map_err(|source| VolumeError::io(&path, source))?;
+        }
     }
     let next = directory.join(DATA_NEXT);
     remove_if_there(&next)?;
@@ -172,14 +177,14 @@ mod tests {
         let env = Env::simulated(jiff::Timestamp::UNIX_EPOCH, 1);
         let directory = tempfile::tempdir().unwrap();
         let at = directory.path();
-        write(at, &files(&[("a", "1"), ("sub/b", "2")]), None, &env).unwrap();
+        write(at, &files(&[("a", "1"), ("sub/b", "2")]), &BTreeMap::new(), None, &env).unwrap();
         assert_eq!((read(at, "a"), read(at, "sub/b")), (Some("1".into()), Some("2".into())));
         let first = std::fs::read_link(at.join(DATA)).unwrap();
 
-        write(at, &files(&[("a", "1"), ("sub/b", "2")]), None, &env).unwrap();
+        write(at, &files(&[("a", "1"), ("sub/b", "2")]), &BTreeMap::new(), None, &env).unwrap();
         assert_eq!(std::fs::read_link(at.join(DATA)).unwrap(), first, "unchanged content is not touched");
 
-        write(at, &files(&[("a", "3"), ("c", "4"), ("../out", "5")]), None, &env).unwrap();
+        write(at, &files(&[("a", "3"), ("c", "4"), ("../out", "5")]), &BTreeMap::new(), None, &env).unwrap();
         assert_eq!((read(at, "a"), read(at, "sub/b"), read(at, "c")), (Some("3".into()), None, Some("4".into())));
         assert!(!at.join(&first).exists());
         assert!(!at.parent().unwrap().join("out").exists());

@@ -17,6 +17,7 @@ const PAYLOAD_BYTES_MAX: usize = 64 << 20;
 /// Of all these volumes of a pod, which get equal shares.
 const POD_BYTES_MAX: usize = 512 << 20;
 const DEFAULT_MODE: i32 = 0o644;
+const CREDENTIAL_MODE: i32 = 0o600;
 /// Life of a token that names none, in seconds.
 const DEFAULT_TOKEN_SECONDS: i64 = 3600;
 /// A token is renewed when this many hundredths of its life have passed, or when it is a day old.
@@ -37,6 +38,8 @@ pub struct Payload {
     pub files: BTreeMap<String, File>,
     /// Must not reach a disk.
     pub secret: bool,
+    /// By path, of the files that are not root's.
+    pub(super) owners: BTreeMap<String, u32>,
     size: usize,
     /// The volumes that share [`POD_BYTES_MAX`].
     shares: usize,
@@ -52,6 +55,27 @@ impl Payload {
         self.files.insert(path.to_owned(), File { bytes, mode: mode.unsigned_abs() & 0o777 });
         Ok(())
     }
+
+    /// A credential is private to the pod's user or `fsGroup`, if the pod names one; `mode` applies otherwise.
+    fn put_credential(&mut self, pod: &Pod, path: &str, text: String, mode: i32) -> Result<(), VolumeError> {
+        let owner = common_user(pod);
+        let has_group = crate::pod::spec(pod).security_context.as_ref().is_some_and(|own| own.fs_group.is_some());
+        self.put(path, text.into_bytes(), if owner.is_some() || has_group { CREDENTIAL_MODE } else { mode })?;
+        self.owners.extend(owner.map(|owner| (path.to_owned(), owner)));
+        Ok(())
+    }
+}
+
+/// The `runAsUser` of all containers, if they have the same. Ephemeral ones do not count: a debugger would change the files of
+/// a running pod.
+fn common_user(pod: &Pod) -> Option<u32> {
+    let spec = crate::pod::spec(pod);
+    let default = spec.security_context.as_ref().and_then(|own| own.run_as_user);
+    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mut users =
+        containers.map(|container| container.security_context.as_ref().and_then(|own| own.run_as_user).or(default));
+    let first = users.next()??;
+    users.all(|user| user == Some(first)).then(|| u32::try_from(first).ok())?
 }
 
 /// The volume that something is projected into.
@@ -142,7 +166,12 @@ impl Volumes {
             }
         }
         if let Some(source) = &projection.cluster_trust_bundle {
-            payload.put(&source.path, trust_bundle::read(self.objects.client(), source).await?.into_bytes(), mode)?;
+            payload.put_credential(
+                pod,
+                &source.path,
+                trust_bundle::read(self.objects.client(), source).await?,
+                mode,
+            )?;
         }
         if let Some(source) = &projection.pod_certificate {
             let slot = (PodKey::of(pod).uid, volume.to_owned(), index);
@@ -153,7 +182,7 @@ impl Volumes {
                 (&source.certificate_chain_path, issued.chain),
             ] {
                 if let Some(path) = path {
-                    payload.put(path, text.into_bytes(), mode)?;
+                    payload.put_credential(pod, path, text, mode)?;
                 }
             }
         }
@@ -162,7 +191,7 @@ impl Volumes {
         }
         if let Some(source) = &projection.service_account_token {
             let token = self.token(pod, volume, source).await?;
-            payload.put(&source.path, token.into_bytes(), mode)?;
+            payload.put_credential(pod, &source.path, token, mode)?;
         }
         Ok(())
     }

@@ -150,25 +150,31 @@ impl Writer {
         }
     }
 
-    /// Returns whether it was written. The version guards a pod that has been bound since.
+    /// Returns whether it was written. The view keeps no generations, and nearly all pending pods are in their first; for the
+    /// others the condition is written once more.
     async fn set_condition(&self, note: &Note) -> bool {
+        let Some(stored) = self.patch_condition(note, &note.resource_version, 1).await else {
+            tracing::debug!(pod = %note.key.1, "the PodScheduled condition could not be written");
+            return false;
+        };
+        match (stored.metadata.generation, stored.metadata.resource_version) {
+            (Some(generation @ 2..), Some(version)) => self.patch_condition(note, &version, generation).await.is_some(),
+            _ => true,
+        }
+    }
+
+    /// The version guards a pod that has been bound since.
+    async fn patch_condition(&self, note: &Note, version: &str, generation: i64) -> Option<Pod> {
         let now = self.env.clock.wall().round(jiff::Unit::Second).map(|now| now.to_string()).unwrap_or_default();
         let condition = json!({
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": note.text,
-            "lastProbeTime": null, "lastTransitionTime": now,
+            "lastProbeTime": null, "lastTransitionTime": now, "observedGeneration": generation,
         });
-        let patch = json!({
-            "metadata": {"uid": note.uid, "resourceVersion": note.resource_version},
-            "status": {"conditions": [condition]},
-        });
+        let patch =
+            json!({"metadata": {"uid": note.uid, "resourceVersion": version}, "status": {"conditions": [condition]}});
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &note.key.0);
         let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
-        let written = self.env.clock.timeout(WRITE_LIMIT, api.patch_status(&note.key.1, &params, &patch)).await;
-        let done = matches!(written, Ok(Ok(_)));
-        if !done {
-            tracing::debug!(pod = %note.key.1, "the PodScheduled condition could not be written");
-        }
-        done
+        self.env.clock.timeout(WRITE_LIMIT, api.patch_status(&note.key.1, &params, &patch)).await.ok()?.ok()
     }
 
     async fn publish(&self, note: &Note) -> Result<(), kube::Error> {

@@ -60,7 +60,7 @@ impl Worker {
             }
         }
         tracing::info!("the pod's status was changed by another client; writing the node's status again");
-        self.shared.pods.count_status_repair();
+        self.shared.pods.counters().status_repairs.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         self.drift = Drift { needs_write: true, repaired_at: Some(now), ..Drift::of(watched) };
         None
     }

@@ -51,6 +51,8 @@ impl Worker {
         match written {
             Ok(stored) => {
                 self.drift.written(&stored);
+                let before = self.reported.as_ref().or(desired.pod.status.as_ref());
+                self.shared.pods.counters().count_terminations(before, &shown);
                 self.reported = Some(shown);
                 Ok(())
             }
