@@ -113,7 +113,7 @@ async fn pods_live_and_end() {
         api.until("bad", "ErrImagePull", waiting("ErrImagePull")).await;
         api.until("bad", "ImagePullBackOff", waiting("ImagePullBackOff")).await;
         for part in
-            ["Pulling: Pulling image \"missing:1\"", "Failed: Error: ErrImagePull", "Started: Started container c"]
+            ["Pulling: Pulling image \"missing:1\"", "Failed: Error: ErrImagePull", "Started: Container started"]
         {
             api.until_event(part).await;
         }

@@ -357,14 +357,18 @@ impl Runner {
             Ok(id) => id,
             Err(error) => return failed(Cause::CreateContainerError, error.to_string()),
         };
-        self.events.container(&at.pod, &field, Level::Normal, "Created", format!("Created container: {name}"));
+        self.events.container(&at.pod, &field, Level::Normal, "Created", "Container created");
         if !lease.holds() {
             return failed(Cause::RunContainerError, "the pod's at-most-one Lease has expired".to_owned());
         }
         if let Err(error) = self.runtime.start_container(&id).await {
-            return failed(Cause::RunContainerError, error.to_string());
+            let message = match error {
+                RuntimeError::Failed { message, .. } => message,
+                other => other.to_string(),
+            };
+            return failed(Cause::RunContainerError, message);
         }
-        self.events.container(&at.pod, &field, Level::Normal, "Started", format!("Started container {name}"));
+        self.events.container(&at.pod, &field, Level::Normal, "Started", "Container started");
         self.after_start(at, &spec, &id, &field).await
     }
 
@@ -379,7 +383,7 @@ impl Runner {
         let Err(why) = run else { return Outcome::Started };
         let message = format!("PostStartHook failed: {why}");
         self.events.container(&at.pod, field, Level::Warning, "FailedPostStartHook", "PostStartHook failed");
-        let text = format!("FailedPostStartHook: container {} will be killed", spec.name);
+        let text = "FailedPostStartHook";
         self.events.container(&at.pod, field, Level::Normal, "Killing", text);
         if let Err(error) = self.runtime.stop_container(id, super::spec_grace(&at.pod)).await {
             tracing::warn!(%error, "a container whose postStart hook failed is not stopped");

@@ -264,7 +264,7 @@ fn a_pod_comes_up_in_order() {
     world.step();
     assert_eq!(world.begun(), ["MountVolumes"]);
     assert_eq!((world.phase(), world.states("web").0), ("Pending".into(), "waiting(ContainerCreating)".into()));
-    assert_eq!(world.condition("PodReadyToStartContainers"), ("False".into(), None));
+    assert_eq!(world.condition("PodReadyToStartContainers"), ("False".into(), Some("PodSandboxNotReady".into())));
     world.finish(0);
     world.step();
     assert_eq!(world.begun(), ["CreateSandbox"]);

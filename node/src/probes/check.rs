@@ -155,27 +155,37 @@ impl Check {
     }
 
     async fn http(&self, request: &http::Request) -> (Verdict, Option<&'static str>) {
-        let verdict = match self.env.clock.timeout(self.timeout, http::get(request)).await {
-            Ok(Ok(answer)) if (200..400).contains(&answer.status) => {
-                return (Verdict::Healthy, (answer.status >= 300).then_some("Probe terminated redirects"));
-            }
-            Ok(Ok(answer)) => Verdict::Unhealthy(format!("HTTP probe failed with statuscode: {}", answer.status)),
-            Ok(Err(error)) => Verdict::Unhealthy(format!("Get \"{}\": {error}", request.url())),
-            Err(_elapsed) => Verdict::Unhealthy(format!(
-                "Get \"{}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
-                request.url()
-            )),
-        };
+        let verdict =
+            match self.env.clock.timeout(self.timeout, http::get(request)).await {
+                Ok(Ok(answer)) if (200..400).contains(&answer.status) => {
+                    return (Verdict::Healthy, (answer.status >= 300).then_some("Probe terminated redirects"));
+                }
+                Ok(Ok(answer)) => Verdict::Unhealthy(format!("HTTP probe failed with statuscode: {}", answer.status)),
+                Ok(Err(http::GetError::Connect(error))) if error.raw_os_error().is_some() => Verdict::Unhealthy(
+                    format!("Get \"{}\": {}", request.url(), not_connected(&request.host, request.port, &error)),
+                ),
+                Ok(Err(error)) => Verdict::Unhealthy(format!("Get \"{}\": {error}", request.url())),
+                Err(_elapsed) => Verdict::Unhealthy(format!(
+                    "Get \"{}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
+                    request.url()
+                )),
+            };
         (verdict, None)
     }
 
     async fn tcp(&self, host: &str, port: u16) -> Verdict {
         match self.env.clock.timeout(self.timeout, TcpStream::connect((host, port))).await {
             Ok(Ok(_stream)) => Verdict::Healthy,
-            Ok(Err(error)) => Verdict::Unhealthy(format!("dial tcp {}: connect: {error}", shown(host, port))),
+            Ok(Err(error)) => Verdict::Unhealthy(not_connected(host, port, &error)),
             Err(_elapsed) => Verdict::Unhealthy(format!("dial tcp {}: i/o timeout", shown(host, port))),
         }
     }
+}
+
+/// In the kubelet's words, which people search for.
+fn not_connected(host: &str, port: u16, error: &std::io::Error) -> String {
+    let cause = error.raw_os_error().map(|code| nix::errno::Errno::from_raw(code).desc().to_lowercase());
+    format!("dial tcp {}: connect: {}", shown(host, port), cause.unwrap_or_else(|| error.to_string()))
 }
 
 /// As in the kubelet, only literal values are known here: a variable with `valueFrom` expands to nothing.

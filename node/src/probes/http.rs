@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use quorate_api::level::{MAJOR, MINOR};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -16,6 +17,7 @@ use crate::trust::{Trust, client_config};
 /// A check sends at most this many requests while it follows redirects.
 const REQUESTS_MAX: usize = 10;
 const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
+const NOT_IN_URIS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -107,8 +109,10 @@ async fn exchange<S>(request: &Request, stream: S) -> Result<(u16, Option<String
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut builder = ::http::Request::get(&request.path);
+    let (mut sender, connection) =
+        hyper::client::conn::http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream)).await?;
+    let target = request.path.split('#').next().unwrap_or_default();
+    let mut builder = ::http::Request::get(utf8_percent_encode(target, NOT_IN_URIS).to_string());
     // An empty value asks for the default header to be left out.
     let is_omitted = |name: &str, value: &str| value.is_empty() && name.eq_ignore_ascii_case("accept");
     for (name, value) in request.headers.iter().filter(|(name, value)| !is_omitted(name, value)) {

@@ -42,6 +42,10 @@ const MESSAGE_MAX_BYTES: usize = 16 << 20;
 const EVENTS_RETRY: Duration = Duration::from_secs(1);
 /// The pauses between an event and the looks that it causes. The second is for a busy runtime.
 static LOOKS_AFTER_EVENT: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(60)];
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
+/// How long after such an exit containerd may still name its cause.
+const OOM_NOTICE: Duration = Duration::from_millis(250);
 /// Closer looks that are under way together.
 const LOOKS_AT_ONCE: usize = 16;
 /// Details of this many containers and sandboxes are remembered.
@@ -252,18 +256,33 @@ impl CriRuntime {
         {
             return Ok(Some(known.clone()));
         }
-        let request = proto::ContainerStatusRequest { container_id: item.id.clone(), verbose: false };
-        let status = match self.call(CALL_LIMIT, self.runtime.clone().container_status(request)).await {
-            Ok(answer) => answer.status.unwrap_or_default(),
-            Err(error) if error.is_not_found() => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let Some(status) = self.container_status(&item.id).await? else { return Ok(None) };
         let container = container_from(item, status);
         let mut known = self.shared.containers.lock();
         if known.len() < DETAILS_MAX || known.contains_key(&container.id) {
             known.insert(container.id.clone(), container.clone());
         }
         Ok(Some(container))
+    }
+
+    /// containerd can learn of an out-of-memory kill after the exit that it caused, so a fresh SIGKILL is read twice.
+    async fn container_status(&self, id: &str) -> Result<Option<proto::ContainerStatus>, RuntimeError> {
+        let read = async || {
+            let request = proto::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
+            match self.call(CALL_LIMIT, self.runtime.clone().container_status(request)).await {
+                Ok(answer) => Ok(Some(answer.status.unwrap_or_default())),
+                Err(error) if error.is_not_found() => Ok(None),
+                Err(error) => Err(error),
+            }
+        };
+        let Some(status) = read().await? else { return Ok(None) };
+        let age = self.clock.wall().as_nanosecond() - i128::from(status.finished_at);
+        let age = Duration::from_nanos(u64::try_from(age).unwrap_or(0));
+        if status.exit_code != KILLED || status.reason == "OOMKilled" || age >= OOM_NOTICE {
+            return Ok(Some(status));
+        }
+        self.clock.sleep(OOM_NOTICE.saturating_sub(age)).await;
+        read().await
     }
 
     pub async fn run_sandbox(&self, config: proto::PodSandboxConfig) -> Result<String, RuntimeError> {

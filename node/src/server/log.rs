@@ -13,6 +13,7 @@ use super::{ContainerPath, Node, Refusal, find};
 use crate::logs::{self, CHUNKS_MAX, Options};
 use crate::pod::PodKey;
 use crate::pod::config::{log_directory, log_path};
+use crate::pod::manager::is_over;
 use crate::runtime::{Container, ContainerState, PodObservation, RuntimeError};
 
 #[derive(Debug, Default, Deserialize)]
@@ -111,23 +112,27 @@ async fn choose(node: &Node, key: &PodKey, name: &str, previous: bool) -> Result
             Refusal::bad_request(format!("previous terminated container \"{name}\" in pod \"{pod}\" not found"))
         });
     }
+    let reason = waiting_reason(node, key, name);
     match newest {
         Some(container) if container.state != ContainerState::Created => Ok(container),
-        None if node.pods.find(&key.namespace, &key.name).is_some_and(|own| crate::pod::manager::is_over(&own)) => {
+        None if reason.is_none() && node.pods.find(&key.namespace, &key.name).is_some_and(|own| is_over(&own)) => {
             Err(Refusal::bad_request(format!("container \"{name}\" in pod \"{pod}\" is terminated")))
         }
         Some(_) | None => {
-            let reason = waiting_reason(node, key, name);
+            let reason = match reason.as_deref().unwrap_or("ContainerCreating") {
+                "ErrImagePull" => "image can't be pulled",
+                "ImagePullBackOff" => "trying and failing to pull image",
+                other => other,
+            };
             Err(Refusal::bad_request(format!("container \"{name}\" in pod \"{pod}\" is waiting to start: {reason}")))
         }
     }
 }
 
-fn waiting_reason(node: &Node, key: &PodKey, name: &str) -> String {
+fn waiting_reason(node: &Node, key: &PodKey, name: &str) -> Option<String> {
     let pod = node.pods.find(&key.namespace, &key.name);
     let status = pod.as_ref().and_then(|pod| crate::pod::step::reported_status(pod, name));
-    let waiting = status.and_then(|status| status.state.as_ref()?.waiting.as_ref()?.reason.clone());
-    waiting.unwrap_or_else(|| "ContainerCreating".to_owned())
+    status?.state.as_ref()?.waiting.as_ref()?.reason.clone()
 }
 
 async fn is_running(runtime: &crate::runtime::Runtime, uid: &str, id: &str) -> bool {

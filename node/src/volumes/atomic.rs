@@ -77,7 +77,7 @@ fn mode_of(file: &File, group: Option<i64>) -> u32 {
 
 fn create_dir(path: &Path, group: Option<i64>) -> Result<(), VolumeError> {
     std::fs::create_dir_all(path).map_err(|source| VolumeError::io(path, source))?;
-    own(path, 0o755, group)
+    own(path, if group.is_some() { 0o2755 } else { 0o755 }, group)
 }
 
 fn own(path: &Path, mode: u32, group: Option<i64>) -> Result<(), VolumeError> {

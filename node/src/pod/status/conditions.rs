@@ -35,7 +35,7 @@ pub(super) fn conditions(
     let containers_ready = containers_ready(input, views, phase);
     let ready = ready(input, &containers_ready, old);
     let own = [
-        ("PodReadyToStartContainers", sandbox_ready(input, views)),
+        ("PodReadyToStartContainers", sandbox_ready(input, views, phase)),
         ("Initialized", initialized(input, views, phase)),
         ("Ready", ready),
         ("ContainersReady", containers_ready),
@@ -74,9 +74,14 @@ fn condition(input: &Input<'_>, kind: &str, verdict: Verdict, old: &PodStatus) -
     }
 }
 
-fn sandbox_ready(input: &Input<'_>, views: &Views<'_>) -> Verdict {
+/// A pod that has ended is about to lose its sandbox.
+fn sandbox_ready(input: &Input<'_>, views: &Views<'_>, phase: &str) -> Verdict {
     let networked = views.sandbox.is_some_and(|sandbox| host_network(input.pod) || !sandbox.ips.is_empty());
-    Verdict { holds: networked, reason: None, message: None }
+    if networked && !matches!(phase, "Succeeded" | "Failed") {
+        return Verdict::yes();
+    }
+    let why = if input.observed.sandboxes.is_empty() { "no pod sandbox exists" } else { "pod sandbox is not ready" };
+    Verdict::no("PodSandboxNotReady", why.to_owned())
 }
 
 fn initialized(input: &Input<'_>, views: &Views<'_>, phase: &str) -> Verdict {

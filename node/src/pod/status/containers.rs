@@ -102,7 +102,10 @@ fn waiting_to_restart(input: &Input<'_>, views: &Views<'_>, view: &View<'_>) -> 
     {
         return Some(waiting(failure.0, Some(failure.1)));
     }
-    if view.in_backoff(input) {
+    // The first restart waits for nothing; the back-off that it records is for the next.
+    let is_first_restart = view.newest.as_ref().is_some_and(|newest| newest.attempt == 0)
+        && input.memory.is_busy(&crate::pod::step::Work::Container(view.name().to_owned()));
+    if view.in_backoff(input) && !is_first_restart {
         let delay = input.memory.backoffs.get(view.name()).map(|backoff| backoff.delay).unwrap_or_default();
         let message = format!(
             "back-off {} restarting failed container={} pod={}",
