@@ -27,6 +27,9 @@ pub use syntax::fault as syntax_fault;
 use serde_json::Value;
 use thiserror::Error;
 
+/// Longer request bodies are refused with 413.
+pub const MAX_BODY_BYTES: usize = 3 << 20;
+
 /// Objects and arrays inside each other. The deepest real bodies (schemas of custom resources) stay below 64. Readers of
 /// JSON that go no deeper than 127 must still find an object in a list or a watch.
 pub const MAX_DEPTH: usize = 120;

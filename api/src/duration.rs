@@ -1,5 +1,7 @@
 //! Go's syntax of durations: `30s`, `-1m30s`, `.5h`, `0`.
 
+use std::time::Duration;
+
 use crate::quote::quote;
 
 /// Later digits of a fraction are less than a nanosecond in every unit.
@@ -35,5 +37,37 @@ pub fn nanoseconds(text: &str) -> Result<i64, String> {
             return i64::try_from(if text.starts_with('-') { -total } else { total }).map_err(|_long| fault("invalid"));
         }
         rest = tail;
+    }
+}
+
+/// A negative duration counts as zero. The error is in Go's words.
+pub fn non_negative(text: &str) -> Result<Duration, String> {
+    let nanos = nanoseconds(text).map_err(|why| why.trim_start_matches("time: ").to_owned())?;
+    Ok(Duration::from_nanos(nanos.max(0).unsigned_abs()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each as kube-apiserver 1.37 takes or refuses it.
+    #[test]
+    fn durations_are_those_of_go() {
+        for (text, millis) in
+            [("30s", 30_000), ("1m30s", 90_000), ("500ms", 500), ("0", 0), ("1.5s", 1500), (".5s", 500), ("-1s", 0)]
+        {
+            assert_eq!(non_negative(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for (text, why) in [
+            ("long", "invalid duration \"long\""),
+            ("s", "invalid duration \"s\""),
+            ("--1s", "invalid duration \"--1s\""),
+            ("9999999999999999999999h", "invalid duration \"9999999999999999999999h\""),
+            ("10", "missing unit in duration \"10\""),
+            ("1s2", "missing unit in duration \"1s2\""),
+            ("1x", "unknown unit \"x\" in duration \"1x\""),
+        ] {
+            assert_eq!(non_negative(text), Err(why.to_owned()), "{text}");
+        }
     }
 }

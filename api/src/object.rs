@@ -12,7 +12,7 @@ mod pointer;
 mod tests;
 
 pub use list::{ListMeta, list_of};
-pub use metadata::{ManagedFields, Operation, OwnerReference, StringMap};
+pub use metadata::{MANAGED_FIELDS, ManagedFields, Operation, OwnerReference, StringMap, managers_of};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -318,3 +318,8 @@ fn of(resource: &GroupResource, name: &str) -> Details {
         ..Details::default()
     }
 }
+
+/// How upstream answers an error that it has not classified, even one that is the client's.
+pub fn without_reason(message: impl Into<String>) -> Status {
+    Status::failure(Reason::Unknown, message).with_code(500)
+}

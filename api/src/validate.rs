@@ -38,6 +38,20 @@ pub fn invalid_each(path: &FieldPath, value: &str, messages: Vec<String>) -> Vec
     messages.into_iter().map(|message| FieldError::invalid(path, value, message)).collect()
 }
 
+/// A name such as `example.com/controller` (upstream's `IsDomainPrefixedPath`).
+pub fn domain_prefixed_path(text: &str, path: &FieldPath) -> Vec<FieldError> {
+    const BAD_PATH: &str = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
+    let Some((domain, rest)) = text.split_once('/').filter(|(domain, rest)| !domain.is_empty() && !rest.is_empty())
+    else {
+        return vec![FieldError::invalid(path, text, "must be a domain-prefixed path (such as \"acme.io/foo\")")];
+    };
+    let mut errors = invalid_each(path, domain, dns1123_subdomain(domain));
+    if !rest.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c)) {
+        errors.push(FieldError::invalid(path, rest, BAD_PATH));
+    }
+    errors
+}
+
 pub fn non_negative(value: i64, path: &FieldPath) -> Vec<FieldError> {
     if value < 0 {
         return vec![FieldError::invalid(path, value, "must be greater than or equal to 0")];

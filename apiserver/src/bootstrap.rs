@@ -6,7 +6,6 @@
 //! but its own views.
 
 mod api_services;
-pub(crate) mod client;
 pub(crate) mod controller_roles;
 mod definitions;
 mod endpoints;
@@ -21,26 +20,23 @@ pub mod token;
 mod trust;
 mod type_checks;
 
-use std::net::{IpAddr, Ipv4Addr};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{TryStreamExt, stream};
-use ipnet::{IpAdd, IpNet};
 use quorate_api::status::Status;
+use quorate_apiserver_pki::identity::Identity;
+pub use quorate_apiserver_registry::settings::Settings;
+use quorate_apiserver_server::ledger_check;
+use quorate_apiserver_server::loopback::{self, Client};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
+use quorate_apiserver_storage::{key, read_status};
 use quorate_env::{Backoff, Scope};
 use quorate_raft_store::{Consistency, Numbering, Op, Transaction, WatchRange};
 use serde_json::Value;
 
-use crate::fence::Fence;
 use crate::founding;
-use crate::identity::Identity;
-use crate::pod_cidr::PodNetwork;
-use crate::server::Server;
-use crate::storage::{key, read_status};
-use crate::subresource::ledger;
-use client::Client;
 use policy::Repair;
 
 /// Objects written at once: enough to fill the store's batches, few enough not to crowd out other writers.
@@ -50,64 +46,6 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 /// The steps of start-up as `/readyz` names them.
 const ROLES_CHECK: &str = "poststarthook/rbac/bootstrap-roles";
 const OBJECTS_CHECK: &str = "poststarthook/bootstrap-controller";
-/// The name of the ServiceCIDR that is made from the settings.
-pub(crate) const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
-
-/// The cluster's addresses and names; the same on every member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// Of the family that a Service has unless it asks for another.
-    pub service_cidr: IpNet,
-    /// Of the other family. With it, Services may be dual-stack.
-    pub secondary_service_cidr: Option<IpNet>,
-    pub node_ports: RangeInclusive<u16>,
-    pub pod_network: PodNetwork,
-    pub cluster_dns: IpAddr,
-    pub cluster_domain: String,
-    /// The port of the API on members; what the `kubernetes` service leads to.
-    pub api_port: u16,
-    /// Where people reach the API.
-    pub api_url: String,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            service_cidr: IpNet::new_assert(Ipv4Addr::new(10, 96, 0, 0).into(), 16),
-            secondary_service_cidr: None,
-            node_ports: 30_000..=32_767,
-            pod_network: PodNetwork::default(),
-            cluster_dns: IpAddr::V4(Ipv4Addr::new(10, 96, 0, 10)),
-            cluster_domain: "cluster.local".to_owned(),
-            api_port: 6443,
-            api_url: "https://127.0.0.1:6443".to_owned(),
-        }
-    }
-}
-
-impl Settings {
-    /// One range for each family of Services, the primary first.
-    pub fn service_cidrs(&self) -> Vec<IpNet> {
-        [self.service_cidr].into_iter().chain(self.secondary_service_cidr).collect()
-    }
-
-    /// The first address of the service network is the API's.
-    pub fn api_service_ip(&self) -> IpAddr {
-        Self::address_in(self.service_cidr, 1)
-    }
-
-    pub fn address_in(range: IpNet, offset: u32) -> IpAddr {
-        match range.network() {
-            IpAddr::V4(base) => base.saturating_add(offset).into(),
-            IpAddr::V6(base) => base.saturating_add(u128::from(offset)).into(),
-        }
-    }
-
-    /// The range that Quorate's nodes are told: they proxy IPv4 only.
-    pub fn service_cidr_of_nodes(&self) -> IpNet {
-        self.secondary_service_cidr.filter(|range| range.addr().is_ipv4()).unwrap_or(self.service_cidr)
-    }
-}
 
 /// Starts what the API server does by itself as tasks of `scope`. Until they are done `/readyz` names the step.
 pub fn start(server: &Server, scope: &Scope) {
@@ -183,9 +121,9 @@ async fn work(server: &Server, term: u64) {
         Box::pin(trust::keep(server, &client)),
         Box::pin(api_services::keep(server, &client)),
         Box::pin(type_checks::keep(server, &client)),
-        ledger::check::keep(server, &fence),
+        ledger_check::keep(server, &fence),
         Box::pin(pod_groups::keep(server, &client)),
-        Box::pin(crate::binding_guards::anchors::keep(server)),
+        Box::pin(quorate_apiserver_server::binding_guards::anchors::keep(server)),
         flow_control::keep(server, &client),
         service_cidr::keep(server, &client, &fence)
     );
@@ -222,11 +160,11 @@ async fn ensure(client: &Client, objects: Vec<Value>) -> Result<(), Status> {
 }
 
 async fn ensure_one(client: &Client, wanted: &Value) -> Result<(), Status> {
-    let place = client::Place::of(wanted)?;
+    let place = loopback::Place::of(wanted)?;
     let Some(existing) = client.get(&place).await? else {
         return client.create(&place, wanted).await;
     };
-    let is_policy = place.group == crate::authorize::index::GROUP;
+    let is_policy = place.group == quorate_apiserver_auth::authorize::index::GROUP;
     match policy::reconciled(&existing, wanted).filter(|_| is_policy) {
         Some(Repair::Update(merged)) => client.update(&place, &merged).await,
         Some(Repair::Recreate) => {

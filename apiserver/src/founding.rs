@@ -7,14 +7,14 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use quorate_api::status::Status;
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_registry::pod_cidr::{self, PodNetwork};
+use quorate_apiserver_storage::fence::Fence;
+use quorate_apiserver_storage::record::Record;
+use quorate_apiserver_storage::{Storage, StoredError, key, read_status};
 use quorate_raft_store::{Compare, Consistency, Numbering, Op, Transaction};
 
 use crate::bootstrap::Settings;
-use crate::fence::Fence;
-use crate::pki::Pki;
-use crate::pod_cidr::{self, PodNetwork};
-use crate::storage::record::Record;
-use crate::storage::{Storage, StoredError, key, read_status};
 
 /// How a member's flags or files differ from what its cluster was made with, and what to do.
 #[derive(Debug, PartialEq, thiserror::Error)]

@@ -13,17 +13,17 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use quorate_api::status::Status;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_pki::{Pki, digest};
+use quorate_apiserver_registry::display::items;
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
+use quorate_apiserver_storage::{Home, Stored, stored_status};
 use quorate_env::Scope;
 use quorate_raft_store::{Change, WatchRange};
 use serde_json::{Value, json};
 
-use crate::bootstrap::client::{Client, Place};
-use crate::fence::Fence;
-use crate::identity::Identity;
-use crate::pki::{Pki, digest};
-use crate::registry::display::items;
-use crate::server::Server;
-use crate::storage::{Home, Stored, stored_status};
 use plan::Step;
 
 const GROUP: &str = "certificates.k8s.io";

@@ -20,8 +20,11 @@ def git(*words: str) -> str:
     return subprocess.check_output(["git", *words], text=True)
 
 
-def is_library(path: str) -> bool:
-    return re.fullmatch(r"(?!fuzz/|src/)[\w-]+/src/.*\.rs", path) is not None
+def library(path: str) -> str | None:
+    """The name under which the types of a file are released. The API server's layers count as the API server."""
+    found = re.fullmatch(r"(?:apiserver/(?=cel/|validation/)|tests/(?=lab/))?(?!fuzz/|src/)([\w-]+)/src/.*\.rs", path)
+    found = found or re.fullmatch(r"(apiserver)/[\w-]+/src/.*\.rs", path)
+    return found[1] if found else None
 
 
 def shapes(path: str, source: str) -> Iterator[str]:
@@ -30,15 +33,15 @@ def shapes(path: str, source: str) -> Iterator[str]:
         if "non_exhaustive" in attributes or (kind == "struct" and not all(public for public, _ in fields)):
             continue
         members = [field for _, field in fields] if kind == "struct" else VARIANT.findall(body)
-        yield f"{path.split('/')[0]} {kind} {name}: {' '.join(sorted(members))}"
+        yield f"{library(path)} {kind} {name}: {' '.join(sorted(members))}"
 
 
 def main() -> int:
     if len(sys.argv) > 1:
-        paths = filter(is_library, git("ls-tree", "-r", "--name-only", sys.argv[1]).splitlines())
+        paths = filter(library, git("ls-tree", "-r", "--name-only", sys.argv[1]).splitlines())
         print(*sorted({line for path in paths for line in shapes(path, git("show", f"{sys.argv[1]}:{path}"))}), sep="\n")
         return 0
-    files = [Path(path) for path in git("ls-files", "--cached", "--others", "--exclude-standard").splitlines() if is_library(path)]
+    files = [Path(path) for path in git("ls-files", "--cached", "--others", "--exclude-standard").splitlines() if library(path)]
     present = {line for file in files if file.exists() for line in shapes(str(file), file.read_text())}
     changed = [line for line in LIST.read_text().splitlines() if line not in present]
     for line in changed:

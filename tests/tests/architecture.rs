@@ -13,6 +13,20 @@ const HEAD_WORDS: [&str; 5] = ["now", "Start at", "Flow", "nvariants", "Bounds"]
 const NAMED_BY_GENERATED_CODE: [&str; 2] = ["prost", "tonic_prost"];
 /// Crates that may depend on any other, and that none may depend on.
 const TOP: [&str; 3] = ["quorate-tests", "quorate-bench", "quorate-chaos"];
+/// The API server, from the bottom up. Each layer may depend on those before it.
+const LAYERS: [&str; 8] = [
+    "quorate-apiserver-storage",
+    "quorate-apiserver-pki",
+    "quorate-apiserver-outbound",
+    "quorate-apiserver-auth",
+    "quorate-apiserver-registry",
+    "quorate-apiserver-admission",
+    "quorate-apiserver-server",
+    "quorate-apiserver",
+];
+/// The exceptions: the first may not depend on the second.
+const INDEPENDENT_LAYERS: [(&str, &str); 2] =
+    [("quorate-apiserver-pki", "quorate-apiserver-storage"), ("quorate-apiserver-registry", "quorate-apiserver-auth")];
 /// Holds no code: it only pins the features of the dependencies.
 const FEATURES: &str = "quorate-features";
 
@@ -28,7 +42,7 @@ fn packages() -> Vec<cargo_metadata::Package> {
 /// Which of our crates each of our crates may depend on.
 fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let leaf = ["quorate-api", "quorate-env", "quorate-reflector"];
-    BTreeMap::from([
+    let mut edges = BTreeMap::from([
         ("quorate-env", BTreeSet::new()),
         ("quorate-api", BTreeSet::new()),
         ("quorate-reflector", BTreeSet::new()),
@@ -39,10 +53,6 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-scenario", BTreeSet::from(["quorate-api", "quorate-env", "quorate-lab"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-cel", BTreeSet::from(["quorate-api"])),
-        (
-            "quorate-apiserver",
-            BTreeSet::from(["quorate-api", "quorate-cel", "quorate-validation", "quorate-env", "quorate-raft-store"]),
-        ),
         ("quorate-scheduler", BTreeSet::from(leaf)),
         ("quorate-controllers", BTreeSet::from(leaf)),
         ("quorate-node", BTreeSet::from(leaf)),
@@ -62,7 +72,17 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-console",
             ]),
         ),
-    ])
+    ]);
+    let mut below =
+        BTreeSet::from(["quorate-api", "quorate-cel", "quorate-validation", "quorate-env", "quorate-raft-store"]);
+    for layer in LAYERS {
+        edges.insert(layer, below.clone());
+        below.insert(layer);
+    }
+    for (layer, other) in INDEPENDENT_LAYERS {
+        edges.get_mut(layer).unwrap().remove(other);
+    }
+    edges
 }
 
 #[test]
@@ -95,7 +115,10 @@ fn every_dependency_is_used() {
     let (packages, mut unused) = (packages(), Vec::new());
     for package in packages.iter().filter(|package| package.name.as_str() != FEATURES) {
         let mut words = BTreeSet::new();
-        for path in rust_files_below(package.manifest_path.parent().unwrap().as_std_path()) {
+        let home = package.manifest_path.parent().unwrap().as_std_path();
+        // A folder with a manifest of its own is another crate.
+        let is_own = |path: &PathBuf| path.ancestors().find(|folder| folder.join("Cargo.toml").is_file()) == Some(home);
+        for path in rust_files_below(home).into_iter().filter(is_own) {
             words.extend(words_of_code(&std::fs::read_to_string(path).unwrap()));
         }
         for dependency in &package.dependencies {

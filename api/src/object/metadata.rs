@@ -6,6 +6,14 @@ use serde_json::{Map, Value};
 use super::Object;
 use crate::time::Time;
 
+/// The member of `metadata` that records who owns which field.
+pub const MANAGED_FIELDS: &str = "managedFields";
+
+/// `metadata.managedFields`, undecoded.
+pub fn managers_of(object: &Object) -> Option<&Value> {
+    object.metadata()?.get(MANAGED_FIELDS)
+}
+
 /// One owner in `metadata.ownerReferences`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 use quorate_api::resource::table;
 use quorate_api::status::Status;
 use quorate_api::time::Time;
+use quorate_apiserver_registry::api_service::Availability;
+use quorate_apiserver_registry::display::items;
+use quorate_apiserver_server::aggregate::{AUTOMANAGED, ApiService};
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
 use serde_json::{Value, json};
-
-use super::client::{Client, Place};
-use crate::aggregate::{AUTOMANAGED, ApiService, Availability};
-use crate::registry::display::items;
-use crate::server::Server;
 
 /// Of the group and of the version.
 const CUSTOM_PRIORITIES: (u32, u32) = (1000, 100);

@@ -3,8 +3,10 @@
 //! Names and rules are upstream's, with one addition: our controllers write by patch (a newer server's fields must
 //! survive), so whoever may `update` may `patch` too.
 
-use super::roles::{EVENTS, READ, RoleRow, RuleRow, named, on, role};
-use crate::authorize::rule::Rule;
+use quorate_apiserver_auth::authorize::rule::Rule;
+use quorate_apiserver_auth::authorize::rule_table::{READ, RuleRow, named, on};
+
+use super::roles::{EVENTS, RoleRow, role};
 
 pub(super) const PREFIX: &str = "system:controller:";
 

@@ -6,22 +6,22 @@ use std::time::Duration;
 use futures::future::join_all;
 use quorate_api::status::{Reason, Status};
 use quorate_api::time::Time;
+use quorate_apiserver_registry::custom::catalog::{Catalog, Entry, GROUP, PLURAL};
+use quorate_apiserver_registry::custom::lifecycle::{CLEANUP, TERMINATING};
+use quorate_apiserver_registry::custom::naming;
+use quorate_apiserver_registry::ledger::reservation;
+use quorate_apiserver_server::loopback::Client;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_server::verb::delete::mark;
+use quorate_apiserver_storage::fence::Fence;
+use quorate_apiserver_storage::stored::{HeaderFields, encode};
+use quorate_apiserver_storage::{Home, stored_status};
 use quorate_env::Backoff;
 use quorate_raft_store::{Consistency, Op};
 use serde_json::{Value, json};
 
-use super::client::Client;
 use super::rewrite::{Pieces, commit};
 use super::{RETRY_FIRST, RETRY_MAX};
-use crate::custom::catalog::{Catalog, Entry, GROUP, PLURAL};
-use crate::custom::lifecycle::{CLEANUP, TERMINATING};
-use crate::custom::naming;
-use crate::fence::Fence;
-use crate::server::Server;
-use crate::storage::stored::{HeaderFields, encode};
-use crate::storage::{Home, stored_status};
-use crate::subresource::ledger::reservation;
-use crate::verb::delete::mark;
 
 /// Definitions are large: each write in flight takes megabytes.
 const CONCURRENT_WRITES: usize = 4;

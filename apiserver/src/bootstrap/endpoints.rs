@@ -5,10 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use quorate_api::status::Status;
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
 use serde_json::{Value, json};
-
-use super::client::{Client, Place};
-use crate::server::Server;
 
 /// How often the members are looked at. The store calls a member dead after a few seconds of silence, and a dead one
 /// must be gone within five.

@@ -6,12 +6,10 @@ use futures::future::try_join_all;
 use jiff::Timestamp;
 use quorate_api::quote::quote;
 use quorate_api::status::Status;
+use quorate_apiserver_registry::flow_control::defaults::{self, AUTO_UPDATE, EXEMPT, GROUP, is_mandatory, name};
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
 use serde_json::{Value, json};
-
-use super::client::{Client, Place};
-use crate::fairness::GROUP;
-use crate::fairness::defaults::{self, AUTO_UPDATE, EXEMPT, is_mandatory, name};
-use crate::server::Server;
 
 /// How often changed or deleted defaults are put back, as upstream: there is time to edit one and then annotate it.
 const RESTORE_EVERY: Duration = Duration::from_secs(60);

@@ -1,10 +1,10 @@
 //! What every cluster has besides roles: namespaces, priority classes, services, and what joins and extensions read.
 
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_server::server::Server;
 use serde_json::{Value, json};
 
 use super::Settings;
-use crate::pki::Pki;
-use crate::server::Server;
 
 pub(super) const NAMESPACES: [&str; 4] = ["default", "kube-node-lease", "kube-public", "kube-system"];
 const HTTPS_PORT: u16 = 443;
@@ -100,7 +100,7 @@ pub(super) fn extension_authentication(server: &Server) -> Value {
 fn legacy_token_tracking(now: jiff::Timestamp) -> Value {
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",
-        "metadata": {"name": crate::authenticate::legacy::TRACKING, "namespace": "kube-system"},
+        "metadata": {"name": quorate_apiserver_auth::authenticate::legacy::TRACKING, "namespace": "kube-system"},
         "data": {"since": now.strftime("%Y-%m-%d").to_string()},
     })
 }

@@ -6,13 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_api::status::Status;
+use quorate_apiserver_registry::display::text_at;
+use quorate_apiserver_registry::scheduling::pod_group::FINALIZER;
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::{Home, stored_status, unavailable};
 use quorate_raft_store::{Scan, WatchRange};
-
-use super::client::{Client, Place};
-use crate::registry::display::text_at;
-use crate::registry::scheduling::pod_group::FINALIZER;
-use crate::server::Server;
-use crate::storage::{Home, stored_status, unavailable};
 
 /// Between two rounds, so that a burst of changes is taken as one.
 const PAUSE: Duration = Duration::from_millis(100);

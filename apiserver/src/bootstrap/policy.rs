@@ -1,15 +1,16 @@
 //! Default roles and bindings as objects, and how existing ones are brought up to date.
 
+use quorate_apiserver_auth::authenticate::bootstrap_token::NODE_GROUP;
+use quorate_apiserver_auth::authorize::index::GROUP;
+use quorate_apiserver_auth::authorize::rule::Rule;
+use quorate_apiserver_auth::authorize::rule_table::{RuleRow, named, on};
+use quorate_apiserver_pki::identity::{
+    AUTHENTICATED, CLUSTER_ADMINS, KUBELET_CLIENT, MASTERS, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED,
+};
 use serde_json::{Value, json};
 
 use super::controller_roles::{self, CLUSTER, PREFIX, RESOURCES, WORKLOADS};
-use super::roles::{EVENTS, RoleRow, RuleRow, SYSTEM_ROLES, USER_ROLES, named, on};
-use crate::authenticate::bootstrap_token::NODE_GROUP;
-use crate::authorize::index::GROUP;
-use crate::authorize::rule::Rule;
-use crate::identity::{
-    AUTHENTICATED, CLUSTER_ADMINS, KUBELET_CLIENT, MASTERS, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED,
-};
+use super::roles::{EVENTS, RoleRow, SYSTEM_ROLES, USER_ROLES};
 
 const API_VERSION: &str = "rbac.authorization.k8s.io/v1";
 /// Whoever sets this to something else keeps their own version of a default role.

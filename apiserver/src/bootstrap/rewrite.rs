@@ -7,14 +7,15 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_api::resource::Verb;
 use quorate_api::status::Status;
+use quorate_apiserver_registry::convert;
+use quorate_apiserver_server::convert_on_read;
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
+use quorate_apiserver_storage::stored::SCHEMA_LEVEL;
+use quorate_apiserver_storage::{Home, Stored, key, read_status};
 use quorate_raft_store::{Compare, Consistency, FEATURE_LEVEL, Numbering, Op, Outcome, Scan, Transaction};
 
 use super::CONCURRENT_WRITES;
-use crate::fence::Fence;
-use crate::lift;
-use crate::server::Server;
-use crate::storage::{Home, Stored, key, read_status};
-use crate::verb::write::SCHEMA_LEVEL;
 
 /// Before each attempt: a new leader has more urgent work.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -48,10 +49,10 @@ async fn all(server: &Server, fence: &Fence) -> Result<(), Status> {
         }
         let mut pieces = Pieces::of(&row.home);
         while let Some(mut piece) = pieces.next(server).await? {
-            piece.retain(|stored| !lift::is_current(row, stored.value()));
+            piece.retain(|stored| !convert::is_current(row, stored.value()));
             let mut changes = Vec::new();
             for stored in &piece {
-                let value = lift::one(server, row, stored.clone()).await?.value().clone();
+                let value = convert_on_read::one(server, row, stored.clone()).await?.value().clone();
                 changes.push((stored, Op::Put { key: stored.key.clone(), value, ttl: None }));
             }
             // Whoever was quicker has written today's level.

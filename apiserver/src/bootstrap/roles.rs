@@ -5,7 +5,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::authorize::rule::Rule;
+use quorate_apiserver_auth::authorize::rule_table::{NODE, READ, RuleRow, named, on, urls};
 
 /// One default role.
 #[derive(Clone, Copy, Debug)]
@@ -18,54 +18,10 @@ pub(crate) struct RoleRow {
     pub(crate) rules: &'static [RuleRow],
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RuleRow {
-    verbs: &'static str,
-    groups: &'static str,
-    resources: &'static str,
-    names: &'static str,
-    urls: &'static str,
-}
-
-impl RuleRow {
-    pub(crate) fn rule(&self) -> Rule {
-        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect();
-        Rule {
-            api_groups: self
-                .groups
-                .split_whitespace()
-                .map(|group| if group == "core" { "" } else { group }.to_owned())
-                .collect(),
-            resources: words(self.resources),
-            resource_names: words(self.names),
-            non_resource_urls: words(self.urls),
-            verbs: words(self.verbs),
-        }
-    }
-}
-
-pub(super) const fn on(verbs: &'static str, groups: &'static str, resources: &'static str) -> RuleRow {
-    RuleRow { verbs, groups, resources, names: "", urls: "" }
-}
-
-pub(super) const fn named(
-    verbs: &'static str,
-    groups: &'static str,
-    resources: &'static str,
-    names: &'static str,
-) -> RuleRow {
-    RuleRow { verbs, groups, resources, names, urls: "" }
-}
-
-pub(super) const fn urls(verbs: &'static str, urls: &'static str) -> RuleRow {
-    RuleRow { verbs, groups: "", resources: "", names: "", urls }
-}
-
 pub(super) const fn role(name: &'static str, rules: &'static [RuleRow]) -> RoleRow {
     RoleRow { name, aggregate_to: "", aggregates: false, rules }
 }
 
-pub(super) const READ: &str = "get list watch";
 const WRITE: &str = "create delete deletecollection patch update";
 const ALL_VERBS: &str = "create delete deletecollection get list patch update watch";
 pub(super) const EVENTS: RuleRow = on("create patch update", "core events.k8s.io", "events");
@@ -173,43 +129,6 @@ const VIEW: &[RuleRow] = &[
     on(READ, "networking.k8s.io", "ingresses ingresses/status networkpolicies"),
     on(READ, "resource.k8s.io", "resourceclaims resourceclaims/status resourceclaimtemplates"),
     on(READ, "scheduling.k8s.io", "podgroups podgroups/status workloads"),
-];
-
-/// What a node may do. The Node authorizer narrows this to its own objects; nothing binds this role.
-pub(crate) const NODE: &[RuleRow] = &[
-    on("create", "authentication.k8s.io", "tokenreviews"),
-    on("create", "authorization.k8s.io", "localsubjectaccessreviews subjectaccessreviews"),
-    on(READ, "core", "services"),
-    on("create get list watch", "core", "nodes"),
-    on("patch update", "core", "nodes/status"),
-    on("patch update", "core", "nodes"),
-    on("create patch update", "core", "events"),
-    on("create patch update", "events.k8s.io", "events"),
-    on(READ, "core", "pods"),
-    on("create delete", "core", "pods"),
-    on("patch update", "core", "pods/status"),
-    on("create", "core", "pods/eviction"),
-    on(READ, "core", "configmaps secrets"),
-    on("get", "core", "serviceaccounts"),
-    on("get", "core", "persistentvolumeclaims persistentvolumes"),
-    on("get patch update", "core", "persistentvolumeclaims/status"),
-    on("get", "core", "endpoints"),
-    on("create get list watch", "certificates.k8s.io", "certificatesigningrequests"),
-    on("create delete get patch update", "coordination.k8s.io", "leases"),
-    on("get", "storage.k8s.io", "volumeattachments"),
-    on("create", "core", "serviceaccounts/token"),
-    on(READ, "storage.k8s.io", "csidrivers"),
-    on("create delete get patch update", "storage.k8s.io", "csinodes"),
-    on(READ, "node.k8s.io", "runtimeclasses"),
-    on("get", "resource.k8s.io", "resourceclaims"),
-    on("create delete deletecollection get list patch update watch", "resource.k8s.io", "resourceslices"),
-    on(READ, "certificates.k8s.io", "clustertrustbundles"),
-    on("create get list watch", "certificates.k8s.io", "podcertificaterequests"),
-    // What a node needs here beyond a kubelet, because it is proxy and DNS server too.
-    on("list watch", "core", "endpoints namespaces"),
-    on("list watch", "discovery.k8s.io", "endpointslices"),
-    on("list watch", "networking.k8s.io", "networkpolicies"),
-    on("list watch", "network.quorate.io", "podpeers"),
 ];
 
 const SCHEDULER: &[RuleRow] = &[
@@ -391,7 +310,13 @@ pub(super) const SYSTEM_ROLES: &[RoleRow] = &[
             EVENTS,
         ],
     ),
-    role("quorate:node-joiner", &[urls("post", crate::join::JOIN_PATH)]),
-    role("quorate:member-reader", &[urls("get", crate::join::MEMBERS_PATH), urls("get", crate::join::STATUS_PATH)]),
+    role("quorate:node-joiner", &[urls("post", quorate_apiserver_server::join::JOIN_PATH)]),
+    role(
+        "quorate:member-reader",
+        &[
+            urls("get", quorate_apiserver_server::join::MEMBERS_PATH),
+            urls("get", quorate_apiserver_server::join::STATUS_PATH),
+        ],
+    ),
     role("system:cluster-trust-bundle-discovery", &[on(READ, "certificates.k8s.io", "clustertrustbundles")]),
 ];

@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use quorate_api::status::Status;
 use quorate_api::time::Time;
+use quorate_apiserver_registry::core::service::allocation::ip_address;
+use quorate_apiserver_registry::display::items;
+use quorate_apiserver_registry::settings::DEFAULT_SERVICE_CIDR;
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
 use serde_json::json;
-
-use super::DEFAULT_SERVICE_CIDR;
-use super::client::{Client, Place};
-use crate::fence::Fence;
-use crate::registry::core::service::allocation::ip_address;
-use crate::registry::display::items;
-use crate::server::Server;
 
 const MANAGER: &str = "kubernetes-service-cidr-controller";
 const PERIOD: Duration = Duration::from_secs(10);

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use quorate_env::Env;
-use serde_json::{Value, json};
-
-use crate::authenticate::bootstrap_token::{
+use quorate_apiserver_auth::authenticate::bootstrap_token::{
     ID_LENGTH, NAMESPACE, NODE_GROUP, SECRET_LENGTH, SECRET_PREFIX, SECRET_TYPE,
 };
+use quorate_env::Env;
+use serde_json::{Value, json};
 
 const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
@@ -68,8 +67,9 @@ fn text(env: &Env, length: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_apiserver_auth::authenticate::bootstrap_token;
+
     use super::*;
-    use crate::authenticate::bootstrap_token;
 
     #[test]
     fn a_made_token_is_a_token() {

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorate_api::status::Status;
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
 use serde_json::Value;
 
-use super::client::{Client, Place};
 use super::objects;
-use crate::server::Server;
 
 const PERIOD: Duration = Duration::from_secs(60);
 

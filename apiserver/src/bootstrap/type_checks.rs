@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use quorate_api::object::Object;
 use quorate_api::status::Status;
+use quorate_apiserver_admission::policy::type_check;
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::{Home, stored_status, unavailable};
 use quorate_env::Backoff;
 use quorate_raft_store::WatchRange;
 use serde_json::json;
 
-use super::client::{Client, Place};
 use super::{RETRY_FIRST, RETRY_MAX};
-use crate::admission::policy::type_check;
-use crate::server::Server;
-use crate::storage::{Home, stored_status, unavailable};
 
 pub(super) async fn keep(server: &Server, client: &Client) {
     if !server.config().checks_policy_types {

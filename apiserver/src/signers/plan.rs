@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_apiserver_pki::authority::{LEAF_VALIDITY, Order};
+use quorate_apiserver_pki::identity::NODES;
+use quorate_apiserver_pki::x509::{self, Request};
+use quorate_apiserver_registry::display::{field, items};
 use rcgen::SanType;
 use serde_json::Value;
 
 use super::usages;
-use crate::identity::NODES;
-use crate::pki::authority::{LEAF_VALIDITY, Order};
-use crate::registry::certificates::x509::{self, Request};
-use crate::registry::display::{field, items};
 
 /// How long a request stays when it has been issued, denied or has failed …
 const KEPT_DONE: SignedDuration = SignedDuration::from_hours(1);

@@ -9,18 +9,17 @@ use std::time::Duration;
 use jiff::Timestamp;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
+use quorate_apiserver_auth::authenticate::legacy::{INVALID_SINCE, LAST_USED, TRACKING, living};
+use quorate_apiserver_auth::authorize::node::references::{self, Reference};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_registry::display::{field, items_at, text_at};
+use quorate_apiserver_server::loopback::{Client, Place};
+use quorate_apiserver_server::server::Server;
+use quorate_apiserver_storage::fence::Fence;
+use quorate_apiserver_storage::{Home, stored_status};
 use quorate_env::Scope;
 use quorate_raft_store::Consistency;
 use serde_json::json;
-
-use super::{INVALID_SINCE, LAST_USED, TRACKING, living};
-use crate::authorize::node::references::{self, Reference};
-use crate::bootstrap::client::{Client, Place};
-use crate::fence::Fence;
-use crate::identity::Identity;
-use crate::registry::display::{field, items_at, text_at};
-use crate::server::Server;
-use crate::storage::{Home, stored_status};
 
 const ACCOUNT: &str = "legacy-service-account-token-cleaner";
 const DAY: Duration = Duration::from_hours(24);
@@ -48,7 +47,7 @@ pub fn start(server: &Server, fence: &Fence, scope: &Scope) {
 
 async fn sweep(server: &Server, client: &Client) -> Result<(), Status> {
     let now = server.env().clock.wall();
-    let tracking = living(server, "configmaps", "kube-system", TRACKING, Consistency::Linearizable).await?;
+    let tracking = living(server.storage(), "configmaps", "kube-system", TRACKING, Consistency::Linearizable).await?;
     if tracking.and_then(|map| is_long_past(text_at(&map, "/data/since"), now)) != Some(true) {
         return Ok(());
     }
@@ -58,7 +57,9 @@ async fn sweep(server: &Server, client: &Client) -> Result<(), Status> {
         let namespace = account.namespace().unwrap_or_default();
         for listed in items_at(&account, "/secrets") {
             let name = field(listed, "name");
-            let Some(secret) = living(server, "secrets", namespace, name, Consistency::Local).await? else { continue };
+            let Some(secret) = living(server.storage(), "secrets", namespace, name, Consistency::Local).await? else {
+                continue;
+            };
             let Some(step) = plan(&secret, &account, now) else { continue };
             if in_use.0 != namespace {
                 in_use = (namespace.to_owned(), used_by_pods(server, namespace).await?);

@@ -1,0 +1,133 @@
+//! One webhook of a configuration, and one call to it.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_api::codec::MAX_BODY_BYTES;
+use quorate_api::object::Object;
+use quorate_api::validate::qualified_name;
+use quorate_apiserver_outbound::{Client, ConfigError};
+use quorate_apiserver_registry::admission_registration::language::environment;
+use quorate_apiserver_registry::display::{field, items_at};
+use serde_json::Value;
+
+use super::review::{self, Failure, Verdict, Version};
+use crate::AdmissionRequest;
+use crate::deferred::Deferred;
+use crate::expressions::Conditions;
+use crate::matching::Criteria;
+pub(super) use crate::timing::Phase;
+use crate::versioned_attributes::Shown;
+use crate::webhook::circuit_breaker::Breaker;
+
+const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
+/// Some webhooks send the request back, with both objects, beside a patch as large as one.
+const MAX_REPLY_BYTES: usize = 4 * MAX_BODY_BYTES;
+
+/// It lives as long as its configuration is unchanged, and with it its connections and its breaker.
+#[derive(Debug)]
+pub(super) struct Hook {
+    pub(super) name: String,
+    pub(super) configuration: String,
+    /// Unique within its phase.
+    pub(super) key: String,
+    pub(super) phase: Phase,
+    pub(super) criteria: Criteria,
+    pub(super) conditions: Option<Deferred<Conditions>>,
+    pub(super) fails_open: bool,
+    pub(super) wants_second_call: bool,
+    pub(super) has_side_effects: bool,
+    pub(super) breaker: Mutex<Breaker>,
+    timeout: Duration,
+    version: Option<Version>,
+    client_config: Value,
+    client: OnceLock<Result<Client, ConfigError>>,
+    /// Whether the last call failed: the log tells of the changes only.
+    is_failing: AtomicBool,
+}
+
+impl Hook {
+    pub(super) fn all(configuration: &Object, phase: Phase) -> Vec<Self> {
+        let conditions =
+            |list: &Value| Deferred::new(list, |list| Conditions::compile(list, &environment().authorizer()));
+        let read = |source: &Value| Self {
+            name: field(source, "name").to_owned(),
+            configuration: configuration.name().to_owned(),
+            key: format!("{}/{}", configuration.name(), field(source, "name")),
+            phase,
+            criteria: Criteria::of_webhook(source),
+            conditions: source.get("matchConditions").map(conditions),
+            fails_open: source["failurePolicy"] == "Ignore",
+            wants_second_call: source["reinvocationPolicy"] == "IfNeeded",
+            has_side_effects: !matches!(field(source, "sideEffects"), "None" | "NoneOnDryRun"),
+            breaker: Mutex::default(),
+            timeout: Duration::from_secs(source["timeoutSeconds"].as_u64().unwrap_or(DEFAULT_TIMEOUT_SECONDS)),
+            version: source["admissionReviewVersions"].as_array().into_iter().flatten().find_map(Version::named),
+            client_config: source["clientConfig"].clone(),
+            client: OnceLock::new(),
+            is_failing: AtomicBool::new(false),
+        };
+        items_at(configuration, "/webhooks").iter().map(read).collect()
+    }
+
+    pub(super) async fn call(&self, shown: &Shown<'_>) -> Result<Verdict, Failure> {
+        let outcome = self.ask(shown).await;
+        match (&outcome, self.is_failing.swap(outcome.is_err(), Ordering::Relaxed)) {
+            (Err(failure), false) => {
+                tracing::warn!(webhook = self.key, ignored = self.fails_open, %failure, "an admission webhook fails");
+            }
+            (Ok(_), true) => tracing::info!(webhook = self.key, "the admission webhook answers again"),
+            _ => {}
+        }
+        outcome
+    }
+
+    async fn ask(&self, shown: &Shown<'_>) -> Result<Verdict, Failure> {
+        let request = shown.request;
+        let version = self.version.ok_or(Failure::NoVersion)?;
+        let uid = request.admission().env.random.uuid().to_string();
+        let reply = self.post(request, review::question(shown, version, &uid)).await?;
+        let answer = review::answer(&reply, version, self.phase, &uid)?;
+        for (key, value) in answer.audit_annotations.iter().flatten() {
+            let key = format!("{}/{key}", self.name);
+            if request.context.is_audited() && qualified_name(&key).is_empty() {
+                request.context.annotate(&key, value);
+            }
+        }
+        answer.warnings.iter().flatten().for_each(|warning| request.warnings.add(warning));
+        answer.verdict(&self.name)
+    }
+
+    async fn post(&self, request: &AdmissionRequest<'_>, question: Bytes) -> Result<Bytes, Failure> {
+        let (admission, clock) = (request.admission(), request.clock());
+        let credentials = match self.phase {
+            Phase::Mutating => &admission.settings.plugins.shown_to_mutating,
+            Phase::Validating => &admission.settings.plugins.shown_to_validating,
+        };
+        let connect = || Ok(admission.outbound.webhook_as(&self.client_config, credentials)?.bounded(MAX_REPLY_BYTES));
+        let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
+        let (begun, before) = (clock.now(), request.context.progress.waited.lock().unwrap_or_default());
+        let granted = self.breaker.lock().grant(self.timeout, begun);
+        let least = self.breaker.lock().least();
+        let limit = granted.min(admission.settings.webhook_budget.saturating_sub(before).max(least));
+        let query = format!("timeout={}s", limit.as_millis().div_ceil(1000));
+        let reply = client.post(&query, question, limit).await;
+        let now = clock.now();
+        // Calls that run side by side count once.
+        let mut waited = request.context.progress.waited.lock();
+        *waited = (*waited).max(Some(before + (now - begun)));
+        match &reply {
+            Ok(_) => self.breaker.lock().answered(now - begun),
+            Err(error) if !error.is_timeout() => {}
+            Err(_) if limit == self.timeout => self.breaker.lock().timed_out(now),
+            Err(_) => {
+                let by = if limit == granted { "breaker" } else { "budget" };
+                request.context.annotate(&format!("{}/cut-short-by", self.name), by);
+            }
+        }
+        reply?.success().map_err(Failure::Refused)
+    }
+}

@@ -1,0 +1,73 @@
+//! A webhook that answers reviews: of tokens, of access, or of images.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_apiserver_outbound::{Client, Fault};
+use quorate_env::Clock;
+use serde_json::{Map, Value};
+use tokio::sync::Semaphore;
+
+use super::{Kit, drop_nulls};
+
+/// Strangers can cause calls; more wait for their turn, within their time.
+const MAX_CALLS: usize = 256;
+const MAX_REPLY_BYTES: usize = 1 << 20;
+/// Between attempts, while the webhook says that it is busy or broken, or drops the connection.
+const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
+
+#[derive(Debug)]
+pub struct Remote {
+    client: Client,
+    limit: Duration,
+    pauses: [Duration; 2],
+    calls: Semaphore,
+    clock: Clock,
+}
+
+impl Remote {
+    pub fn new(kubeconfig: &Path, limit: Duration, kit: &Kit) -> Result<Self, String> {
+        let client = kit.outbound.kubeconfig(kubeconfig).map_err(|why| why.to_string())?.bounded(MAX_REPLY_BYTES);
+        Ok(Self { client, limit, pauses: PAUSES, calls: Semaphore::new(MAX_CALLS), clock: kit.env.clock.clone() })
+    }
+
+    pub fn pausing(self, first: Duration) -> Self {
+        Self { pauses: [first, first * 3 / 2], ..self }
+    }
+
+    /// The status that it gives the review.
+    pub async fn ask(&self, review: String) -> Result<Value, String> {
+        let answer = self.clock.timeout(self.limit, self.post(review.into())).await;
+        let body = answer.map_err(|_elapsed| "context deadline exceeded")??;
+        let mut review: Map<String, Value> =
+            serde_json::from_slice(&body).map_err(|why| format!("the answer is no review: {why}"))?;
+        let mut status = review.remove("status").unwrap_or_default();
+        drop_nulls(&mut status);
+        match status {
+            Value::Null => Ok(Value::Object(Map::new())),
+            Value::Object(_) => Ok(status),
+            // serde would fill a struct from a list, and read `[true]` as a yes.
+            _ => Err("the answer is no review: its status is no object".to_owned()),
+        }
+    }
+
+    async fn post(&self, review: Bytes) -> Result<Bytes, String> {
+        let _turn = self.calls.acquire().await.map_err(|why| why.to_string())?;
+        let query = format!("timeout={:?}", self.limit);
+        let mut pauses = self.pauses.into_iter();
+        loop {
+            let reply = self.client.post(&query, review.clone(), self.limit).await;
+            let may_pass = match &reply {
+                Ok(reply) => matches!(reply.code.as_u16(), 429 | 500..=502 | 504..),
+                Err(error) => matches!(error.fault, Fault::Broken(_)),
+            };
+            match pauses.next().filter(|_| may_pass) {
+                Some(pause) => self.clock.sleep(pause).await,
+                None => {
+                    return reply.map_err(|why| why.to_string())?.success().map_err(|status| status.message.clone());
+                }
+            }
+        }
+    }
+}

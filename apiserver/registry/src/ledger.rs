@@ -1,0 +1,282 @@
+//! Each node's allocation ledger: what its pods ask for, kept by the store as bounded counters.
+//!
+//! A binding debits the ledger with the node's allocatable as bound, in the transaction that sets the pod's node; the
+//! write that ends or deletes the pod credits it in its own. So two schedulers cannot overcommit a node, and neither
+//! has to retry. A pod created with its node already set is recorded without bound, as upstream leaves the judgement
+//! to the node. The leader's `ledger_check` compares the ledgers with the pods.
+//!
+//! A [`reservation`] counts in the ledger like a pod, and a binding also debits its namespace's [`share`] of a QuotaPool.
+
+pub mod reservation;
+mod share;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::pin::Pin;
+
+use bytes::Bytes;
+use quorate_api::name::GroupResource;
+use quorate_api::object::Object;
+use quorate_api::requests::{AmountError, HostPort, PODS, Resources, host_ports, pod_requests};
+use quorate_api::status::Status;
+use quorate_apiserver_storage::by_namespace::ByNamespace;
+use quorate_apiserver_storage::{Home, Storage, key, stored_status};
+use quorate_raft_store::{Compare, Consistency, Delta, Op, Outcome};
+use serde_json::Value;
+
+use crate::guard::{GuardRequest, Guards};
+
+/// The API group of Reservations and QuotaPools.
+pub const GROUP: &str = "scheduling.quorate.io";
+/// The feature level from which both guard bindings.
+const LEVEL: u32 = 7;
+const PORT_PREFIX: &str = "port/";
+/// `port/TCP/80`; a fourth part is an address of the node.
+const PORT_PARTS: usize = 3;
+/// A port on all of a node's addresses fills the port's counter; one on a single address takes a unit of it.
+const WHOLE_PORT: i64 = 1 << 20;
+
+/// What a pod takes: CPU in thousandths, everything else in whole units.
+pub type Amounts = BTreeMap<String, i64>;
+
+/// What bindings read beside the pod and its node. Nothing is loaded before the first binding.
+#[derive(Debug)]
+struct Caches {
+    reservations: ByNamespace,
+    shares: share::Shares,
+}
+
+impl Caches {
+    fn of(storage: &Storage) -> Result<&Self, Status> {
+        storage.cache().ok_or_else(|| Status::internal("the storage's cache is not the ledger's"))
+    }
+}
+
+impl Default for Caches {
+    fn default() -> Self {
+        Self { reservations: ByNamespace::new(reservation::home()), shares: share::Shares::new() }
+    }
+}
+
+/// The ledger of one node.
+pub fn ledger_key(node: &str) -> Bytes {
+    key::internal("ledger", node)
+}
+
+/// Guards of every pod write.
+pub(crate) fn guards(request: GuardRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Guards, Status>> + Send + '_>> {
+    Box::pin(pod_guards(request))
+}
+
+async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
+    let charged =
+        |pod: Option<&Object>| pod.map_or(Ok(None), |pod| charge(pod).map_err(|error| uncounted(pod, &error)));
+    let (before, after) = (charged(request.old)?, charged(request.new.as_deref())?);
+    let mut guards = Guards { on_violation: Some(overcommitted), ..Guards::default() };
+    match (before, after) {
+        (before, after) if before == after => {}
+        (Some((old_node, old)), Some((node, new))) if old_node == node => {
+            push(&mut guards, &node, difference(&old, &new), &Amounts::new());
+        }
+        (before, after) => {
+            let binds = request.old.is_some() && before.is_none();
+            if let Some((node, amounts)) = before {
+                let credit = amounts.into_iter().map(|(name, by)| (name, -by)).collect();
+                push(&mut guards, &node, credit, &Amounts::new());
+            }
+            if let Some((node, amounts)) = after {
+                let bounds = if binds { bounds(&request, &node, &amounts, &mut guards).await? } else { Amounts::new() };
+                if let (true, Some(pod)) = (binds, request.new.as_deref()) {
+                    let (caches, namespace) = (Caches::of(request.storage)?, pod.namespace().unwrap_or_default());
+                    caches.shares.debit(&request, namespace, &amounts, &mut guards).await?;
+                    let binding = reservation::Binding { pod, node: &node, amounts: &amounts, bounds: &bounds };
+                    reservation::claim(&caches.reservations, &request, binding, &mut guards).await?;
+                }
+                push(&mut guards, &node, amounts, &bounds);
+            }
+        }
+    }
+    Ok(guards)
+}
+
+/// What a pod takes is never guessed: the ledger would drift.
+pub fn uncounted(pod: &Object, error: &AmountError) -> Status {
+    let namespace = pod.namespace().unwrap_or_default();
+    Status::internal(format!("what pod {namespace}/{} takes of its node: {error}", pod.name()))
+}
+
+fn push(guards: &mut Guards, node: &str, amounts: Amounts, bounds: &Amounts) {
+    guards.ops.extend(entry(node, amounts, bounds));
+}
+
+/// Nothing where nothing changes.
+pub fn entry(node: &str, amounts: Amounts, bounds: &Amounts) -> Option<Op> {
+    let deltas: Vec<Delta> = amounts
+        .into_iter()
+        .filter(|(_, by)| *by != 0)
+        .map(|(name, by)| Delta { max: bounds.get(&name).copied(), min: None, by, name })
+        .collect();
+    (!deltas.is_empty()).then(|| Op::Add { key: ledger_key(node), deltas })
+}
+
+pub fn difference(old: &Amounts, new: &Amounts) -> Amounts {
+    let amount = |of: &Amounts, name: &String| of.get(name).copied().unwrap_or(0);
+    old.keys().chain(new.keys()).map(|name| (name.clone(), amount(new, name) - amount(old, name))).collect()
+}
+
+/// The node's allocatable for what the pod asks; the transaction compares that the node is still there. A pod can be
+/// bound to a name that no node has (yet): such a binding has no bound.
+async fn bounds(
+    request: &GuardRequest<'_>,
+    node: &str,
+    amounts: &Amounts,
+    guards: &mut Guards,
+) -> Result<Amounts, Status> {
+    let nodes = Home::new("", "nodes");
+    // The bound may be a heartbeat old; that there is none is only said of the newest state.
+    let mut found = request.storage.get(&nodes, "", node, Consistency::Local).await?;
+    if found.is_none() {
+        found = request.storage.get(&nodes, "", node, Consistency::Linearizable).await?;
+    }
+    let Some(stored) = found else { return Ok(Amounts::new()) };
+    guards.compares.push(Compare::Present { key: stored.key.clone() });
+    let object = stored.object().map_err(stored_status)?;
+    let allocatable = object.get("/status/allocatable").or_else(|| object.get("/status/capacity"));
+    let allocatable = allocatable.map(|map| Resources::from_json(Some(map))).transpose();
+    let allocatable = allocatable.map_err(|error| stored_status(stored.damaged(&error)))?;
+    let mut bounds = Amounts::new();
+    for (name, by) in amounts {
+        if name.starts_with(PORT_PREFIX) {
+            bounds.insert(name.clone(), port_bound(name, *by));
+        } else if let Some(allocatable) = &allocatable {
+            bounds.insert(name.clone(), allocatable.get(name));
+        }
+    }
+    Ok(bounds)
+}
+
+/// A single address can be taken once. Beside a port that is taken whole there is room for nothing.
+fn port_bound(name: &str, by: i64) -> i64 {
+    match name.split('/').count() {
+        PORT_PARTS if by >= WHOLE_PORT => WHOLE_PORT,
+        PORT_PARTS => WHOLE_PORT - 1,
+        _ => 1,
+    }
+}
+
+/// 409 that names the guard.
+pub(crate) fn overcommitted(outcome: &Outcome) -> Status {
+    let Outcome::BoundViolated { key, name, value, bound, .. } = outcome else {
+        return Status::internal("a ledger refused without a bound");
+    };
+    if let Some(status) = share::exceeded(key, name) {
+        return status;
+    }
+    let key = String::from_utf8_lossy(key);
+    let node = key.rsplit('/').next().unwrap_or_default();
+    let why = if name.starts_with(PORT_PREFIX) {
+        format!("node {node:?} has no free {name}")
+    } else {
+        format!("node {node:?} has not enough {name}: {value} would be allocated of {bound}")
+    };
+    Status::conflict(&GroupResource::new("", "nodes"), node, why)
+}
+
+/// The node and what a pod takes there; nothing once the pod has ended.
+pub fn charge(pod: &Object) -> Result<Option<(String, Amounts)>, AmountError> {
+    let text = |place: &str| pod.get(place).and_then(Value::as_str).unwrap_or_default();
+    let (node, phase) = (text("/spec/nodeName"), text("/status/phase"));
+    if node.is_empty() || matches!(phase, "Succeeded" | "Failed") {
+        return Ok(None);
+    }
+    let requests = pod_requests(pod.as_map())?;
+    let mut amounts: Amounts = requests.iter().map(|(name, amount)| (name.to_owned(), amount)).collect();
+    amounts.extend(ports(&host_ports(pod.as_map())));
+    amounts.insert(PODS.to_owned(), 1);
+    Ok(Some((node.to_owned(), amounts)))
+}
+
+/// Of each port the address, and the port itself so that a port on every address and one on a single address exclude
+/// each other.
+fn ports(wanted: &BTreeSet<HostPort>) -> Amounts {
+    let mut amounts = Amounts::new();
+    for HostPort { protocol, port, ip } in wanted {
+        let port = format!("{PORT_PREFIX}{protocol}/{port}");
+        let whole = if ip.is_empty() {
+            WHOLE_PORT
+        } else {
+            amounts.insert(format!("{port}/{ip}"), 1);
+            1
+        };
+        let taken = amounts.entry(port).or_default();
+        *taken = (*taken + whole).min(WHOLE_PORT);
+    }
+    amounts
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_pod_takes_what_it_needs_at_its_peak() {
+        let pod = json!({"spec": {
+            "nodeName": "n",
+            "overhead": {"cpu": "10m"},
+            "initContainers": [
+                {"resources": {"requests": {"cpu": "1", "memory": "1Mi"}}},
+                {"restartPolicy": "Always", "resources": {"requests": {"cpu": "100m"}}},
+            ],
+            "containers": [
+                {"resources": {"requests": {"cpu": "200m", "memory": "2Mi"}}, "ports": [{"hostPort": 80}]},
+                {"resources": {"requests": {"memory": "1Mi", "example.com/gpu": "1"}}},
+            ],
+        }});
+        let expected: Amounts =
+            [("cpu", 1010), ("example.com/gpu", 1), ("memory", 3 << 20), ("pods", 1), ("port/TCP/80", WHOLE_PORT)]
+                .map(|(name, amount)| (name.to_owned(), amount))
+                .into();
+        assert_eq!(charge(&Object::from_value(pod).unwrap()).unwrap(), Some(("n".to_owned(), expected)));
+    }
+
+    #[test]
+    fn a_port_on_every_address_and_one_on_a_single_address_exclude_each_other() {
+        let pod = json!({"spec": {"nodeName": "n", "containers": [{"ports": [
+            {"hostPort": 80, "hostIP": "10.0.0.1"}, {"hostPort": 80, "hostIP": "10.0.0.2"}, {"containerPort": 1},
+            {"hostPort": 53, "protocol": "UDP", "hostIP": "0.0.0.0"},
+        ]}]}});
+        let expected: Amounts =
+            [("port/TCP/80", 2), ("port/TCP/80/10.0.0.1", 1), ("port/TCP/80/10.0.0.2", 1), ("port/UDP/53", WHOLE_PORT)]
+                .map(|(name, amount)| (name.to_owned(), amount))
+                .into();
+        assert_eq!(ports(&host_ports(pod.as_object().unwrap())), expected);
+        let bounds: Vec<i64> = expected.iter().map(|(name, by)| port_bound(name, *by)).collect();
+        assert_eq!(bounds, [WHOLE_PORT - 1, 1, 1, WHOLE_PORT]);
+    }
+
+    #[test]
+    fn what_cannot_be_counted_is_not_nothing() {
+        let containers = json!([{"resources": {"requests": {"cpu": "much"}}}]);
+        let pod =
+            json!({"metadata": {"name": "p", "namespace": "a"}, "spec": {"nodeName": "n", "containers": containers}});
+        let pod = Object::from_value(pod).unwrap();
+        let refused = uncounted(&pod, &charge(&pod).unwrap_err());
+        assert_eq!(
+            (refused.code, refused.message.as_str()),
+            (
+                500,
+                "Internal error occurred: what pod a/p takes of its node: the amount of cpu cannot be read: quantities must \
+                 match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'"
+            )
+        );
+    }
+
+    #[test]
+    fn an_ended_or_unbound_pod_takes_nothing() {
+        let pod = |value| charge(&Object::from_value(value).unwrap()).unwrap();
+        assert_eq!(pod(json!({"spec": {"nodeName": "n"}, "status": {"phase": "Succeeded"}})), None);
+        assert_eq!(pod(json!({"spec": {}})), None);
+    }
+}

@@ -1,0 +1,252 @@
+//! API priority and fairness (KEP-1040): who is served first when more is asked than can be served.
+//!
+//! [`rules`] turn the FlowSchemas and PriorityLevelConfigurations into a level and a flow for each request; [`cost`] knows
+//! what requests like it took; the pure [`dispatcher`] seats, queues or sheds it. This file is the shell around the three.
+//! What differs from upstream's algorithm, and why: `docs/decisions/0011-fairness.md`.
+
+mod cost;
+mod dispatcher;
+mod dump;
+mod metrics;
+mod rules;
+mod schema;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{CONTENT_LENGTH, RETRY_AFTER};
+use http::{HeaderValue, Response, StatusCode};
+use parking_lot::Mutex;
+use quorate_api::resource::Verb;
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_storage::reflector::Source;
+use quorate_env::Clock;
+use quorate_env::clock::Instant;
+use tokio::sync::oneshot;
+
+use crate::call::Call;
+use crate::metrics::MetricsError;
+use crate::respond;
+use cost::{Costs, Likeness};
+use dispatcher::{Dispatcher, Request, Shed, Ticket, Verdict};
+use dump::Listed;
+pub(crate) use rules::Class;
+use rules::{Objects, Rules};
+
+/// Upstream's `--max-requests-inflight` and `--max-mutating-requests-inflight` together.
+pub(crate) const DEFAULT_SEATS: u32 = 600;
+/// A request may spend this part of its deadline in a queue, as upstream.
+const QUEUED_PART: u32 = 4;
+const MAX_RETRY_AFTER_SECONDS: u64 = 32;
+
+#[derive(Debug)]
+pub struct Fairness {
+    objects: Arc<Objects>,
+    seating: Mutex<Seating>,
+    costs: Costs,
+    clock: Clock,
+}
+
+#[derive(Debug, Default)]
+struct Seating {
+    /// Those whose limits the dispatcher has.
+    rules: Arc<Rules>,
+    dispatcher: Dispatcher,
+    waiting: BTreeMap<u64, oneshot::Sender<Result<(), Shed>>>,
+    /// Those that the dispatcher has.
+    listed: BTreeMap<u64, Listed>,
+}
+
+impl Seating {
+    fn tell(&mut self, verdicts: impl IntoIterator<Item = Verdict>, clock: &Clock) {
+        for Verdict { id, outcome } in verdicts {
+            if let Some(listed) = self.listed.get_mut(&id) {
+                listed.started = outcome.ok().map(|()| clock.wall());
+            }
+            if let Some(waiter) = self.waiting.remove(&id) {
+                // One that has just given up returns its seat when its `Seat` is dropped.
+                waiter.send(outcome).unwrap_or_default();
+            }
+        }
+    }
+}
+
+impl Fairness {
+    pub(crate) fn start(source: Source<'_>, seats: u32, registry: &prometheus::Registry) -> Result<Self, MetricsError> {
+        let objects = Objects::follow(source, seats, metrics::Families::register(registry)?);
+        Ok(Self { objects, seating: Mutex::default(), costs: Costs::default(), clock: source.env.clock.clone() })
+    }
+
+    /// Resolves when a schema or a level has changed since it last did. For one caller.
+    pub async fn changed(&self) {
+        self.objects.changed.notified().await;
+    }
+
+    /// Waits for the request's turn, and notes its class in `call`.
+    pub(crate) async fn enter(self: &Arc<Self>, call: &mut Call, deadline: Duration) -> Result<Seat, TooMany> {
+        let rules = self.objects.rules();
+        let class = rules.classify(&call.attributes());
+        call.class = Some(Arc::clone(&class));
+        let flow = class.flow(&call.identity, &call.info.namespace);
+        let likeness = Likeness::of(flow, call);
+        let announced = call.parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let mut seat = Seat {
+            fairness: Arc::clone(self),
+            class,
+            ticket: None,
+            likeness,
+            expected: self.costs.expected(likeness, announced.unwrap_or(0)),
+            scans: matches!(call.info.action.verb(), Some(Verb::List | Verb::Watch | Verb::DeleteCollection)),
+            busy: Duration::ZERO,
+            since: self.clock.now(),
+            stage: Stage::Queued,
+        };
+        seat.class.metrics.queued.inc();
+        let request = Request { flow, cost: seat.expected, is_own: call.fence.is_some() };
+        let outcome = match self.arrive(&rules, &mut seat, request, call) {
+            Arrival::Decided(outcome) => outcome,
+            Arrival::Queued(verdict) => match self.clock.timeout(deadline / QUEUED_PART, verdict).await {
+                Ok(Ok(outcome)) => outcome,
+                Ok(Err(_)) | Err(_) => Err(Shed::TimeOut),
+            },
+        };
+        seat.leave_queue(outcome);
+        match outcome {
+            Ok(()) => Ok(seat),
+            Err(_shed) => Err(TooMany { backlog: self.seating.lock().dispatcher.backlog(&seat.class.level, flow) }),
+        }
+    }
+
+    fn arrive(&self, rules: &Arc<Rules>, seat: &mut Seat, request: Request, call: &Call) -> Arrival {
+        if seat.class.turns.is_none() {
+            return Arrival::Decided(Ok(()));
+        }
+        let listed = Listed::of(call, &seat.class);
+        let mut seating = self.seating.lock();
+        if !Arc::ptr_eq(&seating.rules, rules) {
+            seating.rules = Arc::clone(rules);
+            seating.dispatcher.configure(&rules.limits, rules.pool);
+        }
+        let (ticket, verdicts) = seating.dispatcher.arrive(&seat.class.level, request);
+        seat.ticket = Some(ticket);
+        seating.listed.insert(ticket.id, listed);
+        let own = verdicts.iter().find(|verdict| verdict.id == ticket.id).map(|verdict| verdict.outcome);
+        seating.tell(verdicts, &self.clock);
+        own.map_or_else(
+            || {
+                let (waiter, verdict) = oneshot::channel();
+                seating.waiting.insert(ticket.id, waiter);
+                Arrival::Queued(verdict)
+            },
+            Arrival::Decided,
+        )
+    }
+}
+
+enum Arrival {
+    Decided(Result<(), Shed>),
+    Queued(oneshot::Receiver<Result<(), Shed>>),
+}
+
+/// A request was shed.
+#[derive(Debug)]
+pub(crate) struct TooMany {
+    /// What the requests that its flow has queued are expected to cost.
+    backlog: Duration,
+}
+
+impl TooMany {
+    /// Plain text, as upstream's.
+    pub(crate) fn response(&self) -> Response<Body> {
+        let mut response = respond::text(StatusCode::TOO_MANY_REQUESTS, "Too many requests, please try again later.\n");
+        let seconds = self.backlog.as_secs().clamp(1, MAX_RETRY_AFTER_SECONDS);
+        response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
+        response
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Queued,
+    Executing,
+    Shed,
+}
+
+/// A request's place in a queue, then its seats. Dropping it frees them and records what the request cost.
+#[derive(Debug)]
+pub(crate) struct Seat {
+    fairness: Arc<Fairness>,
+    class: Arc<Class>,
+    /// None in the exempt level.
+    ticket: Option<Ticket>,
+    likeness: Likeness,
+    expected: Duration,
+    /// Most of the work is done by the store's threads or while the answer is sent, where `busy` does not see it.
+    scans: bool,
+    busy: Duration,
+    since: Instant,
+    stage: Stage,
+}
+
+/// Keeps the seats of a watch until its last clone is gone: one is in the response's extensions, one with the initial events.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Starting(Arc<Mutex<Option<Seat>>>);
+
+impl Starting {
+    pub(crate) fn keep(self, seat: Seat) {
+        *self.0.lock() = Some(seat);
+    }
+}
+
+impl Seat {
+    fn leave_queue(&mut self, outcome: Result<(), Shed>) {
+        let now = self.fairness.clock.now();
+        self.class.metrics.left_queue(outcome, now - self.since, cost::seats(self.expected));
+        self.since = now;
+        self.stage = if outcome.is_ok() { Stage::Executing } else { Stage::Shed };
+    }
+
+    /// Runs the request's work and measures it. Heavy requests of a level take turns on the processors, so that light ones
+    /// never find every worker thread behind a row of them.
+    pub(crate) async fn run<F: Future + Unpin>(&mut self, mut work: F) -> F::Output {
+        let turns = self.class.turns.as_ref().filter(|_| self.expected >= cost::HEAVY);
+        loop {
+            let mut turn = None;
+            if let Some(turns) = turns {
+                turn = turns.acquire().await.ok();
+                // The runtime looks at its sockets before it comes back to a task that has yielded.
+                tokio::task::yield_now().await;
+            }
+            let start = self.fairness.clock.now();
+            let polled = futures::poll!(&mut work);
+            self.busy += self.fairness.clock.now() - start;
+            drop(turn);
+            match polled {
+                std::task::Poll::Ready(output) => return output,
+                std::task::Poll::Pending => futures::pending!(),
+            }
+        }
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        match self.stage {
+            Stage::Queued => self.leave_queue(Err(Shed::Cancelled)),
+            Stage::Executing => {
+                let held = self.fairness.clock.now() - self.since;
+                self.class.metrics.finished(held, cost::seats(self.expected));
+                self.fairness.costs.record(self.likeness, if self.scans { held } else { self.busy });
+            }
+            Stage::Shed => {}
+        }
+        if let Some(ticket) = self.ticket {
+            let mut seating = self.fairness.seating.lock();
+            seating.waiting.remove(&ticket.id);
+            seating.listed.remove(&ticket.id);
+            let verdicts = seating.dispatcher.leave(&self.class.level, ticket);
+            seating.tell(verdicts, &self.fairness.clock);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Paths that are no resources.
+
+use std::collections::BTreeSet;
+
+use futures::FutureExt;
+use http::{Response, StatusCode};
+use quorate_api::level::{self, MAJOR, MINOR};
+use quorate_api::status::Status;
+use quorate_apiserver_auth::authorize::message;
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_pki::attributes::{Attributes, Decision};
+use quorate_apiserver_pki::keys::PublicKey;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::server::Server;
+use crate::{backup, discovery, health, join, membership, openapi, respond, zpages};
+
+const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
+    let path = call.info.path.clone();
+    let first = path.trim_start_matches('/').split('/').next().unwrap_or_default();
+    match first {
+        "healthz" => Ok(health::handle(call, "healthz")),
+        "livez" => Ok(health::handle(call, "livez")),
+        "readyz" => Ok(health::handle(call, "readyz")),
+        "" => Ok(index(call)),
+        "version" | ".well-known" | "openid" if call.parts.method != http::Method::GET => {
+            Err(crate::verb::not_allowed())
+        }
+        "version" if path.trim_end_matches('/') == "/version" => {
+            Ok(respond::json(StatusCode::OK, &version(&call.server)))
+        }
+        "version" => Err(Status::unknown_resource()),
+        "statusz" if path == "/statusz" => zpages::status(call),
+        "debug" => Ok(call.server.fairness().dump(call)),
+        "flagz" if path == "/flagz" => zpages::flags(call),
+        "metrics" if path == "/metrics/slis" => {
+            Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, health::indicators(call)))
+        }
+        "metrics" if path == "/metrics" => metrics(&call.server).await,
+        ".well-known" if path.trim_end_matches('/') == "/.well-known/openid-configuration" => issuer(call),
+        "openid" if path.trim_end_matches('/') == "/openid/v1/jwks" => token_keys(call),
+        "api" | "apis" => discovery::handle(call).await,
+        "openapi" => openapi::handle(call).await,
+        "quorate" if path == join::STATUS_PATH => join::status(call),
+        "quorate" if path == backup::SNAPSHOT_PATH => backup::snapshot(call).await,
+        "quorate" if path == join::JOIN_PATH => join::join(call).await,
+        "quorate" if path == join::MEMBERS_PATH && call.parts.method == http::Method::POST => {
+            membership::change(call).await
+        }
+        "quorate" if path == join::MEMBERS_PATH => join::members(call),
+        _ => Ok(respond::unknown_path()),
+    }
+}
+
+/// Roles are written for upstream, where no path gives much away, and many grant all paths. So those of ours that do also want
+/// the right to resources that would give as much.
+pub(crate) async fn require(call: &Call, right: &Attributes<'_>) -> Result<(), Status> {
+    match call.server.authorizer().authorize(right).boxed().await {
+        Decision::Allow => Ok(()),
+        Decision::Deny { reason } => Err(message::forbidden(right, &reason)),
+    }
+}
+
+/// The paths that lead on from here.
+fn index(call: &Call) -> Response<Body> {
+    const OWN: [&str; 15] = [
+        "/api",
+        "/apis",
+        "/apis/",
+        "/flagz",
+        "/healthz",
+        "/livez",
+        "/metrics",
+        "/openapi/v2",
+        "/openapi/v3",
+        "/openapi/v3/",
+        "/readyz",
+        "/statusz",
+        "/version",
+        join::MEMBERS_PATH,
+        join::STATUS_PATH,
+    ];
+    let mut paths: BTreeSet<String> = OWN.into_iter().map(str::to_owned).collect();
+    if call.server.pki().is_some() {
+        paths.extend(["/.well-known/openid-configuration".to_owned(), "/openid/v1/jwks".to_owned()]);
+    }
+    let registry = call.server.registry();
+    for row in registry.rows().iter().chain(registry.custom_rows()) {
+        if row.resource.group.is_empty() {
+            paths.insert(format!("/api/{}", row.version));
+        } else {
+            paths.extend([format!("/apis/{}", row.resource.group), format!("/apis/{}", row.api_version)]);
+        }
+    }
+    for api in call.server.aggregator().remotes() {
+        paths.extend([format!("/apis/{}", api.group), format!("/apis/{}/{}", api.group, api.version)]);
+    }
+    for probe in ["healthz", "livez", "readyz"] {
+        paths.extend(health::names(call, probe).into_iter().map(|check| format!("/{probe}/{check}")));
+    }
+    respond::json(StatusCode::OK, &json!({"paths": paths}))
+}
+
+pub(crate) fn version(server: &Server) -> Value {
+    let config = server.config();
+    json!({
+        "major": MAJOR.to_string(),
+        "minor": MINOR.to_string(),
+        "emulationMajor": MAJOR.to_string(),
+        "emulationMinor": MINOR.to_string(),
+        "minCompatibilityMajor": MAJOR.to_string(),
+        "minCompatibilityMinor": (MINOR - 1).to_string(),
+        "gitVersion": level::build(env!("CARGO_PKG_VERSION")),
+        "gitCommit": config.git_commit,
+        "gitTreeState": if config.git_commit.ends_with("-dirty") { "dirty" } else { "clean" },
+        "buildDate": config.build_date,
+        "goVersion": "",
+        "compiler": "rustc",
+        "platform": format!("linux/{}", go_architecture()),
+    })
+}
+
+fn go_architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+/// How those who get a service-account token can check it for themselves.
+fn issuer(call: &Call) -> Result<Response<Body>, Status> {
+    let accounts = call.server.authenticator().accounts().ok_or_else(Status::unknown_resource)?;
+    let algorithms: BTreeSet<&str> = accounts.keys.iter().map(PublicKey::algorithm).collect();
+    let config = call.server.config();
+    let settings = &config.access.service_accounts;
+    let document = json!({
+        "issuer": settings.issuer,
+        "jwks_uri": settings.jwks_uri.clone().unwrap_or_else(|| format!("{}/openid/v1/jwks", config.cluster.api_url)),
+        "response_types_supported": ["id_token"],
+        "subject_types_supported": ["public"],
+        "id_token_signing_alg_values_supported": algorithms,
+    });
+    Ok(cached(respond::json(StatusCode::OK, &document)))
+}
+
+fn token_keys(call: &Call) -> Result<Response<Body>, Status> {
+    let accounts = call.server.authenticator().accounts().ok_or_else(Status::unknown_resource)?;
+    let keys = json!({"keys": accounts.keys.iter().map(PublicKey::jwk).collect::<Value>()}).to_string();
+    Ok(cached(respond::bytes(StatusCode::OK, "application/jwk-set+json", keys)))
+}
+
+fn cached(mut response: Response<Body>) -> Response<Body> {
+    response.headers_mut().insert(http::header::CACHE_CONTROL, http::HeaderValue::from_static("public, max-age=3600"));
+    response
+}
+
+async fn metrics(server: &Server) -> Result<Response<Body>, Status> {
+    let text = server.metrics().text(server).await.map_err(Status::internal)?;
+    Ok(respond::bytes(StatusCode::OK, METRICS_TYPE, text))
+}

@@ -1,0 +1,316 @@
+//! HTTPS: accepting connections, TLS, HTTP/1.1 and HTTP/2 by ALPN, and an orderly end.
+//!
+//! Shutdown: [`Server::begin_drain`] (unready, still serving) → [`Server::close`] (no new connections, watches end,
+//! requests in flight finish) → [`Server::serve`] returns when the last connection is gone or [`CLOSE_DEADLINE`] is over.
+
+mod coalesce;
+mod shares;
+mod write_timeout;
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::header::{CONNECTION, HOST};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use nix::sys::socket::{setsockopt, sockopt};
+use quorate_api::status::Status;
+use quorate_apiserver_outbound::body::{Body, request_body};
+use quorate_apiserver_pki::identity::{Identity, MASTERS, Peer};
+use quorate_env::{Clock, Scope};
+use rustls::ServerConfig;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::chain::deadline::ReadWithin;
+use crate::respond;
+use crate::server::Server;
+use shares::{Place, Shares};
+
+/// The default of [`crate::server::Config::max_connections`].
+pub const MAX_CONNECTIONS: u32 = 32_768;
+/// Streams a client may have open on one HTTP/2 connection.
+const MAX_STREAMS: u32 = 1_000;
+/// A client may give up so many requests at once, and keep its connection.
+const RESET_STREAMS: usize = 1_000;
+/// What upstream's server takes of a request's head.
+const HEADER_BYTES: u32 = 1 << 20;
+const MAX_HEADERS: usize = 1_000;
+/// In HTTP/2 a header costs its sender one byte, and us seventy. This leaves room for all that may be impersonated.
+const MAX_PACKED_HEADERS: usize = 1_200;
+/// After so many requests by HTTP/2 without credentials a client is asked to leave; upstream asks after the first.
+const STRANGER_REQUESTS: u32 = 32;
+/// After so many it is left: a dozen bytes make a request, and its answer is kept for as long as it is not read.
+const MAX_STRANGER_REQUESTS: u32 = 128;
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for a client to send a request's head.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long requests in flight may take to finish at shutdown.
+pub const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
+/// After accept failed (out of file descriptors), wait before trying again.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// What is taken of a request's body before it is read, as upstream.
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// Room for every stream: else the bodies of queued requests fill it, and those that have seats never get theirs.
+const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * MAX_STREAMS;
+/// What is taken from a response before its client has room for it.
+const SEND_BUFFER_BYTES: usize = 128 << 10;
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// TCP's own probes of a silent connection: a peer that answers none of them is gone.
+const PROBE_AFTER_SECONDS: u32 = 15;
+const PROBE_EVERY_SECONDS: u32 = 15;
+const PROBES: u32 = 4;
+
+impl Server {
+    /// Serves until the scope is cancelled or [`Server::close`] is called; returns when connections have ended.
+    pub fn serve(&self, listener: TcpListener, tls: ServerConfig) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut tls = tls;
+            tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            let acceptor = TlsAcceptor::from(Arc::new(tls));
+            let scope = self.requests().child("connections");
+            let most = self.config().max_connections as usize;
+            let slots = Arc::new(Semaphore::new(most));
+            let shares = Shares::of(most);
+            // Only the latest connections may be without credentials, so that strangers never fill more than half.
+            #[expect(clippy::collection_is_never_read, reason = "a connection notices when its entry is dropped")]
+            let mut latest = VecDeque::new();
+            loop {
+                let next = async {
+                    let slot = Arc::clone(&slots).acquire_owned().await;
+                    (slot, listener.accept().await)
+                };
+                let (Ok(slot), accepted) = (tokio::select! {
+                    next = next => next,
+                    () = self.closing().cancelled() => break,
+                }) else {
+                    break;
+                };
+                match accepted {
+                    Ok((stream, address)) => {
+                        let connection = Connection { server: self.clone(), acceptor: acceptor.clone(), address };
+                        let seen = Arc::new(Seen { shares: shares.clone(), ..Seen::default() });
+                        let (place, displaced) = oneshot::channel();
+                        latest.push_front(place);
+                        latest.truncate(most.div_ceil(2));
+                        scope.spawn_until_cancelled("connection", async move {
+                            connection.run(stream, seen, displaced).await;
+                            drop(slot);
+                        });
+                    }
+                    Err(error) => {
+                        tracing::warn!(%error, "accepting a connection failed");
+                        self.env().clock.sleep(ACCEPT_PAUSE).await;
+                    }
+                }
+            }
+            drop(listener);
+            self.finish(&scope, &slots).await;
+        })
+    }
+
+    async fn finish(&self, scope: &Scope, slots: &Arc<Semaphore>) {
+        let all = self.config().max_connections;
+        let ended = self.env().clock.timeout(CLOSE_DEADLINE, slots.acquire_many(all)).await;
+        if ended.is_err() {
+            tracing::warn!("connections did not end in time, closing them");
+        }
+        // What is left is dropped at its next await point, whatever its client does.
+        scope.cancel();
+    }
+}
+
+/// What has come over a connection so far; each of its requests carries it.
+#[derive(Debug, Default)]
+pub(crate) struct Seen {
+    request: AtomicBool,
+    credentials: AtomicBool,
+    shares: Shares,
+    /// In the share of the first user who has asked.
+    place: OnceLock<Place>,
+    stranger_requests: AtomicU32,
+    enough: Notify,
+    too_much: Notify,
+}
+
+impl Seen {
+    /// Beyond the user's share the request is refused, and the connection stays a stranger's.
+    pub(crate) fn note_credentials(&self, identity: &Identity) -> Result<(), Status> {
+        if !self.credentials.load(Ordering::Relaxed) && !identity.in_group(MASTERS) {
+            let place = self.shares.take(&identity.user)?;
+            self.place.get_or_init(|| place);
+        }
+        self.credentials.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// A member that is unavailable has not looked at credentials.
+    pub(crate) fn note_answer(&self, version: Version, code: StatusCode) {
+        let is_known = self.credentials.load(Ordering::Relaxed);
+        if is_known || version != Version::HTTP_2 || code == StatusCode::SERVICE_UNAVAILABLE {
+            return;
+        }
+        match self.stranger_requests.fetch_add(1, Ordering::Relaxed) + 1 {
+            STRANGER_REQUESTS => self.enough.notify_one(),
+            MAX_STRANGER_REQUESTS => self.too_much.notify_one(),
+            _ => {}
+        }
+    }
+}
+
+struct Connection {
+    server: Server,
+    acceptor: TlsAcceptor,
+    address: SocketAddr,
+}
+
+impl Connection {
+    async fn run(self, stream: TcpStream, seen: Arc<Seen>, displaced: oneshot::Receiver<Infallible>) {
+        let clock = &self.server.env().clock;
+        let silent = clock.sleep(self.server.config().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
+        let unknown = displaced.map(|_dropped| !seen.credentials.load(Ordering::Relaxed));
+        let closed = CancellationToken::new();
+        let open = closed.clone().drop_guard();
+        tokio::select! {
+            () = write_timeout::until_due(clock.clone(), self.speak(stream, &seen, open).boxed()) => {}
+            true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
+            true = unknown => tracing::debug!(address = %self.address, "a connection without credentials makes room"),
+            () = seen.too_much.notified() => tracing::debug!(address = %self.address, "a stranger has asked too much"),
+        }
+        // One that was upgraded lives on in another task, and keeps its place: else such could take all open files.
+        self.server.closing().run_until_cancelled(closed.cancelled()).await;
+    }
+
+    async fn speak(&self, stream: TcpStream, seen: &Arc<Seen>, open: DropGuard) {
+        if let Err(error) = set_options(&stream) {
+            tracing::debug!(address = %self.address, %error, "setting socket options");
+        }
+        let handshake = self.server.env().clock.timeout(HANDSHAKE_TIMEOUT, self.acceptor.accept(stream)).await;
+        let stream = match handshake.unwrap_or_else(|_elapsed| Err(std::io::ErrorKind::TimedOut.into())) {
+            Ok(stream) => stream,
+            Err(error) => {
+                self.server.metrics().handshake_errors.inc();
+                tracing::debug!(address = %self.address, %error, "TLS handshake failed");
+                return;
+            }
+        };
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let mut chain = chain.iter().map(|certificate| certificate.clone().into_owned());
+        let peer = Peer { address: Some(self.address), certificate: chain.next(), intermediates: chain.collect() };
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        let stream = coalesce::Corked::new(stream, is_http2, open);
+        let (server, socket) = (self.server.clone(), stream.clone());
+        let service = service_fn(move |mut request: Request<Incoming>| {
+            let (server, socket) = (server.clone(), socket.clone());
+            request.extensions_mut().insert(peer.clone());
+            request.extensions_mut().insert(Arc::clone(seen));
+            seen.request.store(true, Ordering::Relaxed);
+            let hand_over = move |mut response: Response<Body>| {
+                if let Some(upgraded) = response.extensions_mut().remove() {
+                    socket.keep(upgraded);
+                }
+                response
+            };
+            answer(server, request).map(|answered| answered.map(hand_over)).boxed()
+        });
+        let builder = builder(&self.server.env().clock);
+        let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
+        let mut connection = std::pin::pin!(connection);
+        let farewell = async {
+            tokio::select! {
+                () = self.server.closing().cancelled() => {}
+                () = seen.enough.notified() => {}
+            }
+        };
+        let ended = tokio::select! {
+            ended = stream.drive(connection.as_mut()) => ended,
+            () = farewell => {
+                connection.as_mut().graceful_shutdown();
+                stream.drive(connection).await
+            }
+        };
+        if let Err(error) = ended {
+            if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
+                self.server.refusals().log(Some(self.address), 400, &error.to_string(), self.server.env().clock.wall());
+            }
+            tracing::debug!(address = %self.address, %error, "connection ended");
+        }
+    }
+}
+
+async fn answer(server: Server, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    // In HTTP/1.1 the task still has the deadline of the answer before.
+    write_timeout::set(None);
+    if request.headers().len() > MAX_PACKED_HEADERS {
+        let mut response = Response::new(Body::empty());
+        *response.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+        return Ok(response);
+    }
+    let response = match misplaced(&request) {
+        Some(why) => bad_request(why),
+        None => server.handle(request.map(request_body)).await,
+    };
+    write_timeout::set(response.extensions().get().map(|ReadWithin(limit)| server.env().clock.now() + *limit));
+    Ok(response)
+}
+
+/// What HTTP/1.1 forbids about the host of a request, in the words of Go's server.
+fn misplaced(request: &Request<Incoming>) -> Option<&'static str> {
+    if request.version() != Version::HTTP_11 || request.method() == Method::CONNECT {
+        return None;
+    }
+    let mut hosts = request.headers().get_all(HOST).iter();
+    match (hosts.next(), hosts.next()) {
+        (None, _) => Some("missing required Host header"),
+        (Some(_), Some(_)) => Some("too many Host headers"),
+        (Some(_), None) => None,
+    }
+}
+
+fn bad_request(why: &str) -> Response<Body> {
+    let mut response = respond::text(StatusCode::BAD_REQUEST, format!("400 Bad Request: {why}"));
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}
+
+/// A client that is gone without a word is noticed in the end, also by a response that has nothing to send.
+fn set_options(stream: &TcpStream) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
+    setsockopt(stream, sockopt::KeepAlive, &true)?;
+    setsockopt(stream, sockopt::TcpKeepIdle, &PROBE_AFTER_SECONDS)?;
+    setsockopt(stream, sockopt::TcpKeepInterval, &PROBE_EVERY_SECONDS)?;
+    setsockopt(stream, sockopt::TcpKeepCount, &PROBES)?;
+    Ok(())
+}
+
+fn builder(clock: &Clock) -> auto::Builder<write_timeout::Streams> {
+    let mut builder = auto::Builder::new(write_timeout::Streams(clock.clone()));
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .keep_alive(true)
+        .max_headers(MAX_HEADERS);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(MAX_STREAMS)
+        .max_header_list_size(HEADER_BYTES)
+        .max_pending_accept_reset_streams(RESET_STREAMS)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
+        .keep_alive_interval(KEEP_ALIVE_INTERVAL);
+    builder
+}

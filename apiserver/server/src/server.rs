@@ -1,0 +1,525 @@
+//! The API server as a value: what its parts share, and how callers reach it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use http::{Request, Response};
+use parking_lot::Mutex;
+use quorate_api::resource::Resource;
+use quorate_api::status::Status;
+use quorate_apiserver_admission::{self as admission, Admission, Plugins, SetupError};
+use quorate_apiserver_auth::access::refusals::Refusals;
+use quorate_apiserver_auth::access::{self, Access, AccessError, Kit};
+use quorate_apiserver_auth::authenticate::Authenticator;
+use quorate_apiserver_auth::authorize::Authorizer;
+use quorate_apiserver_outbound::Outbound;
+use quorate_apiserver_outbound::body::{Body, RequestBody};
+use quorate_apiserver_outbound::nodes::Nodes;
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_pki::{Pki, PkiError};
+use quorate_apiserver_registry::Registry;
+use quorate_apiserver_registry::custom::catalog::Definitions;
+use quorate_apiserver_registry::custom::conversion::Converter;
+use quorate_apiserver_registry::settings::Settings;
+use quorate_apiserver_storage::fence::{Fence, FenceError};
+use quorate_apiserver_storage::key_lock::KeyLocks;
+use quorate_apiserver_storage::namespaces::Namespaces;
+use quorate_apiserver_storage::pods_by_node::PodsByNode;
+use quorate_apiserver_storage::reflector::Source;
+use quorate_apiserver_storage::{Storage, unavailable};
+use quorate_env::{Env, Scope};
+use quorate_raft_store::{Consistency, Store};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use crate::aggregate::Aggregator;
+use crate::audit::{self, Auditor};
+use crate::binding_guards::{BindingGuards, GuardMode};
+use crate::chain;
+use crate::fairness::{self, Fairness};
+use crate::inprocess::InProcess;
+use crate::metrics::{Metrics, MetricsError};
+use crate::mount::Mount;
+use crate::openapi::Documents;
+use crate::present::Encodings;
+use crate::resource_metrics::ResourceMetrics;
+use crate::verb::list::Remainders;
+use crate::verb::watch::Pace;
+
+/// How long a lookup of definitions waits for the quorum; then the member answers by what it has.
+const CONFIRMING: Duration = Duration::from_secs(1);
+
+/// What the API server is told at its start.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Serve the group-versions that Kubernetes removed, for old manifests.
+    pub legacy_apis: bool,
+    /// Write `status.typeChecking`. Upstream that is a controller's work, so it is off where controllers are.
+    pub checks_policy_types: bool,
+    /// Of admission.
+    pub plugins: Plugins,
+    /// The cluster's roots of trust. Without them nobody can prove an identity: whoever comes by the network is
+    /// anonymous, and no tokens are issued.
+    pub pki: Option<Arc<Pki>>,
+    /// Whether the authority of `pki` takes the place of the one that the cluster was made with.
+    pub replace_authority: bool,
+    /// What the serving certificate is for, beside the well-known names.
+    pub served_names: Vec<String>,
+    pub access: Access,
+    /// What the process was told, for `/flagz`.
+    pub flags: BTreeMap<String, String>,
+    /// The cluster's addresses and names.
+    pub cluster: Settings,
+    /// Where the process's metrics are registered; `/metrics` shows all of it.
+    pub metrics: prometheus::Registry,
+    /// The commit that this binary was built from, for `/version`.
+    pub git_commit: String,
+    /// When, in RFC 3339; empty if not known.
+    pub build_date: String,
+    /// What the priority levels share: as many light requests are served at once.
+    pub seats: u32,
+    /// What is not long-running is answered within this time, and its answer must be read within as much.
+    pub request_timeout: Duration,
+    /// How long one request waits for all its admission webhooks together.
+    pub webhook_budget: Duration,
+    pub audit: Option<audit::Config>,
+    /// Connections of one listener; further ones wait in the kernel's backlog.
+    pub max_connections: u32,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            legacy_apis: true,
+            checks_policy_types: true,
+            plugins: Plugins::default(),
+            pki: None,
+            replace_authority: false,
+            served_names: Vec::new(),
+            access: Access::default(),
+            flags: BTreeMap::new(),
+            cluster: Settings::default(),
+            metrics: prometheus::Registry::new(),
+            git_commit: String::new(),
+            build_date: String::new(),
+            seats: fairness::DEFAULT_SEATS,
+            webhook_budget: admission::DEFAULT_BUDGET,
+            audit: None,
+            request_timeout: chain::deadline::DEFAULT,
+            max_connections: crate::serve::MAX_CONNECTIONS,
+        }
+    }
+}
+
+impl Config {
+    fn registry(&self, options: &Options) -> Registry {
+        Registry::of(quorate_api::resource::table(), |row| (self.legacy_apis || !row.legacy) && options.serves(row))
+    }
+
+    fn admission(&self, options: &Options) -> admission::Settings {
+        let (plugins, schedulers) = (self.plugins.clone(), options.schedulers.clone());
+        admission::Settings { plugins, webhook_budget: self.webhook_budget, schedulers }
+    }
+}
+
+/// Settings beside [`Config`], for [`Server::open_with`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Options {
+    pub binding_guards: GuardMode,
+    /// Serve PodGroup and Workload, and keep a pod's `spec.schedulingGroup`.
+    pub pod_groups: bool,
+    /// The names of the schedulers that the cluster runs itself; the plugin SchedulerName takes them as live.
+    pub schedulers: Vec<String>,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self { binding_guards: GuardMode::default(), pod_groups: true, schedulers: Vec::new() }
+    }
+}
+
+impl Options {
+    pub fn serves(&self, resource: &Resource) -> bool {
+        self.pod_groups || resource.group != "scheduling.k8s.io" || resource.plural == "priorityclasses"
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error(transparent)]
+    Audit(#[from] audit::StartError),
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error(transparent)]
+    Metrics(#[from] MetricsError),
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    #[error(transparent)]
+    Plugin(#[from] admission::PluginError),
+}
+
+impl From<SetupError> for OpenError {
+    fn from(error: SetupError) -> Self {
+        match error {
+            SetupError::Metrics(error) => Self::Metrics(error),
+            SetupError::Plugin(error) => Self::Plugin(error),
+        }
+    }
+}
+
+/// A handle on the API server of this member; clones are the same server.
+#[derive(Clone, Debug)]
+pub struct Server(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    config: Config,
+    options: Options,
+    binding_guards: BindingGuards,
+    env: Env,
+    /// What is done for one client: a panic there is that client's alone.
+    requests: Scope,
+    storage: Storage,
+    namespaces: Namespaces,
+    definitions: Arc<Definitions>,
+    converter: Converter,
+    started: jiff::Timestamp,
+    access_metrics: Arc<access::metrics::Metrics>,
+    refusals: Refusals,
+    authenticator: Authenticator,
+    authorizer: Authorizer,
+    admission: Admission,
+    auditor: Option<Arc<Auditor>>,
+    metrics: Metrics,
+    nodes: Nodes,
+    outbound: Outbound,
+    aggregator: Aggregator,
+    mount: OnceLock<Arc<Mount>>,
+    fairness: Arc<Fairness>,
+    openapi: Documents,
+    encodings: Arc<Encodings>,
+    remainders: Remainders,
+    turns: KeyLocks,
+    placed: PodsByNode,
+    pace: Pace,
+    resource_metrics: ResourceMetrics,
+    warns_of_unsupported: AtomicBool,
+    draining: AtomicBool,
+    closing: CancellationToken,
+    cut_off: Arc<Notify>,
+    key_services: Mutex<Option<Result<(), String>>>,
+    start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
+}
+
+impl Server {
+    pub fn open(config: Config, store: Store, env: Env, scope: Scope) -> Result<Self, OpenError> {
+        Self::open_with(config, Options::default(), store, env, scope)
+    }
+
+    pub fn open_with(
+        config: Config,
+        options: Options,
+        store: Store,
+        env: Env,
+        scope: Scope,
+    ) -> Result<Self, OpenError> {
+        let storage = Storage::new(store);
+        let outbound = Outbound::new(storage.clone(), env.clone(), &scope);
+        let metrics = Metrics::register(&config.metrics)?;
+        let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
+        let namespaces = Namespaces::start(source);
+        let definitions = Arc::new(Definitions::start(source, config.registry(&options)));
+        let converter = metrics.converter(&env, &outbound);
+        let access_metrics = Arc::new(access::metrics::Metrics::register(&config.metrics)?);
+        let kit = Kit { env: env.clone(), scope: scope.clone(), outbound: outbound.clone(), metrics: access_metrics };
+        let authenticator = Authenticator::start(&config.access, config.pki.as_deref(), source, &kit)?;
+        let authorizer = Authorizer::start(&config.access, source, &kit)?;
+        let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
+        let dependencies = admission::Dependencies {
+            storage: storage.clone(),
+            authorizer: authorizer.clone(),
+            namespaces: namespaces.clone(),
+            definitions: Arc::clone(&definitions),
+            converter: converter.clone(),
+        };
+        let admission = Admission::new(dependencies, config.admission(&options), &kit, &config.metrics)?;
+        let auditor =
+            config.audit.as_ref().map(|audit| Auditor::start(audit, &outbound, &env, &scope, &config.metrics));
+        let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref(), metrics.aggregator.clone())?;
+        let (closing, requests) = (scope.token().child_token(), scope.part("requests"));
+        let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;
+        Ok(Self(Arc::new(Shared {
+            cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
+            binding_guards: BindingGuards::start(options.binding_guards, source),
+            config,
+            options,
+            storage,
+            namespaces,
+            definitions,
+            converter,
+            authenticator,
+            started: env.clock.wall(),
+            access_metrics: kit.metrics,
+            refusals: Refusals::default(),
+            authorizer,
+            admission,
+            auditor: auditor.transpose()?,
+            metrics,
+            nodes,
+            outbound,
+            aggregator,
+            mount: OnceLock::new(),
+            fairness,
+            openapi: Documents::default(),
+            encodings: Encodings::start(&scope, env.clock.clone()),
+            remainders: Remainders::default(),
+            turns: KeyLocks::default(),
+            placed: PodsByNode::default(),
+            pace: Pace::default(),
+            resource_metrics: ResourceMetrics::default(),
+            warns_of_unsupported: AtomicBool::new(false),
+            draining: AtomicBool::new(false),
+            closing,
+            key_services: Mutex::default(),
+            start_checks: Mutex::default(),
+            env,
+            requests,
+        })))
+    }
+
+    /// Handles one request, from whatever transport.
+    pub fn handle(&self, request: Request<RequestBody>) -> BoxFuture<'static, Response<Body>> {
+        Box::pin(chain::handle(self.clone(), request))
+    }
+
+    /// A service for parts in the same process, acting as `identity`: no socket, no TLS. With a fence their writes
+    /// commit only while this member leads in the fence's term.
+    pub fn in_process(&self, identity: Identity, fence: Option<Fence>) -> InProcess {
+        InProcess::new(self.clone(), identity, fence)
+    }
+
+    /// Serves the subresources of one custom resource by a handler of the binary. Only the first call has an effect.
+    pub fn mount(&self, mount: Mount) {
+        self.0.mount.get_or_init(|| Arc::new(mount));
+    }
+
+    pub(crate) fn mounted(&self) -> Option<&Arc<Mount>> {
+        self.0.mount.get()
+    }
+
+    /// Writes the leadership key for `term`; fails if a later term has been taken.
+    pub fn take_leadership(&self, term: u64) -> BoxFuture<'_, Result<Fence, FenceError>> {
+        Box::pin(async move {
+            let member = self.storage().store().status().name;
+            Fence::take(self.storage(), term, &member).await
+        })
+    }
+
+    /// Whether requests can be answered: the store has caught up and has a leader, start-up is done, no shutdown.
+    pub fn ready(&self) -> bool {
+        let started = self.0.start_checks.lock().iter().all(|(_, failure)| failure.is_none());
+        self.store_ready() && started && !self.is_draining()
+    }
+
+    pub fn store_ready(&self) -> bool {
+        self.storage().store().is_ready()
+    }
+
+    /// Sets or clears the reason why a named step of start-up is not done; shown by `/readyz`.
+    pub fn set_start_check(&self, name: &'static str, failure: Option<String>) {
+        let mut checks = self.0.start_checks.lock();
+        match checks.iter_mut().find(|(own, _)| *own == name) {
+            Some((_, own)) => *own = failure,
+            None => checks.push((name, failure)),
+        }
+    }
+
+    /// How the services that wrap the store's keys are, if there are any; shown by `/healthz`.
+    pub fn set_key_services(&self, health: Option<Result<(), String>>) {
+        *self.0.key_services.lock() = health;
+    }
+
+    pub(crate) fn key_services(&self) -> Option<Result<(), String>> {
+        self.0.key_services.lock().clone()
+    }
+
+    pub(crate) fn start_checks(&self) -> Vec<(&'static str, Option<String>)> {
+        self.0.start_checks.lock().clone()
+    }
+
+    /// Shutdown, first step: report unready, go on serving.
+    pub fn begin_drain(&self) {
+        self.0.draining.store(true, Ordering::Relaxed);
+    }
+
+    /// Shutdown, second step: stop accepting, end watches and let requests in flight finish.
+    pub fn close(&self) {
+        self.begin_drain();
+        self.0.closing.cancel();
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.0.draining.load(Ordering::Relaxed)
+    }
+
+    /// Cancelled when streams should end.
+    pub(crate) fn closing(&self) -> &CancellationToken {
+        &self.0.closing
+    }
+
+    /// Resolves when this member is found cut off from its quorum.
+    pub(crate) async fn cut_off(&self) {
+        self.0.cut_off.notified().await;
+    }
+
+    pub fn config(&self) -> &Config {
+        &self.0.config
+    }
+
+    pub fn options(&self) -> &Options {
+        &self.0.options
+    }
+
+    pub(crate) fn binding_guards(&self) -> &BindingGuards {
+        &self.0.binding_guards
+    }
+
+    pub fn env(&self) -> &Env {
+        &self.0.env
+    }
+
+    /// Owns what is done for one client, such as a connection or a watch.
+    pub(crate) fn requests(&self) -> &Scope {
+        &self.0.requests
+    }
+
+    pub fn storage(&self) -> &Storage {
+        &self.0.storage
+    }
+
+    pub fn namespaces(&self) -> &Namespaces {
+        &self.0.namespaces
+    }
+
+    /// The rows as they are now.
+    pub fn registry(&self) -> arc_swap::Guard<Arc<Registry>> {
+        self.0.definitions.registry()
+    }
+
+    pub fn definitions(&self) -> &Definitions {
+        &self.0.definitions
+    }
+
+    /// Before a resource is said not to exist: another member may have shown its definition as established already.
+    pub async fn learn_definitions(&self) -> Result<(), Status> {
+        let confirming = self.storage().store().confirm(Consistency::Linearizable);
+        if !matches!(self.env().clock.timeout(CONFIRMING, confirming).await, Ok(Ok(_))) {
+            tracing::debug!("definitions are not confirmed by the quorum");
+        }
+        if self.definitions().catch_up().await {
+            return Ok(());
+        }
+        // A 404 would tell a garbage collector that owners are gone.
+        Err(unavailable(&"this member has not read the custom resource definitions yet"))
+    }
+
+    pub(crate) fn converter(&self) -> &Converter {
+        &self.0.converter
+    }
+
+    /// The cluster's roots of trust, where this server has them.
+    pub fn pki(&self) -> Option<&Arc<Pki>> {
+        self.0.config.pki.as_ref()
+    }
+
+    pub fn authenticator(&self) -> &Authenticator {
+        &self.0.authenticator
+    }
+
+    pub(crate) fn started(&self) -> jiff::Timestamp {
+        self.0.started
+    }
+
+    pub(crate) fn access_metrics(&self) -> &access::metrics::Metrics {
+        &self.0.access_metrics
+    }
+
+    pub(crate) fn refusals(&self) -> &Refusals {
+        &self.0.refusals
+    }
+
+    pub fn authorizer(&self) -> &Authorizer {
+        &self.0.authorizer
+    }
+
+    pub(crate) fn auditor(&self) -> Option<&Arc<Auditor>> {
+        self.0.auditor.as_ref()
+    }
+
+    pub(crate) fn admission(&self) -> &Admission {
+        &self.0.admission
+    }
+
+    /// The way to the nodes' own servers.
+    pub(crate) fn nodes(&self) -> &Nodes {
+        &self.0.nodes
+    }
+
+    /// The way to webhooks and aggregated servers.
+    pub fn outbound(&self) -> &Outbound {
+        &self.0.outbound
+    }
+
+    pub fn aggregator(&self) -> &Aggregator {
+        &self.0.aggregator
+    }
+
+    pub(crate) fn resource_metrics(&self) -> &ResourceMetrics {
+        &self.0.resource_metrics
+    }
+
+    /// From now on, creating something that Quorate's scheduler and nodes do not act on is answered with a warning.
+    pub fn warn_of_unsupported(&self) {
+        self.0.warns_of_unsupported.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn warns_of_unsupported(&self) -> bool {
+        self.0.warns_of_unsupported.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn openapi(&self) -> &Documents {
+        &self.0.openapi
+    }
+
+    pub(crate) fn encodings(&self) -> &Arc<Encodings> {
+        &self.0.encodings
+    }
+
+    pub(crate) fn placed(&self) -> &PodsByNode {
+        &self.0.placed
+    }
+
+    pub(crate) fn pace(&self) -> &Pace {
+        &self.0.pace
+    }
+
+    pub(crate) fn remainders(&self) -> &Remainders {
+        &self.0.remainders
+    }
+
+    pub(crate) fn turns(&self) -> &KeyLocks {
+        &self.0.turns
+    }
+
+    pub fn fairness(&self) -> &Arc<Fairness> {
+        &self.0.fairness
+    }
+
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+}

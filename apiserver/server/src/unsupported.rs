@@ -1,0 +1,134 @@
+//! Warnings about what the API accepts and Quorate's scheduler, controllers and nodes do not act on.
+
+use quorate_api::object::Object;
+use quorate_apiserver_registry::display::{items, text_at};
+use quorate_apiserver_registry::kinds;
+use serde_json::Value;
+
+const NO_DEVICES: &str = "Quorate does not implement dynamic resource allocation, so no device is allocated";
+const NO_SELINUX: &str = "Quorate's nodes do not apply SELinux labels";
+const NO_PLUGIN: &str = "Quorate's nodes have no in-tree plugin for it; use a CSI driver";
+const REFUSED: &str = "Quorate's nodes refuse pods that ask for it";
+const BANDWIDTH: [&str; 2] = ["kubernetes.io/ingress-bandwidth", "kubernetes.io/egress-bandwidth"];
+const IN_TREE_VOLUMES: [&str; 20] = [
+    "awsElasticBlockStore",
+    "azureDisk",
+    "azureFile",
+    "cephfs",
+    "cinder",
+    "fc",
+    "flexVolume",
+    "flocker",
+    "gcePersistentDisk",
+    "gitRepo",
+    "glusterfs",
+    "iscsi",
+    "nfs",
+    "photonPersistentDisk",
+    "portworxVolume",
+    "quobyte",
+    "rbd",
+    "scaleIO",
+    "storageos",
+    "vsphereVolume",
+];
+
+/// The warnings for an object that is being created.
+pub(crate) fn warnings(object: &Object) -> Vec<String> {
+    let (api_version, kind) = (text_at(object, "/apiVersion"), text_at(object, "/kind"));
+    let group = api_version.split_once('/').map_or("", |(group, _version)| group);
+    if group == "resource.k8s.io" {
+        return vec![format!("{kind} is stored but not acted on: {NO_DEVICES}")];
+    }
+    if (group, kind) == ("", "PersistentVolume") {
+        let source = object.get("/spec").and_then(in_tree);
+        return source.map(|source| format!("spec.{source}: not acted on: {NO_PLUGIN}")).into_iter().collect();
+    }
+    let Some(place) = kinds::pod_spec(group, kind) else {
+        return Vec::new();
+    };
+    let mut all = object.get(&format!("/{place}")).map(|spec| of_pod(spec, place)).unwrap_or_default();
+    let annotations = object.get(&format!("/{}metadata/annotations", place.trim_end_matches("spec")));
+    let limits = BANDWIDTH.iter().filter(|name| annotations.is_some_and(|own| own.get(name).is_some()));
+    all.extend(limits.map(|name| format!("annotation {name}: not acted on: Quorate's nodes do not limit bandwidth")));
+    all
+}
+
+fn in_tree(volume: &Value) -> Option<&'static str> {
+    IN_TREE_VOLUMES.into_iter().find(|source| volume.get(source).is_some())
+}
+
+fn of_pod(spec: &Value, place: &str) -> Vec<String> {
+    // Many charts set `seLinuxOptions: {}`, which asks for nothing.
+    let sets_selinux = |owner: &Value| {
+        owner["securityContext"]["seLinuxOptions"].as_object().is_some_and(|options| !options.is_empty())
+    };
+    let in_any = |list: &str| items(spec.get(list)).iter().any(sets_selinux);
+    let volumes = items(spec.get("volumes"));
+    let of_containers = |list: &'static str| {
+        ["initContainers", "containers"]
+            .into_iter()
+            .flat_map(|own| items(spec.get(own)))
+            .flat_map(move |own| items(own.get(list)))
+    };
+    let is_huge =
+        |volume: &Value| volume["emptyDir"]["medium"].as_str().is_some_and(|medium| medium.starts_with("HugePages"));
+    let uses = [
+        (volumes.iter().any(is_huge), "volumes[*].emptyDir.medium", REFUSED),
+        (
+            spec["securityContext"]["supplementalGroupsPolicy"] == "Strict",
+            "securityContext.supplementalGroupsPolicy",
+            REFUSED,
+        ),
+        (
+            of_containers("volumeMounts").any(|own| own["recursiveReadOnly"] == "Enabled"),
+            "containers[*].volumeMounts[*].recursiveReadOnly",
+            REFUSED,
+        ),
+        (
+            of_containers("restartPolicyRules").any(|own| own["action"] == "RestartAllContainers"),
+            "containers[*].restartPolicyRules[*].action",
+            REFUSED,
+        ),
+        (!items(spec.get("resourceClaims")).is_empty(), "resourceClaims", NO_DEVICES),
+        (spec["hostUsers"] == false, "hostUsers", "Quorate's nodes refuse pods that ask for a user namespace"),
+        (sets_selinux(spec), "securityContext.seLinuxOptions", NO_SELINUX),
+        (in_any("initContainers"), "initContainers[*].securityContext.seLinuxOptions", NO_SELINUX),
+        (in_any("containers"), "containers[*].securityContext.seLinuxOptions", NO_SELINUX),
+    ];
+    let used = uses.into_iter().filter(|(is_used, _, _)| *is_used).map(|(_, field, why)| (field.to_owned(), why));
+    let sources = volumes.iter().find_map(in_tree).map(|source| (format!("volumes[*].{source}"), NO_PLUGIN));
+    used.chain(sources)
+        .map(|(field, why)| format!("{}.{field}: not acted on: {why}", place.replace('/', ".")))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_no_node_would_run_or_apply_is_named() {
+        let fields = |object: Value| -> Vec<String> {
+            let all = warnings(&Object::from_value(object).unwrap());
+            all.iter().map(|warning| warning.split(": ").next().unwrap().to_owned()).collect()
+        };
+        assert_eq!(fields(json!({"apiVersion": "v1", "kind": "PersistentVolume", "spec": {"nfs": {}}})), ["spec.nfs"]);
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"annotations": {BANDWIDTH[1]: "1M"}},
+            "spec": {
+                "volumes": [{"emptyDir": {"medium": "HugePages-2Mi"}}, {"iscsi": {}}, {"csi": {}}],
+                "containers": [{"volumeMounts": [{"recursiveReadOnly": "Enabled"}]}],
+            },
+        });
+        let wanted = [
+            "spec.volumes[*].emptyDir.medium",
+            "spec.containers[*].volumeMounts[*].recursiveReadOnly",
+            "spec.volumes[*].iscsi",
+            "annotation kubernetes.io/egress-bandwidth",
+        ];
+        assert_eq!(fields(pod), wanted);
+    }
+}

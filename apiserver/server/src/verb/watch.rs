@@ -1,0 +1,281 @@
+//! WATCH: what happens to the selected objects, from a revision on.
+//!
+//! A task per watch moves events from the store's watcher into the response, in the store's order, with back-pressure:
+//! a client that does not read stops its own task only, and is cut off after [`STALL_LIMIT`]; what waits for it until
+//! then are a few chunks, whose large objects it shares. A bookmark carries the watcher's progress, so it never overtakes an
+//! event.
+
+mod options;
+mod pace;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use http::Response;
+use quorate_api::status::Status;
+use quorate_apiserver_outbound::body::{Body, BodySender, Gone};
+use quorate_apiserver_registry::Row;
+use quorate_apiserver_storage::{Borrowed, stored_status, too_old_version, watch_status};
+use quorate_env::clock::Instant;
+use quorate_raft_store::{Batch, Revision, WatchEnd, WatchRange};
+use tracing::Instrument;
+
+use super::get::presenter;
+use super::read;
+use super::selection::Selection;
+use super::walk::{Sink, Walk};
+use crate::call::Call;
+use crate::chain::observe;
+use crate::fairness::Starting;
+use crate::present::{Chunk, typed};
+use crate::server::Server;
+use crate::watch::{Framer, transition};
+use crate::{compress, socket};
+use options::WatchOptions;
+pub(crate) use pace::Pace;
+
+/// A watch without `timeoutSeconds` ends after this long plus up to as much again, as upstream.
+const MIN_WATCH: Duration = Duration::from_secs(1_800);
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// The last bookmark comes so long before the end, for a client whose own time is up at the same moment.
+const LAST_BOOKMARK: Duration = Duration::from_secs(2);
+/// Stored bytes of the initial state that make one chunk.
+const INITIAL_STEP_BYTES: usize = 96 << 10;
+/// The initial state keeps its seats for so long at most, however slowly it is read.
+const SEATED_LIMIT: Duration = Duration::from_secs(5);
+/// Events are put together into chunks of about this size where many are waiting.
+const CHUNK_BYTES: usize = 12 << 10;
+/// A client that has no room for a chunk for so long is cut off: its watch ends, and it may resume from what it has
+/// read, as upstream's clients have to that stay behind.
+pub(crate) const STALL_LIMIT: Duration = Duration::from_secs(60);
+
+pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
+    let options = WatchOptions::parse(&call.query)?;
+    let selection = Arc::new(Selection::parse(call, row)?);
+    let presenter = presenter(call, row)?;
+    let encoding = presenter.output.encoding;
+    let content_type = encoding.stream_type()?;
+    let limit = options.timeout.unwrap_or_else(|| call.server.env().random.jitter(MIN_WATCH, 1.0));
+    // A revision that is not reached is told as an event, a member without quorum by the response's status.
+    let store = call.server.storage().store();
+    let state = match options.revision {
+        Some(revision) if revision > Revision(0) && !options.initial => {
+            match row.custom.as_ref().map(|custom| custom.definition.since) {
+                Some(since) if revision < since => Err(too_old_version(revision, since)),
+                _ => Ok(Walk::new(store, Arc::clone(&selection), Some(revision), options.consistency())),
+            }
+        }
+        _ => match read::reach(&call.server, options.consistency()).await {
+            Ok(()) => Ok(Walk::newest(&call.server, Arc::clone(&selection), options.consistency()).await?),
+            Err(too_large) => Err(too_large),
+        },
+    };
+    let client = socket::wanted(call);
+    let is_compressed = options.initial && options.bookmarks && compress::is_wanted(&call.parts.headers);
+    let (sender, body) = Body::channel();
+    let stream = Stream {
+        server: call.server.clone(),
+        framer: Framer::new(presenter, client.is_some(), call.server.metrics()),
+        selection,
+        options,
+        scope: observe::scope(&call.info),
+        deadline: call.server.env().clock.now() + limit,
+        sender,
+        out: Chunk::default(),
+    };
+    let starting = Starting::default();
+    call.server.requests().spawn_until_cancelled("watch", stream.run(state, starting.clone()).in_current_span());
+    let mut response = match client {
+        Some(client) => socket::serve(call, client, body, encoding)?,
+        None if is_compressed => compress::compressed_events(typed(body, content_type), call.server.encodings()),
+        None => typed(body, content_type),
+    };
+    response.extensions_mut().insert(starting);
+    Ok(response)
+}
+
+/// Why the stream stops.
+enum Stop {
+    /// The client went away, the time is over, or the server closes: nothing more to say.
+    Quiet,
+    /// Said as an ERROR event.
+    Failed(Status),
+}
+
+impl From<Status> for Stop {
+    fn from(status: Status) -> Self {
+        Self::Failed(status)
+    }
+}
+
+/// Frames of the initial state.
+struct Initial(Framer, Chunk);
+
+impl Sink for Initial {
+    fn take(&mut self, stored: &Borrowed<'_>) -> Result<(), Status> {
+        self.0.push(None, stored, &mut self.1)
+    }
+}
+
+/// One watch being served.
+struct Stream {
+    server: Server,
+    framer: Framer,
+    selection: Arc<Selection>,
+    options: WatchOptions,
+    /// As metrics name it.
+    scope: &'static str,
+    deadline: Instant,
+    sender: BodySender,
+    out: Chunk,
+}
+
+impl Stream {
+    async fn run(mut self, state: Result<Walk, Status>, starting: Starting) {
+        if let Err(Stop::Failed(status)) = async { self.follow(state?, starting).await }.await {
+            if let Err(unwritten) = self.framer.push_error(&status, &mut self.out) {
+                tracing::error!(%status, %unwritten, "the end of a watch cannot be told");
+            }
+            if self.flush().await.is_err() {
+                tracing::debug!("the client of a watch went away");
+            }
+        }
+        self.sender.end();
+    }
+
+    async fn follow(&mut self, state: Walk, starting: Starting) -> Result<(), Stop> {
+        let after = state.revision();
+        // Boxed, so that a watch does not keep the room for it while it waits.
+        Box::pin(self.start(state, starting)).await?;
+        let (server, selection) = (self.server.clone(), Arc::clone(&self.selection));
+        let range = WatchRange { start: self.selection.start.clone(), end: self.selection.end.clone() };
+        let watcher = server.storage().store().watch_only(range, self.selection.facet(), after);
+        let mut watcher = watcher.map_err(|error| watch_status(error, after))?;
+        let clock = &server.env().clock;
+        loop {
+            let bookmark_at = self.next_bookmark(clock.now());
+            let (due, gone) = (bookmark_at.unwrap_or(self.deadline), self.sender.closed_owned());
+            // The set polls its member only when that is woken, so an event takes none of these locks, of which all
+            // watches share one.
+            let mut interruption = FuturesUnordered::from_iter([async {
+                tokio::select! {
+                    () = clock.sleep_until(due) => Ok(()),
+                    () = server.closing().cancelled() => Err(Stop::Quiet),
+                    () = server.cut_off() => Err(Stop::Quiet),
+                    () = selection.lifter.retired() => Err(Stop::Quiet),
+                    () = gone => Err(Stop::Quiet),
+                }
+            }]);
+            loop {
+                tokio::select! {
+                    outcome = interruption.select_next_some() => break outcome?,
+                    batch = watcher.next() => self.send_changes(batch.map_err(|end| ended(end, after))?).await?,
+                }
+            }
+            if bookmark_at.is_none() {
+                return Ok(());
+            }
+            self.framer.push_bookmark(watcher.progress(), false, &mut self.out)?;
+            self.flush().await?;
+        }
+    }
+
+    fn next_bookmark(&self, now: Instant) -> Option<Instant> {
+        let until_last = self.deadline.saturating_duration_since(now).saturating_sub(LAST_BOOKMARK);
+        (self.options.bookmarks && !until_last.is_zero()).then(|| now + until_last.min(BOOKMARK_INTERVAL))
+    }
+
+    async fn start(&mut self, state: Walk, starting: Starting) -> Result<(), Stop> {
+        if !self.options.initial {
+            return Ok(());
+        }
+        let clock = self.server.env().clock.clone();
+        let mut sending = std::pin::pin!(self.send_state(state));
+        let seated = clock.timeout(SEATED_LIMIT, &mut sending).await;
+        drop(starting);
+        match seated {
+            Ok(sent) => sent,
+            Err(_elapsed) => sending.await,
+        }
+    }
+
+    /// Sends the selected objects as ADDED, then the bookmark that ends them.
+    async fn send_state(&mut self, mut walk: Walk) -> Result<(), Stop> {
+        let began = self.server.env().clock.now();
+        while walk.has_more() {
+            let frames = Initial(self.framer.clone(), Chunk::default());
+            Initial(self.framer, self.out) = walk.step(frames, INITIAL_STEP_BYTES).await?;
+            self.flush().await?;
+        }
+        if self.options.bookmarks {
+            self.framer.push_bookmark(walk.revision(), true, &mut self.out)?;
+            let (row, time) = (&self.framer.presenter.row, self.server.env().clock.now() - began);
+            let labels = [&*row.resource.group, &row.version, &row.resource.plural, self.scope];
+            self.server.metrics().watch_list_seconds.with_label_values(&labels).observe(time.as_secs_f64());
+        }
+        self.flush().await
+    }
+
+    async fn send_changes(&mut self, batch: Batch) -> Result<(), Stop> {
+        let mut rest = &batch.events[..];
+        while !rest.is_empty() {
+            let lifter = &self.selection.lifter;
+            let first;
+            let events = if lifter.are_current(rest) {
+                rest
+            } else {
+                first = Box::pin(lifter.events(rest, !self.selection.is_everything())).await?.ok_or(Stop::Quiet)?;
+                &first[..]
+            };
+            rest = &rest[events.len()..];
+            self.framer.presenter.now = self.server.env().clock.wall();
+            for event in events {
+                if let Some((kind, stored)) = transition(event, &self.selection).map_err(stored_status)? {
+                    self.framer.push(Some(kind), &stored, &mut self.out)?;
+                }
+                if self.out.len() >= CHUNK_BYTES {
+                    self.flush().await?;
+                }
+            }
+        }
+        self.flush().await?;
+        let clock = &self.server.env().clock;
+        if self.server.pace().delivered(clock.now()) {
+            clock.sleep(pace::REST).await;
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Stop> {
+        let chunk = self.out.take();
+        if chunk.is_empty() {
+            return Ok(());
+        }
+        let (clock, closing) = (&self.server.env().clock, self.server.closing());
+        tokio::select! {
+            // What the client has room for is sent even when time is up.
+            biased;
+            sent = self.sender.send_all(chunk) => sent.map_err(|Gone| Stop::Quiet),
+            () = closing.cancelled() => Err(Stop::Quiet),
+            () = clock.sleep_until(self.deadline) => Err(Stop::Quiet),
+            () = clock.sleep(STALL_LIMIT) => Err(self.stalled()),
+        }
+    }
+
+    fn stalled(&self) -> Stop {
+        let resource = &self.framer.presenter.row.group_resource;
+        self.server.metrics().terminated.with_label_values(&[&resource.group, &resource.resource]).inc();
+        tracing::debug!(%resource, "a watch was ended, its client does not read");
+        Stop::Quiet
+    }
+}
+
+fn ended(end: WatchEnd, after: Revision) -> Stop {
+    match end {
+        WatchEnd::Compacted { at } => Stop::Failed(too_old_version(after, at)),
+        WatchEnd::Overflow => Stop::Failed(Status::expired("too old resource version: the watch fell behind")),
+        WatchEnd::Closed => Stop::Quiet,
+    }
+}

@@ -1,3 +1,0 @@
-//! The kinds of the coordination group.
-
-pub(crate) mod lease;

@@ -1,3 +1,0 @@
-//! The kinds of the discovery group.
-
-pub(crate) mod endpoint_slice;

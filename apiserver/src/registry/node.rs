@@ -1,3 +1,0 @@
-//! The kinds of the node group.
-
-pub(crate) mod runtime_class;
