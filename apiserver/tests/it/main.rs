@@ -34,6 +34,7 @@ mod pod_groups;
 mod pods;
 mod policies;
 mod reads;
+mod released;
 mod remote;
 mod requests;
 mod restriction;
