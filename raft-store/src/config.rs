@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::backup::{Archive, Schedule};
+use crate::cluster::peer::{PeerTls, SimulatedNetwork};
 use crate::disk::SimulatedDisk;
 use crate::error::OpenError;
-use crate::peer::{PeerTls, SimulatedNetwork};
-use crate::seal::Sealing;
+use crate::state::encryption::Sealing;
 
 /// Where log and state are kept.
 #[derive(Clone, Debug, Default)]

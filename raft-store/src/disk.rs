@@ -5,9 +5,13 @@ mod appended;
 pub(crate) mod checkpoint;
 #[cfg(test)]
 mod contract;
+pub(crate) mod directory;
+pub(crate) mod envelope;
 pub(crate) mod log;
 pub(crate) mod memory_state;
+pub(crate) mod record;
 pub(crate) mod rocks_state;
+pub(crate) mod space_guard;
 mod synced;
 pub(crate) mod walk;
 
@@ -16,8 +20,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::room::Space;
 pub use memory_state::SimulatedDisk;
+use space_guard::Space;
 
 /// What a disk can answer beside data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

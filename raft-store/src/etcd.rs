@@ -2,28 +2,21 @@
 //!
 //! Its keys stand under a prefix of their own and share revision and cluster with whatever else the store holds. Start at
 //! [`Etcd`]; `kv`, `watch`, `lease`, `cluster`, `maintenance` and `auth` are its services. What changes the state goes as
-//! one command to the log (`proto/etcd/command.proto`) and is applied by `crate::apply::etcd`; `keys` and `records` are
-//! its bytes, `check` and `status` what is refused and in which words. How long a lease still has is known to the leader
-//! only (`lessor`).
+//! one command to the log (`proto/etcd/command.proto`) and is applied by `crate::state::apply::etcd`; in `crate::state::etcd`,
+//! `keys` and `records` are its bytes, `check` and `status` what is refused and in which words.
+//! How long a lease still has is known to the leader only (`crate::raft::lessor`).
 //!
 //! Bounds: [`Options`], `auth::HASHES_AT_ONCE`, a watch's `QUEUED_ANSWERS`, a stream's `MAX_WATCHES`.
 
-pub(crate) mod access;
-pub(crate) mod alarms;
 mod auth;
-pub(crate) mod check;
 mod cluster;
 mod election;
 mod health;
-pub(crate) mod keys;
-mod kv;
+pub(crate) mod kv;
 mod lease;
-pub(crate) mod lessor;
 mod lock;
 mod maintenance;
 mod password;
-pub(crate) mod range;
-pub(crate) mod records;
 mod snapshot;
 pub(crate) mod status;
 mod token;
@@ -41,12 +34,12 @@ use tonic::Status;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 
-use crate::apply::etcd::Failure;
-use crate::envelope::MAX_BODY_BYTES;
+use crate::disk::envelope::MAX_BODY_BYTES;
 use crate::error::ReadError;
+use crate::state::apply::etcd::Failure;
+pub use crate::state::etcd::alarms::alarms;
+use crate::state::etcd::keys::{self, signed};
 use crate::store::Store;
-pub use alarms::alarms;
-use keys::signed;
 use proto::etcdserverpb as pb;
 use proto::quorate::etcd::v1 as command;
 use token::Tokens;
@@ -244,7 +237,7 @@ impl Etcd {
         self.store().expect_quorum().map_err(|_who_is_missed| status::NO_LEADER)?;
         let parts = &self.store().0;
         let limit = parts.config.timers.commit_deadline;
-        let level = if is_new { alarms::FEATURE_LEVEL } else { FEATURE_LEVEL };
+        let level = if is_new { crate::state::etcd::alarms::FEATURE_LEVEL } else { FEATURE_LEVEL };
         let is_known = parts.machine.scalars().feature_level >= level;
         if !is_known && parts.clock.timeout(limit, self.reaches(level)).await.is_err() {
             return Err(status::NOT_CAPABLE.into());

@@ -3,7 +3,8 @@
 //! Knows nothing of Kubernetes objects or HTTP. No type of the consensus library or of the disk leaks out.
 //!
 //! Start at [`Store`] (what callers hold), then `open` (how its parts fit), `apply` (what one entry does); [`etcd`] serves etcd's
-//! API on it, [`backup`] keeps it elsewhere.
+//! API on it, [`backup`] keeps it elsewhere. The modules named below are in four groups: `disk` (formats and files), `state`
+//! (apply, reads, watches), `raft` (log, proposals, elections) and `cluster` (members and their network).
 //!
 //! Flow of a write: `commit` → the leader's `propose` (here or by `peer`) → `log` (one writer, grouped synced writes) → quorum →
 //! `machine` → `engine`: `apply` on an overlay of the `disk`, one write with the applied index in it → the `watch` ring
@@ -13,25 +14,25 @@
 //! A watch: `watch::ring` → dispatcher → queues; whoever is behind reads the ring, then the disk, by itself.
 //!
 //! Invariants, and who checks them:
-//! - what gets into the log can be read from it (`propose`, `etcd::check`);
+//! - what gets into the log can be read from it (`propose`, `state::etcd::check`);
 //! - apply is a pure function of (state, entry); any history reads as a plain model's (`tests/it/mvcc.rs`);
 //! - what was acknowledged is neither lost nor applied twice, whichever leader dies (`tests/it/group.rs`);
 //! - a watcher sees every event of its range once, in order, across leader changes and restarts (`mvcc.rs`, `group.rs`);
 //! - a reply follows durability on a quorum, visibility here and the watchers' ring, in this order (`engine::apply`);
 //! - the log is cut only up to a flushed state (`machine::build_snapshot`, `tests/it/rocks.rs`);
-//! - whoever lost its directory, or brings another cluster's, takes no part in raft (`admission`, `tests/it/strangers.rs`);
+//! - whoever lost its directory, or brings another cluster's, takes no part in raft (`membership_check`, `tests/it/strangers.rs`);
 //! - a member whose log ends before what it acknowledged neither votes nor counts (`rollback`, `tests/it/distance.rs`);
 //! - members come and go while the others serve; one votes only once it has caught up, and no number is used twice
 //!   (`membership`, `tests/it/membership.rs`);
 //! - nobody who cannot win deposes a leader that the quorum hears (`tests/it/membership.rs`);
-//! - a full disk refuses what adds to it, has room held for deletes and updates, serves reads and is waited out (`room`,
+//! - a full disk refuses what adds to it, has room held for deletes and updates, serves reads and is waited out (`space_guard`,
 //!   `tests/it/full_disk.rs`);
-//! - a leader whose disk stalls lets another lead, once (`upkeep::stall`, `tests/it/slow_disk.rs`);
+//! - a leader whose disk stalls lets another lead, once (`background::stall`, `tests/it/slow_disk.rs`);
 //! - a directory of the format before opens and goes on (`tests/it/golden.rs`);
-//! - members whose states differ are found by the `chain`, and whoever is not as most are answers nothing (`fence`,
+//! - members whose states differ are found by the `state::hash`, and whoever is not as most are answers nothing (`fence`,
 //!   `tests/it/integrity.rs`);
 //! - a flipped bit in a closed directory is never served and shortens nothing (`disk::appended`, `tests/it/flips.rs`);
-//! - what is to be sealed is clear in no file, and no apply waits for a key (`seal`, `tests/it/sealing.rs`, `key_service.rs`);
+//! - what is to be sealed is clear in no file, and no apply waits for a key (`encryption`, `tests/it/sealing.rs`, `key_service.rs`);
 //! - a restored store has all that was saved, and begins later than anybody has seen it (`backup::tests`, `tests/it/backup.rs`);
 //! - an etcd client reaches its own keys only, and of those what it has rights to (`tests/it/etcd/kv.rs`, `auth.rs`);
 //! - a disk and its simulated twin keep one contract (`disk::contract`).
@@ -43,80 +44,51 @@
 //!
 //! Bounds: [`MAX_TRANSACTION_BYTES`], [`MAX_TRANSACTION_PARTS`], [`MAX_PAGE_BYTES`]; entries in flight and their bytes in `propose`,
 //! waiting reads in `read_index` and `pool`, the ring and the queues in `watch`, remembered requests in `apply::dedup`, links for
-//! comparisons in `chain`; interrupted checkpoints in `peer::checkpoint`;
-//! what a backup holds at once in `backup::save`, `segment` and `upkeep::checkpoints`.
+//! comparisons in `state::hash`; interrupted checkpoints in `peer::checkpoint`;
+//! what a backup holds at once in `backup::save`, `segment` and `background::checkpoints`.
 
-mod admission;
-mod apply;
-mod arena;
+mod background;
 pub mod backup;
 #[cfg(feature = "seeded-bugs")]
 pub mod bugs;
-mod chain;
-mod commit;
+mod cluster;
 mod config;
-mod directory;
 mod disk;
-mod election;
-mod engine;
-mod entry;
-mod envelope;
 mod error;
 pub mod etcd;
 mod fatal;
-mod fence;
-mod form;
-mod group;
-mod lane;
-mod leader;
 mod limits;
-mod log;
-mod machine;
-mod members;
-mod membership;
 mod metrics;
 mod model;
-mod mvcc;
 mod open;
-mod peer;
 mod pool;
-mod propose;
 mod raft;
-mod read;
-mod read_index;
-mod rebuild;
-mod record;
-mod rollback;
-mod room;
-mod routes;
-mod runtime;
-mod seal;
+mod state;
 mod status;
 mod store;
-mod timing;
-mod upkeep;
-mod watch;
 
+pub use cluster::membership::MemberError;
+pub use cluster::membership::zones::{NO_ZONE, zone_warning};
+pub use cluster::peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
 pub use config::{Config, Disk, Network, Timers};
-pub use directory::expect_no_etcd_data;
+pub use disk::directory::expect_no_etcd_data;
 pub use disk::{DiskError, SimulatedDisk};
 pub use error::{CommitError, OpenError, ReadError, WatchEnd};
 pub use limits::{
     LARGE_TRANSACTIONS_FROM_LEVEL, MAX_LARGE_TRANSACTION_BYTES, MAX_LARGE_TRANSACTION_PARTS, MAX_TRANSACTION_BYTES,
     MAX_TRANSACTION_PARTS,
 };
-pub use membership::MemberError;
-pub use membership::zones::{NO_ZONE, zone_warning};
 pub use model::{
     Change, Compare, Consistency, Delta, Event, KeyValue, MAX_PAGE_BYTES, Numbering, Op, OpResult, Outcome, Page,
     Range, Revision, Seconds, Transaction, WatchRange, key_after, prefix_end,
 };
-pub use mvcc::scan::{Scan, Scanned, Visitor};
-pub use peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
-pub use seal::{KeyId, NoSealKey, ResealError, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing};
+pub use state::encryption::{
+    KeyId, NoSealKey, ResealError, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing,
+};
+pub use state::mvcc::scan::{Scan, Scanned, Visitor};
+pub use state::watch::{Batch, Facet, Watcher};
 pub use status::{Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role, SealingStatus, StoreStatus};
 pub use store::Store;
-pub use watch::{Batch, Facet, Watcher};
 
 /// What this version can do; members agree on the lowest among them.
 pub const FEATURE_LEVEL: u32 = 7;

@@ -13,51 +13,49 @@ use parking_lot::Mutex;
 use quorate_env::{Clock, Env, Random, Scope};
 use tokio::sync::watch;
 
-use crate::admission::Admission;
-use crate::backup;
-use crate::chain::Points;
-use crate::commit::Committer;
+use crate::background::compaction::Swept;
+use crate::background::readiness::Readiness;
+use crate::background::{handshake, space};
+use crate::cluster::bootstrap::{Formed, member_id};
+use crate::cluster::group::Group;
+use crate::cluster::members::Members;
+use crate::cluster::membership::Rules;
+use crate::cluster::membership::change::Changer;
+use crate::cluster::membership_check::Admission;
+use crate::cluster::peer::link::{Links, Purpose};
+use crate::cluster::peer::network::Connector;
+use crate::cluster::peer::proto;
+use crate::cluster::peer::server::{self, Listening};
+use crate::cluster::rebuild::{self, Rebuilding};
+use crate::cluster::rollback::{self, Acknowledged};
+use crate::cluster::routes::Routes;
 use crate::config::{Config, Network};
-use crate::directory::{self, Identity, Lock};
-use crate::disk::DiskError;
+use crate::disk::directory::{self, Identity, Lock};
 use crate::disk::rocks_state::io_error;
-use crate::election::{self, Elections};
-use crate::engine::{self, Engine};
-use crate::envelope;
+use crate::disk::space_guard::Room;
+use crate::disk::{DiskError, envelope};
 use crate::error::OpenError;
-use crate::etcd::lessor::Lessor;
-use crate::fatal;
-use crate::fence::{self, Fence};
-use crate::form::{Formed, member_id};
-use crate::group::Group;
-use crate::lane::Lane;
-use crate::leader::LeaderLink;
-use crate::log::{LogStore, Writer};
-use crate::machine::StateMachine;
-use crate::members::Members;
-use crate::membership::Rules;
-use crate::membership::change::Changer;
 use crate::metrics::Metrics;
 use crate::model::Revision;
-use crate::peer::link::{Links, Purpose};
-use crate::peer::network::Connector;
-use crate::peer::proto;
-use crate::peer::server::{self, Listening};
 use crate::pool::Pool;
-use crate::propose::Proposer;
 use crate::raft::Raft;
-use crate::read::Reader;
-use crate::read_index::ReadIndexer;
-use crate::rebuild::{self, Rebuilding};
-use crate::rollback::{self, Acknowledged};
-use crate::room::Room;
-use crate::routes::Routes;
-use crate::seal::disks::SealedDisks;
+use crate::raft::commit::Committer;
+use crate::raft::election::{self, Elections};
+use crate::raft::executor::Lane;
+use crate::raft::leader::LeaderLink;
+use crate::raft::lessor::Lessor;
+use crate::raft::log::{LogStore, Writer};
+use crate::raft::machine::StateMachine;
+use crate::raft::propose::Proposer;
+use crate::raft::read_index::ReadIndexer;
+use crate::state::encryption::disks::SealedDisks;
+use crate::state::engine::{self, Engine};
+use crate::state::fence::{self, Fence};
+use crate::state::hash::Points;
+use crate::state::read::Reader;
+use crate::state::watch::Hub;
 use crate::status::MemberId;
-use crate::upkeep;
-use crate::upkeep::compaction::Swept;
-use crate::upkeep::readiness::Readiness;
-use crate::watch::Hub;
+use crate::{backup, fatal};
 use disks::{Disks, disk_error, state_error, thread_error};
 
 /// A replication message has at most so many entries (and about as many bytes as one read of the log).
@@ -358,7 +356,7 @@ impl Opening {
             // Who joins has no say in who the others are.
             initial_members: if config.joins { HashMap::new() } else { config.members().into_iter().collect() },
             formed: false,
-            cluster_id: cluster.map(upkeep::meeting::cluster_id).unwrap_or_default(),
+            cluster_id: cluster.map(handshake::cluster_id).unwrap_or_default(),
             incarnation: identity.incarnation,
             joining: false,
             disk_full: false,
@@ -371,7 +369,7 @@ impl Opening {
 
     fn watch_space(&self, room: &Arc<Room>, metrics: &Arc<Metrics>) {
         if !self.disks.simulated {
-            let watch = upkeep::space::Watch {
+            let watch = space::Watch {
                 path: self.config.data_dir.clone(),
                 disks: (self.disks.state.clone(), self.disks.log.clone()),
                 room: room.clone(),

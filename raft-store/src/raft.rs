@@ -1,4 +1,16 @@
-//! The consensus library as this crate uses it; nothing outside `raft-store` sees its types.
+//! Consensus: the log, proposals and elections, on the library as configured here. Nothing outside `raft-store` sees its types.
+
+pub(crate) mod commit;
+pub(crate) mod election;
+pub(crate) mod executor;
+pub(crate) mod leader;
+pub(crate) mod lessor;
+pub(crate) mod log;
+pub(crate) mod machine;
+pub(crate) mod propose;
+pub(crate) mod read_index;
+mod runtime;
+pub(crate) mod timing;
 
 use std::fmt;
 
@@ -6,7 +18,7 @@ use bytes::Bytes;
 use openraft::type_config::alias as of;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::apply::Reply;
+use crate::state::apply::Reply;
 
 /// The types that the library is used with.
 #[derive(Debug, Clone, Copy, Default, Eq, PartialEq, Ord, PartialOrd)]
@@ -30,11 +42,11 @@ impl openraft::RaftTypeConfig for TypeConfig {
         = openraft::impls::InlineBatch<T>
     where
         T: openraft::OptionalSend + 'static;
-    type AsyncRuntime = crate::runtime::Runtime;
+    type AsyncRuntime = runtime::Runtime;
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::machine::StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, machine::StateMachine>;
 pub(crate) type LogId = of::LogIdOf<TypeConfig>;
 pub(crate) type Vote = of::VoteOf<TypeConfig>;
 pub(crate) type Entry = of::EntryOf<TypeConfig>;

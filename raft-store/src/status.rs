@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::cluster::peer::proto;
 use crate::model::Revision;
-use crate::peer::proto;
 
 /// A member's number in the quorum group.
 pub type MemberId = u64;

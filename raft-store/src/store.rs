@@ -10,22 +10,22 @@ use openraft::async_runtime::WatchReceiver;
 use quorate_env::{Env, Scope};
 use tokio::sync::watch;
 
+use crate::background::handshake::cluster_id;
 use crate::backup::{self, Contents, Snapshot};
+use crate::cluster::membership::MemberError;
+use crate::cluster::peer::proto::change_member_request::Change;
+use crate::cluster::peer::proto::{AddMember, RemoveMember, ReplaceMember, UpdateMember};
 use crate::config::Config;
-use crate::entry;
 use crate::error::{CommitError, OpenError, ReadError};
-use crate::membership::MemberError;
 use crate::model::{Consistency, KeyValue, Outcome, Page, Range, Revision, Transaction, WatchRange};
-use crate::mvcc::scan::{self, Scan, Scanned, Visitor};
 use crate::open::{self, Parts};
-use crate::peer::proto::change_member_request::Change;
-use crate::peer::proto::{AddMember, RemoveMember, ReplaceMember, UpdateMember};
-use crate::seal::disks::SealedDisks;
-use crate::seal::{ResealError, Sealing};
+use crate::state::encryption::disks::SealedDisks;
+use crate::state::encryption::{ResealError, Sealing};
+use crate::state::entry;
+use crate::state::mvcc::scan::{self, Scan, Scanned, Visitor};
+use crate::state::watch::interest::Interest;
+use crate::state::watch::{Facet, Watcher};
 use crate::status::{Leadership, MemberId, MemberStatus, MemberTiming, Role, StoreStatus};
-use crate::upkeep::meeting::cluster_id;
-use crate::watch::interest::Interest;
-use crate::watch::{Facet, Watcher};
 
 /// A replicated, durable, watchable map from byte keys to byte values. Clones share it.
 #[derive(Clone)]

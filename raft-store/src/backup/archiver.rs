@@ -13,13 +13,13 @@ use super::error::BackupError;
 use super::metrics::Metrics;
 use super::proto::{ArchivedEntry, LogPosition, SegmentHeader};
 use super::segment::{self, Writer};
-use crate::leader::LeaderLink;
-use crate::log::LogStore;
-use crate::machine::StateMachine;
-use crate::members::Members;
+use crate::background::handshake::cluster_id;
+use crate::cluster::members::Members;
+use crate::raft::leader::LeaderLink;
+use crate::raft::log::LogStore;
+use crate::raft::machine::StateMachine;
 use crate::raft::{Entry, Payload};
-use crate::seal::Seals;
-use crate::upkeep::meeting::cluster_id;
+use crate::state::encryption::Seals;
 
 /// What was committed is archived after about so long.
 const ARCHIVE_EVERY: Duration = Duration::from_millis(500);

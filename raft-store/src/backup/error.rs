@@ -7,7 +7,7 @@ use super::frame::Broken;
 use crate::disk::DiskError;
 use crate::error::OpenError;
 use crate::model::Revision;
-use crate::seal::KeyId;
+use crate::state::encryption::KeyId;
 
 /// Why a file cannot be used, or a restore was not made. Nothing was changed.
 #[derive(Debug, thiserror::Error)]

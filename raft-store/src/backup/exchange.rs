@@ -10,16 +10,15 @@ use super::file::Reader;
 use super::proto::Record;
 use super::restore::{self, Restore, Restored};
 use super::{BackupError, FindKey};
-use crate::apply::Scalars;
-use crate::disk::{Batch, DiskError, Family, StateDisk};
-use crate::envelope;
+use crate::disk::record::{Current, counter_key, expiry_key};
+use crate::disk::{Batch, DiskError, Family, StateDisk, envelope};
 use crate::etcd::proto::mvccpb;
-use crate::etcd::records::{self, Lease};
-use crate::etcd::{access, keys};
 use crate::model::{KeyValue, Revision};
-use crate::mvcc::SCALARS_KEY;
-use crate::record::{Current, counter_key, expiry_key};
-use crate::seal::Sealing;
+use crate::state::apply::Scalars;
+use crate::state::encryption::Sealing;
+use crate::state::etcd::records::{self, Lease};
+use crate::state::etcd::{access, keys};
+use crate::state::mvcc::SCALARS_KEY;
 
 /// One write of the state has about so many bytes.
 const BATCH_BYTES: usize = 4 << 20;

@@ -14,7 +14,7 @@ use super::proto::snapshot_part::Part;
 use super::proto::{Record, SealedBlock, SnapshotBlock, SnapshotEnd, SnapshotHeader, SnapshotPart};
 use super::sealed::{self, FindKey};
 use crate::disk::{DiskError, Family};
-use crate::seal::Seals;
+use crate::state::encryption::Seals;
 
 const KIND: &str = "snapshot";
 const FORMAT: u32 = 1;

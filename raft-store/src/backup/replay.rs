@@ -4,18 +4,17 @@ use std::path::PathBuf;
 
 use jiff::Timestamp;
 
-use super::FindKey;
 use super::error::{BackupError, at_revision};
 use super::proto::{ArchivedEntry, SnapshotHeader};
-use super::{segment, time_of};
-use crate::apply::Machine;
+use super::{FindKey, segment, time_of};
+use crate::background::compaction;
 use crate::disk::{DiskError, Family, StateDisk};
-use crate::engine::{self, Pending};
-use crate::entry::{self, Command};
-use crate::machine::{self, APPLIED_KEY, Applied};
 use crate::model::{Numbering, Revision};
+use crate::raft::machine::{self, APPLIED_KEY, Applied};
 use crate::raft::{LeaderId, LogId};
-use crate::upkeep::compaction;
+use crate::state::apply::Machine;
+use crate::state::engine::{self, Pending};
+use crate::state::entry::{self, Command};
 
 /// One write of the state covers at most so many entries.
 const APPLY_ENTRIES: usize = 1024;

@@ -11,18 +11,18 @@ use tokio::sync::mpsc;
 use super::file::Writer;
 use super::proto::{LogPosition, Record, SnapshotHeader};
 use super::tail;
+use crate::background::handshake::cluster_id;
 use crate::config::Disk;
 use crate::disk::log::LogDisk;
 use crate::disk::{Cursor, DiskError, Family, StateDisk, View};
 use crate::error::ReadError;
-use crate::etcd::{keys, records};
-use crate::machine::{self, APPLIED_KEY};
 use crate::model::{Consistency, key_after, prefix_end};
-use crate::mvcc::{self, SCALARS_KEY};
-use crate::read::view_once;
-use crate::seal::Seals;
+use crate::raft::machine::{self, APPLIED_KEY};
+use crate::state::encryption::Seals;
+use crate::state::etcd::{keys, records};
+use crate::state::mvcc::{self, SCALARS_KEY};
+use crate::state::read::view_once;
 use crate::store::Store;
-use crate::upkeep::meeting::cluster_id;
 
 /// A block of records ends when it has so many bytes.
 const BLOCK_BYTES: usize = 512 << 10;

@@ -10,9 +10,9 @@ use super::error::BackupError;
 use super::landing::PART;
 use super::metrics::Metrics;
 use super::{Contents, Landing, Snapshot, Summary};
+use crate::background::handshake::cluster_id;
 use crate::error::ReadError;
 use crate::store::Store;
-use crate::upkeep::meeting::cluster_id;
 
 /// At the latest after so long it is looked whether a snapshot is due, also after a failure.
 const LOOK_EVERY: Duration = Duration::from_secs(30);

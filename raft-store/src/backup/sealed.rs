@@ -10,7 +10,7 @@ use prost::Message;
 use super::BackupError;
 use super::proto::SealedBlock;
 use crate::disk::DiskError;
-use crate::seal::{self, KeyId, Sealer, Seals};
+use crate::state::encryption::{self, KeyId, Sealer, Seals};
 
 const PLACE: &[u8] = b"backup";
 
@@ -36,10 +36,10 @@ pub(super) fn open<M: Message + Default>(
     path: &Path,
 ) -> Result<M, BackupError> {
     let damaged = |detail: String| BackupError::Damaged { path: path.to_owned(), detail };
-    let key = seal::id_of(&block.body).ok_or_else(|| damaged("a sealed block names no key".to_owned()))?;
+    let key = encryption::id_of(&block.body).ok_or_else(|| damaged("a sealed block names no key".to_owned()))?;
     let sealer =
         find(key, &block.wrapped_key).map_err(|why| BackupError::Sealed { path: path.to_owned(), key, why })?;
     let mut clear = Vec::new();
-    seal::open(&*sealer, PLACE, &block.body, &mut clear).map_err(|error| damaged(error.to_string()))?;
+    encryption::open(&*sealer, PLACE, &block.body, &mut clear).map_err(|error| damaged(error.to_string()))?;
     M::decode(Bytes::from(clear)).map_err(|error| damaged(error.to_string()))
 }

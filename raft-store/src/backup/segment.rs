@@ -17,7 +17,7 @@ use super::frame::{self, Broken};
 use super::proto::segment_part::Part;
 use super::proto::{ArchivedEntry, SealedBlock, SegmentBlock, SegmentHeader, SegmentPart};
 use super::sealed::{self, FindKey};
-use crate::seal::Seals;
+use crate::state::encryption::Seals;
 
 const KIND: &str = "archive";
 const FORMAT: u32 = 1;

@@ -3,11 +3,10 @@
 //! RocksDB writes to what it opens, so a copy is opened; its immutable tables are hard links where the file system allows.
 //! The original stays locked, and unchanged.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
 use jiff::Timestamp;
 use quorate_env::Random;
@@ -16,14 +15,16 @@ use super::file::CHECKSUM_BYTES;
 use super::restore::{self, Restore, Restored};
 use super::save::{self, Contents};
 use super::{BackupError, Landing, Summary, tail};
-use crate::directory::{self, Lock};
+use crate::cluster::rollback;
+use crate::disk::directory::{self, Lock};
 use crate::disk::log::{LogDisk, RocksLog};
 use crate::disk::rocks_state::RocksState;
 use crate::disk::{CheckpointDirectory, DiskError, Family, StateDisk, View};
 use crate::error::OpenError;
-use crate::seal::disks::SealedDisks;
-use crate::seal::{Sealing, Seals};
-use crate::{fence, machine, mvcc, rollback};
+use crate::raft::machine;
+use crate::state::encryption::disks::SealedDisks;
+use crate::state::encryption::{Sealing, Seals};
+use crate::state::{fence, mvcc};
 
 const PRIVATE: u32 = 0o700;
 

@@ -1,13 +1,13 @@
 //! The entries of the log that the state has not applied. Without a quorum nobody can say which of them were committed,
 //! so recovery takes them all: an acknowledged write is never lost, and an unacknowledged one may take effect.
 
-use crate::apply::overlay::Overlay;
 use crate::disk::log::LogDisk;
 use crate::disk::{DiskError, Family, View};
-use crate::engine::{self, Pending};
-use crate::log::record;
-use crate::machine::{self, APPLIED_KEY};
+use crate::raft::log::record;
+use crate::raft::machine::{self, APPLIED_KEY};
 use crate::raft::{Payload, StoredMembership};
+use crate::state::apply::overlay::Overlay;
+use crate::state::engine::{self, Pending};
 
 const READ_BYTES: usize = 2 << 20;
 
@@ -16,7 +16,7 @@ pub(super) fn applied_to<'a>(view: &'a dyn View, log: &dyn LogDisk) -> Result<Ov
     let mut applied = machine::applied(view)?;
     let mut next = applied.log_id.map_or(0, |id| id.index + 1);
     // A log that lost to an installed checkpoint may go on in an older term.
-    let last = crate::log::last(log)?.filter(|last| Some(*last) > applied.log_id);
+    let last = crate::raft::log::last(log)?.filter(|last| Some(*last) > applied.log_id);
     let end = last.map_or(0, |last| last.index + 1);
     let missing = |index| DiskError::Corrupt(format!("log entry {index} is missing"));
     let mut pending = Vec::new();

@@ -9,11 +9,11 @@ use prost::Message;
 use quorate_env::{Env, Random, Scope};
 
 use super::*;
+use crate::disk::record::Current;
 use crate::disk::{Family, StateDisk};
 use crate::etcd::proto::etcdserverpb::LeaseGrantRequest;
 use crate::etcd::proto::quorate::etcd::v1 as etcd;
 use crate::model::{Consistency, Delta, Numbering, Op, Range, Seconds, Transaction};
-use crate::record::Current;
 use crate::{Config, Disk, SimulatedDisk, Store};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -251,7 +251,7 @@ fn directories_and_snapshots_of_a_newer_level_are_refused() {
         let store = open(&disk, None).await;
         store.0.machine.subscribe_scalars().wait_for(|scalars| scalars.cluster.is_some()).await.unwrap();
         let newer = crate::FEATURE_LEVEL + 1;
-        let body = crate::entry::encode_feature_level(store.0.proposer.wall_ms(), newer);
+        let body = crate::state::entry::encode_feature_level(store.0.proposer.wall_ms(), newer);
         store.0.proposer.propose(body).await.unwrap();
         save(&store, &path).await;
         store.close().await;

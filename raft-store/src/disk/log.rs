@@ -13,7 +13,7 @@ use super::ahead::{self, Ahead};
 use super::rocks_state::{ALL_KEYS, common_options, disk_error, whole_rewrite};
 use super::synced::Synced;
 use super::{DiskError, appended};
-use crate::room::{self, Space};
+use crate::disk::space_guard::{self, Space};
 
 /// What can happen to the log, in the order in which it must.
 #[derive(Clone, Debug)]
@@ -257,7 +257,7 @@ fn open_log(path: &Path, memory: &WriteBufferManager, create: bool) -> Result<DB
     // It is cut before packing it would pay.
     options.set_compression_type(DBCompressionType::None);
     options.set_track_and_verify_wals_in_manifest(true);
-    let merged = if room::is_small(path)? { MERGED_FILES_ON_SMALL_DISKS } else { MERGED_FILES };
+    let merged = if space_guard::is_small(path)? { MERGED_FILES_ON_SMALL_DISKS } else { MERGED_FILES };
     options.set_level_zero_file_num_compaction_trigger(merged);
     // Appending must not wait for a merge that is under way.
     options.set_level_zero_slowdown_writes_trigger(8 * MERGED_FILES);
@@ -307,7 +307,7 @@ impl LogDisk for RocksLog {
 
     fn recover(&self) -> Result<(), DiskError> {
         // To open it needs room, too; until then it can be read as it is. What is held for its last file it gives back first.
-        if room::is_used_up(&self.path, self.memory.get_usage(), ahead::held(&self.path)?)? {
+        if space_guard::is_used_up(&self.path, self.memory.get_usage(), ahead::held(&self.path)?)? {
             return Err(DiskError::Full("what is left is too little for the log".to_owned()));
         }
         let mut db = self.db.write();
@@ -320,7 +320,7 @@ impl LogDisk for RocksLog {
                     return Ok(());
                 }
                 // The room has gone again meanwhile.
-                Err(DiskError::Full(_)) => std::thread::sleep(room::RETRY_FULL),
+                Err(DiskError::Full(_)) => std::thread::sleep(space_guard::RETRY_FULL),
                 Err(error) => return Err(error),
             }
         }
@@ -375,7 +375,7 @@ impl LogDisk for RocksLog {
     }
 
     fn reclaim(&self) -> Result<(), DiskError> {
-        if room::is_used_up(&self.path, self.memory.get_usage(), 0)? {
+        if space_guard::is_used_up(&self.path, self.memory.get_usage(), 0)? {
             return Err(DiskError::Full("what is left is too little for a flush of the log".to_owned()));
         }
         self.with(|db| {

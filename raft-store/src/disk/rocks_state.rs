@@ -14,9 +14,8 @@ use rocksdb::{
     WriteOptions,
 };
 
-use crate::room::{self, Space};
-
 use super::{Batch, Checkpoint, CheckpointDirectory, Cursor, DiskError, Family, StateDisk, View, appended};
+use crate::disk::space_guard::{self, Space};
 
 /// Blocks of the state that stay in memory. Index and filter blocks are outside it: in a small cache they thrash.
 const BLOCK_CACHE_BYTES: usize = 16 << 20;
@@ -142,7 +141,7 @@ impl RocksState {
     /// A flush that finds the disk full stops RocksDB, and with it applies. It starts again by itself when there is room,
     /// but never if it is asked to flush meanwhile.
     fn check_room(&self, db: &Db) -> Result<(), DiskError> {
-        if self.cramped.load(Ordering::Acquire) || room::is_used_up(&self.root, db.memory.get_usage(), 0)? {
+        if self.cramped.load(Ordering::Acquire) || space_guard::is_used_up(&self.root, db.memory.get_usage(), 0)? {
             return Err(DiskError::Full("what is left is too little for a flush".to_owned()));
         }
         let mut options = WriteOptions::default();

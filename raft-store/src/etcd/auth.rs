@@ -5,7 +5,6 @@ use std::sync::Arc;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::access::{self, ROOT, Rights};
 use super::proto::authpb::Permission;
 use super::proto::authpb::permission::Type;
 use super::proto::etcdserverpb as pb;
@@ -20,6 +19,7 @@ use super::{Etcd, password, status};
 use crate::disk::View;
 use crate::error::ReadError;
 use crate::model::Consistency;
+use crate::state::etcd::access::{self, ROOT, Rights};
 
 /// A password takes a core for a while, and anybody may try one; more of them wait for their turn.
 pub(super) const HASHES_AT_ONCE: usize = 2;

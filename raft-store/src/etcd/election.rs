@@ -5,7 +5,6 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
-use super::keys::{bounds, pair, signed};
 use super::proto::etcdserverpb::PutRequest;
 use super::proto::etcdserverpb::request_op::Request as Op;
 use super::proto::mvccpb::KeyValue;
@@ -18,7 +17,8 @@ use super::turn::{below, name_of};
 use super::{Etcd, status};
 use crate::error::WatchEnd;
 use crate::model::{Change, Revision, prefix_end};
-use crate::watch::{Batch, Watcher};
+use crate::state::etcd::keys::{bounds, pair, signed};
+use crate::state::watch::{Batch, Watcher};
 
 // In the words of etcd's client.
 const NOT_LEADER: &str = "election: not leader";

@@ -2,8 +2,6 @@
 
 use tonic::{Request, Response, Status};
 
-use super::access::Rights;
-use super::keys::{pair, signed, stored};
 use super::proto::etcdserverpb::kv_server::Kv;
 use super::proto::etcdserverpb::request_op::Request as Op;
 use super::proto::etcdserverpb::response_op::Response as Answer;
@@ -14,14 +12,17 @@ use super::proto::etcdserverpb::{
 use super::proto::quorate::etcd::v1::command::Command;
 use super::proto::quorate::etcd::v1::reply::Reply;
 use super::proto::quorate::etcd::v1::{Compact, Refusal};
-use super::{Etcd, check, range, records, status};
-use crate::apply::etcd::{Execution, Failure};
-use crate::apply::overlay::Overlay;
+use super::{Etcd, status};
 use crate::model::{Consistency, Revision};
-use crate::mvcc;
+use crate::state::apply::etcd::{Execution, Failure};
+use crate::state::apply::overlay::Overlay;
+use crate::state::etcd::access::Rights;
+use crate::state::etcd::keys::{pair, signed, stored};
+use crate::state::etcd::{check, range, records};
+use crate::state::mvcc;
 
 /// All operations of both branches, down to the innermost ones.
-pub(super) fn all_ops(request: &TxnRequest, holds: &dyn Fn(&Op) -> bool) -> bool {
+pub(crate) fn all_ops(request: &TxnRequest, holds: &dyn Fn(&Op) -> bool) -> bool {
     let ops = request.success.iter().chain(&request.failure).filter_map(|op| op.request.as_ref());
     let mut ops = ops;
     ops.all(|op| match op {

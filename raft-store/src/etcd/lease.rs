@@ -6,7 +6,6 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::access::Rights;
 use super::proto::etcdserverpb::lease_server::Lease;
 use super::proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
@@ -15,10 +14,12 @@ use super::proto::etcdserverpb::{
 };
 use super::proto::quorate::etcd::v1::command::Command;
 use super::proto::quorate::etcd::v1::reply::Reply;
-use super::{Etcd, records, status};
+use super::{Etcd, status};
+use crate::cluster::peer::proto::LeaseResponse;
 use crate::disk::View;
 use crate::model::Consistency;
-use crate::peer::proto::LeaseResponse;
+use crate::state::etcd::access::Rights;
+use crate::state::etcd::records;
 
 /// A shorter time is raised to this, and to what leaves room for an election.
 const MIN_TTL_SECONDS: i64 = 2;

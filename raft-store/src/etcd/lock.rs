@@ -30,7 +30,7 @@ impl Lock for Etcd {
     async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
         let asker = self.asker(request.metadata()).await?;
         let delete = DeleteRangeRequest { key: request.into_inner().key, ..DeleteRangeRequest::default() };
-        super::check::delete_range(&delete)?;
+        crate::state::etcd::check::delete_range(&delete)?;
         let (revision, _answer) = self.write(Op::RequestDeleteRange(delete), asker).await?;
         Ok(Response::new(UnlockResponse { header: self.header(revision) }))
     }

@@ -4,7 +4,6 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
-use super::keys::{PREFIX, decode_value, signed};
 use super::proto::etcdserverpb::alarm_request::AlarmAction;
 use super::proto::etcdserverpb::downgrade_request::DowngradeAction;
 use super::proto::etcdserverpb::maintenance_server::Maintenance;
@@ -15,11 +14,13 @@ use super::proto::etcdserverpb::{
 };
 use super::proto::quorate::etcd::v1::command::Command;
 use super::proto::quorate::etcd::v1::reply::Reply;
-use super::{API_VERSION, Etcd, alarms, range, records, status};
+use super::{API_VERSION, Etcd, status};
 use crate::disk::View;
 use crate::error::ReadError;
 use crate::model::{self, Revision};
-use crate::mvcc;
+use crate::state::etcd::keys::{PREFIX, decode_value, signed};
+use crate::state::etcd::{alarms, range, records};
+use crate::state::mvcc;
 use crate::status::{MemberStatus, Role};
 
 /// What two members must agree on, up to a revision.
@@ -93,7 +94,7 @@ impl Etcd {
         let size = if path.as_os_str().is_empty() {
             0
         } else {
-            let size = self.store().0.reader.view(move |_view| Ok(crate::directory::size(&path))).await;
+            let size = self.store().0.reader.view(move |_view| Ok(crate::disk::directory::size(&path))).await;
             signed(size.map_err(status::of_read)?)
         };
         let mut errors: Vec<String> = Vec::new();

@@ -3,8 +3,8 @@
 use tonic::{Code, Status};
 
 use super::proto::quorate::etcd::v1::Refusal;
+use crate::cluster::membership::MemberError;
 use crate::error::{CommitError, ReadError};
-use crate::membership::MemberError;
 
 /// An error that clients know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use tonic::Status;
 
-use super::keys::{bare, stored};
 use super::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use super::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use super::proto::etcdserverpb::request_op::Request as Op;
@@ -16,6 +15,7 @@ use super::proto::mvccpb::KeyValue;
 use super::{Etcd, status};
 use crate::error::WatchEnd;
 use crate::model::{Change, Revision, WatchRange, prefix_end};
+use crate::state::etcd::keys::{bare, stored};
 
 /// Of the lease of whoever brings none.
 const LEASE_SECONDS: i64 = 60;

@@ -15,17 +15,18 @@ use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::access::Rights;
-use super::keys::{bounds, signed};
 use super::proto::etcdserverpb::watch_request::RequestUnion;
 use super::proto::etcdserverpb::watch_server::Watch;
 use super::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
-use super::{Etcd, records, status};
+use super::{Etcd, status};
 use crate::disk::View;
 use crate::error::ReadError;
 use crate::model::Revision;
-use crate::mvcc;
-use crate::watch::Watcher;
+use crate::state::etcd::access::Rights;
+use crate::state::etcd::keys::{bounds, signed};
+use crate::state::etcd::records;
+use crate::state::mvcc;
+use crate::state::watch::Watcher;
 use one::{Control, One};
 
 /// Answers that wait for a client to read them.

@@ -7,28 +7,28 @@ use futures::future::BoxFuture;
 
 use super::disks::Disks;
 use super::{Opening, Parts};
+use crate::background::checkpoints::Checkpoints;
+use crate::background::comparison::Comparison;
+use crate::background::fenced::Fenced;
+use crate::background::handshake::Meeting;
+use crate::background::reclaim::Reclaim;
+use crate::background::resealing::Resealing;
+use crate::background::scrub::Scrub;
+use crate::background::{compaction, expiry, figures, leadership, membership, placement, stall};
 use crate::backup::{Archive, Archiver};
+use crate::cluster::bootstrap::{Formed, Forming};
+use crate::cluster::peer::checkpoint::arrival::Arrivals;
+use crate::cluster::peer::link::Purpose;
+use crate::cluster::peer::server::{self, Listening};
+use crate::cluster::peer::service::PeerService;
+use crate::cluster::rollback;
 use crate::config::Network;
-use crate::election::campaign::Campaign;
-use crate::election::heartbeat::Heartbeats;
 use crate::error::OpenError;
-use crate::etcd::lessor;
 use crate::fatal;
-use crate::form::{Formed, Forming};
-use crate::log::LogStore;
-use crate::peer::checkpoint::arrival::Arrivals;
-use crate::peer::link::Purpose;
-use crate::peer::server::{self, Listening};
-use crate::peer::service::PeerService;
-use crate::rollback;
-use crate::upkeep;
-use crate::upkeep::checkpoints::Checkpoints;
-use crate::upkeep::comparison::Comparison;
-use crate::upkeep::fenced::Fenced;
-use crate::upkeep::meeting::Meeting;
-use crate::upkeep::reclaim::Reclaim;
-use crate::upkeep::resealing::Resealing;
-use crate::upkeep::scrub::Scrub;
+use crate::raft::election::campaign::Campaign;
+use crate::raft::election::heartbeat::Heartbeats;
+use crate::raft::lessor;
+use crate::raft::log::LogStore;
 
 impl Parts {
     /// What must run before the group can form.
@@ -59,7 +59,7 @@ impl Parts {
             network.join(&self.config.own_address(), service);
         }
         let (raft, leader, metrics) = (self.raft.clone(), self.leader.clone(), self.metrics.clone());
-        let follow = upkeep::leadership::follow(raft, leader, metrics, (!disks.simulated).then(|| self.room.clone()));
+        let follow = leadership::follow(raft, leader, metrics, (!disks.simulated).then(|| self.room.clone()));
         self.lane.spawn(&self.scope, "leadership", fatal::or_abort("leadership", follow));
         let indexing = self.read_indexer.clone().run(self.leader.clone(), self.scope.clone());
         self.lane.spawn(&self.scope, "read-index", fatal::or_abort("read index", indexing));
@@ -131,9 +131,9 @@ impl Parts {
         };
         spawn("meeting", Box::pin(meeting.run()));
         let (members, metrics) = (self.members.clone(), self.metrics.clone());
-        let stall = upkeep::stall::watch(leader.clone(), self.group.clone(), self.writer.clone(), metrics.clone());
+        let stall = stall::watch(leader.clone(), self.group.clone(), self.writer.clone(), metrics.clone());
         spawn("disk-stall", Box::pin(stall));
-        spawn("figures", Box::pin(upkeep::figures::run(members, metrics, clock.clone())));
+        spawn("figures", Box::pin(figures::run(members, metrics, clock.clone())));
         spawn("cluster", Box::pin(self.admission.clone().follow(scalars(), self.members.clone())));
         let checkpoints = Checkpoints {
             raft: self.raft.clone(),
@@ -145,10 +145,10 @@ impl Parts {
             clock: clock.clone(),
         };
         spawn("checkpoints", Box::pin(checkpoints.run()));
-        let decide = upkeep::compaction::decide_as_leader(leader.clone(), proposer.clone(), scalars(), timers.clone());
+        let decide = compaction::decide_as_leader(leader.clone(), proposer.clone(), scalars(), timers.clone());
         spawn("compaction", Box::pin(decide));
         let (state, pool) = (opening.disks.state.clone(), opening.disks.keeper.clone());
-        spawn("sweep", Box::pin(upkeep::compaction::sweep(state, pool, scalars(), clock.clone(), self.swept.clone())));
+        spawn("sweep", Box::pin(compaction::sweep(state, pool, scalars(), clock.clone(), self.swept.clone())));
         let reclaim = Reclaim {
             room: self.room.clone(),
             leader: leader.clone(),
@@ -158,16 +158,16 @@ impl Parts {
             pool: opening.disks.keeper.clone(),
         };
         spawn("reclaim", Box::pin(reclaim.run()));
-        let expiry = upkeep::expiry::run_as_leader(leader.clone(), proposer, self.reader.clone(), timers.expire_every);
+        let expiry = expiry::run_as_leader(leader.clone(), proposer, self.reader.clone(), timers.expire_every);
         spawn("expiry", Box::pin(expiry));
         let leases = lessor::run_as_leader(self.lessor.clone(), self.committer.clone());
         spawn("leases", Box::pin(leases));
         let readiness = self.readiness.clone();
         spawn("readiness", Box::pin(readiness.run(self.read_indexer.clone(), self.machine.clone())));
-        let tending = upkeep::membership::run(self.changer.clone());
+        let tending = membership::run(self.changer.clone());
         spawn("membership", Box::pin(tending));
         self.keep_sound(&opening.disks, spawn);
-        spawn("placement", Box::pin(upkeep::placement::run(leader, self.group.clone())));
+        spawn("placement", Box::pin(placement::run(leader, self.group.clone())));
     }
 
     fn keep_sound(&self, disks: &Disks, spawn: impl Fn(&str, BoxFuture<'static, ()>)) {

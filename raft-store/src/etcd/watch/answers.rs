@@ -4,13 +4,13 @@ use prost::Message;
 
 use super::NO_WATCH;
 use crate::disk::DiskError;
-use crate::etcd::keys::{bare, pair, signed};
 use crate::etcd::proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use crate::etcd::proto::mvccpb;
 use crate::etcd::proto::mvccpb::event::EventType;
 use crate::etcd::status::COMPACTED;
 use crate::model::{Change, Event};
-use crate::watch::Batch;
+use crate::state::etcd::keys::{bare, pair, signed};
+use crate::state::watch::Batch;
 
 /// A message takes further revisions while it is shorter.
 const MESSAGE_BYTES: usize = 1 << 20;
@@ -127,8 +127,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::etcd::keys::{encode_value, stored};
     use crate::model::{KeyValue, Revision};
+    use crate::state::etcd::keys::{encode_value, stored};
 
     fn event(revision: u64, bytes: usize) -> Arc<Event> {
         let (key, at) = (stored(b"k"), Revision(revision));

@@ -8,12 +8,12 @@ use tokio::sync::{mpsc, oneshot};
 use super::Answers;
 use super::answers::{self, Shape};
 use crate::error::WatchEnd;
-use crate::etcd::keys::signed;
 use crate::etcd::proto::etcdserverpb::WatchCreateRequest;
 use crate::etcd::proto::etcdserverpb::watch_create_request::FilterType;
 use crate::etcd::{Etcd, status};
-use crate::watch::watcher::Served;
-use crate::watch::{Batch, Watcher};
+use crate::state::etcd::keys::signed;
+use crate::state::watch::watcher::Served;
+use crate::state::watch::{Batch, Watcher};
 
 /// What a stream asks of one of its watches.
 pub(super) enum Control {

@@ -1,0 +1,220 @@
+//! How long each lease still has. Only the leader knows: it counts by its own monotonic clock, and asks to revoke what has
+//! run out. Renewals are not replicated, so a new leader gives every lease its full time again.
+//!
+//! No lease ends early: a renewal counts from when it arrived, and is acknowledged only after a quorum has confirmed, later
+//! still, that this member leads. Whoever leads afterwards begins to count after that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_env::Clock;
+use quorate_env::clock::Instant;
+
+use crate::cluster::peer::proto::{LeaseRequest, LeaseResponse};
+use crate::error::ReadError;
+use crate::etcd::proto::etcdserverpb::LeaseRevokeRequest;
+use crate::etcd::proto::quorate::etcd::v1 as proto;
+use crate::raft::commit::Committer;
+use crate::raft::leader::LeaderLink;
+use crate::raft::machine::StateMachine;
+use crate::raft::read_index::ReadIndexer;
+use crate::state::etcd::records::{self, Lease};
+use crate::state::read::Reader;
+
+/// Between two looks at what has run out.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// One look revokes at most so many leases, so that writes have their turn.
+const REVOKE_AT_ONCE: usize = 500;
+/// A renewal that is not confirmed by then has failed.
+const CONFIRM_LIMIT: Duration = Duration::from_secs(5);
+/// Between two tries to reach a leader.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// See the module.
+pub(crate) struct Lessor {
+    leader: LeaderLink,
+    read_indexer: ReadIndexer,
+    machine: StateMachine,
+    reader: Reader,
+    clock: Clock,
+    times: Mutex<Times>,
+}
+
+/// What the leader of one term knows; empty elsewhere.
+#[derive(Debug, Default)]
+struct Times {
+    term: u64,
+    by_id: BTreeMap<i64, Time>,
+}
+
+impl Times {
+    /// What was known in an earlier term says nothing any more.
+    fn begin(&mut self, term: u64) {
+        if self.term != term {
+            *self = Self { term, by_id: BTreeMap::new() };
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Time {
+    /// Tells the lease from an earlier one of its id.
+    granted: u64,
+    until: Instant,
+    /// It has been asked to be revoked, and cannot be renewed any more.
+    ends: bool,
+}
+
+fn seconds(ttl: i64) -> Duration {
+    Duration::from_secs(u64::try_from(ttl).unwrap_or_default())
+}
+
+impl Lessor {
+    pub(crate) fn new(
+        leader: LeaderLink,
+        read_indexer: ReadIndexer,
+        machine: StateMachine,
+        reader: Reader,
+    ) -> Arc<Self> {
+        let clock = leader.clock().clone();
+        Arc::new(Self { leader, read_indexer, machine, reader, clock, times: Mutex::default() })
+    }
+
+    /// Renew a lease, or look at it, wherever the leader is; an election is waited for. `None` if no leader answered in time.
+    pub(crate) async fn ask(&self, id: i64, renew: bool) -> Option<LeaseResponse> {
+        let asking = async {
+            loop {
+                let mut changes = self.leader.subscribe();
+                let before = changes.borrow_and_update().leader;
+                let answer = tokio::select! {
+                    biased;
+                    answer = self.ask_once(id, renew) => answer,
+                    // The next leader counts already: the lease would run out while a silent one is waited for.
+                    _changed = changes.wait_for(|now| now.leader != before) => None,
+                };
+                match answer {
+                    Some(answer) => return answer,
+                    None => self.clock.sleep(RETRY_PAUSE).await,
+                }
+            }
+        };
+        self.clock.timeout(CONFIRM_LIMIT, asking).await.ok()
+    }
+
+    async fn ask_once(&self, id: i64, renew: bool) -> Option<LeaseResponse> {
+        if self.leader.is_self() {
+            return Some(self.answer(id, renew).await).filter(|answer| answer.leader);
+        }
+        let mut link = self.leader.to_leader()?;
+        let request = LeaseRequest { id, renew, cluster_tag: self.leader.cluster_tag() };
+        link.lease(request, CONFIRM_LIMIT).await.ok().filter(|answer| answer.leader)
+    }
+
+    /// What this member says as the leader.
+    pub(crate) async fn answer(&self, id: i64, renew: bool) -> LeaseResponse {
+        let arrived = self.clock.now();
+        let not_leader = LeaseResponse::default();
+        if !self.is_confirmed().await {
+            return not_leader;
+        }
+        let now = self.leader.now();
+        // What was granted before was applied here before the confirmation.
+        let lease = match self.reader.view(move |view| Ok(records::lease(view, id)?)).await {
+            Ok(lease) => lease,
+            Err(error) => {
+                tracing::warn!(%error, "a lease cannot be read");
+                return not_leader;
+            }
+        };
+        let absent = LeaseResponse { leader: now.is_self, ..LeaseResponse::default() };
+        let Some(Lease { seconds: granted_seconds, granted }) = lease else { return absent };
+        let full = arrived + seconds(granted_seconds);
+        let mut times = self.times.lock();
+        if !now.is_self || times.term > now.term {
+            return not_leader;
+        }
+        times.begin(now.term);
+        let new = Time { granted, until: full, ends: false };
+        let time = times.by_id.entry(id).or_insert(new);
+        if time.granted != granted {
+            *time = new;
+        }
+        if renew && time.ends {
+            return absent;
+        }
+        if renew {
+            time.until = time.until.max(full);
+        }
+        let remaining = time.until.saturating_duration_since(self.clock.now());
+        let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
+        LeaseResponse { leader: true, found: true, granted_seconds, remaining_ms }
+    }
+
+    /// A quorum says, after this was called, that this member leads; and it has applied all that was acknowledged before.
+    async fn is_confirmed(&self) -> bool {
+        let Ok(index) = self.read_indexer.confirm(&self.clock, CONFIRM_LIMIT).await else { return false };
+        let mut applied = self.machine.subscribe_applied();
+        let reached = applied.wait_for(|applied| *applied >= index);
+        matches!(self.clock.timeout(CONFIRM_LIMIT, reached).await, Ok(Ok(_))) && self.leader.is_self()
+    }
+
+    /// Follow which leases there are; returns those whose time is over, and where they were granted.
+    async fn look(&self) -> Result<Vec<(i64, u64)>, ReadError> {
+        let now = self.leader.now();
+        let begins = self.times.lock().term != now.term;
+        if !now.is_self || (begins && !self.is_confirmed().await) {
+            *self.times.lock() = Times::default();
+            return Ok(Vec::new());
+        }
+        let leases = self.reader.view(|view| Ok(records::leases(view)?)).await?;
+        let at = self.clock.now();
+        let mut times = self.times.lock();
+        times.begin(now.term);
+        let mut by_id = BTreeMap::new();
+        for (id, Lease { seconds: granted_seconds, granted }) in leases {
+            let new = Time { granted, until: at + seconds(granted_seconds), ends: false };
+            let known = times.by_id.get(&id).filter(|time| time.granted == granted);
+            by_id.insert(id, known.copied().unwrap_or(new));
+        }
+        #[cfg(feature = "seeded-bugs")]
+        by_id
+            .values_mut()
+            .filter(|_| crate::bugs::happens(crate::bugs::Bug::LostLease))
+            .for_each(|time| time.until = at);
+        let mut over = Vec::new();
+        for (id, time) in by_id.iter_mut().filter(|(_, time)| time.until <= at).take(REVOKE_AT_ONCE) {
+            time.ends = true;
+            over.push((*id, time.granted));
+        }
+        times.by_id = by_id;
+        Ok(over)
+    }
+}
+
+/// Revoke, while leading, the leases whose time is over.
+pub(crate) async fn run_as_leader(lessor: Arc<Lessor>, committer: Committer) {
+    loop {
+        lessor.clock.sleep(LOOK_EVERY).await;
+        let over = match lessor.look().await {
+            Ok(over) => over,
+            Err(error) => {
+                tracing::warn!(%error, "cannot look for leases that have run out");
+                continue;
+            }
+        };
+        for (id, granted) in over {
+            let command = proto::command::Command::Revoke(LeaseRevokeRequest { id });
+            let command =
+                proto::Command { command: Some(command), by_store: true, granted, ..proto::Command::default() };
+            match committer.commit_as_leader(&command).await {
+                Ok(()) => tracing::debug!(id, "a lease has run out"),
+                Err(error) => {
+                    tracing::warn!(id, %error, "a lease that has run out stays until the next look");
+                    break;
+                }
+            }
+        }
+    }
+}

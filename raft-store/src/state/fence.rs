@@ -1,0 +1,90 @@
+//! Keeps a member whose state is not what it should be from answering. It goes on to vote and to keep the log, so that
+//! the others lose no more than its answers, but it does not lead. The mark outlasts restarts, until the state has been
+//! taken anew.
+
+use std::io;
+use std::sync::{Arc, OnceLock};
+
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::disk::log::LogDisk;
+use crate::disk::{DiskError, envelope};
+use crate::raft::log::Writer;
+use crate::state::hash::Divergence;
+
+/// Beside the log, which stays when the state goes.
+const FENCE: &str = "fence";
+
+/// See the module. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Fence(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    reason: OnceLock<String>,
+    raised: CancellationToken,
+    /// What a read found damaged last.
+    suspected: watch::Sender<Option<String>>,
+}
+
+impl Fence {
+    /// `raised` is cancelled when the fence is raised.
+    pub(crate) fn new(raised: CancellationToken) -> Self {
+        Self(Arc::new(Inner { reason: OnceLock::new(), raised, suspected: watch::Sender::new(None) }))
+    }
+
+    /// Cancelled when it is raised, or with what it was made from.
+    pub(crate) fn token(&self) -> CancellationToken {
+        self.0.raised.clone()
+    }
+
+    pub(crate) fn is_raised(&self) -> bool {
+        self.0.reason.get().is_some()
+    }
+
+    /// Why nothing may be answered, in words about the state.
+    pub(crate) fn reason(&self) -> Option<&str> {
+        self.0.reason.get().map(String::as_str)
+    }
+
+    /// Resolves when this member must answer nothing any more, or ends.
+    pub(crate) async fn raised(&self) {
+        self.0.raised.cancelled().await;
+    }
+
+    /// Something stored is damaged; whether that fences this member depends on the others.
+    pub(crate) fn suspect(&self, detail: &str) {
+        self.0.suspected.send_replace(Some(detail.to_owned()));
+    }
+
+    pub(crate) fn subscribe_suspected(&self) -> watch::Receiver<Option<String>> {
+        self.0.suspected.subscribe()
+    }
+
+    /// Answer nothing from now on: most members have another state.
+    pub(crate) fn diverged(&self, divergence: Divergence) {
+        self.raise(format!("it is not that of most members since a change {divergence}"));
+    }
+
+    /// Answer nothing from now on: what this member has stored has changed by itself.
+    pub(crate) fn damaged(&self, detail: &str) {
+        self.raise(format!("it is damaged: {detail}"));
+    }
+
+    fn raise(&self, reason: String) {
+        if self.0.reason.set(reason).is_ok() {
+            self.0.raised.cancel();
+        }
+    }
+}
+
+/// Why the state on disk must not be served, if it must not.
+pub(crate) fn load(log: &dyn LogDisk) -> Result<Option<String>, DiskError> {
+    log.meta(FENCE)?.map_or(Ok(None), |sealed| envelope::open(&sealed))
+}
+
+/// Keep the reason over restarts; none once the state has been replaced.
+pub(crate) async fn keep(reason: Option<&str>, writer: &Writer) -> io::Result<()> {
+    writer.put_meta(FENCE, envelope::seal(&reason)).await
+}
