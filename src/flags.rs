@@ -1,5 +1,23 @@
-//! What flags must look like, judged before anything is touched: each refusal names the flag, its value and what is
+//! The command line ([`cli`]), its groups of flags, and configuration files.
+//!
+//! This file has what flags must look like, judged before anything is touched: each refusal names the flag, its value and what is
 //! wanted instead. Nothing here looks at the machine or at a store.
+
+mod access;
+mod admission;
+mod audit;
+pub(crate) mod backup;
+pub(crate) mod cli;
+pub(crate) mod config_file;
+pub(crate) mod default_paths;
+pub(crate) mod endpoints;
+pub(crate) mod flagz;
+mod help;
+mod pod;
+mod raft_timers;
+pub(crate) mod scheduler;
+pub(crate) mod store;
+pub(crate) mod yaml_file;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -8,7 +26,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use ipnet::{IpNet, Ipv4Net};
 use quorate_api::validate;
-use quorate_apiserver::admission;
+use quorate_apiserver::admission::node_may_label;
 
 const HTTPS: &str = "https://";
 /// Nobody waits or keeps anything longer, and clocks can still add it.
@@ -50,7 +68,7 @@ pub(crate) fn labels(texts: &[String]) -> anyhow::Result<BTreeMap<String, String
         let mut wrong = validate::label_key(key);
         wrong.extend(validate::label_value(value));
         refuse("--labels", text, &wrong)?;
-        if !admission::node_may_label(key) {
+        if !node_may_label(key) {
             bail!(
                 "--labels {text:?}: a node may not give itself this label of the kubernetes.io or k8s.io domain; set it \
                  with `kubectl label node`"

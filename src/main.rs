@@ -1,50 +1,25 @@
 //! The `quorate` binary: flags → configuration → wiring → shutdown. No rule of Kubernetes or raft lives here.
 //!
-//! Start at [`cli`] (what can be asked for), then [`control_plane`] (how a member is put together) and [`node_agent`]
-//! (how a node is). [`shutdown`] holds the order in which things end.
+//! Start at [`flags::cli`] (what can be asked for) and [`command`], then [`run::control_plane`] (how a member is put
+//! together) and [`run::node_agent`] (how a node is). [`process::shutdown`] holds the order in which things end.
 
-mod access_flags;
-mod admin_kubeconfig;
-mod admission_flags;
-mod audit_flags;
-mod backup_flags;
-mod cli;
+mod client;
 mod command;
-mod config_file;
-mod control_plane;
-mod endpoints;
-mod etcd_api;
-mod failover;
+mod encryption;
 mod flags;
-mod flagz;
-mod help;
-mod hub_role;
-mod hub_routes;
-mod leader_parts;
-mod logging;
-mod memory;
 mod migration;
-mod multiplexed;
-mod node_agent;
-mod open_files;
-mod pace;
-mod places;
-mod pod_flags;
-mod scheduler_flags;
-mod sealing;
-mod shutdown;
-mod store_flags;
+mod process;
+mod run;
 mod store_server;
-mod tls_files;
-mod version;
-mod yaml_file;
 
 use std::process::ExitCode;
 
 use quorate_env::answer;
 
-use crate::cli::Command;
-use crate::config_file::Expanded;
+use flags::cli::Command;
+use flags::config_file::{self, Expanded};
+use flags::flagz;
+use process::open_files;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

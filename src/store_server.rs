@@ -5,6 +5,7 @@ mod calls;
 mod front;
 mod gateway;
 mod health;
+pub(crate) mod tls_files;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,12 +34,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::store_flags::{ClientTls, Url};
-use crate::tls_files::{Followed, Named};
+use crate::flags::store::{ClientTls, Url};
 use authority::Tolerant;
 use calls::Calls;
 pub(crate) use front::Front;
 use health::Opened;
+use tls_files::{Followed, Named};
 
 /// More connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 16_384;
@@ -313,7 +314,7 @@ mod tests {
 
     use super::*;
     use crate::command::status;
-    use crate::endpoints::Endpoints;
+    use crate::flags::endpoints::Endpoints;
 
     async fn broken() -> &'static str {
         panic!("as this test wants")

@@ -5,9 +5,11 @@ use std::time::Duration;
 use quorate_env::{Env, Scope};
 use quorate_node::balancer::{self, Probe};
 
-use crate::cli::{Balancer, LogFormat};
-use crate::control_plane::report_unfinished;
-use crate::{command, failover, flags, logging, shutdown};
+use crate::client::failover;
+use crate::flags::cli::{Balancer, LogFormat};
+use crate::process::{logging, shutdown};
+use crate::run::control_plane::report_unfinished;
+use crate::{command, flags};
 
 pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
     let members = flags::addresses("--members", &flags.members)?;

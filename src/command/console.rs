@@ -10,9 +10,11 @@ use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 use quorate_scheduler::WhyError;
 
-use crate::cli::LogFormat;
-use crate::control_plane::report_unfinished;
-use crate::{command, flags, logging, places, shutdown};
+use crate::command;
+use crate::flags::cli::LogFormat;
+use crate::flags::{self, default_paths};
+use crate::process::{logging, shutdown};
+use crate::run::control_plane::report_unfinished;
 
 #[derive(Debug, Args)]
 pub(crate) struct Console {
@@ -39,7 +41,7 @@ pub(crate) fn run(flags: &Console) -> anyhow::Result<()> {
     }
     logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on_all(async {
-        let path = places::kubeconfig(flags.kubeconfig.as_deref())?;
+        let path = default_paths::kubeconfig(flags.kubeconfig.as_deref())?;
         let mut config = quorate_console::Config::new(command::token::configure(&path).await?, flags.listen, explain);
         config.namespace.clone_from(&flags.namespace);
         if let Some(context) = kube::config::Kubeconfig::read_from(&path)?.current_context {

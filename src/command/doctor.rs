@@ -13,8 +13,10 @@ use k8s_openapi::api::core::v1::Node;
 use quorate_env::{Clock, Env, Scope};
 use quorate_node::doctor::{self, Finding};
 
-use crate::cli::{Client, Output};
-use crate::{command, flags, node_agent, places};
+use crate::command;
+use crate::flags::cli::{Client, Output};
+use crate::flags::{self, default_paths};
+use crate::run::node_agent;
 
 const PORTS: [(u16, &str); 3] = [(6443, "--listen"), (2380, "--listen-peer"), (10250, "--node-port")];
 const SYNCS: usize = 20;
@@ -48,7 +50,7 @@ pub(crate) struct Doctor {
 
 pub(crate) fn run(flags: &Doctor) -> anyhow::Result<()> {
     let members = flags::addresses("--join", &flags.join)?;
-    let data_dir = places::data_dir(flags.data_dir.as_deref())?;
+    let data_dir = default_paths::data_dir(flags.data_dir.as_deref())?;
     ensure!(nix::unistd::geteuid().is_root(), "the checks need root, as real containers do: run `sudo quorate doctor`");
     let findings = command::block_on(async {
         let (env, scope) = (Env::real(), Scope::root("doctor"));
@@ -96,7 +98,7 @@ fn programs(with_containerd: bool) -> Finding {
 }
 
 fn address() -> Finding {
-    match places::routed_address() {
+    match default_paths::routed_address() {
         Some(address) => Finding::good("address", address),
         None => Finding::warning("address", "there is no default route", "start with --node-address"),
     }

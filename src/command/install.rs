@@ -6,8 +6,8 @@ use clap::{Args, ValueEnum};
 use quorate_env::Env;
 use quorate_scheduler::tenancy;
 
-use crate::cli::{Client, Output};
 use crate::command;
+use crate::flags::cli::{Client, Output};
 
 #[derive(Debug, Args)]
 pub(crate) struct Install {

@@ -8,8 +8,8 @@ use quorate_apiserver::pki::{Leaf, Pki, kubeconfig, write_private};
 use quorate_env::Env;
 use serde_json::Value;
 
-use crate::cli::Kubeconfig;
-use crate::places;
+use crate::flags::cli::Kubeconfig;
+use crate::flags::default_paths;
 
 const CLUSTER: &str = "quorate";
 const USER: &str = "kubernetes-admin";
@@ -22,7 +22,7 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     }
     let dir = match &flags.pki_dir {
         Some(dir) => dir.clone(),
-        None => places::data_dir(None)?.join("pki"),
+        None => default_paths::data_dir(None)?.join("pki"),
     };
     let pki = Pki::open(&dir, &env)
         .context("the kubeconfig is made from a member's PKI directory, which --pki-dir names (DATA-DIR/pki)")?;
@@ -33,7 +33,7 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     let leaf = pki.cluster().issue_user(user, &groups, flags.ttl, &env)?;
     let text = match &crate::flags::addresses("--failover", &flags.failover)?[..] {
         [] => render(&pki, &flags.server, user, &leaf),
-        members => crate::failover::kubeconfig(&pki, members, CLUSTER, user, &leaf)?,
+        members => crate::client::failover::kubeconfig(&pki, members, CLUSTER, user, &leaf)?,
     };
     match &flags.out {
         Some(path) => save(&text, "--out", path, &env),
@@ -43,7 +43,7 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
 
 /// Whether a kubeconfig may be written to `path`, which `flag` has named: not over what somebody else has in it.
 pub(crate) fn check(flag: &str, path: &Path, data_dir: &Path) -> anyhow::Result<()> {
-    places::check_writable(flag, path, data_dir)?;
+    default_paths::check_writable(flag, path, data_dir)?;
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),

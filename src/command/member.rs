@@ -6,9 +6,10 @@ use anyhow::{Context, bail};
 use quorate_env::Clock;
 use serde_json::{Value, json};
 
-use crate::cli::{Client, Member as Words, Output};
 use crate::command::status::{self, Member, Status};
-use crate::{command, flags};
+use crate::command::{self};
+use crate::flags;
+use crate::flags::cli::{Client, Member as Words, Output};
 
 const MEMBERS_PATH: &str = "/quorate/v1/members";
 

@@ -5,10 +5,12 @@ use quorate_env::{Env, Scope};
 use quorate_node::balancer::{self, refresh};
 use quorate_node::join::{self, Joining};
 
-use crate::cli::{Node, Part, RuntimeKind};
-use crate::control_plane::report_unfinished;
-use crate::node_agent::{self, Place};
-use crate::{command, flags, logging, places, shutdown};
+use crate::command;
+use crate::flags::cli::{Node, Part, RuntimeKind};
+use crate::flags::{self, default_paths};
+use crate::process::{logging, shutdown};
+use crate::run::control_plane::report_unfinished;
+use crate::run::node_agent::{self, Place};
 
 pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
     if let Some(count) = flags.simulated_nodes {
@@ -52,11 +54,11 @@ fn joining(flags: &Node) -> anyhow::Result<Joining> {
         join::Token::parse(token).context("--token (or QUORATE_TOKEN)")?;
     }
     Ok(Joining {
-        node: places::name(flags.name.as_deref())?,
+        node: default_paths::name(flags.name.as_deref())?,
         addresses: vec![node_agent::address(&flags.agent)],
         members: flags::addresses("--join", &flags.join)?,
         token: flags.token.clone(),
-        directory: places::data_dir(flags.common.data_dir.as_deref())?,
+        directory: default_paths::data_dir(flags.common.data_dir.as_deref())?,
     })
 }
 
@@ -67,7 +69,7 @@ async fn start(
     agent: &Scope,
     way: &Scope,
 ) -> anyhow::Result<impl Future<Output = anyhow::Error> + use<>> {
-    places::create_private_dir(&joining.directory)?;
+    default_paths::create_private_dir(&joining.directory)?;
     let membership = node_agent::join(&joining, env).await?;
     let balancer =
         balancer::Config { listen: flags.balancer_listen, members: joining.members.clone(), probe: membership.probe() };

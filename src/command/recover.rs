@@ -13,8 +13,9 @@ use quorate_env::Env;
 use quorate_raft_store::backup::{self, BUMP_REVISION, Survivor};
 use quorate_raft_store::{Config, Disk, SealRule, Sealing};
 
-use crate::sealing::{AtRest, Keyring};
-use crate::{command, places};
+use crate::command;
+use crate::encryption::{AtRest, Keyring};
+use crate::flags::default_paths;
 
 const DIAL_LIMIT: Duration = Duration::from_secs(2);
 
@@ -99,7 +100,7 @@ fn expect_no_quorum(members: &[(String, String)], own: &str) -> anyhow::Result<(
 }
 
 pub(crate) fn run(flags: &Recover) -> anyhow::Result<()> {
-    let (env, data_dir) = (Env::real(), places::data_dir(Some(&flags.data_dir))?);
+    let (env, data_dir) = (Env::real(), default_paths::data_dir(Some(&flags.data_dir))?);
     let (store, sealing) = (data_dir.join("store"), flags.keys.sealing(&data_dir, &env)?);
     let survivor = open(&data_dir, &store.with_extension("copy"), &sealing, flags.force, &env)?;
     if !flags.force {

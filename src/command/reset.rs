@@ -8,7 +8,8 @@ use clap::Args;
 use quorate_env::Env;
 use quorate_node::reset;
 
-use crate::{command, places};
+use crate::command;
+use crate::flags::default_paths;
 
 #[derive(Debug, Args)]
 pub(crate) struct Reset {
@@ -27,7 +28,7 @@ pub(crate) struct Reset {
 }
 
 pub(crate) fn run(flags: &Reset) -> anyhow::Result<()> {
-    let data_dir = places::data_dir(flags.data_dir.as_deref())?;
+    let data_dir = default_paths::data_dir(flags.data_dir.as_deref())?;
     let root = data_dir.join("node");
     ensure!(root.is_dir(), "{} holds no node; name the node's directory with --data-dir", data_dir.display());
     // `quorate node` keeps its certificates in the first place, `quorate up` in the second.

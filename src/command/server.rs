@@ -5,10 +5,12 @@ use std::sync::Arc;
 use anyhow::bail;
 use quorate_env::Env;
 
-use crate::cli::Server;
-use crate::control_plane::{self, ControlPlane, Membership};
-use crate::sealing::Keyring;
-use crate::{command, flags, logging, places, shutdown};
+use crate::command;
+use crate::encryption::Keyring;
+use crate::flags::cli::Server;
+use crate::flags::{self, default_paths};
+use crate::process::{logging, shutdown};
+use crate::run::control_plane::{self, ControlPlane, Membership};
 
 pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
     let membership = membership(flags)?;
@@ -17,7 +19,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         logging::follow_signals(levels, &flags.common.log_level)?;
         let env = Env::real();
         if membership.witness {
-            places::create_private_dir(&membership.data_dir)?;
+            default_paths::create_private_dir(&membership.data_dir)?;
             let pki = Arc::new(control_plane::open_pki(&flags.api, &membership, &env)?);
             let keyring = Keyring::open(&flags.api.at_rest, &membership.data_dir, &env).await?;
             let store = control_plane::store_config(&flags.api, &membership, &pki, &keyring)?;
@@ -26,8 +28,10 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         }
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, membership, &metrics, &env).await?;
-        let server = format!("https://{}", flags.advertise.unwrap_or_else(|| places::from_here(flags.api.listen)));
-        let kubeconfig = crate::admin_kubeconfig::write(&control_plane.pki, server, flags.kubeconfig.as_deref(), &env)?;
+        let server =
+            format!("https://{}", flags.advertise.unwrap_or_else(|| default_paths::from_here(flags.api.listen)));
+        let kubeconfig =
+            crate::run::admin_kubeconfig::write(&control_plane.pki, server, flags.kubeconfig.as_deref(), &env)?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             never = kubeconfig => match never {},
@@ -66,9 +70,9 @@ fn check_witness(flags: &Server) -> anyhow::Result<()> {
 
 fn membership(flags: &Server) -> anyhow::Result<Membership> {
     check_witness(flags)?;
-    let name = places::name(flags.name.as_deref())?;
+    let name = default_paths::name(flags.name.as_deref())?;
     flags::zone(&flags.zone)?;
-    let data_dir = places::data_dir(flags.common.data_dir.as_deref())?;
+    let data_dir = default_paths::data_dir(flags.common.data_dir.as_deref())?;
     let initial_members = flags::members(&flags.initial_members)?;
     match initial_members.get(&name) {
         Some(own) if initial_members.len() > 1 => flags::listen_peer(flags.listen_peer, own)?,
@@ -94,7 +98,7 @@ fn membership(flags: &Server) -> anyhow::Result<Membership> {
         witness: flags.witness,
         replace_dead_after: flags.replace_dead_after,
         timers: flags.pace.timers()?,
-        advertise: flags.advertise.map_or_else(|| places::advertised(flags.api.listen), Ok)?,
+        advertise: flags.advertise.map_or_else(|| default_paths::advertised(flags.api.listen), Ok)?,
         listen: vec![flags.api.listen],
         name,
     })

@@ -4,8 +4,11 @@ use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
 use quorate_node::config::{ClusterNetwork, Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
 
-use crate::cli::{Node, NodeFlags, RuntimeKind};
-use crate::{command, flags, logging, node_agent, places, shutdown};
+use crate::command;
+use crate::flags::cli::{Node, NodeFlags, RuntimeKind};
+use crate::flags::{self, default_paths};
+use crate::process::{logging, shutdown};
+use crate::run::node_agent;
 
 pub(crate) fn run(flags: &Node, count: u32) -> anyhow::Result<()> {
     check_unused(flags)?;
@@ -13,8 +16,8 @@ pub(crate) fn run(flags: &Node, count: u32) -> anyhow::Result<()> {
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
-        let cluster = command::token::configure(&places::kubeconfig(flags.kubeconfig.as_deref())?).await?;
-        let client = crate::multiplexed::client(cluster)?;
+        let cluster = command::token::configure(&default_paths::kubeconfig(flags.kubeconfig.as_deref())?).await?;
+        let client = crate::client::multiplexed::client(cluster)?;
         let scope = Scope::root("simulated-nodes");
         let mut nodes = quorate_node::fleet::run(configs, options, Env::real(), scope.clone(), client);
         shutdown::notify_service_manager("READY=1");
@@ -50,7 +53,7 @@ fn check_unused(flags: &Node) -> anyhow::Result<()> {
 
 /// NAME-0 to NAME-(count - 1), which take the zones in turn.
 fn configs(flags: &Node, count: u32) -> anyhow::Result<Vec<Config>> {
-    let prefix = places::name(flags.name.as_deref())?;
+    let prefix = default_paths::name(flags.name.as_deref())?;
     flags::name("--name, with a node's number,", &format!("{prefix}-{}", count - 1))?;
     let zones: Vec<&str> = flags.zone.split(',').collect();
     zones.iter().try_for_each(|zone| flags::zone(zone))?;

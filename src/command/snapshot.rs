@@ -15,11 +15,12 @@ use quorate_raft_store::etcd::proto::etcdserverpb::{AuthenticateRequest, Snapsho
 use quorate_raft_store::{Disk, KeyId, Sealing};
 use tonic::metadata::MetadataValue;
 
-use crate::backup_flags::{FromEtcd, Restore, Save, Snapshot};
-use crate::cli::{Client, Output};
+use crate::command;
+use crate::encryption::{AtRest, CONFIG_FLAG, Keyring};
+use crate::flags::backup::{FromEtcd, Restore, Save, Snapshot};
+use crate::flags::cli::{Client, Output};
+use crate::flags::default_paths;
 use crate::migration::{etcd_snapshot, export, import};
-use crate::sealing::{AtRest, CONFIG_FLAG, Keyring};
-use crate::{command, places};
 
 /// Digits of a file's hash that tell it from others.
 const SHOWN_DIGITS: usize = 12;
@@ -47,7 +48,7 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
             // The keyring of an export keeps its files here.
             let scratch = flags.file.with_added_extension(format!("keys-{}", std::process::id()));
             let config = flags.encryption_provider_config.as_deref();
-            config.map(|_| places::create_private_dir(&scratch)).transpose()?;
+            config.map(|_| default_paths::create_private_dir(&scratch)).transpose()?;
             let exported = with_keys(config, &scratch, |find, _sealing| export::run(flags, find));
             config.map(|_| std::fs::remove_dir_all(&scratch)).transpose()?;
             command::print(&exported?)?;
@@ -57,7 +58,7 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
 }
 
 fn from_directory(flags: &Save, data_dir: &Path) -> anyhow::Result<Summary> {
-    places::check_writable("snapshot save", &flags.file, Path::new(""))?;
+    default_paths::check_writable("snapshot save", &flags.file, Path::new(""))?;
     let env = Env::real();
     let scratch = flags.file.with_added_extension(format!("copy-{}", std::process::id()));
     let sealing = flags.keys.sealing(data_dir, &env)?;
@@ -66,7 +67,7 @@ fn from_directory(flags: &Save, data_dir: &Path) -> anyhow::Result<Summary> {
 }
 
 async fn save(flags: &Save) -> anyhow::Result<Summary> {
-    places::check_writable("snapshot save", &flags.file, Path::new(""))?;
+    default_paths::check_writable("snapshot save", &flags.file, Path::new(""))?;
     let landing = Landing::begin(&flags.file)?;
     let landed =
         if flags.store.is_empty() { from_cluster(flags, landing).await? } else { from_store(flags, landing).await? };
@@ -142,8 +143,8 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         bail!("--mark-compacted=false: what was before the snapshot is not in it, so that nobody can read it");
     }
     let (name, members) = flags.members()?;
-    let data_dir = places::data_dir(Some(&flags.data_dir))?;
-    places::create_private_dir(&data_dir)?;
+    let data_dir = default_paths::data_dir(Some(&flags.data_dir))?;
+    default_paths::create_private_dir(&data_dir)?;
     let wanted = backup::Restore {
         snapshot: flags.file.clone(),
         data_dir: data_dir.join("store"),

@@ -10,8 +10,8 @@ use kube::api::{Api, ListParams};
 use quorate_env::Clock;
 use serde::{Deserialize, Serialize};
 
-use crate::cli::{Output, Status as Flags};
 use crate::command;
+use crate::flags::cli::{Output, Status as Flags};
 
 const STATUS_PATH: &str = "/quorate/v1/status";
 /// How long each question may take: without a quorum some are never answered.

@@ -9,11 +9,13 @@ use quorate_raft_store::etcd::Etcd;
 use quorate_raft_store::{Consistency, Store};
 use tokio::sync::watch;
 
-use crate::control_plane::{open_store, part_failed, report_unfinished};
-use crate::sealing::Keyring;
-use crate::store_flags::Store as Flags;
+use crate::command;
+use crate::encryption::Keyring;
+use crate::flags::default_paths;
+use crate::flags::store::Store as Flags;
+use crate::process::{logging, shutdown};
+use crate::run::control_plane::{open_store, part_failed, report_unfinished};
 use crate::store_server::{self, Front, Listening};
-use crate::{command, logging, places, shutdown};
 
 /// `notes` are about where the flags were found.
 pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
@@ -33,7 +35,7 @@ pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.log_level)?;
         let data_dir = flags.data_dir()?;
-        places::create_private_dir(&data_dir)?;
+        default_paths::create_private_dir(&data_dir)?;
         let mut clients = Vec::new();
         // A witness tells how it is, and nothing else.
         for url in flags.client_urls()?.into_iter().filter(|_| !flags.witness) {

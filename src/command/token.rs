@@ -7,12 +7,14 @@ use anyhow::{Context, bail};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use quorate_apiserver::authenticate::bootstrap_token;
 use quorate_apiserver::bootstrap::token::Token;
-use quorate_apiserver::{authenticate::bootstrap_token, pki};
+use quorate_apiserver::pki;
 use quorate_env::Env;
 
-use crate::cli::{Client, Output, Token as TokenCommand};
-use crate::{command, places};
+use crate::command;
+use crate::flags::cli::{Client, Output, Token as TokenCommand};
+use crate::flags::default_paths;
 
 const NAMESPACE: &str = "kube-system";
 const SECONDS_PER_HOUR: u64 = 3600;
@@ -141,7 +143,7 @@ pub(crate) async fn create(
 
 /// A client from a kubeconfig, and the digest of the authority that it trusts.
 pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, String)> {
-    let path = places::kubeconfig(flags.kubeconfig.as_deref())?;
+    let path = default_paths::kubeconfig(flags.kubeconfig.as_deref())?;
     let config = configure(&path).await?;
     let authorities = config.root_cert.clone().unwrap_or_default();
     let first = authorities.first().with_context(|| format!("{}: no certificate authority", path.display()))?;

@@ -10,10 +10,12 @@ use quorate_apiserver::bootstrap::token::Token;
 use quorate_env::{Env, Scope};
 use quorate_node::join::{self, JoinError, Joining};
 
-use crate::cli::{Part, RuntimeKind, Up};
-use crate::control_plane::{ControlPlane, Membership, is_without, report_unfinished};
-use crate::node_agent::{self, Place};
-use crate::{command, flags, logging, places, shutdown};
+use crate::command;
+use crate::flags::cli::{Part, RuntimeKind, Up};
+use crate::flags::{self, default_paths};
+use crate::process::{logging, shutdown};
+use crate::run::control_plane::{ControlPlane, Membership, is_without, report_unfinished};
+use crate::run::node_agent::{self, Place};
 
 /// The node's first certificates are asked for at once.
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
@@ -26,8 +28,9 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
         let env = Env::real();
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, &metrics, &env).await?;
-        let server = format!("https://{}", places::from_here(flags.api.listen));
-        let kubeconfig = crate::admin_kubeconfig::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;
+        let server = format!("https://{}", default_paths::from_here(flags.api.listen));
+        let kubeconfig =
+            crate::run::admin_kubeconfig::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;
         let node = Scope::root("node");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
@@ -53,7 +56,7 @@ struct Home {
 impl Home {
     /// Judges the flags, before anything is touched.
     fn new(flags: &Up) -> anyhow::Result<Self> {
-        let data_dir = places::data_dir(flags.common.data_dir.as_deref())?;
+        let data_dir = default_paths::data_dir(flags.common.data_dir.as_deref())?;
         let kubeconfig = flags.kubeconfig.clone().unwrap_or_else(|| data_dir.join("kubeconfig"));
         command::kubeconfig::check("--kubeconfig", &kubeconfig, &data_dir)?;
         flags::zone(&flags.zone)?;
@@ -65,7 +68,7 @@ impl Home {
         } else {
             node_agent::check_unused(&flags.node)?;
         }
-        Ok(Self { name: places::name(flags.name.as_deref())?, data_dir, kubeconfig })
+        Ok(Self { name: default_paths::name(flags.name.as_deref())?, data_dir, kubeconfig })
     }
 
     /// Pods reach the API at the node's address, so it is served there too when there are real pods.
@@ -86,7 +89,7 @@ impl Home {
             witness: false,
             replace_dead_after: None,
             timers: quorate_raft_store::Timers::default(),
-            advertise: if has_pods { for_pods } else { places::advertised(flags.api.listen)? },
+            advertise: if has_pods { for_pods } else { default_paths::advertised(flags.api.listen)? },
             listen,
         })
     }
@@ -110,11 +113,11 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     let mut joining = Joining {
         node: place.name.clone(),
         addresses: vec![node_agent::address(&flags.node)],
-        members: vec![places::from_here(flags.api.listen).to_string()],
+        members: vec![default_paths::from_here(flags.api.listen).to_string()],
         token: None,
         directory: place.data_dir.join("node"),
     };
-    places::create_private_dir(&joining.directory)?;
+    default_paths::create_private_dir(&joining.directory)?;
     if flags.api.replace_pki {
         join::forget(&joining)?;
     }

@@ -4,9 +4,9 @@ use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config, Store};
 use tokio::sync::watch;
 
-use crate::control_plane::{open_store, part_failed, report_unfinished};
-use crate::sealing::Keyring;
-use crate::shutdown;
+use crate::encryption::Keyring;
+use crate::process::shutdown;
+use crate::run::control_plane::{open_store, part_failed, report_unfinished};
 use crate::store_server::{self, Listening};
 
 /// Until the process is told to end, or the others have removed this member.

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use ring::aead;
 use serde_json::Value;
 
-use crate::sealing::CONFIG_FLAG;
+use crate::encryption::CONFIG_FLAG;
 
 const MARK: &[u8] = b"k8s:enc:";
 /// How an object begins in protobuf, JSON and CBOR.
@@ -29,7 +29,7 @@ impl Keys {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let place = || format!("{CONFIG_FLAG} {}", path.display());
         // The parser's error would quote a key.
-        let file: Value = crate::yaml_file::document(&std::fs::read_to_string(path).with_context(place)?)
+        let file: Value = crate::flags::yaml_file::document(&std::fs::read_to_string(path).with_context(place)?)
             .ok()
             .with_context(|| place() + ": invalid YAML")?;
         let providers = items(&file["resources"]).flat_map(|group| items(&group["providers"]));

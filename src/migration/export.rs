@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
 use super::registry;
-use crate::backup_flags::Export as Flags;
+use crate::flags::backup::Export as Flags;
 
 /// Within etcd's default limits of a transaction.
 const BATCH_PUTS: usize = 100;

@@ -22,8 +22,8 @@ use tokio::runtime::Runtime;
 use super::decrypt::Keys;
 use super::etcd_snapshot::EtcdSnapshot;
 use super::registry::{self, Converted, PREFIX};
-use crate::backup_flags::{Restore as Flags, Target};
-use crate::sealing::{AtRest, Keyring};
+use crate::encryption::{AtRest, Keyring};
+use crate::flags::backup::{Restore as Flags, Target};
 
 /// Unconvertible keys that are named; the others are counted.
 const MAX_NAMED: usize = 20;

@@ -11,9 +11,11 @@ use quorate_federation::rest::Rest;
 use quorate_federation::token::Token;
 use quorate_federation::{agent, credentials};
 
-use crate::cli::LogFormat;
-use crate::control_plane::report_unfinished;
-use crate::{command, flags, logging, places, shutdown};
+use crate::command;
+use crate::flags::cli::LogFormat;
+use crate::flags::{self, default_paths};
+use crate::process::{logging, shutdown};
+use crate::run::control_plane::report_unfinished;
 
 /// Certificates last a year; the rest of it is for a cluster that is cut off when its rotation is due.
 const ROTATE_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(180 * 24);
@@ -87,7 +89,7 @@ pub(super) fn member(kubeconfig: Option<&Path>) -> anyhow::Result<kube::Config> 
     if kubeconfig.is_none() && !is_set("KUBECONFIG") && is_set("KUBERNETES_SERVICE_HOST") {
         return kube::Config::incluster().context("cannot use the pod's service account");
     }
-    let path = places::kubeconfig(kubeconfig)?;
+    let path = default_paths::kubeconfig(kubeconfig)?;
     let hint = || format!("{}: name the member's kubeconfig with --kubeconfig", path.display());
     kube::Config::try_from(Kubeconfig::read_from(&path).with_context(hint)?).with_context(hint)
 }

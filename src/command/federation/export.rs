@@ -8,8 +8,8 @@ use quorate_federation::rest::{Rest, text};
 use quorate_federation::services::{EXPORTS, SERVICES, SPILL_OVER_ANNOTATION, SpillOver};
 use serde_json::{Value, json};
 
-use crate::cli::{Client, Output};
 use crate::command;
+use crate::flags::cli::{Client, Output};
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {

@@ -9,8 +9,9 @@ use quorate_federation::credentials;
 use quorate_federation::services::SERVICE_LABEL;
 use quorate_node::proxy::firewall;
 
-use crate::cli::LogFormat;
-use crate::{command, logging, shutdown};
+use crate::command;
+use crate::flags::cli::LogFormat;
+use crate::process::{logging, shutdown};
 
 #[derive(Debug, Args)]
 pub(crate) struct Firewall {

@@ -13,7 +13,7 @@ use quorate_federation::credentials;
 use quorate_federation::rest::Rest;
 use serde_json::{Value, json};
 
-use crate::cli::{Client, Output};
+use crate::flags::cli::{Client, Output};
 use crate::{command, flags};
 
 pub(super) const POLL: Duration = Duration::from_millis(100);

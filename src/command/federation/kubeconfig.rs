@@ -10,7 +10,8 @@ use quorate_federation::rest::{items, text};
 use serde_json::{Value, json};
 
 use super::join::Hub;
-use crate::{command, places};
+use crate::command;
+use crate::flags::default_paths;
 
 /// Starts the name of every cluster entry, which shows that a file is one of these.
 const PREFIX: &str = "federation/";
@@ -31,7 +32,7 @@ pub(super) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     }))?;
     let names: Vec<&str> = clusters.items.iter().map(|cluster| text(cluster, "/metadata/name")).collect();
     // From an absolute path, the files that it names become absolute too.
-    let path = std::path::absolute(places::kubeconfig(flags.hub.kubeconfig.as_deref())?)?;
+    let path = std::path::absolute(default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?)?;
     let own = serde_json::to_value(kube::config::Kubeconfig::read_from(path)?)?;
     let yaml = serde_saphyr::to_string(&contexts(&own, &names))?;
     let Some(out) = &flags.out else { return Ok(command::print(&yaml)?) };

@@ -13,7 +13,8 @@ use quorate_federation::token::{self, HubAddress};
 use serde_json::json;
 
 use super::join::{self, Description, Hub};
-use crate::{command, flags, places};
+use crate::command;
+use crate::flags::{self, default_paths};
 
 /// The API issues no token for less.
 const TTL_MIN: Duration = Duration::from_mins(10);
@@ -57,7 +58,7 @@ async fn issue(flags: &Token) -> anyhow::Result<()> {
 }
 
 async fn address(flags: &Token, hub: &Rest) -> anyhow::Result<HubAddress> {
-    let path = places::kubeconfig(flags.hub.kubeconfig.as_deref())?;
+    let path = default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?;
     let config = kube::Config::try_from(Kubeconfig::read_from(&path)?)?;
     let mut urls = flags.hub_url.clone();
     if urls.is_empty() {

@@ -54,7 +54,7 @@ impl AdmissionFlags {
 }
 
 fn read(path: &Path) -> anyhow::Result<Value> {
-    Ok(crate::yaml_file::document(&std::fs::read_to_string(path)?)?)
+    Ok(crate::flags::yaml_file::document(&std::fs::read_to_string(path)?)?)
 }
 
 fn configure(plugins: &mut Plugins, file: &Path) -> anyhow::Result<()> {

@@ -10,7 +10,7 @@ use quorate_raft_store::NO_ZONE;
 /// The Kubernetes API on a Raft-replicated core: store, API server, scheduler, controllers and node agent in one
 /// binary.
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version = crate::version::TEXT, args_override_self = true, propagate_version = true)]
+#[command(name = "quorate", version = crate::process::version::TEXT, args_override_self = true, propagate_version = true)]
 #[command(arg_required_else_help = true, subcommand_required = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -24,10 +24,10 @@ pub(crate) enum Command {
     /// Run one control-plane member: store, API server, scheduler and controllers.
     Server(Box<Server>),
     /// Run the store alone, for clients of etcd: etcd's flags, etcd's API.
-    Store(Box<crate::store_flags::Store>),
+    Store(Box<crate::flags::store::Store>),
     /// Save, inspect and restore snapshots of the store.
     #[command(subcommand)]
-    Snapshot(crate::backup_flags::Snapshot),
+    Snapshot(crate::flags::backup::Snapshot),
     /// Make a new cluster from the data directory of a stopped member whose quorum is lost for good.
     Recover(crate::command::recover::Recover),
     /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.
@@ -185,7 +185,7 @@ pub(crate) struct ApiFlags {
     #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
     pub without: Vec<Part>,
     #[command(flatten)]
-    pub scheduler: crate::scheduler_flags::SchedulerFlags,
+    pub scheduler: crate::flags::scheduler::SchedulerFlags,
     /// Concurrent requests; with --max-mutating-requests-inflight, the seats that the priority levels share.
     #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_requests_inflight: u16,
@@ -199,23 +199,23 @@ pub(crate) struct ApiFlags {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::flags::duration)]
     pub admission_webhook_budget: std::time::Duration,
     #[command(flatten)]
-    pub audit: crate::audit_flags::AuditFlags,
+    pub audit: crate::flags::audit::AuditFlags,
     /// How long requests are still served after SIGTERM while `/readyz` fails, so that load balancers notice.
     #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = crate::flags::duration)]
     pub shutdown_delay_duration: std::time::Duration,
     #[command(flatten)]
-    pub admission: crate::admission_flags::AdmissionFlags,
+    pub admission: crate::flags::admission::AdmissionFlags,
     #[command(flatten)]
-    pub at_rest: crate::sealing::AtRest,
+    pub at_rest: crate::encryption::AtRest,
     /// All flags of the command with their values.
     #[arg(skip)]
     pub told: std::collections::BTreeMap<String, String>,
     #[command(flatten)]
-    pub access: crate::access_flags::AccessFlags,
+    pub access: crate::flags::access::AccessFlags,
     #[command(flatten)]
-    pub etcd: crate::etcd_api::EtcdFlags,
+    pub etcd: crate::run::etcd_api::EtcdFlags,
     #[command(flatten)]
-    pub backup: crate::backup_flags::Backup,
+    pub backup: crate::flags::backup::Backup,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -265,7 +265,7 @@ pub(crate) struct Server {
     #[arg(long, value_name = "TIME", value_parser = crate::flags::duration)]
     pub replace_dead_after: Option<std::time::Duration>,
     #[command(flatten)]
-    pub pace: crate::pace::Pace,
+    pub pace: crate::flags::raft_timers::Pace,
     /// Where nodes and clients reach this member's API [default: --listen].
     #[arg(long, value_name = "ADDR:PORT")]
     pub advertise: Option<SocketAddr>,
@@ -305,7 +305,7 @@ pub(crate) struct NodeFlags {
     )]
     pub eviction_hard: quorate_node::eviction::Thresholds,
     #[command(flatten)]
-    pub pods: crate::pod_flags::PodFlags,
+    pub pods: crate::flags::pod::PodFlags,
     /// The cgroup above the node's pods [default: quorate-NAME].
     #[arg(long, value_name = "NAME")]
     pub cgroup_root: Option<String>,
@@ -361,7 +361,7 @@ pub(crate) struct Status {
     #[command(flatten)]
     pub client: Client,
     #[command(flatten)]
-    pub store: crate::endpoints::Endpoints,
+    pub store: crate::flags::endpoints::Endpoints,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -11,9 +11,10 @@ use quorate_federation::{hub, member};
 use quorate_raft_store::Store;
 use quorate_scheduler::tenancy;
 
-use crate::cli::{ApiFlags, LoadBalancer, Part};
-use crate::hub_routes::HubRoutes;
-use crate::{control_plane, shutdown};
+use crate::flags::cli::{ApiFlags, LoadBalancer, Part};
+use crate::process::shutdown;
+use crate::run::control_plane;
+use crate::run::hub_routes::HubRoutes;
 
 const SCHEDULER_USER: &str = "system:kube-scheduler";
 const CONTROLLERS_USER: &str = "system:kube-controller-manager";
@@ -71,7 +72,7 @@ pub(crate) fn start(
     options.load_balancer_nodes = flags.load_balancer == LoadBalancer::Nodes;
     options.zone_failover = flags.zone_failover;
     let mut scheduling = quorate_scheduler::Options::default();
-    (scheduling.profiles, scheduling.own_thread) = (crate::scheduler_flags::profiles(flags)?, true);
+    (scheduling.profiles, scheduling.own_thread) = (crate::flags::scheduler::profiles(flags)?, true);
     let parts = Parts {
         server: server.clone(),
         scheduling,

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use clap::{Arg, CommandFactory};
 use serde_json::Value;
 
-use crate::cli::Cli;
-use crate::store_flags::etcd_words::{self, Found};
-use crate::yaml_file;
+use crate::flags::cli::Cli;
+use crate::flags::store::etcd_words::{self, Found};
+use crate::flags::yaml_file;
 
 /// The command that is also started as an etcd is.
 const STORE: &str = "store";
@@ -253,7 +253,7 @@ mod tests {
     }
 
     /// What `quorate server` is told by a file and a command line together.
-    fn server(file: &str, line: &[&str]) -> crate::cli::Server {
+    fn server(file: &str, line: &[&str]) -> crate::flags::cli::Server {
         use clap::Parser;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("q.yaml");
@@ -261,7 +261,7 @@ mod tests {
         let mut words: Vec<OsString> = vec!["quorate".into(), "server".into(), "--config".into(), path.into()];
         words.extend(line.iter().map(OsString::from));
         let cli = Cli::try_parse_from(expand(words, std::iter::empty()).unwrap().arguments).unwrap();
-        let crate::cli::Command::Server(server) = cli.command else { panic!("server expected") };
+        let crate::flags::cli::Command::Server(server) = cli.command else { panic!("server expected") };
         *server
     }
 
@@ -271,7 +271,7 @@ mod tests {
         let told = server(file, &["--name", "line", "--initial-members=c=10.0.0.3:1", "--without", "scheduler"]);
         assert_eq!((told.name.as_deref(), told.zone.as_str()), (Some("line"), "z"));
         assert_eq!(told.initial_members, ["c=10.0.0.3:1"]);
-        assert_eq!(told.api.without, [crate::cli::Part::Scheduler]);
+        assert_eq!(told.api.without, [crate::flags::cli::Part::Scheduler]);
         assert_eq!(server(file, &[]).initial_members.len(), 2);
     }
 
@@ -286,7 +286,7 @@ mod tests {
         file: Option<&str>,
         variables: &[(&str, &str)],
         line: &[&str],
-    ) -> (crate::store_flags::Store, Vec<String>) {
+    ) -> (crate::flags::store::Store, Vec<String>) {
         use clap::Parser;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("etcd.yaml");
@@ -297,7 +297,7 @@ mod tests {
         }
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let Expanded { arguments, notes } = expand(words, variables).unwrap();
-        let crate::cli::Command::Store(store) = Cli::try_parse_from(arguments).unwrap().command else {
+        let crate::flags::cli::Command::Store(store) = Cli::try_parse_from(arguments).unwrap().command else {
             panic!("store expected")
         };
         (*store, notes.into_iter().map(|note| note.replace(&path.display().to_string(), "FILE")).collect())

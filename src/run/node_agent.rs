@@ -12,9 +12,9 @@ use quorate_node::config::{Config, RuntimeChoice, SERVER_PORT, SHUTDOWN_GRACE, S
 use quorate_node::eviction::Thresholds;
 use quorate_node::join::{self, JoinError, Joining, Membership};
 
-use crate::cli::{NodeFlags, Part, RuntimeKind};
-use crate::control_plane::is_without;
-use crate::{flags, places};
+use crate::flags::cli::{NodeFlags, Part, RuntimeKind};
+use crate::flags::{self, default_paths};
+use crate::run::control_plane::is_without;
 
 pub(crate) const MAX_PODS: u32 = 110;
 /// A node that is gone is shown as NotReady well within this time after the start of the controllers.
@@ -55,7 +55,7 @@ pub(crate) async fn join(joining: &Joining, env: &Env) -> Result<Membership, Joi
 
 /// `--node-address`, else the address that the default route would use, else loopback.
 pub(crate) fn address(flags: &NodeFlags) -> IpAddr {
-    flags.node_address.or_else(places::routed_address).unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
+    flags.node_address.or_else(default_paths::routed_address).unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
 /// What can be told of the flags before anything is touched.
@@ -74,7 +74,7 @@ pub(crate) fn check(flags: &NodeFlags) -> anyhow::Result<()> {
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
     check_programs(flags.containerd_address.is_none(), &path)?;
-    if flags.node_address.is_none() && places::routed_address().is_none() {
+    if flags.node_address.is_none() && default_paths::routed_address().is_none() {
         bail!("this machine has no default route, so pods would have no address to reach it by: set --node-address");
     }
     let findings = crate::command::block_on(async { Ok(quorate_node::doctor::fatal(&Env::real()).await) })?;
@@ -241,7 +241,7 @@ mod tests {
     use quorate_node::config::SHUTDOWN_GRACE;
 
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::flags::cli::{Cli, Command};
 
     fn parsed(more: &[&str]) -> Result<NodeFlags, clap::Error> {
         let words = ["quorate", "node", "--join", "10.0.0.1:6443"].into_iter().chain(more.iter().copied());

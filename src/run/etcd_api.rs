@@ -7,9 +7,9 @@ use quorate_env::{Env, Scope};
 use quorate_raft_store::Store;
 use quorate_raft_store::etcd::{Etcd, Options};
 
-use crate::control_plane::report_unfinished;
-use crate::shutdown;
-use crate::store_flags::{ClientTls, Url};
+use crate::flags::store::{ClientTls, Url};
+use crate::process::shutdown;
+use crate::run::control_plane::report_unfinished;
 use crate::store_server::{self, Listening};
 
 const LISTEN: &str = "--etcd-listen";

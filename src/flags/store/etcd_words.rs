@@ -62,7 +62,7 @@ pub(crate) fn of_variables(
 
 /// From a file for `--config-file`. Keys that there are not are passed over there, and told here.
 pub(crate) fn of_file(path: &Path, text: &str, is_known: impl Fn(&str) -> bool) -> Result<Found, String> {
-    let mapping = crate::yaml_file::flags(text)?.values;
+    let mapping = crate::flags::yaml_file::flags(text)?.values;
     let mut found = Found::default();
     for (key, value) in mapping {
         let section = SECTIONS.iter().find(|(section, _)| *section == key);
@@ -94,7 +94,7 @@ fn text_of(name: &str, value: &Value) -> Result<Option<String>, String> {
         Value::String(number) if TIMES.contains(&name) && number.parse::<u64>().is_ok() => {
             format!("{}ms", number.parse::<u64>().unwrap_or_default() / 1_000_000)
         }
-        value => crate::config_file::scalar_text(value).ok_or_else(|| format!("{name}: a value is wanted"))?,
+        value => crate::flags::config_file::scalar_text(value).ok_or_else(|| format!("{name}: a value is wanted"))?,
     };
     Ok(Some(text).filter(|text| !text.is_empty()))
 }

@@ -8,8 +8,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
-use crate::store_flags::Url;
-use crate::tls_files::read;
+use crate::flags::store::Url;
+use crate::store_server::tls_files::read;
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Endpoints {

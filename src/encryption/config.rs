@@ -64,7 +64,7 @@ struct WrittenKey {
 
 pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Group>> {
     // Both parsers quote what they stumble over, which may be a key.
-    let tree: Value = crate::yaml_file::document(text)
+    let tree: Value = crate::flags::yaml_file::document(text)
         .map_err(|error| anyhow!("it is no YAML, at line {}", error.location().map_or(0, |at| at.line())))?;
     let file = File::deserialize(tree)
         .map_err(|error| anyhow!(error.to_string().split('"').step_by(2).collect::<Vec<_>>().join("…")))?;

@@ -97,7 +97,7 @@ fn read(called: &str, path: &Path) -> anyhow::Result<Vec<SealKey>> {
     let place = path.display();
     let text = std::fs::read_to_string(path).with_context(|| format!("{called} {place}"))?;
     check_private(path).with_context(|| format!("{called} {place}"))?;
-    let lines = crate::yaml_file::without_bom(&text)
+    let lines = crate::flags::yaml_file::without_bom(&text)
         .lines()
         .map(str::trim)
         .enumerate()

@@ -5,7 +5,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use crate::cli::LogFormat;
+use crate::flags::cli::LogFormat;
 
 /// Changes what is logged while the process runs.
 pub(crate) type LevelHandle = reload::Handle<EnvFilter, Registry>;

@@ -11,10 +11,10 @@ use jiff::Timestamp;
 use quorate_raft_store::Revision;
 use quorate_raft_store::backup::{Archive, BUMP_REVISION, Replay, Schedule, Until};
 
-use crate::cli::Output;
-use crate::endpoints::Endpoints;
-use crate::store_flags::Url;
-use crate::{flags, places};
+use crate::flags::cli::Output;
+use crate::flags::endpoints::Endpoints;
+use crate::flags::store::Url;
+use crate::flags::{self, default_paths};
 
 /// What a running store does about backups by itself; the member that leads does it for all.
 #[derive(Debug, Clone, Args)]
@@ -204,7 +204,7 @@ impl Restore {
         }
         let name = match (&self.name, members.len()) {
             (Some(name), _) => name.clone(),
-            (None, 0) => places::name(None)?,
+            (None, 0) => default_paths::name(None)?,
             (None, 1) => members.keys().next().cloned().unwrap_or_default(),
             (None, _) => bail!("--name: which of the members is this one?"),
         };
@@ -232,8 +232,8 @@ mod tests {
 
     fn restore(words: &[&str]) -> Result<Restore, clap::Error> {
         let words = ["quorate", "snapshot", "restore", "f", "--data-dir", "d"].iter().chain(words);
-        match crate::cli::Cli::try_parse_from(words)?.command {
-            crate::cli::Command::Snapshot(Snapshot::Restore(flags)) => Ok(*flags),
+        match crate::flags::cli::Cli::try_parse_from(words)?.command {
+            crate::flags::cli::Command::Snapshot(Snapshot::Restore(flags)) => Ok(*flags),
             other => panic!("{other:?}"),
         }
     }

@@ -20,11 +20,13 @@ use quorate_node::network::reach;
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
 use tokio::net::TcpListener;
 
-use crate::cli::{ApiFlags, BindingGuards, Part};
-use crate::etcd_api::EtcdApi;
-use crate::leader_parts::{self, LeaderParts};
-use crate::sealing::Keyring;
-use crate::{flags, hub_role, open_files, places, shutdown, version};
+use crate::encryption::Keyring;
+use crate::flags::cli::{ApiFlags, BindingGuards, Part};
+use crate::flags::{self, default_paths};
+use crate::process::{open_files, shutdown, version};
+use crate::run::etcd_api::EtcdApi;
+use crate::run::hub_role;
+use crate::run::leader_parts::{self, LeaderParts};
 
 /// The tenth address of the service network is DNS's, by custom.
 const DNS_HOST: u32 = 10;
@@ -150,7 +152,7 @@ impl ControlPlane {
         flags::tls_sans(&flags.tls_san)?;
         let audit = flags.audit.config()?;
         check_pki_is_there(flags, &membership)?;
-        places::create_private_dir(&membership.data_dir)?;
+        default_paths::create_private_dir(&membership.data_dir)?;
         let listeners = bind(&membership.listen).await?;
         let for_etcd = flags.etcd.bind().await?;
         let pki = Arc::new(open_pki(flags, &membership, env)?);
@@ -187,7 +189,7 @@ impl ControlPlane {
         keyring.follow(store.clone(), Some(server.clone()), metrics, &api)?;
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
-        crate::memory::keep_returning(&api, env.clock.clone());
+        crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
         serve(&server, &pki, &cluster, &server.config().served_names, listeners, &serving)?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
@@ -278,7 +280,7 @@ fn server_options(flags: &ApiFlags) -> anyhow::Result<server::Options> {
         BindingGuards::Audit => GuardMode::Audit,
         BindingGuards::Off => GuardMode::Off,
     };
-    options.schedulers = crate::scheduler_flags::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
+    options.schedulers = crate::flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
     Ok(options)
 }
 
@@ -357,7 +359,7 @@ pub(crate) fn open_pki(flags: &ApiFlags, membership: &Membership, env: &Env) -> 
 }
 
 fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings> {
-    crate::scheduler_flags::profiles(flags)?;
+    crate::flags::scheduler::profiles(flags)?;
     let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
     let cidr = flags::range("--cluster-cidr", &flags.cluster_cidr)?;
     let pod_network = PodNetwork { cidr, node_prefix: flags.node_cidr_mask_size };
@@ -468,8 +470,8 @@ mod tests {
 
     fn told(services: &str, pods: &str) -> String {
         let words = ["quorate", "server", "--service-cidr", services, "--cluster-cidr", pods];
-        let cli = crate::cli::Cli::try_parse_from(words).unwrap();
-        let crate::cli::Command::Server(server) = cli.command else { panic!("server expected") };
+        let cli = crate::flags::cli::Cli::try_parse_from(words).unwrap();
+        let crate::flags::cli::Command::Server(server) = cli.command else { panic!("server expected") };
         let outcome = settings(&server.api, SocketAddr::from(([10, 0, 0, 1], 6443)));
         outcome.map_or_else(|error| error.to_string(), |settings| settings.cluster_dns.to_string())
     }
@@ -478,7 +480,8 @@ mod tests {
     async fn a_member_tells_that_one_of_its_tasks_has_failed() {
         let directory = tempfile::tempdir().unwrap();
         let words = ["quorate", "server", "--without", "scheduler,controllers"];
-        let crate::cli::Command::Server(flags) = crate::cli::Cli::try_parse_from(words).unwrap().command else {
+        let crate::flags::cli::Command::Server(flags) = crate::flags::cli::Cli::try_parse_from(words).unwrap().command
+        else {
             panic!("server expected")
         };
         let membership = Membership {

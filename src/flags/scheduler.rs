@@ -6,9 +6,9 @@ use anyhow::{Context, bail};
 use clap::Args;
 use quorate_scheduler::profile::{self, Profile};
 
-use crate::cli::{ApiFlags, Part};
-use crate::control_plane::is_without;
-use crate::yaml_file;
+use crate::flags::cli::{ApiFlags, Part};
+use crate::flags::yaml_file;
+use crate::run::control_plane::is_without;
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SchedulerFlags {

@@ -15,11 +15,11 @@ use quorate_env::Clock;
 use quorate_raft_store::etcd::{MAX_REQUEST_BYTES, Options, stored_key};
 use quorate_raft_store::{Config, MAX_TRANSACTION_PARTS, NO_ZONE, PeerIdentity, PeerTls, Timers};
 
-use crate::cli::LogFormat;
+use crate::encryption::SealFlags;
 use crate::flags;
-use crate::pace::Pace;
-use crate::sealing::SealFlags;
-use crate::tls_files::{Followed, Named};
+use crate::flags::cli::LogFormat;
+use crate::flags::raft_timers::Pace;
+use crate::store_server::tls_files::{Followed, Named};
 use unserved::Unserved;
 pub(crate) use url::Url;
 
@@ -131,7 +131,7 @@ pub(crate) struct Store {
     #[arg(long, value_name = "PREFIX", value_delimiter = ',', requires = "seal_key_file", conflicts_with = "unseal")]
     pub seal_prefixes: Vec<String>,
     #[command(flatten)]
-    pub backup: crate::backup_flags::Backup,
+    pub backup: crate::flags::backup::Backup,
     #[command(flatten)]
     pub unserved: Unserved,
     /// What to log: a level, or `target=level` pairs.
@@ -381,8 +381,8 @@ mod tests {
 
     fn told(words: &[&str]) -> Store {
         let words = ["quorate", "store"].iter().chain(words);
-        let cli = crate::cli::Cli::try_parse_from(words).unwrap();
-        let crate::cli::Command::Store(store) = cli.command else { panic!("store expected") };
+        let cli = crate::flags::cli::Cli::try_parse_from(words).unwrap();
+        let crate::flags::cli::Command::Store(store) = cli.command else { panic!("store expected") };
         *store
     }
 

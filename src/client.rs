@@ -1,0 +1,4 @@
+//! Ways to the API that commands and nodes share.
+
+pub(crate) mod failover;
+pub(crate) mod multiplexed;

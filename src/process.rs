@@ -1,0 +1,7 @@
+//! What every command has as a process: logs, memory, file descriptors, its version, and the order of shutdown.
+
+pub(crate) mod logging;
+pub(crate) mod memory;
+pub(crate) mod open_files;
+pub(crate) mod shutdown;
+pub(crate) mod version;

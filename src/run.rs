@@ -1,0 +1,9 @@
+//! Wires the crates into what runs: a member of the control plane, what only its leader runs, and a node.
+
+pub(crate) mod admin_kubeconfig;
+pub(crate) mod control_plane;
+pub(crate) mod etcd_api;
+mod hub_role;
+mod hub_routes;
+mod leader_parts;
+pub(crate) mod node_agent;
