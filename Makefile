@@ -67,7 +67,7 @@ root:
 
 format: setup ## Check the formatting
 	$(CARGO) fmt --all --check
-	$(CARGO) fmt --manifest-path fuzz/Cargo.toml --check
+	$(CARGO) fmt --manifest-path tests/fuzz/Cargo.toml --check
 
 lint: format ## Clippy; shellcheck, go vet, ruff and mypy
 	$(call quick,clippy) --workspace --all-targets --quiet -- -D warnings
@@ -187,7 +187,7 @@ bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd 
 	bench/store $(TARGET)/bench-store.md
 
 fuzz: setup ## Every fuzz target, or TARGETS="A B", for SECONDS_EACH=N (compiles cargo-fuzz once)
-	fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
+	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
 
 deny: ## Bans, licences and sources of the dependencies (compiles cargo-deny once)
 	@command -v cargo-deny >/dev/null || $(CARGO) install --locked cargo-deny

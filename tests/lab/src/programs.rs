@@ -33,7 +33,7 @@ pub fn repository() -> PathBuf {
     }
     let current = std::env::current_dir().unwrap_or_default();
     let around = current.ancestors().find(|folder| folder.join("images/oci.py").is_file());
-    around.or(Path::new(env!("CARGO_MANIFEST_DIR")).parent()).unwrap_or(Path::new(".")).to_owned()
+    around.or(Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2)).unwrap_or(Path::new(".")).to_owned()
 }
 
 /// The binary under test: `QUORATE_BIN`, else the one built beside this program.

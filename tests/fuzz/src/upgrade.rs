@@ -1,7 +1,7 @@
 //! The frames of SPDY, as the API server reads them from a node and writes a client's bytes into them.
 
 // The file stands on nothing of its crate, which would bring RocksDB along.
-#[path = "../../apiserver/outbound/src/nodes/channels/spdy.rs"]
+#[path = "../../../apiserver/outbound/src/nodes/channels/spdy.rs"]
 mod spdy;
 
 use std::task::{Context, Poll, Waker};

@@ -1,6 +1,6 @@
 //! Bearer tokens, as far as they are read before a signature has vouched for them.
 
-#[path = "../../apiserver/pki/src/jws.rs"]
+#[path = "../../../apiserver/pki/src/jws.rs"]
 mod jws;
 
 use base64::Engine;

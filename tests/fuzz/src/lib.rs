@@ -5,7 +5,7 @@
 //! Start at [`Input`]. Flow: the fuzzer's bytes → choices → an object drawn from a schema, or a text of a grammar's words →
 //! damage → the parser → its laws.
 //!
-//! Invariants: each target names its own; none may panic or overflow. Bounds: time and memory of one input, in `fuzz/run`.
+//! Invariants: each target names its own; none may panic or overflow. Bounds: time and memory of one input, in `tests/fuzz/run`.
 
 pub mod codecs;
 pub mod expressions;
