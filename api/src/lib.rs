@@ -5,6 +5,7 @@
 //! ([`quantity`], [`time`], [`int_or_string`], [`selector`]), which nodes a pod may choose ([`placement`]) and what
 //! it takes there ([`requests`]), how a refusal is worded ([`status`], [`field`], [`validate`]), and of which release all of it is ([`level`]).
 //! Also the texts of a request that a stranger chooses: its path ([`route`]), its [`query`], a [`continuation`].
+//! And the format of a [`kubeconfig`].
 //!
 //! **What it does not know.** No I/O, no clock, no randomness, no async runtime, no storage, no HTTP. A time is
 //! something to parse and print, never something to read from the machine.
@@ -41,6 +42,7 @@ pub mod continuation;
 pub mod duration;
 pub mod field;
 pub mod int_or_string;
+pub mod kubeconfig;
 pub mod level;
 pub mod name;
 pub mod object;

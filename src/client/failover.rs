@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use quorate_api::kubeconfig::Kubeconfig;
+use quorate_apiserver::pki::kubeconfig::cluster_entry;
 use quorate_apiserver::pki::{Leaf, Pki};
 use quorate_env::Clock;
 use serde_json::{Value, json};
@@ -27,13 +27,7 @@ const START_LOOKS: u32 = 1000;
 const START_LOOK: Duration = Duration::from_millis(10);
 
 /// The port follows from the cluster and its members, so that different lists do not share a balancer.
-pub(crate) fn kubeconfig(
-    pki: &Pki,
-    members: &[String],
-    cluster: &str,
-    user: &str,
-    leaf: &Leaf,
-) -> anyhow::Result<String> {
+pub(crate) fn kubeconfig(pki: &Pki, members: &[String], cluster: &str, user: &str, leaf: &Leaf) -> String {
     let members = members.join(",");
     let hash = ring::digest::digest(&ring::digest::SHA256, (pki.ca_hash() + &members).as_bytes());
     let port = FIRST_PORT + u16::from_be_bytes([hash.as_ref()[0], hash.as_ref()[1]]) % PORTS;
@@ -45,15 +39,8 @@ pub(crate) fn kubeconfig(
         "env": [{"name": CREDENTIAL, "value": credential.to_string()}],
         "installHint": "This kubeconfig needs the quorate program on PATH.",
     });
-    let server = json!({"server": format!("https://{listen}"), "certificate-authority-data": STANDARD.encode(pki.cluster().pem())});
-    let context = format!("{user}@{cluster}");
-    let config = json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": context,
-        "clusters": [{"name": cluster, "cluster": server}],
-        "contexts": [{"name": context, "context": {"cluster": cluster, "user": user}}],
-        "users": [{"name": user, "user": {"exec": exec}}],
-    });
-    Ok(serde_json::to_string_pretty(&config)? + "\n")
+    let server = cluster_entry(&format!("https://{listen}"), pki.cluster().pem());
+    Kubeconfig::single((cluster, server), (user, json!({"exec": exec}))).to_yaml()
 }
 
 /// Starts a balancer unless one listens, and returns the ExecCredential. The connection resets its idle time.

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use quorate_api::kubeconfig::Section;
 use quorate_apiserver::identity::CLUSTER_ADMINS;
 use quorate_apiserver::pki::{Leaf, Pki, kubeconfig, write_private};
 use quorate_env::Env;
-use serde_json::Value;
 
 use crate::flags::cli::Kubeconfig;
 use crate::flags::default_paths;
@@ -33,7 +33,7 @@ pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     let leaf = pki.cluster().issue_user(user, &groups, flags.ttl, &env)?;
     let text = match &crate::flags::addresses("--failover", &flags.failover)?[..] {
         [] => render(&pki, &flags.server, user, &leaf),
-        members => crate::client::failover::kubeconfig(&pki, members, CLUSTER, user, &leaf)?,
+        members => crate::client::failover::kubeconfig(&pki, members, CLUSTER, user, &leaf),
     };
     match &flags.out {
         Some(path) => save(&text, "--out", path, &env),
@@ -63,10 +63,12 @@ fn others_in(text: &str) -> Option<String> {
     if text.trim().is_empty() {
         return None;
     }
-    let held: Value = serde_saphyr::from_str(text).unwrap_or_default();
-    let Some(clusters) = held.get("clusters").and_then(Value::as_array) else { return Some("what is".to_owned()) };
-    let names = clusters.iter().map(|cluster| cluster.get("name").and_then(Value::as_str).unwrap_or_default());
-    let others: Vec<&str> = names.filter(|name| *name != CLUSTER).collect();
+    let held = quorate_api::kubeconfig::Kubeconfig::parse(text.as_bytes()).unwrap_or_default();
+    if !held.has(Section::Cluster) {
+        return Some("what is".to_owned());
+    }
+    let others: Vec<&str> =
+        held.entries(Section::Cluster).map(|(name, _)| name).filter(|name| *name != CLUSTER).collect();
     (!others.is_empty()).then(|| format!("cluster {}", others.join(", ")))
 }
 
@@ -95,7 +97,7 @@ mod tests {
     #[test]
     fn only_what_is_ours_is_replaced() {
         let of = |names: &[&str]| {
-            let clusters: Vec<Value> = names.iter().map(|name| serde_json::json!({"name": name})).collect();
+            let clusters: Vec<_> = names.iter().map(|name| serde_json::json!({"name": name})).collect();
             others_in(&serde_json::json!({"kind": "Config", "clusters": clusters}).to_string())
         };
         assert_eq!([of(&[]), of(&["quorate"])], [None, None]);

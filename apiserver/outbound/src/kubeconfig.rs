@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderValue, Uri};
 use parking_lot::Mutex;
-use quorate_api::codec::{FieldValidation, yaml};
+use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use serde_json::Value;
@@ -21,8 +21,7 @@ const HTTPS_PORT: u16 = 443;
 
 pub(super) fn read(file: &Path) -> Result<Target, ConfigError> {
     let config = document(file)?;
-    let context = entry(&config, "context", &config["current-context"]);
-    let (cluster, user) = (entry(&config, "cluster", &context["cluster"]), entry(&config, "user", &context["user"]));
+    let (cluster, user) = (config.current(Section::Cluster), config.current(Section::User));
     let server = text(&cluster["server"]).ok_or_else(|| fault(file, "its current context leads to no server"))?;
     refuse(cluster, "proxy-url", file)?;
     let believed = match Material::of(cluster, "certificate-authority", file)? {
@@ -39,7 +38,7 @@ pub(super) fn read(file: &Path) -> Result<Target, ConfigError> {
 #[derive(Clone, Default)]
 pub struct Credentials {
     file: PathBuf,
-    config: Value,
+    config: Kubeconfig,
 }
 
 impl fmt::Debug for Credentials {
@@ -51,8 +50,8 @@ impl fmt::Debug for Credentials {
 impl Credentials {
     pub fn read(file: &Path) -> Result<Self, ConfigError> {
         let config = document(file)?;
-        for user in config["users"].as_array().into_iter().flatten() {
-            proofs(&user["user"], file)?.0.current()?;
+        for (_, user) in config.entries(Section::User) {
+            proofs(user, file)?.0.current()?;
         }
         Ok(Self { file: file.to_owned(), config })
     }
@@ -72,14 +71,13 @@ impl Credentials {
             names.extend(whole.match_indices('.').map(|(at, _)| format!("*{}", &whole[at..])));
         }
         names.push("*".to_owned());
-        names.extend(text(&entry(&self.config, "context", &self.config["current-context"])["user"]).map(str::to_owned));
-        let named = |name: &String| self.config["users"].as_array()?.iter().find(|user| user["name"] == *name);
-        names.iter().find_map(named).map_or(&Value::Null, |user| &user["user"])
+        names.extend(text(&self.config.current(Section::Context)["user"]).map(str::to_owned));
+        names.iter().find_map(|name| self.config.get(Section::User, name)).unwrap_or(&Value::Null)
     }
 }
 
-fn document(file: &Path) -> Result<Value, ConfigError> {
-    Ok(yaml::decode(&content(file)?, None, FieldValidation::Ignore).map_err(|error| fault(file, error))?.value)
+fn document(file: &Path) -> Result<Kubeconfig, ConfigError> {
+    Kubeconfig::parse(&content(file)?).map_err(|error| fault(file, error))
 }
 
 fn refuse(section: &Value, field: &str, file: &Path) -> Result<(), ConfigError> {
@@ -95,12 +93,6 @@ fn proofs(user: &Value, file: &Path) -> Result<(Shown, Token), ConfigError> {
         _ => return Err(fault(file, "client-certificate and client-key go together")),
     };
     Ok((shown, Token::of(user, file)?))
-}
-
-/// The context, cluster or user of that name; entries without a name are found by none.
-fn entry<'a>(config: &'a Value, sort: &str, name: &Value) -> &'a Value {
-    let mut entries = config[format!("{sort}s")].as_array().into_iter().flatten();
-    entries.find(|entry| text(&entry["name"]) == text(name)).map_or(&Value::Null, |entry| &entry[sort])
 }
 
 fn text(field: &Value) -> Option<&str> {
@@ -208,7 +200,7 @@ mod tests {
             let users: Value = names.iter().rev().map(|name| json!({"name": name, "user": name})).collect();
             let contexts = json!([{"name": "x", "context": {"user": "current"}}]);
             let config = json!({"users": users, "current-context": "x", "contexts": contexts});
-            Credentials { config, file: PathBuf::new() }.user(url).clone()
+            Credentials { config: config.into(), file: PathBuf::new() }.user(url).clone()
         };
         let names = ["a.b.svc:443", "*.b.svc:443", "*.svc:443", "a.b.svc", "*.b.svc", "*.svc", "*", "current"];
         for (at, name) in names.iter().enumerate() {

@@ -2,41 +2,19 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use quorate_api::kubeconfig::Kubeconfig;
+use serde_json::{Value, json};
 
 use super::Leaf;
 
-/// A kubeconfig for `user` at `server` (a URL). All values that are not base64 are quoted, so nothing in them can
-/// change the file's structure.
+/// A kubeconfig for `user` at `server` (a URL).
 pub fn kubeconfig(cluster: &str, server: &str, ca_pem: &str, user: &str, leaf: &Leaf) -> String {
-    let context = quoted(&format!("{user}@{cluster}"));
-    let (cluster, server, user) = (quoted(cluster), quoted(server), quoted(user));
-    let (ca, certificate, key) =
-        (STANDARD.encode(ca_pem), STANDARD.encode(&leaf.certificate), STANDARD.encode(&leaf.key));
-    format!(
-        "apiVersion: v1
-kind: Config
-clusters:
-- cluster:
-    certificate-authority-data: {ca}
-    server: {server}
-  name: {cluster}
-contexts:
-- context:
-    cluster: {cluster}
-    user: {user}
-  name: {context}
-current-context: {context}
-preferences: {{}}
-users:
-- name: {user}
-  user:
-    client-certificate-data: {certificate}
-    client-key-data: {key}
-"
-    )
+    let (certificate, key) = (STANDARD.encode(&leaf.certificate), STANDARD.encode(&leaf.key));
+    let credentials = json!({"client-certificate-data": certificate, "client-key-data": key});
+    Kubeconfig::single((cluster, cluster_entry(server, ca_pem)), (user, credentials)).to_yaml()
 }
 
-/// A JSON string is a YAML string.
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
+/// The fields of a cluster whose CA is embedded.
+pub fn cluster_entry(server: &str, ca_pem: &str) -> Value {
+    json!({"certificate-authority-data": STANDARD.encode(ca_pem), "server": server})
 }

@@ -1,6 +1,8 @@
 //! What every cluster has besides roles: namespaces, priority classes, services, and what joins and extensions read.
 
+use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_apiserver_pki::Pki;
+use quorate_apiserver_pki::kubeconfig::cluster_entry;
 use quorate_apiserver_server::server::Server;
 use serde_json::{Value, json};
 
@@ -107,16 +109,11 @@ fn legacy_token_tracking(now: jiff::Timestamp) -> Value {
 
 /// Where the cluster is and which authority it has, for those who are about to join.
 pub(super) fn cluster_info(settings: &Settings, pki: &Pki) -> Value {
-    use base64::Engine;
-    let ca = base64::engine::general_purpose::STANDARD.encode(pki.cluster().pem());
-    let kubeconfig = format!(
-        "apiVersion: v1\nclusters:\n- cluster:\n    certificate-authority-data: {ca}\n    server: {}\n  name: \"\"\n\
-         contexts: null\ncurrent-context: \"\"\nkind: Config\nusers: null\n",
-        Value::from(settings.api_url.as_str())
-    );
+    let mut kubeconfig = Kubeconfig::default();
+    kubeconfig.add(Section::Cluster, "", cluster_entry(&settings.api_url, pki.cluster().pem()));
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "cluster-info", "namespace": "kube-public"},
-        "data": {"kubeconfig": kubeconfig},
+        "data": {"kubeconfig": kubeconfig.to_yaml()},
     })
 }

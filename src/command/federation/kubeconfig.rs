@@ -4,10 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use quorate_api::kubeconfig::{Kubeconfig as File, Section};
 use quorate_env::Env;
 use quorate_federation::cluster::{ALL, CLUSTERS};
-use quorate_federation::rest::{items, text};
-use serde_json::{Value, json};
+use quorate_federation::rest::text;
+use serde_json::json;
 
 use super::join::Hub;
 use crate::command;
@@ -34,7 +35,7 @@ pub(super) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     // From an absolute path, the files that it names become absolute too.
     let path = std::path::absolute(default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?)?;
     let own = serde_json::to_value(kube::config::Kubeconfig::read_from(path)?)?;
-    let yaml = serde_saphyr::to_string(&contexts(&own, &names))?;
+    let yaml = contexts(&own.into(), &names).to_yaml();
     let Some(out) = &flags.out else { return Ok(command::print(&yaml)?) };
     ensure!(
         std::fs::read_to_string(out).map_or(true, |old| is_replaceable(&old)),
@@ -46,30 +47,27 @@ pub(super) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
 }
 
 fn is_replaceable(old: &str) -> bool {
-    let file: Value = serde_saphyr::from_str(old).unwrap_or_default();
-    let clusters = items(&file, "/clusters");
-    old.trim().is_empty()
-        || (!clusters.is_empty() && clusters.iter().all(|entry| text(entry, "/name").starts_with(PREFIX)))
+    let file = File::parse(old.as_bytes()).unwrap_or_default();
+    let mut clusters = file.entries(Section::Cluster).peekable();
+    old.trim().is_empty() || (clusters.peek().is_some() && clusters.all(|(name, _)| name.starts_with(PREFIX)))
 }
 
 /// Every context has the user of the hub's current context. The hub gets one too, unless a member has its name.
-fn contexts(own: &Value, members: &[&str]) -> Value {
-    let entry = |list: &str, field: &str, name: &str| {
-        items(own, list).iter().find(|entry| entry["name"] == name).map_or(json!({}), |entry| entry[field].clone())
-    };
-    let context = entry("/contexts", "context", text(own, "/current-context"));
-    let hub = entry("/clusters", "cluster", text(&context, "/cluster"));
+fn contexts(own: &File, members: &[&str]) -> File {
+    let [hub, context, credentials] = [Section::Cluster, Section::Context, Section::User]
+        .map(|section| Some(own.current(section)).filter(|fields| !fields.is_null()).map_or(json!({}), Clone::clone));
     let user = format!("{PREFIX}{}", text(&context, "/user"));
     let proxied = [ALL].into_iter().chain(members.iter().copied());
     let proxied = proxied.map(|name| (name, format!("{}/proxy", CLUSTERS.path("", name))));
-    let (mut clusters, mut contexts) = (Vec::new(), Vec::new());
+    let mut file = File::default();
     for (name, path) in proxied.chain((!members.contains(&HUB)).then(|| (HUB, String::new()))) {
-        let (mut cluster, mut context) = (hub.clone(), context.clone());
+        let (mut cluster, mut context, cluster_name) = (hub.clone(), context.clone(), format!("{PREFIX}{name}"));
         cluster["server"] = json!(format!("{}{path}", text(&hub, "/server").trim_end_matches('/')));
-        (context["cluster"], context["user"]) = (json!(format!("{PREFIX}{name}")), json!(user));
-        clusters.push(json!({"name": context["cluster"], "cluster": cluster}));
-        contexts.push(json!({"name": name, "context": context}));
+        (context["cluster"], context["user"]) = (json!(cluster_name), json!(user));
+        file.add(Section::Cluster, &cluster_name, cluster);
+        file.add(Section::Context, name, context);
     }
-    let users = json!([{"name": user, "user": entry("/users", "user", text(&context, "/user"))}]);
-    json!({"apiVersion": "v1", "kind": "Config", "current-context": ALL, "clusters": clusters, "contexts": contexts, "users": users})
+    file.add(Section::User, &user, credentials);
+    file.use_context(ALL);
+    file
 }
