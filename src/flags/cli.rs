@@ -1,0 +1,518 @@
+//! The command line: one definition that serves flags, `--config` files, completion and help.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap_complete::Shell;
+use quorate_raft_store::NO_ZONE;
+
+/// The Kubernetes API on a Raft-replicated core: store, API server, scheduler, controllers and node agent in one
+/// binary.
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version = crate::process::version::TEXT, args_override_self = true, propagate_version = true)]
+#[command(arg_required_else_help = true, subcommand_required = true)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a single-member cluster with a node, in this process, and write a kubeconfig.
+    Up(Box<Up>),
+    /// Run one control-plane member: store, API server, scheduler and controllers.
+    Server(Box<Server>),
+    /// Run the store alone, for clients of etcd: etcd's flags, etcd's API.
+    Store(Box<crate::flags::store::Store>),
+    /// Save, inspect and restore snapshots of the store.
+    #[command(subcommand)]
+    Snapshot(crate::flags::backup::Snapshot),
+    /// Make a new cluster from the data directory of a stopped member whose quorum is lost for good.
+    Recover(crate::command::recover::Recover),
+    /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.
+    Node(Box<Node>),
+    /// Check this machine for what a node needs, and print the cure for each failure.
+    Doctor(crate::command::doctor::Doctor),
+    /// Remove what a stopped node has left on this machine; volumes stay unless asked.
+    Reset(crate::command::reset::Reset),
+    /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
+    Status(Box<Status>),
+    /// Serve a live, read-only web page of the cluster or hub, on loopback.
+    Console(crate::command::console::Console),
+    /// Explain why a pod is pending or was placed where it is, and what would make it fit.
+    Why(crate::command::why::Why),
+    /// Plan moves of pods to other nodes, and with --apply carry them out.
+    Reschedule(Box<crate::command::reschedule::Reschedule>),
+    /// Add the API of quota pools or of the rescheduler to a cluster.
+    Install(crate::command::install::Install),
+    /// List, add, remove and replace the members of the control plane.
+    #[command(subcommand)]
+    Member(Member),
+    /// Join clusters to a hub, place workloads on them, and route services between them.
+    #[command(subcommand)]
+    Federation(crate::command::federation::Federation),
+    /// Write a kubeconfig for the cluster whose PKI directory is given.
+    Kubeconfig(Kubeconfig),
+    /// Create, list and delete the tokens that let nodes join.
+    #[command(subcommand)]
+    Token(Token),
+    /// Create and rotate the CAs that all members of a cluster share.
+    #[command(subcommand)]
+    Pki(PkiCommand),
+    /// Balance connections to a loopback address over the live members.
+    Balancer(Balancer),
+    /// Print the completion script of a shell.
+    Completion { shell: Shell },
+    /// Print version, commit and feature level.
+    Version,
+}
+
+/// Where clients reach the API server, where data lives, what is logged: the same for every long-running command.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Common {
+    /// A YAML file of flags, named without the dashes; the command line takes precedence.
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// The data directory [default: /var/lib/quorate as root, else
+    /// $XDG_DATA_HOME/quorate].
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// A log level, or `target=level` pairs, as in `info,quorate_raft_store=debug`.
+    #[arg(long, value_name = "FILTER", default_value = "info")]
+    pub log_level: String,
+    #[arg(long, value_enum, default_value_t = LogFormat::Text)]
+    pub log_format: LogFormat,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LogFormat {
+    #[value(alias = "console")]
+    Text,
+    Json,
+}
+
+/// Parts that can be left out, so that upstream's take their place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Part {
+    Scheduler,
+    Controllers,
+    Node,
+    Dns,
+    Routes,
+    LocalStorage,
+    Metrics,
+}
+
+/// Where LoadBalancer Services get their addresses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum LoadBalancer {
+    /// The addresses of the ready nodes.
+    Nodes,
+    /// From a controller that you install.
+    None,
+}
+
+/// What runs containers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RuntimeKind {
+    /// Real containers through CRI.
+    Containerd,
+    /// Containers that exist in memory only.
+    Simulated,
+    /// No node at all.
+    None,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum BindingGuards {
+    /// It is refused with 409.
+    Enforce,
+    /// It is committed, logged, counted and answered with a warning.
+    Audit,
+    /// It is committed, as by kube-apiserver.
+    Off,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct ApiFlags {
+    /// Run a federation hub: it has no nodes, and its objects are templates for the member clusters. A data directory
+    /// is a hub or an ordinary cluster for life.
+    #[arg(long)]
+    pub hub: bool,
+    /// The API server's address; `up` also listens on the node's address, for its pods.
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443")]
+    pub listen: SocketAddr,
+    /// Further names or addresses for the serving certificate.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub tls_san: Vec<String>,
+    /// The CAs and keys that all members share [default: DATA-DIR/pki].
+    #[arg(long, value_name = "DIR")]
+    pub pki_dir: Option<PathBuf>,
+    /// Switch to new CAs, once. Every kubeconfig, node and token must then be reissued.
+    #[arg(long)]
+    pub replace_pki: bool,
+    /// The range of Service addresses, fixed for the cluster's life. A second range of the other IP family, after a
+    /// comma, enables dual-stack allocation and can be added later; nodes proxy IPv4 only.
+    #[arg(long, value_name = "CIDR", default_value = "10.96.0.0/16")]
+    pub service_cidr: String,
+    /// The range of node ports, as FIRST-LAST or FIRST+COUNT. Existing Services keep their ports.
+    #[arg(long, value_name = "PORTS", default_value = "30000-32767")]
+    pub service_node_port_range: String,
+    /// Where LoadBalancer Services get their addresses; give every member the same value.
+    #[arg(long, value_name = "SOURCE", value_enum, default_value = "none")]
+    pub load_balancer: LoadBalancer,
+    /// Replace a zone's pods as soon as all its nodes are unreachable (after 40 s), not five minutes later; the same on all members.
+    #[arg(long)]
+    pub zone_failover: bool,
+    /// The range of pod addresses, fixed for the cluster's life.
+    #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
+    pub cluster_cidr: String,
+    /// The prefix length of each node's part of --cluster-cidr, fixed for the cluster's life. The defaults allow 256 nodes.
+    #[arg(long, value_name = "BITS", default_value_t = 24, value_parser = clap::value_parser!(u8).range(16..=28))]
+    #[arg(help_heading = "Networking")]
+    pub node_cidr_mask_size: u8,
+    /// Serve the old group-versions (extensions/v1beta1 and the like), stored as today's kinds.
+    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub legacy_apis: bool,
+    /// Serve PodGroup and Workload (scheduling.k8s.io/v1beta1), and schedule gangs.
+    #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1, default_missing_value = "true")]
+    pub pod_groups: bool,
+    /// What happens to a binding that breaks required anti-affinity or hard topology spread; give every member the same value.
+    #[arg(long, value_name = "MODE", value_enum, default_value = "enforce")]
+    pub binding_guards: BindingGuards,
+    /// Parts to leave out, so that upstream's can take their place; routes are those from this member to pods and Services.
+    #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
+    pub without: Vec<Part>,
+    #[command(flatten)]
+    pub scheduler: crate::flags::scheduler::SchedulerFlags,
+    /// Concurrent requests; with --max-mutating-requests-inflight, the seats that the priority levels share.
+    #[arg(long, value_name = "N", default_value_t = 400, value_parser = clap::value_parser!(u16).range(1..))]
+    pub max_requests_inflight: u16,
+    /// Added to --max-requests-inflight, as by kube-apiserver.
+    #[arg(long, value_name = "N", default_value_t = 200)]
+    pub max_mutating_requests_inflight: u16,
+    /// The deadline of each request that is not a watch or a stream; its answer must be read within as long.
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = crate::flags::duration)]
+    pub request_timeout: std::time::Duration,
+    /// The time budget of a request for all its admission webhooks; beyond it each gets a short timeout.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::flags::duration)]
+    pub admission_webhook_budget: std::time::Duration,
+    #[command(flatten)]
+    pub audit: crate::flags::audit::AuditFlags,
+    /// How long requests are still served after SIGTERM while `/readyz` fails, so that load balancers notice.
+    #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = crate::flags::duration)]
+    pub shutdown_delay_duration: std::time::Duration,
+    #[command(flatten)]
+    pub admission: crate::flags::admission::AdmissionFlags,
+    #[command(flatten)]
+    pub at_rest: crate::encryption::AtRest,
+    /// All flags of the command with their values.
+    #[arg(skip)]
+    pub told: std::collections::BTreeMap<String, String>,
+    #[command(flatten)]
+    pub access: crate::flags::access::AccessFlags,
+    #[command(flatten)]
+    pub etcd: crate::run::etcd_api::EtcdFlags,
+    #[command(flatten)]
+    pub backup: crate::flags::backup::Backup,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Up {
+    #[command(flatten)]
+    pub common: Common,
+    #[command(flatten)]
+    pub api: ApiFlags,
+    #[command(flatten)]
+    pub node: NodeFlags,
+    /// Where to write the administrator's kubeconfig [default: DATA-DIR/kubeconfig].
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Name of the member and of its node [default: the host name].
+    #[arg(long)]
+    pub name: Option<String>,
+    /// The zone of the member and of its node.
+    #[arg(long, default_value = "local")]
+    pub zone: String,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Server {
+    #[command(flatten)]
+    pub common: Common,
+    #[command(flatten)]
+    pub api: ApiFlags,
+    /// Name of this member, one of --initial-members.
+    #[arg(long)]
+    pub name: Option<String>,
+    /// This member's zone.
+    #[arg(long, default_value = NO_ZONE)]
+    pub zone: String,
+    /// The address for Raft traffic from the other members.
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:2380")]
+    pub listen_peer: SocketAddr,
+    /// The members to bootstrap with, the same on each [default: this member alone]; `quorate member` changes them later.
+    #[arg(long, value_name = "NAME=ADDR:PORT", value_delimiter = ',')]
+    pub initial_members: Vec<String>,
+    /// Join the cluster of --initial-members, to which `quorate member add` has added this member; never bootstrap a new one.
+    #[arg(long, requires = "initial_members")]
+    pub join: bool,
+    /// Vote and keep the log, but serve no API and run no controllers: for a third zone beside two with full members.
+    #[arg(long, requires = "initial_members")]
+    pub witness: bool,
+    /// Replace a member that has been dead this long by a learner that has caught up; the same on all members.
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::duration)]
+    pub replace_dead_after: Option<std::time::Duration>,
+    #[command(flatten)]
+    pub pace: crate::flags::raft_timers::Pace,
+    /// Where nodes and clients reach this member's API [default: --listen].
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub advertise: Option<SocketAddr>,
+    /// Write the administrator's kubeconfig here.
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct NodeFlags {
+    /// The container runtime [default: containerd as root, else simulated].
+    #[arg(long, value_enum)]
+    pub runtime: Option<RuntimeKind>,
+    /// The socket of an existing containerd, whose pods outlive the agent [default: the node runs its own].
+    #[arg(long, value_name = "PATH")]
+    pub containerd_address: Option<PathBuf>,
+    /// Image archives to load before the node is ready.
+    #[arg(long, value_name = "FILE", value_delimiter = ',')]
+    pub image_archives: Vec<PathBuf>,
+    /// The address other nodes and members reach this one at [default: the address of the default route; without one, loopback for a simulated node].
+    #[arg(long, value_name = "ADDR")]
+    pub node_address: Option<std::net::IpAddr>,
+    /// Where the node serves logs, exec and metrics [default: 10250; a simulated node takes any free port if that is taken].
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub node_port: Option<u16>,
+    /// The grace period, hooks included, of pods in the node's own containerd at shutdown. The last third is for
+    /// critical pods; 0 kills them.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = crate::flags::duration)]
+    pub shutdown_grace_period: std::time::Duration,
+    /// Thresholds of free resources below which the node accepts no pods and evicts running ones. They replace all of
+    /// the defaults; an empty value turns hard eviction off.
+    #[arg(
+        long,
+        value_name = "THRESHOLDS",
+        default_value = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,imagefs.available<15%,\
+                         imagefs.inodesFree<5%"
+    )]
+    pub eviction_hard: quorate_node::eviction::Thresholds,
+    #[command(flatten)]
+    pub pods: crate::flags::pod::PodFlags,
+    /// The cgroup above the node's pods [default: quorate-NAME].
+    #[arg(long, value_name = "NAME")]
+    pub cgroup_root: Option<String>,
+    /// Labels of the node.
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',')]
+    pub labels: Vec<String>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Node {
+    #[command(flatten)]
+    pub common: Common,
+    #[command(flatten)]
+    pub agent: NodeFlags,
+    /// Name of the node [default: the host name].
+    #[arg(long)]
+    pub name: Option<String>,
+    /// This node's zone.
+    #[arg(long, default_value = "local")]
+    pub zone: String,
+    /// Members to join through.
+    #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', required_unless_present = "simulated_nodes")]
+    pub join: Vec<String>,
+    /// What `quorate token create` printed; needed at the first start, and after the node's certificates have expired.
+    #[arg(long, env = "QUORATE_TOKEN", hide_env_values = true)]
+    pub token: Option<String>,
+    /// Parts to leave out, so that another program can take their place.
+    #[arg(long, value_name = "PART", value_enum, value_delimiter = ',')]
+    pub without: Vec<Part>,
+    /// The local address of the load balancer over the live members.
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6444")]
+    pub balancer_listen: SocketAddr,
+    /// Run this many simulated nodes, NAME-0 and up, instead of joining as one node. --zone may list several zones.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(requires = "kubeconfig", conflicts_with_all = ["join", "token", "balancer_listen"])]
+    pub simulated_nodes: Option<u32>,
+    /// The cluster of the simulated nodes, and an administrator's credentials for it.
+    #[arg(long, value_name = "FILE", requires = "simulated_nodes", conflicts_with = "join")]
+    pub kubeconfig: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Client {
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    #[arg(long, short, value_enum, default_value_t = Output::Text)]
+    pub output: Output,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Status {
+    #[command(flatten)]
+    pub client: Client,
+    #[command(flatten)]
+    pub store: crate::flags::endpoints::Endpoints,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Output {
+    Text,
+    Json,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Kubeconfig {
+    /// The cluster's PKI directory [default: the data directory's].
+    #[arg(long, value_name = "DIR")]
+    pub pki_dir: Option<PathBuf>,
+    /// The user name in its certificate [default: the administrator].
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub user: Option<String>,
+    /// A group of that user; may be repeated. system:masters passes every authorizer: for repairs only.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "user")]
+    pub group: Vec<String>,
+    /// How long the certificate is valid; it cannot be revoked.
+    #[arg(long, value_name = "TIME", default_value = "8760h", value_parser = crate::flags::duration)]
+    pub ttl: std::time::Duration,
+    /// The API server to point at.
+    #[arg(long, value_name = "URL", default_value = "https://127.0.0.1:6443")]
+    pub server: String,
+    /// Survive the death of any of these members, through a balancer that the kubeconfig starts on demand.
+    #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', conflicts_with = "server")]
+    pub failover: Vec<String>,
+    /// Where to write it [default: standard output].
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Member {
+    /// List the members with their address, role and health.
+    List {
+        #[command(flatten)]
+        client: Client,
+    },
+    /// Add a member, and print the command that starts it; it votes once it has caught up.
+    Add {
+        #[command(flatten)]
+        client: Client,
+        /// Its --name.
+        name: String,
+        /// Where the other members will reach its store.
+        #[arg(long, value_name = "ADDR:PORT")]
+        peer: String,
+        /// Replicate to it, but let it vote only after `quorate member promote` or as a dead member's replacement.
+        #[arg(long)]
+        learner: bool,
+    },
+    /// Give a learner that has caught up its vote.
+    Promote {
+        #[command(flatten)]
+        client: Client,
+        name: String,
+    },
+    /// Change a member's peer address.
+    Update {
+        #[command(flatten)]
+        client: Client,
+        name: String,
+        #[arg(long, value_name = "ADDR:PORT")]
+        peer: String,
+    },
+    /// Remove a member; a leader hands over leadership first.
+    Remove {
+        #[command(flatten)]
+        client: Client,
+        name: String,
+        /// Even if the remaining live members would not form a quorum.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Replace a member whose data directory is lost, by itself with an empty directory or by a learner.
+    Replace {
+        #[command(flatten)]
+        client: Client,
+        name: String,
+        /// The learner that takes its place [default: the member returns with an empty data directory].
+        #[arg(long, value_name = "NAME")]
+        with: Option<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Token {
+    /// Create a token with which nodes join, and print it.
+    Create {
+        #[command(flatten)]
+        client: Client,
+        /// How long it can be used.
+        #[arg(long, value_name = "HOURS", default_value_t = 24, value_parser = clap::value_parser!(u32).range(1..))]
+        ttl_hours: u32,
+    },
+    /// List the join tokens.
+    List {
+        #[command(flatten)]
+        client: Client,
+    },
+    /// Delete tokens, so that no node can join with them any more.
+    Delete {
+        #[command(flatten)]
+        client: Client,
+        /// A token, or its part before the first dot.
+        #[arg(required = true, value_name = "TOKEN")]
+        tokens: Vec<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum PkiCommand {
+    /// Create new CAs and keys; copy the directory to every member.
+    Create {
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
+    },
+    /// Rotate the CAs while the cluster runs, in three steps.
+    ///
+    /// After each step copy the directory to every member, and restart the members one by one. Nodes follow by themselves.
+    Rotate {
+        step: RotationStep,
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
+    },
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum RotationStep {
+    /// Create new CAs and trust them; the old ones still sign.
+    Trust,
+    /// Sign with the new CAs; the old ones are still trusted.
+    Sign,
+    /// Stop trusting the old CAs.
+    Retire,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Balancer {
+    #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', required = true)]
+    pub members: Vec<String>,
+    #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443")]
+    pub listen: SocketAddr,
+    /// Exit after this long without a connection [default: never].
+    #[arg(long, value_name = "TIME", value_parser = crate::flags::duration)]
+    pub idle_exit: Option<std::time::Duration>,
+    /// Act as the exec plugin of `quorate kubeconfig --failover`: start the balancer in the background.
+    #[arg(long, conflicts_with = "idle_exit")]
+    pub exec_plugin: bool,
+    #[arg(long, value_name = "FILTER", default_value = "info")]
+    pub log_level: String,
+}

@@ -1,0 +1,532 @@
+//! A member, put together: store → API server → listeners → what the leader runs.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use ipnet::IpNet;
+use quorate_apiserver::GuardMode;
+use quorate_apiserver::bootstrap::Settings;
+use quorate_apiserver::founding::{self, FoundingError};
+use quorate_apiserver::pki::Pki;
+use quorate_apiserver::pod_cidr::{self, PodNetwork};
+use quorate_apiserver::server::{self, Server};
+use quorate_apiserver::storage::Storage;
+use quorate_env::{Env, Scope};
+use quorate_node::network::reach;
+use quorate_raft_store::{Config as StoreConfig, Store, Timers};
+use tokio::net::TcpListener;
+
+use crate::encryption::Keyring;
+use crate::flags::cli::{ApiFlags, BindingGuards, Part};
+use crate::flags::{self, default_paths};
+use crate::process::{open_files, shutdown, version};
+use crate::run::etcd_api::EtcdApi;
+use crate::run::hub_role;
+use crate::run::leader_parts::{self, LeaderParts};
+
+/// The tenth address of the service network is DNS's, by custom.
+const DNS_HOST: u32 = 10;
+/// Between two looks while a member starts.
+const LOOK: Duration = Duration::from_millis(2);
+/// One that stands by in each of five zones.
+const MAX_LEARNERS: usize = 5;
+/// It may read nodes, and little else.
+const ROUTES_USER: &str = "system:kube-proxy";
+/// History is kept for five minutes, and clients count on its being gone after ten.
+const COMPACT_EVERY: Duration = Duration::from_mins(1);
+const CLUSTER_DOMAIN: &str = "cluster.local";
+
+/// What a member is told beside its [`ApiFlags`].
+#[derive(Debug)]
+pub(crate) struct Membership {
+    pub name: String,
+    pub zone: String,
+    pub data_dir: PathBuf,
+    /// Absent for a member that is alone for good.
+    pub listen_peer: Option<SocketAddr>,
+    /// Name → address of all members; empty for one that is alone.
+    pub initial_members: BTreeMap<String, String>,
+    /// The cluster exists, and awaits this member.
+    pub joins: bool,
+    pub witness: bool,
+    pub replace_dead_after: Option<Duration>,
+    pub timers: Timers,
+    /// Where nodes and clients reach this member.
+    pub advertise: SocketAddr,
+    /// Every address that the API is served on.
+    pub listen: Vec<SocketAddr>,
+}
+
+/// What this member would have made its cluster with.
+struct Founding {
+    cluster: Settings,
+    pki: Arc<Pki>,
+    /// Whether its authority takes the recorded one's place.
+    replaces: bool,
+    is_hub: bool,
+}
+
+impl Founding {
+    fn new(flags: &ApiFlags, cluster: &Settings, pki: &Arc<Pki>) -> Self {
+        Self { cluster: cluster.clone(), pki: Arc::clone(pki), replaces: flags.replace_pki, is_hub: flags.hub }
+    }
+
+    fn own_pki(&self) -> Option<&Pki> {
+        (!self.replaces).then_some(&*self.pki)
+    }
+
+    /// At the start. What this member has may be older than the cluster's, so a difference is confirmed; where nobody can
+    /// confirm it, [`Founding::settled`] judges later.
+    async fn judge(&self, storage: &Storage) -> anyhow::Result<()> {
+        crate::migration::first_start::check(storage, self.cluster.pod_network.cidr).await?;
+        let Err(refused) = founding::check(storage, &self.cluster, self.own_pki()).await else {
+            self.check_mask_size(storage).await?;
+            return hub_role::check(storage, self.is_hub).await;
+        };
+        match founding::confirm(storage, &self.cluster, self.own_pki()).await {
+            Ok(()) => Ok(()),
+            Err(FoundingError::Read(unconfirmed)) => {
+                tracing::warn!(%unconfirmed, "{refused} (going on until other members answer)");
+                Ok(())
+            }
+            Err(refused) => Err(refused.into()),
+        }
+    }
+
+    /// The record is written once, so this member's copy is either missing or right.
+    async fn check_mask_size(&self, storage: &Storage) -> anyhow::Result<()> {
+        let given = self.cluster.pod_network.node_prefix;
+        match pod_cidr::recorded(storage).await {
+            Ok(Some(PodNetwork { node_prefix, .. })) if node_prefix != given => bail!(
+                "--node-cidr-mask-size {given}: this cluster was created with {node_prefix}; start with \
+                 --node-cidr-mask-size {node_prefix}, or with another --data-dir for a new cluster"
+            ),
+            // `founding::check` reads the same record and reports why it cannot.
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Whoever is told that the new authority is in its place may start without `--replace-pki` from then on.
+    async fn settled(&self, server: &Server) -> anyhow::Result<()> {
+        hub_role::check(server.storage(), self.is_hub).await?;
+        founding::check(server.storage(), &self.cluster, self.own_pki()).await?;
+        self.check_mask_size(server.storage()).await?;
+        while founding::check(server.storage(), &self.cluster, Some(&self.pki)).await.is_err() {
+            server.env().clock.sleep(LOOK).await;
+        }
+        Ok(())
+    }
+}
+
+/// A running member.
+pub(crate) struct ControlPlane {
+    pub server: Server,
+    pub pki: Arc<Pki>,
+    founding: Founding,
+    /// Where nodes and clients reach it.
+    address: IpAddr,
+    store: Store,
+    leader: LeaderParts,
+    etcd: EtcdApi,
+    api: Scope,
+    serving: Scope,
+    store_scope: Scope,
+    /// How long requests are still answered when `/readyz` fails already.
+    unready_for: Duration,
+}
+
+impl ControlPlane {
+    pub(crate) async fn start(
+        flags: &ApiFlags,
+        membership: Membership,
+        metrics: &prometheus::Registry,
+        env: &Env,
+    ) -> anyhow::Result<Self> {
+        let cluster = settings(flags, membership.advertise)?;
+        anyhow::ensure!(!flags.request_timeout.is_zero(), "--request-timeout must be more than 0, such as 60s");
+        let plugins = flags.admission.plugins()?;
+        flags::tls_sans(&flags.tls_san)?;
+        let audit = flags.audit.config()?;
+        check_pki_is_there(flags, &membership)?;
+        default_paths::create_private_dir(&membership.data_dir)?;
+        let listeners = bind(&membership.listen).await?;
+        let for_etcd = flags.etcd.bind().await?;
+        let pki = Arc::new(open_pki(flags, &membership, env)?);
+        let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
+        let keyring = Keyring::open(&flags.at_rest, &membership.data_dir, env).await?;
+        let store = open_store(store_config(flags, &membership, &pki, &keyring)?, env, &store_scope).await?;
+        let founding = Founding::new(flags, &cluster, &pki);
+        if let Err(refused) = founding.judge(&Storage::new(store.clone())).await {
+            // Nothing was served or written yet.
+            store.close().await;
+            report_unfinished(store_scope.close(shutdown::CLOSE).await);
+            return Err(refused);
+        }
+        let config = server::Config {
+            legacy_apis: flags.legacy_apis,
+            checks_policy_types: !is_without(&flags.without, Part::Controllers),
+            plugins,
+            pki: Some(Arc::clone(&pki)),
+            replace_authority: flags.replace_pki,
+            served_names: served_names(flags, &membership),
+            access: flags.access.settings()?,
+            flags: flags.told.clone(),
+            cluster: cluster.clone(),
+            metrics: metrics.clone(),
+            git_commit: version::COMMIT.to_owned(),
+            build_date: version::DATE.to_owned(),
+            seats: u32::from(flags.max_requests_inflight) + u32::from(flags.max_mutating_requests_inflight),
+            webhook_budget: flags.admission_webhook_budget,
+            audit,
+            request_timeout: flags.request_timeout,
+            max_connections: open_files::connections(listeners.len())?,
+        };
+        let server = Server::open_with(config, server_options(flags)?, store.clone(), env.clone(), api.clone())?;
+        keyring.follow(store.clone(), Some(server.clone()), metrics, &api)?;
+        hub_role::bootstrap(&server, flags.hub, &api);
+        start_optional_parts(&server, flags, &api);
+        crate::process::memory::keep_returning(&api, env.clock.clone());
+        let serving = Scope::root("serving");
+        serve(&server, &pki, &cluster, &server.config().served_names, listeners, &serving)?;
+        let etcd = EtcdApi::serve(for_etcd, &store, env)?;
+        let leader = leader_parts::start(flags, &server, &store, &pki, metrics, env)?;
+        tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");
+        let unready_for = flags.shutdown_delay_duration;
+        Ok(Self {
+            server,
+            pki,
+            founding,
+            address: membership.advertise.ip(),
+            store,
+            leader,
+            etcd,
+            api,
+            serving,
+            store_scope,
+            unready_for,
+        })
+    }
+
+    /// Resolves when `/readyz` would say ok. A member of a new cluster learns only then what others began it with.
+    pub(crate) async fn ready(&self) -> anyhow::Result<()> {
+        while !self.server.ready() {
+            self.server.env().clock.sleep(LOOK).await;
+        }
+        self.founding.settled(&self.server).await
+    }
+
+    /// For a member that is ready and runs no node. One that is reached on loopback has no nodes elsewhere.
+    pub(crate) fn route_to_pods(&self, flags: &ApiFlags) -> anyhow::Result<()> {
+        let IpAddr::V4(address) = self.address else { return Ok(()) };
+        if address.is_loopback() || flags.hub || is_without(&flags.without, Part::Routes) {
+            return Ok(());
+        }
+        let cluster = &self.founding.cluster;
+        let IpNet::V4(service_cidr) = cluster.service_cidr_of_nodes() else { return Ok(()) };
+        let config = reach::Config { address, pod_cidr: cluster.pod_network.cidr, service_cidr };
+        let identity = quorate_apiserver::Identity::new(ROUTES_USER, &[]).authenticated();
+        let client = kube::Client::new(self.server.in_process(identity, None), "default");
+        reach::start(config, &client, self.server.env(), &self.api)
+            .context("routes to pods (--without routes leaves them out)")
+    }
+
+    /// Resolves when a task has failed that this member cannot do without: it would look alive, and is better started
+    /// again by its service manager. Or when the others have removed this member.
+    pub(crate) async fn failed(&self) -> anyhow::Error {
+        let failure = tokio::select! {
+            failure = self.store_scope.failed() => failure,
+            failure = self.api.failed() => failure,
+            failure = self.serving.failed() => failure,
+            failure = self.etcd.failed() => failure,
+            failure = self.leader.failed() => failure,
+            why = self.store.dismissed() => return why.into(),
+        };
+        part_failed(&failure)
+    }
+
+    /// From now on `/readyz` fails; requests are still answered.
+    pub(crate) fn begin_unready(&self) {
+        self.server.begin_drain();
+    }
+
+    /// The order of [`shutdown`].
+    pub(crate) async fn stop(self, env: &Env) {
+        self.begin_unready();
+        env.clock.sleep(self.unready_for).await;
+        self.server.close();
+        self.etcd.stop().await;
+        report_unfinished(self.serving.close(shutdown::DRAIN).await);
+        self.leader.stop().await;
+        if env.clock.timeout(shutdown::HAND_OVER, self.store.transfer_leadership()).await.is_err() {
+            tracing::warn!("leadership was not handed over in time");
+        }
+        report_unfinished(self.api.close(shutdown::CLOSE).await);
+        if env.clock.timeout(shutdown::CLOSE, self.store.close()).await.is_err() {
+            tracing::warn!("the store did not close in time; its log is durable");
+        }
+        report_unfinished(self.store_scope.close(shutdown::CLOSE).await);
+    }
+}
+
+fn server_options(flags: &ApiFlags) -> anyhow::Result<server::Options> {
+    let mut options = server::Options::default();
+    options.pod_groups = flags.pod_groups;
+    options.binding_guards = match flags.binding_guards {
+        BindingGuards::Enforce => GuardMode::Enforce,
+        BindingGuards::Audit => GuardMode::Audit,
+        BindingGuards::Off => GuardMode::Off,
+    };
+    options.schedulers = crate::flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
+    Ok(options)
+}
+
+/// A hub has no nodes to measure, and its objects may be meant for clusters that are not Quorate.
+fn start_optional_parts(server: &Server, flags: &ApiFlags, scope: &Scope) {
+    let with = |part| !flags.hub && !is_without(&flags.without, part);
+    if with(Part::Metrics) {
+        quorate_apiserver::resource_metrics::start(server, scope);
+    }
+    if with(Part::Scheduler) {
+        server.warn_of_unsupported();
+    }
+}
+
+pub(crate) fn part_failed(failure: &str) -> anyhow::Error {
+    anyhow::anyhow!("a part of this member has failed: {failure}")
+}
+
+/// A store that waits for other members would wait for ever if one of its tasks had failed.
+pub(crate) async fn open_store(config: StoreConfig, env: &Env, scope: &Scope) -> anyhow::Result<Store> {
+    tokio::select! {
+        opened = Store::open(config, env.clone(), scope.clone()) => Ok(opened?),
+        failure = scope.failed() => Err(part_failed(&failure)),
+    }
+}
+
+pub(crate) fn report_unfinished(tasks: Vec<String>) {
+    for task in tasks {
+        tracing::warn!(task, "did not end in time");
+    }
+}
+
+async fn bind(addresses: &[SocketAddr]) -> anyhow::Result<Vec<TcpListener>> {
+    let mut listeners = Vec::new();
+    for address in addresses {
+        let listener = TcpListener::bind(address).await;
+        listeners.push(listener.with_context(|| {
+            format!(
+                "{address} cannot be listened on; is another member or API server running? (--listen chooses another)"
+            )
+        })?);
+    }
+    Ok(listeners)
+}
+
+fn pki_dir(flags: &ApiFlags, membership: &Membership) -> PathBuf {
+    flags.pki_dir.clone().unwrap_or_else(|| membership.data_dir.join("pki"))
+}
+
+/// A cluster whose authorities are gone does not get new ones unasked: everybody trusts the old ones.
+fn check_pki_is_there(flags: &ApiFlags, membership: &Membership) -> anyhow::Result<()> {
+    let (pki, store) = (pki_dir(flags, membership), membership.data_dir.join("store"));
+    let is_empty = |dir: &Path| std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none());
+    if flags.replace_pki || !is_empty(&pki) || is_empty(&store) {
+        return Ok(());
+    }
+    bail!(
+        "{} is missing or empty, but {} holds a cluster, whose kubeconfigs, nodes and tokens all trust the authorities \
+         that were there: put them back, from a backup or another member's pki directory; or start once with \
+         --replace-pki to go on with new ones: every kubeconfig, node and token must then be made anew",
+        pki.display(),
+        store.display()
+    )
+}
+
+/// One member alone makes its own authorities; several must share them, so they are made once and copied.
+pub(crate) fn open_pki(flags: &ApiFlags, membership: &Membership, env: &Env) -> anyhow::Result<Pki> {
+    let dir = pki_dir(flags, membership);
+    if membership.initial_members.len() <= 1 {
+        return Ok(Pki::open_or_create(&dir, env)?);
+    }
+    Pki::open(&dir, env).with_context(|| {
+        let dir = dir.display();
+        format!("members share their certificate authorities: run `quorate pki create --dir {dir}` once and copy the directory to every member")
+    })
+}
+
+fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings> {
+    crate::flags::scheduler::profiles(flags)?;
+    let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
+    let cidr = flags::range("--cluster-cidr", &flags.cluster_cidr)?;
+    let pod_network = PodNetwork { cidr, node_prefix: flags.node_cidr_mask_size };
+    let pods = IpNet::V4(pod_network.cidr);
+    let overlaps = |range: &IpNet| pods.contains(range) || range.contains(&pods);
+    if let Some(service_cidr) = [service_cidr].into_iter().chain(secondary_service_cidr).find(overlaps) {
+        bail!(
+            "--cluster-cidr {pods} overlaps --service-cidr {service_cidr}: pods and Services need ranges of their own"
+        );
+    }
+    if pods.prefix_len() > pod_network.node_prefix {
+        bail!("--cluster-cidr {pods}: too small, each node gets a /{} of it", pod_network.node_prefix);
+    }
+    let dns = Settings::address_in(service_cidr, DNS_HOST);
+    if !service_cidr.contains(&dns) {
+        bail!("--service-cidr {service_cidr}: too small, it has no tenth address for DNS");
+    }
+    if dns.is_ipv6() {
+        tracing::warn!(
+            "--service-cidr begins with IPv6, which Quorate's nodes do not proxy: their pods reach neither DNS nor the \
+             API by its Service; put an IPv4 range first unless the nodes are upstream's"
+        );
+    }
+    Ok(Settings {
+        service_cidr,
+        secondary_service_cidr,
+        pod_network,
+        node_ports: flags::node_ports(&flags.service_node_port_range)?,
+        cluster_dns: dns,
+        cluster_domain: CLUSTER_DOMAIN.to_owned(),
+        api_port: advertise.port(),
+        api_url: format!("https://{advertise}"),
+    })
+}
+
+pub(crate) fn store_config(
+    flags: &ApiFlags,
+    membership: &Membership,
+    pki: &Arc<Pki>,
+    keyring: &Keyring,
+) -> anyhow::Result<StoreConfig> {
+    let advertised = membership.initial_members.get(&membership.name).cloned();
+    let peer_tls = membership.listen_peer.map(|listen| {
+        let names = [listen.ip().to_string(), host_of(advertised.as_deref().unwrap_or_default())];
+        pki.peer_tls(&membership.name, &names)
+    });
+    Ok(StoreConfig {
+        zone: membership.zone.clone(),
+        peer_listen: membership.listen_peer,
+        peer_advertise: advertised.or(membership.listen_peer.map(|a| a.to_string())).unwrap_or_default(),
+        api_advertise: if membership.witness { String::new() } else { membership.advertise.to_string() },
+        client_urls: if membership.witness { Vec::new() } else { flags.etcd.advertised() },
+        initial_members: membership.initial_members.clone(),
+        joins: membership.joins,
+        witness: membership.witness,
+        max_learners: MAX_LEARNERS,
+        replace_dead_after: membership.replace_dead_after,
+        timers: Timers { compact_every: COMPACT_EVERY, ..membership.timers.clone() },
+        peer_tls: peer_tls.transpose()?,
+        sealing: keyring.sealing.clone(),
+        archive: flags.backup.archive()?,
+        snapshots: flags.backup.schedule()?,
+        ..StoreConfig::single(&membership.name, membership.data_dir.join("store"))
+    })
+}
+
+fn host_of(address: &str) -> String {
+    let host = address.rsplit_once(':').map_or(address, |(host, _port)| host);
+    host.trim_start_matches('[').trim_end_matches(']').to_owned()
+}
+
+/// The names and addresses that the serving certificate is for, beside the well-known ones.
+fn served_names(flags: &ApiFlags, membership: &Membership) -> Vec<String> {
+    let mut names: Vec<String> = membership.listen.iter().map(|address| address.ip().to_string()).collect();
+    names.push(membership.advertise.ip().to_string());
+    names.push(membership.name.clone());
+    names.extend(flags.tls_san.iter().cloned());
+    names.sort();
+    names.dedup();
+    names
+}
+
+fn serve(
+    server: &Server,
+    pki: &Arc<Pki>,
+    cluster: &Settings,
+    names: &[String],
+    listeners: Vec<TcpListener>,
+    scope: &Scope,
+) -> anyhow::Result<()> {
+    for listener in listeners {
+        let (server, tls) = (server.clone(), pki.server_config(names, cluster.api_service_ip())?);
+        scope.spawn("listener", async move { server.serve(listener, tls).await });
+    }
+    Ok(())
+}
+
+/// Whether `part` was left out by `--without`.
+pub(crate) fn is_without(flags: &[Part], part: Part) -> bool {
+    flags.contains(&part)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    fn told(services: &str, pods: &str) -> String {
+        let words = ["quorate", "server", "--service-cidr", services, "--cluster-cidr", pods];
+        let cli = crate::flags::cli::Cli::try_parse_from(words).unwrap();
+        let crate::flags::cli::Command::Server(server) = cli.command else { panic!("server expected") };
+        let outcome = settings(&server.api, SocketAddr::from(([10, 0, 0, 1], 6443)));
+        outcome.map_or_else(|error| error.to_string(), |settings| settings.cluster_dns.to_string())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_member_tells_that_one_of_its_tasks_has_failed() {
+        let directory = tempfile::tempdir().unwrap();
+        let words = ["quorate", "server", "--without", "scheduler,controllers"];
+        let crate::flags::cli::Command::Server(flags) = crate::flags::cli::Cli::try_parse_from(words).unwrap().command
+        else {
+            panic!("server expected")
+        };
+        let membership = Membership {
+            name: "a".to_owned(),
+            zone: "z".to_owned(),
+            data_dir: directory.path().join("data"),
+            listen_peer: None,
+            initial_members: BTreeMap::new(),
+            joins: false,
+            witness: false,
+            replace_dead_after: None,
+            timers: Timers::default(),
+            advertise: SocketAddr::from(([127, 0, 0, 1], 6443)),
+            listen: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
+        };
+        let env = Env::real();
+        let member = ControlPlane::start(&flags.api, membership, &prometheus::Registry::new(), &env).await.unwrap();
+        member.ready().await.unwrap();
+        member.api.part("contained").spawn("contained", async { panic!("as this test wants") });
+        member.api.child("view").spawn("broken", async { panic!("as this test wants") });
+        assert_eq!(
+            member.failed().await.to_string(),
+            "a part of this member has failed: api/view/broken has panicked: as this test wants"
+        );
+        member.stop(&env).await;
+    }
+
+    #[test]
+    fn address_ranges_must_go_together() {
+        assert_eq!(told("10.96.0.0/16", "10.244.0.0/16"), "10.96.0.10");
+        assert_eq!(told("10.96.7.1/16", "10.244.0.0/16"), "10.96.0.10");
+        assert_eq!(told("fd00::/112", "10.244.0.0/16"), "fd00::a");
+        for (services, pods, refusal) in [
+            (
+                "fd00::/112,10.0.0.0/8",
+                "10.244.0.0/16",
+                "--cluster-cidr 10.244.0.0/16 overlaps --service-cidr 10.0.0.0/8",
+            ),
+            ("10.96.0.0/16", "10.96.0.0/12", "--cluster-cidr 10.96.0.0/12 overlaps --service-cidr 10.96.0.0/16"),
+            ("10.0.0.0/8", "10.244.0.0/16", "--cluster-cidr 10.244.0.0/16 overlaps --service-cidr 10.0.0.0/8"),
+            ("10.96.0.0/16", "10.244.0.0/30", "--cluster-cidr 10.244.0.0/30: too small, each node gets a /24"),
+            ("10.0.0.0/33", "10.244.0.0/16", "--service-cidr \"10.0.0.0/33\": the prefix 33 is not"),
+            ("10.96.0.0/29", "10.244.0.0/16", "--service-cidr 10.96.0.0/29: too small"),
+        ] {
+            assert!(told(services, pods).starts_with(refusal), "{}", told(services, pods));
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! What only the leader runs: scheduler, controllers and federation, fenced by the term they were started in.
+
+use std::sync::Arc;
+
+use quorate_apiserver::authenticate::legacy;
+use quorate_apiserver::pki::Pki;
+use quorate_apiserver::server::Server;
+use quorate_apiserver::{Fence, Identity};
+use quorate_env::{Backoff, Env, Scope};
+use quorate_federation::{hub, member};
+use quorate_raft_store::Store;
+use quorate_scheduler::tenancy;
+
+use crate::flags::cli::{ApiFlags, LoadBalancer, Part};
+use crate::process::shutdown;
+use crate::run::control_plane;
+use crate::run::hub_routes::HubRoutes;
+
+const SCHEDULER_USER: &str = "system:kube-scheduler";
+const CONTROLLERS_USER: &str = "system:kube-controller-manager";
+const TENANCY_USER: &str = "system:quorate-tenancy";
+/// Federation copies objects of any kind, so it needs every right.
+const FEDERATION_USER: &str = "system:quorate-federation";
+const ADMINISTRATORS: &str = "system:masters";
+/// Between attempts to write the leadership key.
+const RETRY_FIRST: std::time::Duration = std::time::Duration::from_millis(20);
+const RETRY_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+/// Between a failure of the parts and their next start; it grows while they go on failing.
+const RESTART_FIRST: std::time::Duration = std::time::Duration::from_millis(100);
+const RESTART_MAX: std::time::Duration = std::time::Duration::from_secs(30);
+
+/// The task that follows leadership and starts and ends the parts.
+pub(crate) struct LeaderParts {
+    scope: Scope,
+}
+
+impl LeaderParts {
+    /// Resolves when leadership is not followed any more.
+    pub(crate) async fn failed(&self) -> String {
+        self.scope.failed().await
+    }
+
+    pub(crate) async fn stop(&self) {
+        control_plane::report_unfinished(self.scope.close(shutdown::HAND_OVER).await);
+    }
+}
+
+#[derive(Clone)]
+struct Parts {
+    server: Server,
+    scheduler: Option<quorate_scheduler::metrics::Metrics>,
+    scheduling: quorate_scheduler::Options,
+    controllers: Option<quorate_controllers::metrics::Metrics>,
+    cluster_ca_pem: String,
+    /// Present on a hub.
+    hub: Option<HubRoutes>,
+    options: quorate_controllers::Options,
+    env: Env,
+}
+
+pub(crate) fn start(
+    flags: &ApiFlags,
+    server: &Server,
+    store: &Store,
+    pki: &Arc<Pki>,
+    metrics: &prometheus::Registry,
+    env: &Env,
+) -> anyhow::Result<LeaderParts> {
+    let with = |part| !control_plane::is_without(&flags.without, part);
+    let mut options = quorate_controllers::Options::default();
+    options.without_local_storage = !with(Part::LocalStorage);
+    options.load_balancer_nodes = flags.load_balancer == LoadBalancer::Nodes;
+    options.zone_failover = flags.zone_failover;
+    let mut scheduling = quorate_scheduler::Options::default();
+    (scheduling.profiles, scheduling.own_thread) = (crate::flags::scheduler::profiles(flags)?, true);
+    let parts = Parts {
+        server: server.clone(),
+        scheduling,
+        scheduler: (with(Part::Scheduler) && !flags.hub)
+            .then(|| quorate_scheduler::metrics::Metrics::register(metrics))
+            .transpose()?,
+        controllers: with(Part::Controllers)
+            .then(|| quorate_controllers::metrics::Metrics::register(metrics))
+            .transpose()?,
+        cluster_ca_pem: pki.cluster().pem().to_owned(),
+        hub: flags.hub.then(|| HubRoutes::mount(server, pki)).transpose()?,
+        options,
+        env: env.clone(),
+    };
+    let scope = Scope::root("leader");
+    let (follower, store) = (scope.clone(), store.clone());
+    scope.spawn_until_cancelled("follow-leadership", async move { follow(parts, store, follower).await });
+    Ok(LeaderParts { scope })
+}
+
+async fn follow(parts: Parts, store: Store, scope: Scope) {
+    let mut leadership = store.leadership();
+    loop {
+        let now = *leadership.borrow_and_update();
+        if !now.is_self {
+            if leadership.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        let term = scope.part(&format!("term-{}", now.term));
+        let leading = lead(&parts, now.term, &term);
+        tokio::select! {
+            () = leading => {}
+            changed = leadership.changed() => if changed.is_err() { return },
+        }
+        // What still runs of it cannot write any more, so the next term need not wait for its end.
+        scope.spawn(&format!("end-of-term-{}", now.term), async move {
+            control_plane::report_unfinished(term.close(shutdown::HAND_OVER).await);
+        });
+    }
+}
+
+/// Takes leadership and runs the parts; ends only by being dropped.
+async fn lead(parts: &Parts, term: u64, scope: &Scope) {
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, parts.env.random.clone());
+    let fence = loop {
+        match parts.server.take_leadership(term).await {
+            Ok(fence) => break fence,
+            Err(error) => tracing::debug!(%error, term, "leadership is taken again"),
+        }
+        parts.env.clock.sleep(backoff.next_delay()).await;
+    };
+    // Before the cluster's bootstrap the parts' own roles do not exist.
+    while !parts.server.ready() {
+        parts.env.clock.sleep(RETRY_FIRST).await;
+    }
+    tracing::info!(term, "leading");
+    keep_running(scope, &parts.env, |scope| parts.start(&fence, scope)).await;
+}
+
+/// Starts the parts, and all of them anew whenever one has failed: a leader without its scheduler would look alive.
+/// Ends only by being dropped.
+async fn keep_running(scope: &Scope, env: &Env, start: impl Fn(&Scope)) {
+    let mut backoff = Backoff::new(RESTART_FIRST, RESTART_MAX, env.random.clone());
+    loop {
+        let run = scope.part("parts");
+        start(&run);
+        let failure = run.failed().await;
+        tracing::error!(failure, "scheduler or controllers have failed: they are started again");
+        control_plane::report_unfinished(run.close(shutdown::HAND_OVER).await);
+        env.clock.sleep(backoff.next_delay()).await;
+    }
+}
+
+impl Parts {
+    fn start(&self, fence: &Fence, scope: &Scope) {
+        let link = self.start_tenancy(fence, scope);
+        if let Some(metrics) = self.scheduler.clone() {
+            let config = quorate_scheduler::Config {
+                client: client(&self.server, Identity::new(SCHEDULER_USER, &[]).authenticated(), fence),
+                scheduler_name: quorate_scheduler::profile::DEFAULT_NAME.to_owned(),
+                metrics,
+            };
+            let part = scope.child("scheduler");
+            let mut options = self.scheduling.clone();
+            options.link = link;
+            scope.spawn_lasting("scheduler", quorate_scheduler::run_with(config, options, self.env.clone(), part));
+        }
+        if let Some(metrics) = self.controllers.clone() {
+            let (server, own_fence) = (self.server.clone(), fence.clone());
+            let signer = server.clone();
+            let config = quorate_controllers::Config {
+                client: client(&self.server, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
+                client_for: Arc::new(move |name| client(&server, Identity::controller(name), &own_fence)),
+                sign_token: Arc::new(move |of| legacy::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
+                metrics,
+                cluster_ca_pem: self.cluster_ca_pem.clone(),
+                node_grace: quorate_controllers::DEFAULT_NODE_GRACE,
+            };
+            let part = scope.child("controllers");
+            quorate_apiserver::signers::start(&self.server, fence, &part);
+            legacy::cleaner::start(&self.server, fence, &part);
+            let run = if self.hub.is_some() {
+                quorate_controllers::run_on_hub(config, self.env.clone(), part)
+            } else {
+                quorate_controllers::run_with(config, &self.options, self.env.clone(), part)
+            };
+            scope.spawn_lasting("controllers", run);
+        }
+        self.start_federation(fence, scope);
+    }
+
+    /// Quota pools are also enforced for an outside scheduler, so they do not depend on ours.
+    fn start_tenancy(&self, fence: &Fence, scope: &Scope) -> Option<tenancy::Link> {
+        if self.hub.is_some() || (self.scheduler.is_none() && self.controllers.is_none()) {
+            return None;
+        }
+        let client = client(&self.server, Identity::new(TENANCY_USER, &[]).authenticated(), fence);
+        let names = self.scheduling.profiles.iter().map(|profile| profile.name.clone()).collect();
+        let mut config = tenancy::Config::new(client, names, tenancy::Link::default());
+        config.packing =
+            self.scheduling.profiles.iter().filter(|own| own.packs()).map(|own| own.name.clone()).collect();
+        let link = config.link.clone();
+        scope.spawn_lasting("tenancy", tenancy::run(config, self.env.clone(), scope.child("tenancy")));
+        Some(link)
+    }
+
+    fn start_federation(&self, fence: &Fence, scope: &Scope) {
+        let client = client(&self.server, Identity::new(FEDERATION_USER, &[ADMINISTRATORS]).authenticated(), fence);
+        let (env, part) = (self.env.clone(), scope.child("federation"));
+        let run = if let Some(routes) = &self.hub {
+            hub::run(routes.config(client), env, part)
+        } else {
+            member::run(member::Config::new(client), env, part)
+        };
+        scope.spawn_lasting("federation", run);
+    }
+}
+
+fn client(server: &Server, identity: Identity, fence: &Fence) -> kube::Client {
+    kube::Client::new(server.in_process(identity, Some(fence.clone())), "default")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_part_that_panics_or_ends_is_started_again() {
+        let (scope, env, starts) = (Scope::root("term"), Env::real(), Arc::new(AtomicUsize::new(0)));
+        let running = Arc::new(tokio::sync::Notify::new());
+        let start = |run: &Scope| match starts.fetch_add(1, Ordering::SeqCst) {
+            0 => run.child("controllers").spawn("broken", async { panic!("as this test wants") }),
+            1 => run.spawn_lasting("scheduler", async {}),
+            _ => running.notify_one(),
+        };
+        tokio::select! {
+            () = keep_running(&scope, &env, start) => {}
+            () = running.notified() => {}
+        }
+        assert_eq!(starts.load(Ordering::SeqCst), 3);
+        assert_eq!(scope.close(Duration::from_secs(5)).await, Vec::<String>::new());
+    }
+}
