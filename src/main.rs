@@ -95,6 +95,6 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Install(flags) => command::install::run(&flags),
         Command::Balancer(flags) => command::balancer::run(&flags),
         Command::Completion { shell } => command::completion::run(shell),
-        Command::Version => Ok(command::print(&version::describe())?),
+        Command::Version => Ok(command::print(&process::version::describe())?),
     }
 }

@@ -232,8 +232,8 @@ mod tests {
 
     fn restore(words: &[&str]) -> Result<Restore, clap::Error> {
         let words = ["quorate", "snapshot", "restore", "f", "--data-dir", "d"].iter().chain(words);
-        match crate::flags::cli::Cli::try_parse_from(words)?.command {
-            crate::flags::cli::Command::Snapshot(Snapshot::Restore(flags)) => Ok(*flags),
+        match flags::cli::Cli::try_parse_from(words)?.command {
+            flags::cli::Command::Snapshot(Snapshot::Restore(flags)) => Ok(*flags),
             other => panic!("{other:?}"),
         }
     }

@@ -131,7 +131,7 @@ pub(crate) struct Store {
     #[arg(long, value_name = "PREFIX", value_delimiter = ',', requires = "seal_key_file", conflicts_with = "unseal")]
     pub seal_prefixes: Vec<String>,
     #[command(flatten)]
-    pub backup: crate::flags::backup::Backup,
+    pub backup: flags::backup::Backup,
     #[command(flatten)]
     pub unserved: Unserved,
     /// What to log: a level, or `target=level` pairs.
@@ -381,8 +381,8 @@ mod tests {
 
     fn told(words: &[&str]) -> Store {
         let words = ["quorate", "store"].iter().chain(words);
-        let cli = crate::flags::cli::Cli::try_parse_from(words).unwrap();
-        let crate::flags::cli::Command::Store(store) = cli.command else { panic!("store expected") };
+        let cli = flags::cli::Cli::try_parse_from(words).unwrap();
+        let flags::cli::Command::Store(store) = cli.command else { panic!("store expected") };
         *store
     }
 

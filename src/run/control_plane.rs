@@ -280,7 +280,7 @@ fn server_options(flags: &ApiFlags) -> anyhow::Result<server::Options> {
         BindingGuards::Audit => GuardMode::Audit,
         BindingGuards::Off => GuardMode::Off,
     };
-    options.schedulers = crate::flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
+    options.schedulers = flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
     Ok(options)
 }
 
@@ -359,7 +359,7 @@ pub(crate) fn open_pki(flags: &ApiFlags, membership: &Membership, env: &Env) -> 
 }
 
 fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings> {
-    crate::flags::scheduler::profiles(flags)?;
+    flags::scheduler::profiles(flags)?;
     let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
     let cidr = flags::range("--cluster-cidr", &flags.cluster_cidr)?;
     let pod_network = PodNetwork { cidr, node_prefix: flags.node_cidr_mask_size };
@@ -470,8 +470,8 @@ mod tests {
 
     fn told(services: &str, pods: &str) -> String {
         let words = ["quorate", "server", "--service-cidr", services, "--cluster-cidr", pods];
-        let cli = crate::flags::cli::Cli::try_parse_from(words).unwrap();
-        let crate::flags::cli::Command::Server(server) = cli.command else { panic!("server expected") };
+        let cli = flags::cli::Cli::try_parse_from(words).unwrap();
+        let flags::cli::Command::Server(server) = cli.command else { panic!("server expected") };
         let outcome = settings(&server.api, SocketAddr::from(([10, 0, 0, 1], 6443)));
         outcome.map_or_else(|error| error.to_string(), |settings| settings.cluster_dns.to_string())
     }
@@ -480,8 +480,7 @@ mod tests {
     async fn a_member_tells_that_one_of_its_tasks_has_failed() {
         let directory = tempfile::tempdir().unwrap();
         let words = ["quorate", "server", "--without", "scheduler,controllers"];
-        let crate::flags::cli::Command::Server(flags) = crate::flags::cli::Cli::try_parse_from(words).unwrap().command
-        else {
+        let flags::cli::Command::Server(flags) = flags::cli::Cli::try_parse_from(words).unwrap().command else {
             panic!("server expected")
         };
         let membership = Membership {

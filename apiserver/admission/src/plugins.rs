@@ -81,7 +81,7 @@ pub struct Plugins {
     pub(super) event_rate: event_rate::Settings,
     pub(super) image_policy: Option<image_policy::Settings>,
     pub(super) node_selector: node_selector::Settings,
-    pub tolerations: toleration_restriction::Settings,
+    pub(crate) tolerations: toleration_restriction::Settings,
 }
 
 #[derive(Deserialize)]

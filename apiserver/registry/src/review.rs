@@ -26,7 +26,7 @@ impl Question {
     }
 }
 
-pub(crate) const QUESTIONS: [(&str, &str, Question); 6] = [
+pub const QUESTIONS: [(&str, &str, Question); 6] = [
     ("authentication.k8s.io", "selfsubjectreviews", Question::Myself),
     ("authentication.k8s.io", "tokenreviews", Question::Token),
     ("authorization.k8s.io", "localsubjectaccessreviews", Question::LocalAccess),

@@ -20,7 +20,7 @@ macro_rules! members {
     ($($type:ty { $($field:ident)* } [$($item:ident)*])*) => {
         $(const _: fn(&$type) = |_value| {
             $(let _ = &_value.$field;)*
-            $(let _ = &<$type>::$item;)*
+            $(let _named = &<$type>::$item;)*
         };)*
     };
 }

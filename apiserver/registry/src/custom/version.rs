@@ -42,7 +42,6 @@ pub struct VersionSpec {
 /// Each as `.spec.replicas`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-#[expect(clippy::struct_field_names, reason = "they are the API's")]
 pub struct ScalePaths {
     pub spec_replicas_path: String,
     pub status_replicas_path: String,

@@ -207,7 +207,7 @@ impl<'a> Writer<'a> {
         errors.extend(strategy.validate(&object, None).await);
         match &self.row.custom {
             Some(custom) => {
-                errors.extend(Box::pin(custom_validation::validate(custom, self.call, &object, None, false)).await)
+                errors.extend(Box::pin(custom_validation::validate(custom, self.call, &object, None, false)).await);
             }
             None => declared::validate(&object, None, &mut errors),
         }
