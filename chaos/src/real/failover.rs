@@ -195,10 +195,10 @@ impl<'a> Bout<'a> {
         self.cluster.handle.block_on(reached).context("writes do not go on")
     }
 
-    /// Whoever was struck must not lead any more; else nothing was measured.
+    /// The member that was struck must not lead any more; else nothing was measured. etcd can report a new leader before its term.
     fn successor(&self, old: Leader) -> Result<()> {
         let new = self.cluster.leader()?;
-        ensure!(new.index != old.index && new.term > old.term, "{old:?} was struck, and {new:?} leads");
+        ensure!(new.index != old.index && new.term >= old.term, "{old:?} was struck, and {new:?} leads");
         Ok(())
     }
 }
