@@ -243,9 +243,10 @@ impl Network {
             netlink::remove_host_address(&netlink, lo, dns.address).await?;
         }
         netlink::delete_link(&netlink, vxlan::DEVICE).await?;
-        host_firewall::remove(&config.state_dir, &env.clock).await;
         let tables = [ruleset::TABLE, source_ranges::TABLE, vxlan::TABLE, policy::TABLE];
         nft::run(&env.clock, &tables.map(nft::removal).concat()).await?;
+        // Last, since firewall-cmd can take longer than a shutdown allows.
+        host_firewall::remove(&config.state_dir, &env.clock).await;
         Ok(())
     }
 }

@@ -32,7 +32,11 @@ pub(crate) async fn is_running() -> bool {
 /// Does nothing unless firewalld runs without the zone.
 pub(super) async fn open(state_dir: &Path, clock: &Clock) -> std::io::Result<()> {
     let marker = state_dir.join(MARKER);
-    if !is_running().await || (marker.exists() && has_chain(TABLE, "filter_IN_quorate").await == Some(true)) {
+    if !is_running().await
+        || (marker.exists()
+            && Path::new(FILES[0].0).exists()
+            && has_chain(TABLE, "filter_IN_quorate").await == Some(true))
+    {
         return Ok(());
     }
     for (path, content) in FILES {
@@ -50,17 +54,26 @@ pub(super) async fn open(state_dir: &Path, clock: &Clock) -> std::io::Result<()>
 
 /// Without its interfaces the zone has no effect, and firewalld forgets it at its next reload.
 pub(super) async fn remove(state_dir: &Path, clock: &Clock) {
-    if tokio::fs::remove_file(state_dir.join(MARKER)).await.is_err() {
+    let marker = state_dir.join(MARKER);
+    if !marker.exists() {
         return;
     }
     for (path, _) in FILES {
-        if let Err(error) = tokio::fs::remove_file(path).await {
-            tracing::warn!(path, %error, "a firewalld file stays");
-        }
+        remove_file(Path::new(path)).await;
     }
     if is_running().await
         && let Err(error) = run(clock, "firewall-cmd", "--zone=quorate --remove-interface=qpod+").await
     {
         tracing::warn!(%error, "the firewalld zone quorate stays until `firewall-cmd --reload`");
+    }
+    remove_file(&marker).await;
+}
+
+async fn remove_file(path: &Path) {
+    match tokio::fs::remove_file(path).await {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            tracing::warn!(path = %path.display(), %error, "a firewalld file stays");
+        }
+        Ok(()) | Err(_) => {}
     }
 }
