@@ -47,11 +47,14 @@ demo-federation: programs ## The demo's second act alone: a hub, three clusters,
 
 test: root lint unit cluster-tests zone-loss simulation chaos-short scenarios-short ## What must pass before a change lands
 
-test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
+test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
 test-install: root dist ## Install from the package and by `cargo install`, and run the main job (compiles everything again)
 	tests/install package $(TARGET)/dist/quorate_*.deb
 	tests/install cargo
+
+test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld and a reboot; CASES='A B' picks some
+	tests/machine/run $(TARGET)/dist/quorate_*.deb $(CASES)
 
 check: PACKAGE = $(if $(filter src quorate,$(CRATE)),quorate,quorate-$(CRATE:quorate-%=%))
 check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_a_test_name
@@ -136,10 +139,13 @@ failover: root build ## Write outage after losing the leader, beside etcd: TIMES
 calm: root build ## Needless elections in MINUTES=N under twofold CPU overload, beside etcd
 	$(BUILT)/quorate-chaos calm --etcd --minutes $(or $(MINUTES),1)
 
-test-peers: peer-servers peer-clients peer-federation ## Upstream's own programs against and beside ours (needs Go; compiles them once)
+test-peers: peer-servers peer-clients peer-node peer-federation ## Upstream's own programs against and beside ours (needs Go; compiles them once)
 
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
 	$(TEST_OPTIMISED) --test api_clients -- --peers
+
+peer-node: root build ## Of these: the same pods on the kubelet and on our node
+	tests/node/run differential $(BUILT)/quorate
 
 peer-federation: root build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite
 	$(TEST_OPTIMISED) --test federation -- --peers
@@ -182,6 +188,9 @@ bench-autoscale: root tools ## From a step in the load to an autoscaler's new po
 
 bench-policy: root tools ## From a change of a NetworkPolicy to its enforcement, with 1,000 policies and 5,000 pods
 	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- python3 -B bench/policy.py
+
+bench-node: root build ## Pod start and exit beside the kubelet; memory and the Service proxy (needs Go)
+	tests/node/run figures $(BUILT)/quorate
 
 bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd once)
 	bench/store $(TARGET)/bench-store.md
