@@ -159,7 +159,7 @@ mod tests {
         if std::env::var_os(IN_CHILD).is_some() {
             hang_at_shutdown();
         }
-        let name = "shutdown::tests::a_second_signal_ends_a_process_whose_shutdown_hangs";
+        let name = "process::shutdown::tests::a_second_signal_ends_a_process_whose_shutdown_hangs";
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args([name, "--exact", "--nocapture"])
             .env(IN_CHILD, "1")

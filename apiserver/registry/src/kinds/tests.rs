@@ -87,7 +87,7 @@ fn defaulting_is_idempotent() {
 #[test]
 fn the_examples_are_valid() {
     let mut documents = 0;
-    for entry in std::fs::read_dir("../examples").unwrap().flatten().filter(|entry| entry.path().is_file()) {
+    for entry in std::fs::read_dir("../../examples").unwrap().flatten().filter(|entry| entry.path().is_file()) {
         let path = entry.path();
         let text = std::fs::read_to_string(&path).unwrap();
         for document in text.split("\n---\n") {
