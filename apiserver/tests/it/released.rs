@@ -19,7 +19,7 @@ use quorate_apiserver::admission::{Admission, AdmissionRequest};
 macro_rules! members {
     ($($type:ty { $($field:ident)* } [$($item:ident)*])*) => {
         $(const _: fn(&$type) = |_value| {
-            $(let _ = &_value.$field;)*
+            $(let _named = &_value.$field;)*
             $(let _named = &<$type>::$item;)*
         };)*
     };
