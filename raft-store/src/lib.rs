@@ -20,7 +20,7 @@
 //! - a watcher sees every event of its range once, in order, across leader changes and restarts (`mvcc.rs`, `group.rs`);
 //! - a reply follows durability on a quorum, visibility here and the watchers' ring, in this order (`engine::apply`);
 //! - the log is cut only up to a flushed state (`machine::build_snapshot`, `tests/it/rocks.rs`);
-//! - whoever lost its directory, or brings another cluster's, takes no part in raft (`membership_check`, `tests/it/strangers.rs`);
+//! - a member that lost its directory, or brings another cluster's, takes no part in raft (`membership_check`, `tests/it/strangers.rs`);
 //! - a member whose log ends before what it acknowledged neither votes nor counts (`rollback`, `tests/it/distance.rs`);
 //! - members come and go while the others serve; one votes only once it has caught up, and no number is used twice
 //!   (`membership`, `tests/it/membership.rs`);
@@ -29,7 +29,7 @@
 //!   `tests/it/full_disk.rs`);
 //! - a leader whose disk stalls lets another lead, once (`background::stall`, `tests/it/slow_disk.rs`);
 //! - a directory of the format before opens and goes on (`tests/it/golden.rs`);
-//! - members whose states differ are found by the `state::hash`, and whoever is not as most are answers nothing (`fence`,
+//! - members whose states differ are found by the `state::hash`, and one that differs from the majority stops serving (`fence`,
 //!   `tests/it/integrity.rs`);
 //! - a flipped bit in a closed directory is never served and shortens nothing (`disk::appended`, `tests/it/flips.rs`);
 //! - what is to be sealed is clear in no file, and no apply waits for a key (`encryption`, `tests/it/sealing.rs`, `key_service.rs`);

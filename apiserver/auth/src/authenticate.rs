@@ -77,7 +77,7 @@ pub struct Proof {
     pub identity: Identity,
     /// Those of the wanted audiences that it is good for.
     pub audiences: Vec<String>,
-    /// For the audit event of each request that bears it.
+    /// For the audit event of each request that presents it.
     pub annotations: Vec<(&'static str, String)>,
     pub warning: Option<&'static str>,
 }
@@ -273,7 +273,7 @@ impl Authenticator {
     }
 }
 
-/// Whoever vouches for a user may say that it is nobody; then it stays out of `system:authenticated`.
+/// An authenticator may name the anonymous user, which stays out of `system:authenticated`.
 fn proven(identity: Identity) -> Identity {
     if identity.user == ANONYMOUS || identity.in_group(UNAUTHENTICATED) { identity } else { identity.authenticated() }
 }

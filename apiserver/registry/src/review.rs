@@ -9,7 +9,7 @@ pub enum Question {
     Token,
     /// Who asks.
     Myself,
-    /// Whether somebody may do something.
+    /// Whether a subject is authorized for an action.
     Access,
     /// The same, within a namespace.
     LocalAccess,
