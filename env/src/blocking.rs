@@ -1,11 +1,23 @@
 //! Work that blocks its thread, files above all, off the workers of the runtime.
 
+use std::cell::Cell;
+
 use tokio::sync::Semaphore;
 
 /// Threads of this process that such work may have at the same time; more of it waits for its turn.
 pub const THREADS_MAX: usize = 64;
 
 static TURNS: Semaphore = Semaphore::const_new(THREADS_MAX);
+
+thread_local! {
+    static INLINE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// From now on [`blocking`] does this thread's work on the spot. For a simulation, whose trace must not depend on when
+/// another thread finishes.
+pub fn run_inline() {
+    INLINE.set(true);
+}
 
 /// The outcome of `work`, done on a thread where it may block. A panic in it goes on in the caller. Work that was begun
 /// is done to its end, also when nobody waits for it any more.
@@ -15,6 +27,9 @@ where
     F: FnOnce() -> T + Send + 'static,
     T: Send + 'static,
 {
+    if INLINE.get() {
+        return work();
+    }
     let turn = TURNS.acquire().await;
     let done = tokio::task::spawn_blocking(move || {
         let _turn = turn;

@@ -26,6 +26,7 @@
 pub mod answer;
 pub mod backoff;
 pub mod blocking;
+pub mod bugs;
 pub mod clock;
 pub mod pause;
 pub mod random;
