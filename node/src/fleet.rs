@@ -204,7 +204,7 @@ fn limited(client: &kube::Client, in_flight: usize) -> kube::Client {
 fn watch_nodes(client: &kube::Client, scope: &Scope) -> Store<Node> {
     let (nodes, writer) = reflector::store();
     let events = quorate_reflector::watcher(Api::<Node>::all(client.clone()), watcher::Config::default());
-    let events = events.default_backoff().modify(|node| node.metadata.managed_fields = None);
+    let events = events.backoff(crate::outage::watch_backoff()).modify(|node| node.metadata.managed_fields = None);
     let reflect = reflector(writer, events).for_each(|event| {
         if let Err(error) = event {
             tracing::debug!(%error, "watch of nodes interrupted");
@@ -218,7 +218,9 @@ fn watch_nodes(client: &kube::Client, scope: &Scope) -> Store<Node> {
 /// Gives each node the events of its own pods, and all of them the beginning and end of each list.
 async fn route_pods(client: kube::Client, routes: BTreeMap<String, Route>) {
     let bound = watcher::Config::default().fields("spec.nodeName!=");
-    let mut events = std::pin::pin!(quorate_reflector::watcher(Api::<Pod>::all(client), bound).default_backoff());
+    let mut events = std::pin::pin!(
+        quorate_reflector::watcher(Api::<Pod>::all(client), bound).backoff(crate::outage::watch_backoff())
+    );
     while let Some(event) = events.next().await {
         let mut event = match event {
             Ok(event) => Box::new(event),

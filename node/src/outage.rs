@@ -1,6 +1,41 @@
 //! The balancer logs an outage of the API once. The requests that fail meanwhile are not worth a warning each.
 
+use std::time::Duration;
+
+use kube::runtime::utils::{Backoff, ResetTimerBackoff};
 use kube::runtime::watcher;
+use quorate_env::Random;
+
+const WATCH_RETRY_INITIAL: Duration = Duration::from_millis(800);
+const WATCH_RETRY_MAX: Duration = Duration::from_secs(30);
+/// A watch that has not failed for this long starts over with the initial delay.
+const WATCH_RETRY_RESET: Duration = Duration::from_mins(2);
+
+/// The delays of kube's default back-off. That one seeds its jitter from the machine's clock, which no simulation can repeat.
+pub(crate) fn watch_backoff() -> impl Backoff {
+    ResetTimerBackoff::new(WatchBackoff { next: WATCH_RETRY_INITIAL, random: Random::from_os() }, WATCH_RETRY_RESET)
+}
+
+struct WatchBackoff {
+    next: Duration,
+    random: Random,
+}
+
+impl Iterator for WatchBackoff {
+    type Item = Duration;
+
+    fn next(&mut self) -> Option<Duration> {
+        let delay = self.next;
+        self.next = (delay * 2).min(WATCH_RETRY_MAX);
+        Some(self.random.jitter(delay, 1.0))
+    }
+}
+
+impl Backoff for WatchBackoff {
+    fn reset(&mut self) {
+        self.next = WATCH_RETRY_INITIAL;
+    }
+}
 
 /// Whether no member has answered, or one that is cut off from its quorum.
 pub(crate) fn explains(error: &kube::Error) -> bool {

@@ -154,7 +154,9 @@ impl Followed {
 
     async fn run_for_bundles(self, reference: Reference) {
         let api: Api<PartialObjectMeta<ClusterTrustBundle>> = Api::all(self.client.clone());
-        let mut events = std::pin::pin!(quorate_reflector::watcher(api, watcher::Config::default()).default_backoff());
+        let mut events = std::pin::pin!(
+            quorate_reflector::watcher(api, watcher::Config::default()).backoff(crate::outage::watch_backoff())
+        );
         while let Some(event) = events.next().await {
             match event {
                 Ok(Event::Init | Event::InitApply(_)) => {}
@@ -171,7 +173,7 @@ impl Followed {
     {
         let api: Api<PartialObjectMeta<K>> = Api::namespaced(self.client.clone(), &reference.namespace);
         let only = watcher::Config::default().fields(&format!("metadata.name={}", reference.name));
-        let mut events = std::pin::pin!(quorate_reflector::watcher(api, only).default_backoff());
+        let mut events = std::pin::pin!(quorate_reflector::watcher(api, only).backoff(crate::outage::watch_backoff()));
         let (mut known, mut listed) = (None, None);
         let mut is_first = true;
         while let Some(event) = events.next().await {

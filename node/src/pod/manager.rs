@@ -163,7 +163,9 @@ impl Manager {
             None => {
                 let api: Api<Pod> = Api::all(self.runner.client.clone());
                 let selector = format!("spec.nodeName={}", self.runner.config.name);
-                quorate_reflector::watcher(api, watcher::Config::default().fields(&selector)).default_backoff().boxed()
+                quorate_reflector::watcher(api, watcher::Config::default().fields(&selector))
+                    .backoff(crate::outage::watch_backoff())
+                    .boxed()
             }
         };
         let (clock, runtime) = (self.runner.env.clock.clone(), self.runner.runtime.clone());

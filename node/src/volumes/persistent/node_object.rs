@@ -43,7 +43,9 @@ impl Persistent {
     pub(super) async fn follow_node(&self) {
         let api: Api<DynamicObject> = Api::all_with(self.objects.client(), &ApiResource::erase::<Node>(&()));
         let own = watcher::Config::default().fields(&format!("metadata.name={}", self.node));
-        let mut events = std::pin::pin!(quorate_reflector::watcher(api, own).default_backoff().applied_objects());
+        let mut events = std::pin::pin!(
+            quorate_reflector::watcher(api, own).backoff(crate::outage::watch_backoff()).applied_objects()
+        );
         let mut node = Value::Null;
         loop {
             match self.env.clock.timeout(REPAIR_PERIOD, events.next()).await {
