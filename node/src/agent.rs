@@ -21,6 +21,7 @@ use crate::config::{Config, RuntimeChoice};
 use crate::containerd::{self, Containerd, ContainerdError, import_archives};
 use crate::events::Recorder;
 use crate::eviction::{self, EvictionOptions};
+use crate::fencing::SimulatedWatchdog;
 use crate::images::Images;
 use crate::logs;
 use crate::machine::{Capacity, LookError};
@@ -160,7 +161,8 @@ pub fn run_with(
 ) -> BoxFuture<'static, Result<(), AgentError>> {
     Box::pin(async move {
         let directory = config.root_dir.clone();
-        let _alone = blocking(move || take(&directory)).await?;
+        let has_files = options.simulated_machine.is_none();
+        let _alone = blocking(move || has_files.then(|| take(&directory)).transpose()).await?;
         let scopes = Scopes::new(&config.name);
         let mut held = Held::default();
         let life = async {
@@ -233,10 +235,11 @@ async fn start(
     let (network_ready_in, network_ready) = watch::channel(false);
     let listener = server::listen(&config.server, &scopes.node).await?;
     config.server.listen = listener.as_ref().map(|listener| listener.address);
-    crate::fencing::advertise(&mut config, &env).await;
+    crate::fencing::advertise(&mut config, &options, &env).await;
     let config = Arc::new(config);
     let events = Recorder::start(&config.name, client.clone(), &env, &scopes.node);
-    let objects = Objects::start(client.clone(), &scopes.node);
+    let mut objects = Objects::start(client.clone(), &scopes.node);
+    objects.watchdog = SimulatedWatchdog::start(&config, &options, &client, &env, &scopes.node).await;
     let capacity = Capacity::of(&config).await?;
     let rest = capacity.allocatable(&config.eviction_hard);
     let node = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
@@ -287,8 +290,11 @@ async fn start(
     Ok(())
 }
 
-/// The node's own, and the kubelet's place.
+/// The node's own, and the kubelet's place. A simulated runtime asks no registry.
 fn credential_files(config: &Config) -> Vec<PathBuf> {
+    if config.runtime == RuntimeChoice::Simulated {
+        return Vec::new();
+    }
     vec![config.root_dir.join("config.json"), "/var/lib/kubelet/config.json".into()]
 }
 
@@ -325,6 +331,9 @@ async fn connect_runtime(
 ) -> Result<Runtime, AgentError> {
     let address = match &config.runtime {
         RuntimeChoice::Simulated => {
+            if let Some(runtime) = &options.simulated_machine {
+                return Ok(Runtime::Simulated(runtime.clone()));
+            }
             let cidr = match config.network.pod_cidr {
                 Some(cidr) => cidr,
                 None => pod_cidr(config, env, client).await,

@@ -7,6 +7,7 @@
 
 pub mod holder;
 mod renew;
+mod simulated;
 mod supervise;
 pub mod watchdog;
 
@@ -17,14 +18,17 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope};
 use tokio::sync::{Notify, watch};
 
 use self::holder::{Holder, Name};
+pub(crate) use self::simulated::SimulatedWatchdog;
 use self::watchdog::{Permit, Table, boottime};
 use crate::cgroup::{CgroupError, Cgroups};
 use crate::config::{Config, RuntimeChoice};
 use crate::events::{Level, Recorder};
+use crate::options::Options;
 use crate::pod::run::{Runner, Situation};
 use crate::runtime::proto;
 
@@ -58,6 +62,8 @@ struct Shared {
     wake_renewal: Notify,
     wake_supervisor: Notify,
     env: Env,
+    /// Stands in for the boot of a simulated machine.
+    simulated_boot: Option<Instant>,
 }
 
 struct State {
@@ -67,6 +73,22 @@ struct State {
 }
 
 impl Shared {
+    fn new(env: &Env, simulated_boot: Option<Instant>) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::new(State { holder: Holder::new(env.random.u64()), pods: BTreeMap::new() }),
+            armed: watch::Sender::default(),
+            in_use: watch::Sender::default(),
+            wake_renewal: Notify::new(),
+            wake_supervisor: Notify::new(),
+            env: env.clone(),
+            simulated_boot,
+        })
+    }
+
+    fn boottime(&self) -> Duration {
+        self.simulated_boot.map_or_else(boottime, |boot| self.env.clock.now() - boot)
+    }
+
     fn table(&self) -> Table {
         let state = self.state.lock();
         let permit = |name: &Name| state.holder.lease(name).map(|it| Permit { epoch: it.epoch, deadline: it.deadline });
@@ -89,17 +111,20 @@ impl Shared {
 
     /// The epoch under which the pod may run now.
     fn live_epoch(&self, cgroup: &Path) -> Option<u64> {
-        self.armed.borrow().get(cgroup).filter(|permit| boottime() < permit.deadline).map(|permit| permit.epoch)
+        self.armed.borrow().get(cgroup).filter(|permit| self.boottime() < permit.deadline).map(|permit| permit.epoch)
     }
 }
 
 /// Labels the node if it can enforce Leases, and only then, whatever labels it was configured with.
-pub(crate) async fn advertise(config: &mut Config, env: &Env) {
+pub(crate) async fn advertise(config: &mut Config, options: &Options, env: &Env) {
     config.labels.remove(NODE_LABEL);
-    if config.runtime != RuntimeChoice::Simulated
-        && !has_systemd_cgroups(config, env).await
-        && Cgroups::find(&config.cgroup_root, env.clock.clone()).await.is_ok_and(|found| found.limits_processes())
-    {
+    let enforces = if config.runtime == RuntimeChoice::Simulated {
+        options.simulated_machine.is_some()
+    } else {
+        !has_systemd_cgroups(config, env).await
+            && Cgroups::find(&config.cgroup_root, env.clock.clone()).await.is_ok_and(|found| found.limits_processes())
+    };
+    if enforces {
         config.labels.insert(NODE_LABEL.to_owned(), "true".to_owned());
     }
 }
@@ -127,14 +152,7 @@ pub(crate) async fn start(
     if !cgroups.limits_processes() {
         return Ok(cgroups);
     }
-    let shared = Arc::new(Shared {
-        state: Mutex::new(State { holder: Holder::new(env.random.u64()), pods: BTreeMap::new() }),
-        armed: watch::Sender::default(),
-        in_use: watch::Sender::default(),
-        wake_renewal: Notify::new(),
-        wake_supervisor: Notify::new(),
-        env: env.clone(),
-    });
+    let shared = Shared::new(env, None);
     let supervisor = supervise::Supervisor::new(shared.clone(), cgroups.clone(), config);
     supervisor.fence_leftovers().await;
     scope.spawn_lasting_until_cancelled("fencing-watchdog", supervisor.run());
@@ -169,7 +187,8 @@ pub(crate) async fn admit(runner: &Runner, at: &Situation) -> Option<Admission> 
     let namespace = at.pod.metadata.namespace.clone().unwrap_or_default();
     let name = Name { namespace, workload, decision: annotation(DECISION_ANNOTATION).unwrap_or_default() };
     let cgroups = runner.host.as_ref().map(|host| &host.cgroups);
-    let refusal = match cgroups.and_then(|cgroups| cgroups.fencing().zip(cgroups.process_directory(&at.pod))) {
+    let enforced = cgroups.and_then(|cgroups| cgroups.fencing().zip(cgroups.process_directory(&at.pod)));
+    let refusal = match enforced.or_else(|| Some(runner.objects.watchdog.as_ref()?.enroll(at))) {
         _ if name.workload.len().max(name.decision.len()) > NAME_MAX => {
             format!("{WORKLOAD_ANNOTATION} and {DECISION_ANNOTATION} must have at most {NAME_MAX} bytes")
         }
@@ -199,7 +218,7 @@ impl Fencing {
             }
             let lease = shared.state.lock().holder.lease(&name).cloned().unwrap_or_default();
             let cause = match &lease.refusal {
-                _ if boottime() < lease.deadline => "the fencing watchdog does not answer; see the node's log",
+                _ if shared.boottime() < lease.deadline => "the fencing watchdog does not answer; see the node's log",
                 Some(reason) => reason.as_str(),
                 None => "the hub has not answered; check `kubectl get clusters` on the hub",
             };

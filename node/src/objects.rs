@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use self::followed::{Followed, Interest};
 pub use self::service::PlainService;
+use crate::fencing::SimulatedWatchdog;
 
 pub mod followed;
 mod service;
@@ -53,6 +54,8 @@ pub struct Objects {
     client: kube::Client,
     services: Store<PlainService>,
     followed: Followed,
+    /// The at-most-one Leases of a simulated machine. A real one keeps them with its cgroups.
+    pub(crate) watchdog: Option<SimulatedWatchdog>,
 }
 
 impl std::fmt::Debug for Objects {
@@ -65,7 +68,7 @@ impl Objects {
     pub fn start(client: kube::Client, scope: &Scope) -> Self {
         let (services, writer) = reflector::store();
         let stream = quorate_reflector::watcher(Api::<PlainService>::all(client.clone()), watcher::Config::default())
-            .default_backoff();
+            .backoff(crate::outage::watch_backoff());
         let reflect = reflector(writer, stream);
         scope.spawn_lasting_until_cancelled("services", async move {
             let mut reflect = std::pin::pin!(reflect);
@@ -76,7 +79,7 @@ impl Objects {
             }
         });
         let followed = Followed::new(client.clone(), scope.child("followed"));
-        Self { client, services, followed }
+        Self { client, services, followed, watchdog: None }
     }
 
     pub(crate) fn client(&self) -> kube::Client {

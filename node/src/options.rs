@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::containerd::RuntimeHandler;
 use crate::eviction::EvictionOptions;
+use crate::runtime::SimulatedRuntime;
 
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -15,4 +16,7 @@ pub struct Options {
     pub runtime_handlers: Vec<RuntimeHandler>,
     /// Leaves a process that serves DNS while the agent is away. [`crate::Config::binary`] must call [`crate::dns::standby::main`].
     pub dns_standby: bool,
+    /// With [`crate::RuntimeChoice::Simulated`]: the runtime of a simulated machine, which outlives the agent. Such a node
+    /// creates no file, and enforces at-most-one Leases with a simulated watchdog.
+    pub simulated_machine: Option<SimulatedRuntime>,
 }

@@ -10,7 +10,6 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
-use super::watchdog::boottime;
 use super::{NODE_LABEL, Shared};
 
 const NAMESPACE: &str = "kube-node-lease";
@@ -27,7 +26,7 @@ pub(super) async fn run(shared: Arc<Shared>, client: kube::Client, node: String)
     loop {
         let (due, is_waiting) = {
             let holder = &shared.state.lock().holder;
-            (holder.due().map(|due| due.saturating_sub(boottime())), holder.is_waiting())
+            (holder.due().map(|due| due.saturating_sub(shared.boottime())), holder.is_waiting())
         };
         let reply = match due {
             None => {
@@ -36,7 +35,7 @@ pub(super) async fn run(shared: Arc<Shared>, client: kube::Client, node: String)
             }
             Some(left) if left.is_zero() => {
                 poll = POLL_FIRST;
-                let request = json!(shared.state.lock().holder.request(boottime())).to_string();
+                let request = json!(shared.state.lock().holder.request(shared.boottime())).to_string();
                 let metadata = json!({"labels": {NODE_LABEL: "true"}, "annotations": {REQUEST_ANNOTATION: request}});
                 let patch = Patch::Merge(json!({"metadata": metadata}));
                 clock.timeout(CALL_TIMEOUT, Box::pin(api.patch(&node, &PatchParams::default(), &patch))).await
@@ -58,7 +57,7 @@ pub(super) async fn run(shared: Arc<Shared>, client: kube::Client, node: String)
         let answer = lease.metadata.annotations.as_ref().and_then(|annotations| annotations.get(ANSWER_ANNOTATION));
         if let Some(answer) = answer.and_then(|text| serde_json::from_str(text).ok()) {
             let mut state = shared.state.lock();
-            state.holder.accept(&answer, boottime());
+            state.holder.accept(&answer, shared.boottime());
             shared.wake_supervisor.notify_one();
         }
     }
