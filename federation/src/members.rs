@@ -22,6 +22,7 @@ use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::{self, CLUSTERS, Cluster};
+use crate::hub::Connect;
 use crate::rest::{Rest, text};
 use crate::watch::{self, Event, Source};
 use link::Link;
@@ -74,9 +75,9 @@ pub type Snapshot = Arc<BTreeMap<String, Member>>;
 #[derive(Clone, Debug)]
 pub struct Members(Arc<Shared>);
 
-#[derive(Debug)]
 struct Shared {
     hub: Rest,
+    connect: Connect,
     hub_id: String,
     scope: Scope,
     snapshot: Sender<Snapshot>,
@@ -85,9 +86,19 @@ struct Shared {
     claims: Mutex<BTreeMap<String, String>>,
 }
 
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Shared").field("hub_id", &self.hub_id).finish_non_exhaustive()
+    }
+}
+
 impl Members {
     /// Follows the hub's Clusters until `scope` is cancelled. Resolves once all of them are known.
     pub async fn start(hub: &Rest, scope: &Scope) -> Self {
+        Self::start_with(hub, Arc::new(crate::credentials::member_client), scope).await
+    }
+
+    pub(crate) async fn start_with(hub: &Rest, connect: Connect, scope: &Scope) -> Self {
         let hub_id = loop {
             match cluster::identity(hub).await {
                 Ok(id) => break id,
@@ -97,6 +108,7 @@ impl Members {
         };
         let members = Self(Arc::new(Shared {
             hub: hub.clone(),
+            connect,
             hub_id,
             scope: scope.clone(),
             snapshot: Sender::default(),

@@ -14,7 +14,6 @@ use super::link::Link;
 use super::report::{Observed, Verdict};
 use super::{Members, Reach};
 use crate::cluster::{self, Cluster, KUBECONFIG_KEY, Mode, NAMESPACE, SECRETS};
-use crate::credentials;
 use crate::rest::{Error, Rest};
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -121,7 +120,7 @@ impl Prober<'_> {
         if let Some((_, client)) = self.direct.as_ref().filter(|(known, _)| *known == kubeconfig) {
             return Ok(client.clone());
         }
-        let client = credentials::member_client(&kubeconfig).map_err(|why| certain("InvalidKubeconfig", why))?;
+        let client = (self.members.0.connect)(&kubeconfig).map_err(|why| certain("InvalidKubeconfig", why))?;
         self.direct = Some((kubeconfig, client.clone()));
         Ok(client)
     }
