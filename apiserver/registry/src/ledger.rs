@@ -79,7 +79,7 @@ async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
             push(&mut guards, &node, difference(&old, &new), &Amounts::new());
         }
         (before, after) => {
-            let binds = request.old.is_some() && before.is_none();
+            let binds = request.old.is_some() && before.is_none() && !quorate_env::bugs::happens("unbounded-ledger");
             if let Some((node, amounts)) = before {
                 let credit = amounts.into_iter().map(|(name, by)| (name, -by)).collect();
                 push(&mut guards, &node, credit, &Amounts::new());

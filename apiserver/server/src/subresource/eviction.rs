@@ -174,7 +174,8 @@ fn debit(writer: &Writer<'_>, budget: &Budget, pod: &Object) -> Result<Guards, S
     let row = registry.preferred("policy", BUDGETS).ok_or_else(Status::unknown_resource)?;
     let writer = Writer { row, ..*writer };
     let put = Op::Put { key, value: writer.encode(&writer.canonical(new)?), ttl: None };
-    Ok(Guards { compares: vec![unchanged], ops: vec![put], on_violation: None })
+    let compares = if quorate_env::bugs::happens("unguarded-eviction") { Vec::new() } else { vec![unchanged] };
+    Ok(Guards { compares, ops: vec![put], on_violation: None })
 }
 
 /// Why a budget allows nothing, as far as its controller has told.
