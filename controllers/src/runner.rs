@@ -260,6 +260,9 @@ impl Station {
         if !memory.unsettled.is_empty() {
             return Err(format!("the fate of {} creations is unknown", memory.unsettled.len()));
         }
+        if !memory.pending.is_empty() && quorate_env::bugs::happens("stale-cache") {
+            memory.pending.clear();
+        }
         let all_shown = async {
             for write in &memory.pending {
                 write.shown(cache, self.extended.as_deref()).await;

@@ -153,7 +153,7 @@ impl GarbageCollector {
         {
             return Ok(if known.awaits_dependents() { Owner::Waiting } else { Owner::Lives });
         }
-        if self.shared.graph().has_departed(&reference.uid) {
+        if self.shared.graph().has_departed(&reference.uid) && !quorate_env::bugs::happens("owner-by-name") {
             return Ok(Owner::Gone);
         }
         let Some(resource) = self.shared.resource_of(reference) else {
@@ -179,6 +179,7 @@ impl GarbageCollector {
                     && found.metadata.finalizers.iter().flatten().any(|own| own == graph::FOREGROUND);
                 Ok(if waits { Owner::Waiting } else { Owner::Lives })
             }
+            Ok(_replaced) if quorate_env::bugs::happens("owner-by-name") => Ok(Owner::Lives),
             Ok(_replaced) => Ok(Owner::Gone),
             // A bare 404 says only that this version is no longer served.
             Err(kube::Error::Api(status)) if status.reason == "NotFound" => Ok(Owner::Gone),

@@ -195,9 +195,10 @@ fn evict(pod: &Pod, now: Timestamp) -> Vec<Action> {
         action: "TaintManagerEviction",
         text: format!("Marking for deletion Pod {}/{}", pod.namespace(), pod.name()),
     };
+    let grace_seconds = quorate_env::bugs::happens("force-delete").then_some(0);
     vec![
         Action::Note(note),
         Action::Patch(Patch { target: target(), subresource: Some("status"), kind: PatchKind::Strategic, body }),
-        Action::Delete(Delete::of(target(), Some(pod.uid().to_owned()))),
+        Action::Delete(Delete { grace_seconds, ..Delete::of(target(), Some(pod.uid().to_owned())) }),
     ]
 }

@@ -181,6 +181,7 @@ impl Arbiter {
             Some((cluster_uid, epoch)) if *cluster_uid == origin.cluster_uid => return Ok(*epoch),
             _ => {}
         }
+        let lease = lease.filter(|_| !quorate_env::bugs::happens("early-lease"));
         if let Some((holder, _)) = lease.and_then(|lease| lease.holds.keys().next()) {
             return Err(format!("the Lease of cluster {} has not expired", holder.cluster));
         }

@@ -44,7 +44,7 @@ impl Drift {
 impl Worker {
     /// Schedules a write if the API holds another status than the node wrote. Returns when to look again.
     pub(super) fn detect_drift(&mut self, watched: &Pod, now: Timestamp) -> Option<Timestamp> {
-        if !self.drift.is_in(watched) {
+        if !self.drift.is_in(watched) || quorate_env::bugs::happens("unready-pods") {
             return None;
         }
         // The next status keeps correct transition times only if it starts from the conditions that clients have seen.
