@@ -25,6 +25,9 @@ enum Command {
     Real(real::command::Command),
     #[command(flatten)]
     Simulated(simulation::command::Command),
+    /// Simulate the whole control plane: API servers, store, scheduler, controllers, nodes and federation
+    #[command(subcommand)]
+    ControlPlane(simulation::control_plane::Command),
 }
 
 fn main() -> ExitCode {
@@ -47,5 +50,6 @@ fn run(matches: &ArgMatches) -> anyhow::Result<usize> {
         Command::Scenario(flags) => flags.run(),
         Command::Real(command) => command.run(),
         Command::Simulated(command) => command.run(),
+        Command::ControlPlane(command) => command.run(),
     }
 }

@@ -5,6 +5,7 @@
 
 mod batch;
 pub mod command;
+pub mod control_plane;
 mod door;
 mod host;
 mod nemesis;
@@ -23,6 +24,7 @@ use crate::client::Client;
 use crate::history::{Demands, FaultKind, History};
 use crate::recorder::Recorder;
 use crate::workload::{self, Workload};
+use batch::Subject;
 use host::Group;
 pub use plan::Plan;
 
@@ -56,6 +58,14 @@ const LAST_ANSWERS: Duration = Duration::from_secs(10);
 /// Clients of distant members wait so many round trips longer for an answer, and work so many longer after the faults.
 const TRIPS_PER_REQUEST: u32 = 4;
 const TRIPS_OF_WORK: u32 = 60;
+
+/// A run takes less than a second; one that takes longer than this stands still.
+const SEED_LIMIT: Duration = Duration::from_secs(30);
+
+fn subject() -> Subject {
+    let fault_kinds = FAULTS.iter().map(ToString::to_string).collect();
+    Subject { command: &["seed"], limit: SEED_LIMIT, fault_kinds, fault_count: |seed| Plan::of(seed).faults.len() }
+}
 
 /// One run and what it showed.
 #[derive(Debug)]

@@ -59,6 +59,19 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-federation", BTreeSet::from(leaf)),
         ("quorate-console", BTreeSet::from(leaf)),
         (
+            "quorate-control-plane-sim",
+            BTreeSet::from([
+                "quorate-api",
+                "quorate-env",
+                "quorate-raft-store",
+                "quorate-apiserver",
+                "quorate-scheduler",
+                "quorate-controllers",
+                "quorate-node",
+                "quorate-federation",
+            ]),
+        ),
+        (
             "quorate",
             BTreeSet::from([
                 "quorate-api",

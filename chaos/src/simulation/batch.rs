@@ -8,10 +8,6 @@ use std::time::Duration;
 use futures::StreamExt;
 use quorate_env::Clock;
 
-use super::{FAULTS, Plan};
-
-/// A run takes less than a second; one that takes longer than this stands still.
-const SEED_LIMIT: Duration = Duration::from_secs(30);
 /// With so many seeds every kind of fault must have hit.
 const ENOUGH_SEEDS: u64 = 200;
 /// What a run says last.
@@ -19,10 +15,23 @@ pub(super) const VERDICT: &str = "violations: ";
 /// What a run says of its faults.
 pub(super) const HIT: &str = "hit: ";
 
+/// One of the simulations.
+#[derive(Clone, Debug)]
+pub(super) struct Subject {
+    /// The words before a seed's number on the command line.
+    pub(super) command: &'static [&'static str],
+    /// A run that takes longer stands still.
+    pub(super) limit: Duration,
+    pub(super) fault_kinds: Vec<String>,
+    /// How many faults a seed has.
+    pub(super) fault_count: fn(u64) -> usize,
+}
+
 /// What to run.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
-    /// The program that runs one seed when told `seed N`.
+    pub(super) subject: Subject,
+    /// The program that runs one seed.
     pub(super) program: PathBuf,
     pub(super) first: u64,
     /// So many, and as many more as there is time for.
@@ -70,8 +79,8 @@ impl Batch {
                 total.failures.push(self.fewer_faults(seed, seen.said).await);
             }
         }
-        let missing: Vec<String> =
-            FAULTS.iter().map(ToString::to_string).filter(|kind| !total.faults.contains_key(kind)).collect();
+        let missing: Vec<&String> =
+            self.subject.fault_kinds.iter().filter(|kind| !total.faults.contains_key(*kind)).collect();
         if total.seeds >= ENOUGH_SEEDS && !missing.is_empty() {
             total.violations += 1;
             total
@@ -84,7 +93,7 @@ impl Batch {
     /// What the seed shows still when as many faults as possible are left out, and how to see it again.
     async fn fewer_faults(&self, seed: u64, mut said: String) -> String {
         let mut without = BTreeSet::new();
-        for number in 0..Plan::of(seed).faults.len() {
+        for number in 0..(self.subject.fault_count)(seed) {
             without.insert(number);
             let seen = self.seed(seed, &without).await;
             if seen.violations > 0 {
@@ -93,14 +102,24 @@ impl Batch {
                 without.remove(&number);
             }
         }
-        let arguments = arguments(seed, &without).join(" ");
+        let arguments = self.arguments(seed, &without).join(" ");
         format!("{said}\nrepeat it: {} {arguments}", self.program.display())
+    }
+
+    fn arguments(&self, seed: u64, without: &BTreeSet<usize>) -> Vec<String> {
+        let mut arguments: Vec<String> = self.subject.command.iter().map(ToString::to_string).collect();
+        arguments.push(seed.to_string());
+        if !without.is_empty() {
+            let numbers: Vec<String> = without.iter().map(ToString::to_string).collect();
+            arguments.extend(["--without".to_owned(), numbers.join(",")]);
+        }
+        arguments
     }
 
     async fn seed(&self, seed: u64, without: &BTreeSet<usize>) -> Seen {
         let mut command = tokio::process::Command::new(&self.program);
-        command.args(arguments(seed, without)).stdin(Stdio::null()).kill_on_drop(true);
-        let output = match Clock::real().timeout(SEED_LIMIT, command.output()).await {
+        command.args(self.arguments(seed, without)).stdin(Stdio::null()).kill_on_drop(true);
+        let output = match Clock::real().timeout(self.subject.limit, command.output()).await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => return Seen::broken(format!("seed {seed} cannot be run: {error}")),
             Err(elapsed) => return Seen::broken(format!("seed {seed} stands still: {elapsed}")),
@@ -127,20 +146,12 @@ impl Seen {
     }
 }
 
-fn arguments(seed: u64, without: &BTreeSet<usize>) -> Vec<String> {
-    let mut arguments = vec!["seed".to_owned(), seed.to_string()];
-    if !without.is_empty() {
-        let numbers: Vec<String> = without.iter().map(ToString::to_string).collect();
-        arguments.extend(["--without".to_owned(), numbers.join(",")]);
-    }
-    arguments
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+    use crate::simulation::{Plan, subject};
 
     /// A program whose every seed breaks a promise as long as its fault 1 happens.
     const PROGRAM: &str = r#"#!/bin/sh
@@ -155,7 +166,8 @@ case ",$4," in *,1,*) echo "violations: 0" ;; *) echo "violations: 3" ;; esac
         let program = directory.path().join("chaos");
         std::fs::write(&program, PROGRAM).unwrap();
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
-        let batch = Batch { program: program.clone(), first: 7, seeds: 1, time: Duration::ZERO, jobs: 2 };
+        let batch =
+            Batch { subject: subject(), program: program.clone(), first: 7, seeds: 1, time: Duration::ZERO, jobs: 2 };
         let total = batch.run().await;
 
         let others = (0..Plan::of(7).faults.len()).filter(|number| *number != 1).map(|number| number.to_string());

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use quorate_env::{Clock, answer};
 
 use super::Plan;
-use super::batch::{Batch, HIT};
+use super::batch::{Batch, HIT, Subject};
 use crate::entropy;
 
 /// See the module.
@@ -58,7 +58,7 @@ impl Command {
     pub fn run(self) -> anyhow::Result<usize> {
         match self {
             Self::Seed(asked) => asked.run(),
-            Self::Simulate(asked) => asked.run(),
+            Self::Simulate(asked) => asked.run(super::subject()),
         }
     }
 }
@@ -101,10 +101,10 @@ impl Seed {
 }
 
 impl Simulate {
-    fn run(self) -> anyhow::Result<usize> {
+    pub(super) fn run(self, subject: Subject) -> anyhow::Result<usize> {
         let Self { first, seeds, minutes, jobs } = self;
         let program = std::env::current_exe()?;
-        let batch = Batch { program, first, seeds, time: Duration::from_mins(minutes), jobs };
+        let batch = Batch { subject, program, first, seeds, time: Duration::from_mins(minutes), jobs };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let clock = Clock::real();
         let begun = clock.now();

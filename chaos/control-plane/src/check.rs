@@ -1,0 +1,117 @@
+//! What must hold of a history. Each check is a pure function that returns its counterexamples.
+
+mod api;
+mod batch;
+mod converged;
+mod disruption;
+mod instances;
+mod limits;
+mod owners;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use crate::history::{Cluster, History};
+
+/// Counterexamples that one check reports of one cluster; more are usually consequences of these.
+const REPORTED_MAX: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Check {
+    /// Reads and lists show a committed state no older than their request, and acknowledged writes happen once.
+    Linearizable,
+    /// Each watch is the log in order, without gap or duplicate, and resumes where its client was.
+    Watch,
+    /// No two pods of one StatefulSet ordinal run at once.
+    Ordinal,
+    /// A pod is bound once and runs only there; one that is never restarted runs once.
+    Binding,
+    /// A Deployment stays within its surge, and a ReplicaSet within its replicas.
+    Surge,
+    /// A rollout leaves enough pods available.
+    Availability,
+    /// Evictions respect PodDisruptionBudgets.
+    Budget,
+    /// The pods of a node request no more than it has.
+    Capacity,
+    /// A gang is bound as a whole.
+    Gang,
+    /// A Job counts each of its pods once.
+    JobCounts,
+    /// A CronJob creates one Job for a slot.
+    CronSlot,
+    Quota,
+    /// No object outlives its owners, and none is collected while one lives.
+    Owners,
+    /// An at-most-one workload never runs in two clusters at once.
+    AtMostOne,
+    /// After the faults all objects are as their specs ask, and say what the runtimes run.
+    Converged,
+    /// No task panics, no process fails by itself, and nothing runs outside the simulation's thread.
+    Failure,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Violation {
+    pub check: Check,
+    pub counterexample: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}: {}", self.check, self.counterexample)
+    }
+}
+
+type OfCluster = fn(&Cluster) -> Vec<String>;
+type OfHistory = fn(&History) -> Vec<String>;
+
+const OF_EACH_CLUSTER: [(Check, OfCluster); 13] = [
+    (Check::Linearizable, api::registers),
+    (Check::Linearizable, api::lists),
+    (Check::Watch, api::watches),
+    (Check::Watch, api::resumptions),
+    (Check::Surge, limits::surge),
+    (Check::Availability, disruption::rollouts),
+    (Check::Budget, disruption::budgets),
+    (Check::Capacity, limits::capacity),
+    (Check::Gang, batch::gangs),
+    (Check::CronSlot, batch::cron_slots),
+    (Check::Quota, limits::quota),
+    (Check::Owners, owners::collected_too_early),
+    (Check::Owners, owners::orphans),
+];
+
+const OF_THE_WHOLE: [(Check, OfHistory); 6] = [
+    (Check::Ordinal, instances::ordinals),
+    (Check::Binding, instances::bindings),
+    (Check::JobCounts, batch::job_counts),
+    (Check::AtMostOne, instances::at_most_one),
+    (Check::Converged, converged::pending),
+    (Check::Failure, |history| history.failures.clone()),
+];
+
+pub(crate) fn all(history: &History) -> Vec<Violation> {
+    let mut violations = Vec::new();
+    let mut report = |check, prefix: &str, found: Vec<String>| {
+        let violation = |text| Violation { check, counterexample: format!("{prefix}{text}") };
+        violations.extend(found.into_iter().take(REPORTED_MAX).map(violation));
+    };
+    for (name, cluster) in &history.clusters {
+        for (check, find) in OF_EACH_CLUSTER {
+            report(check, &format!("in {name}, "), find(cluster));
+        }
+    }
+    for (check, find) in OF_THE_WHOLE {
+        report(check, "", find(history));
+    }
+    violations
+}
+
+/// Whether the checks of the final state would pass now.
+pub(crate) fn has_converged(history: &History) -> bool {
+    converged::pending(history).is_empty() && history.clusters.values().all(|it| owners::orphans(it).is_empty())
+}

@@ -1,0 +1,317 @@
+//! Each check passes a good history and names the flaw of a bad one that differs from it as little as possible.
+
+use std::time::Duration;
+
+use quorate_federation::fencing::WORKLOAD_ANNOTATION;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::history::{
+    CONFIG_MAPS, Container, DEPLOYMENTS, Event, EventKind, JOBS, List, NODES, Operation, Outcome, PODS, QUOTAS,
+    REPLICA_SETS, Source, Watch,
+};
+use crate::object::key;
+
+const NOTHING: [&str; 0] = [];
+
+fn seconds(seconds: u64) -> Duration {
+    Duration::from_secs(seconds)
+}
+
+/// In the namespace `n`, with its name as its uid. `fields` are set by their JSON pointers.
+fn object(name: &str, fields: &[(&str, Value)]) -> Value {
+    let mut object = json!({"metadata": {"namespace": "n", "name": name, "uid": name, "labels": {"app": "a"}}});
+    for (pointer, value) in fields {
+        *pointer.split('/').skip(1).fold(&mut object, |parent, name| &mut parent[name]) = value.clone();
+    }
+    object
+}
+
+fn owner(uid: &str) -> (&'static str, Value) {
+    ("/metadata/ownerReferences", json!([{"uid": uid}]))
+}
+
+fn holds(kind: &str) -> (&'static str, Value) {
+    ("/status/conditions", json!([{"type": kind, "status": "True"}]))
+}
+
+fn on(node: &str) -> (&'static str, Value) {
+    ("/spec/nodeName", json!(node))
+}
+
+fn deleted(name: &str) -> Value {
+    object(name, &[("/deleted", json!(true))])
+}
+
+/// Revision N is committed at second N.
+fn log(changes: Vec<(&str, Value)>) -> Cluster {
+    let mut cluster = Cluster::default();
+    for (revision, (resource, object)) in (1..).zip(changes) {
+        let key = key(&object);
+        cluster.append(revision, seconds(revision), resource, &key, Some(object).filter(|it| it["deleted"].is_null()));
+    }
+    cluster
+}
+
+fn container(pod: &str, node: &str, from: u64, until: u64) -> Container {
+    let (node, uid, pod) = (node.to_owned(), pod.to_owned(), format!("n/{pod}"));
+    Container { cluster: "main", node, pod, uid, from: seconds(from), until: seconds(until), ..Container::default() }
+}
+
+fn history(changes: Vec<(&str, Value)>, containers: Vec<Container>) -> History {
+    let containers = containers.into_iter().enumerate().map(|(id, container)| (id.to_string(), container)).collect();
+    History { clusters: [("main", log(changes))].into(), containers, ..History::default() }
+}
+
+/// Whether exactly one counterexample was found, with these words in it.
+#[track_caller]
+fn assert_names(found: Vec<String>, words: &str) {
+    assert!(matches!(found.as_slice(), [only] if only.contains(words)), "{found:?}");
+}
+
+fn source() -> Source {
+    Source { resource: PODS.to_owned(), fields: "spec.nodeName=n1".to_owned(), ..Source::default() }
+}
+
+/// The source sees `a` added at 2, `b` added at 4, `a` modified at 5 and deleted at 6.
+fn pods_of_a_node() -> Cluster {
+    let [a, b, other] = [("a", "n1"), ("b", "n1"), ("other", "n2")].map(|(name, node)| object(name, &[on(node)]));
+    log([object("a", &[]), a.clone(), other, b, a, deleted("a")].map(|pod| (PODS, pod)).into())
+}
+
+#[test]
+fn a_stale_read_a_lost_write_and_a_repeated_write_are_not_linearizable() {
+    let answered = |at, writes: Option<&str>, revision, value: &str| Operation {
+        key: "n/x".to_owned(),
+        invoked: seconds(at),
+        returned: seconds(at + 2),
+        writes: writes.map(str::to_owned),
+        outcome: Outcome::Answered { revision, value: value.to_owned() },
+    };
+    let found = |values: &[&str], operations| {
+        let versions = values.iter().map(|value| (CONFIG_MAPS, object("x", &[("/data/value", json!(value))])));
+        api::registers(&Cluster { operations, ..log(versions.collect()) })
+    };
+    let write = || answered(0, Some("new"), 2, "new");
+    assert_eq!(found(&["old", "new"], vec![write(), answered(1, None, 1, "old")]), NOTHING);
+    assert_names(found(&["old", "new"], vec![write(), answered(3, None, 1, "old")]), "goes back behind");
+    assert_names(found(&["old"], vec![write()]), "is not in the log");
+    assert_names(found(&["old", "new", "other", "new"], vec![write()]), "was committed 2 times");
+    let refused = Operation { outcome: Outcome::Conflict, ..write() };
+    assert_names(found(&["old", "new"], vec![refused]), "was committed 1 times");
+}
+
+#[test]
+fn a_list_that_is_stale_or_not_the_state_at_its_revision_is_not_linearizable() {
+    let found = |committed, revision, items: &[(&str, u64)]| {
+        let items = Some(items.iter().map(|(key, revision)| ((*key).to_owned(), *revision)).collect());
+        api::lists(&Cluster { lists: vec![List { source: source(), committed, revision, items }], ..pods_of_a_node() })
+    };
+    assert_eq!(found(3, 2, &[("n/a", 2)]), NOTHING);
+    assert_eq!(found(3, 6, &[("n/b", 4)]), NOTHING);
+    assert_names(found(4, 2, &[("n/a", 2)]), "committed before its request");
+    assert_names(found(3, 6, &[("n/a", 5), ("n/b", 4)]), r#"has {"n/a": 5, "n/b": 4}, the log {"n/b": 4}"#);
+}
+
+fn watch(from: u64, events: &[(EventKind, &str, u64)]) -> Watch {
+    let event = |&(kind, key, revision): &(EventKind, &str, u64)| Event { kind, key: key.to_owned(), revision };
+    Watch { source: source(), from, events: events.iter().map(event).collect() }
+}
+
+#[test]
+fn a_watch_must_not_skip_repeat_or_reorder_or_pass_an_event_with_a_bookmark() {
+    use EventKind::{Added, Bookmark, Deleted, Modified};
+    let found = |events: &[_]| api::watches(&Cluster { watches: vec![watch(1, events)], ..pods_of_a_node() });
+    let [a, b, changed, gone] = [(Added, "n/a", 2), (Added, "n/b", 4), (Modified, "n/a", 5), (Deleted, "n/a", 6)];
+    assert_eq!(found(&[a, (Bookmark, "", 3), b, changed, gone]), NOTHING);
+    assert_names(found(&[a, b, gone]), "revision: 6 } after 4");
+    assert_names(found(&[a, b, b]), "revision: 4 } after 4");
+    assert_names(found(&[b, a]), "revision: 4 } after 1");
+    assert_names(found(&[a, (Bookmark, "", 4)]), "Bookmark, key: \"\", revision: 4 } after 2");
+}
+
+#[test]
+fn a_watch_resumes_where_its_client_was() {
+    let found = |from| {
+        let lists = vec![List { source: source(), committed: 1, revision: 1, items: None }];
+        let watches = vec![watch(1, &[(EventKind::Added, "n/a", 2)]), watch(from, &[])];
+        api::resumptions(&Cluster { lists, watches, ..Cluster::default() })
+    };
+    assert_eq!(found(2), NOTHING);
+    assert_names(found(4), "begins at 4, where no list or earlier watch ended");
+}
+
+#[test]
+fn an_ordinal_runs_once_at_a_time() {
+    let found = |from| {
+        let containers = vec![container("db-0", "n1", 0, 10), container("db-0", "n2", from, 20)];
+        instances::ordinals(&history(Vec::new(), containers))
+    };
+    assert_eq!(found(10), NOTHING);
+    assert_eq!(found(9), ["n/db-0 on n1 and n/db-0 on n2 both ran from 9s to 10s"]);
+}
+
+#[test]
+fn an_at_most_one_workload_runs_in_one_cluster_at_a_time() {
+    let found = |cluster| {
+        let marked = |name| (PODS, object(name, &[("/metadata/annotations", json!({WORKLOAD_ANNOTATION: "Job/j"}))]));
+        let containers = vec![container("a", "n1", 0, 10), Container { cluster, ..container("b", "n2", 5, 20) }];
+        instances::at_most_one(&history(vec![marked("a"), marked("b")], containers))
+    };
+    assert_eq!(found("main"), NOTHING);
+    assert_eq!(found("other"), ["n/a on n1 and n/b on n2 both ran from 5s to 10s"]);
+}
+
+#[test]
+fn a_pod_runs_once_and_only_where_it_was_bound() {
+    let pod = |node| (PODS, object("p", &[on(node), ("/spec/restartPolicy", json!("Never"))]));
+    let found = |changes, nodes: &[&str]| {
+        instances::bindings(&history(changes, nodes.iter().map(|node| container("p", node, 0, 1)).collect()))
+    };
+    assert_eq!(found(vec![pod(""), pod("n1")], &["n1"]), NOTHING);
+    assert_eq!(found(vec![pod("n1"), pod("n2")], &[]), [r#"n/p moved from n1 to "n2""#]);
+    assert_eq!(found(vec![pod("n1")], &["n2"]), [r#"n/p ran on n2, but is bound to "n1""#]);
+    assert_eq!(found(vec![pod("n1")], &["n1", "n1"]), ["n/p ran twice with restartPolicy Never"]);
+}
+
+/// Two replicas, with a surge and an unavailability of one.
+fn deployment() -> (&'static str, Value) {
+    let strategy = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 1}});
+    let spec = json!({"replicas": 2, "selector": {"matchLabels": {"app": "a"}}, "strategy": strategy});
+    (DEPLOYMENTS, object("d", &[("/spec", spec)]))
+}
+
+#[test]
+fn a_rollout_stays_within_its_surge() {
+    let set = |name, replicas: u32| (REPLICA_SETS, object(name, &[owner("d"), ("/spec/replicas", json!(replicas))]));
+    let pod = |name| (PODS, object(name, &[owner("new")]));
+    let found = |last| limits::surge(&log(vec![deployment(), set("old", 2), set("new", 1), pod("a"), last]));
+    assert_eq!(found(set("old", 1)), NOTHING);
+    assert_eq!(found(set("new", 2)), ["the ReplicaSets of n/d ask for 4 pods at 5"]);
+    assert_eq!(found(pod("b")), ["n/new has 2 pods at 5, more than it ever asked for"]);
+}
+
+#[test]
+fn a_rollout_is_not_blamed_for_a_pod_that_has_just_failed() {
+    let ready = |name| (PODS, object(name, &[holds("Ready")]));
+    let found = |first| {
+        disruption::rollouts(&log(vec![deployment(), ready("a"), ready("b"), (PODS, first), (PODS, deleted("b"))]))
+    };
+    assert_eq!(found(object("a", &[])), NOTHING);
+    assert_eq!(found(deleted("a")), ["removing n/b at 5 leaves n/d 0 of the 1 pods it needs"]);
+}
+
+#[test]
+fn evictions_stay_within_their_budget() {
+    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "a"}}});
+    let budget = ("policy/poddisruptionbudgets", object("budget", &[("/spec", spec)]));
+    let ready = |name| (PODS, object(name, &[holds("Ready")]));
+    let evicted = |name| {
+        let condition = json!([{"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}]);
+        (PODS, object(name, &[("/status/conditions", condition)]))
+    };
+    let found = |third| {
+        disruption::budgets(&log(vec![budget.clone(), ready("a"), ready("b"), evicted("a"), third, evicted("b")]))
+    };
+    assert_eq!(found(ready("c")), NOTHING);
+    assert_eq!(found((PODS, object("c", &[]))), ["removing n/b at 6 leaves n/budget 0 of the 1 pods it needs"]);
+}
+
+#[test]
+fn a_node_is_not_over_committed() {
+    let node = (NODES, json!({"metadata": {"name": "n1"}, "status": {"allocatable": {"cpu": "3"}}}));
+    let pod = |name, phase: &str| {
+        let containers = ("/spec/containers", json!([{"resources": {"requests": {"cpu": "2"}}}]));
+        (PODS, object(name, &[on("n1"), containers, ("/status/phase", json!(phase))]))
+    };
+    let found = |phase| limits::capacity(&log(vec![node.clone(), pod("a", phase), pod("b", "Pending")]));
+    assert_eq!(found("Succeeded"), NOTHING);
+    assert_eq!(found("Running"), ["n1 has 4000 of 3000 millicores bound at 3"]);
+}
+
+#[test]
+fn a_quota_is_not_exceeded() {
+    let found = |hard: &str| {
+        let quota = object("q", &[("/spec/hard/pods", json!(hard))]);
+        limits::quota(&log(vec![(QUOTAS, quota), (PODS, object("a", &[])), (PODS, object("b", &[]))]))
+    };
+    assert_eq!(found("2"), NOTHING);
+    assert_eq!(found("1"), ["2 pods exceed the quota n/q at 3"]);
+}
+
+#[test]
+fn a_gang_is_bound_at_one_instant() {
+    let group = ("scheduling.k8s.io/podgroups", object("g", &[("/spec/schedulingPolicy/gang/minCount", json!(2))]));
+    let pod = |name, node| (PODS, object(name, &[on(node), ("/spec/schedulingGroup/podGroupName", json!("g"))]));
+    let mut cluster = log(vec![group, pod("a", ""), pod("b", ""), pod("a", "n1"), pod("b", "n2")]);
+    assert_eq!(batch::gangs(&cluster), ["1 of the 2 pods of n/g are bound at 4"]);
+    cluster.log[4].at = cluster.log[3].at;
+    assert_eq!(batch::gangs(&cluster), NOTHING);
+}
+
+#[test]
+fn a_job_counts_each_pod_once_and_only_real_successes() {
+    let found = |failed: u32, has_succeeded| {
+        let pod = |name, phase: &str| (PODS, object(name, &[owner("j"), ("/status/phase", json!(phase))]));
+        let job = object("j", &[holds("Complete"), ("/status/succeeded", json!(1)), ("/status/failed", json!(failed))]);
+        let ran = Container { has_succeeded, ..container("b", "n1", 0, 1) };
+        batch::job_counts(&history(vec![pod("a", "Failed"), pod("b", "Succeeded"), (JOBS, job)], vec![ran]))
+    };
+    assert_eq!(found(1, true), NOTHING);
+    assert_eq!(found(2, true), ["n/j wants 1 and counts 1 succeeded and 2 failed; of its 2 pods 1 succeeded"]);
+    assert_eq!(found(1, false), ["n/j wants 1 and counts 1 succeeded and 1 failed; of its 2 pods 0 succeeded"]);
+}
+
+#[test]
+fn a_cron_slot_has_one_job() {
+    let job = |slot: &str| {
+        let annotations = json!({"batch.kubernetes.io/cronjob-scheduled-timestamp": slot});
+        (JOBS, object("j", &[owner("cron"), ("/metadata/annotations", annotations)]))
+    };
+    let found = |slot| batch::cron_slots(&log(vec![job("08:00"), (JOBS, deleted("j")), job(slot)]));
+    assert_eq!(found("08:01"), NOTHING);
+    assert_eq!(found("08:00"), ["n/j is the second Job for 08:00"]);
+}
+
+#[test]
+fn a_dependent_goes_with_its_owner_and_not_before() {
+    let after = |last: &[Value]| {
+        let first = [object("o", &[]), object("d", &[owner("o")])];
+        let cluster = log(first.iter().chain(last).map(|map| (CONFIG_MAPS, map.clone())).collect());
+        [owners::collected_too_early(&cluster), owners::orphans(&cluster)].concat()
+    };
+    assert_eq!(after(&[deleted("o"), deleted("d")]), NOTHING);
+    assert_eq!(after(&[deleted("d")]), ["n/d is deleted at 3 while n/o lives"]);
+    let namesake = object("o", &[("/metadata/uid", json!("another"))]);
+    assert_eq!(after(&[deleted("o"), namesake]), ["core/configmaps n/d has outlived its owner"]);
+}
+
+#[test]
+fn the_final_state_has_ready_pods_their_endpoints_and_nothing_else_running() {
+    let always = ("/spec/restartPolicy", json!("Always"));
+    let pod = object("p", &[holds("Ready"), always.clone(), ("/status/podIP", json!("10.0.0.1"))]);
+    let slice = |ready: bool| {
+        let endpoints = json!([{"addresses": ["10.0.0.1"], "conditions": {"ready": ready}}]);
+        let labels = json!({"kubernetes.io/service-name": "s"});
+        ("discovery.k8s.io/endpointslices", object("s", &[("/metadata/labels", labels), ("/endpoints", endpoints)]))
+    };
+    let found = |last, running: &[&str]| {
+        let service = ("core/services", object("s", &[("/spec/selector/app", json!("a"))]));
+        let endpoints = ("core/endpoints", object("s", &[("/subsets", json!([{"addresses": [{"ip": "10.0.0.1"}]}]))]));
+        let running = running.iter().map(|pod| Container { is_running: true, ..container(pod, "n1", 0, 1) });
+        converged::pending(&history(
+            vec![(PODS, pod.clone()), service, endpoints, slice(true), last],
+            running.collect(),
+        ))
+    };
+    assert_eq!(found(slice(true), &["p"]), NOTHING);
+    assert_eq!(found(slice(false), &["p"]), ["in main, core/services n/s has null"]);
+    assert_eq!(found(slice(true), &["p", "q"]), ["n1 runs n/q, which the API does not show"]);
+    assert_names(found(slice(true), &[]), "core/pods n/p has");
+    assert_names(
+        found((PODS, object("unready", std::slice::from_ref(&always))), &["p", "unready"]),
+        "core/pods n/unready has",
+    );
+    assert_names(found(deployment(), &["p"]), "apps/deployments n/d has");
+    assert_names(found((NODES, object("n1", &[])), &["p"]), "core/nodes n/n1 has");
+}

@@ -1,0 +1,164 @@
+//! What a member runs while it leads, wired as the binary wires it, but for what needs a CA or a thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::BodyExt;
+use quorate_apiserver::identity::MASTERS;
+use quorate_apiserver::{Fence, Identity, Server};
+use quorate_env::{Env, Scope};
+use quorate_federation::hub::{self, Connect};
+use quorate_federation::member;
+use quorate_raft_store::Store;
+use quorate_scheduler::profile::DEFAULT_NAME;
+use quorate_scheduler::tenancy;
+use tower::ServiceExt;
+
+use crate::plan::NODE_GRACE;
+use crate::tap::{BoxError, Lag, Tap, Transport};
+use crate::world::Context;
+
+pub(crate) const SCHEDULER_USER: &str = "system:kube-scheduler";
+pub(crate) const FEDERATION_USER: &str = "system:quorate-federation";
+const CONTROLLERS_USER: &str = "system:kube-controller-manager";
+const TENANCY_USER: &str = "system:quorate-tenancy";
+/// Between attempts to write the leadership key, and between checks whether the server is ready.
+const RETRY: Duration = Duration::from_millis(50);
+
+#[derive(Clone)]
+pub(crate) struct Parts {
+    cluster: &'static str,
+    host: String,
+    server: Server,
+    context: Context,
+    lag: Arc<Lag>,
+    connect: Option<Connect>,
+    scheduler_metrics: quorate_scheduler::metrics::Metrics,
+    controller_metrics: quorate_controllers::Metrics,
+}
+
+/// The parts in one term.
+#[derive(Clone)]
+struct Term {
+    parts: Parts,
+    fence: Fence,
+    scope: Scope,
+    env: Env,
+}
+
+impl Parts {
+    pub(crate) fn new(
+        cluster: &'static str,
+        host: &str,
+        server: &Server,
+        context: &Context,
+        lag: &Arc<Lag>,
+        connect: Option<Connect>,
+    ) -> anyhow::Result<Self> {
+        let registry = &server.config().metrics;
+        Ok(Self {
+            cluster,
+            host: host.to_owned(),
+            server: server.clone(),
+            context: context.clone(),
+            lag: Arc::clone(lag),
+            connect,
+            scheduler_metrics: quorate_scheduler::metrics::Metrics::register(registry)?,
+            controller_metrics: quorate_controllers::Metrics::register(registry)?,
+        })
+    }
+
+    pub(crate) async fn follow_leadership(self, store: Store, scope: Scope) {
+        let mut leadership = store.leadership();
+        loop {
+            let now = *leadership.borrow_and_update();
+            let term = scope.child(&format!("term-{}", now.term));
+            if now.is_self {
+                term.spawn_until_cancelled("lead", self.clone().lead(now.term, term.clone()));
+            }
+            let changed = leadership.changed().await;
+            term.cancel();
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn lead(self, term: u64, scope: Scope) {
+        let env = self.server.env().clone();
+        let fence = loop {
+            match self.server.take_leadership(term).await {
+                Ok(fence) if self.server.ready() => break fence,
+                Ok(_) | Err(_) => env.clock.sleep(RETRY).await,
+            }
+        };
+        tracing::info!(member = self.host, term, "leading");
+        let term = Term { parts: self, fence, scope, env };
+        match term.parts.connect.clone() {
+            Some(connect) => term.start_hub(connect),
+            None => term.start_cluster(),
+        }
+    }
+}
+
+impl Term {
+    fn start_cluster(&self) {
+        let Self { parts, scope, env, .. } = self;
+        let config =
+            tenancy::Config::new(self.user(TENANCY_USER, &[]), vec![DEFAULT_NAME.to_owned()], tenancy::Link::default());
+        let mut options = quorate_scheduler::Options::default();
+        options.link = Some(config.link.clone());
+        scope.spawn_lasting("tenancy", tenancy::run(config, env.clone(), scope.child("tenancy")));
+        let config = quorate_scheduler::Config {
+            client: self.user(SCHEDULER_USER, &[]),
+            scheduler_name: DEFAULT_NAME.to_owned(),
+            metrics: parts.scheduler_metrics.clone(),
+        };
+        let scheduler = quorate_scheduler::run_with(config, options, env.clone(), scope.child("scheduler"));
+        scope.spawn_lasting("scheduler", scheduler);
+        let controllers = quorate_controllers::run(self.controllers(), env.clone(), scope.child("controllers"));
+        scope.spawn_lasting("controllers", controllers);
+        let config = member::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
+        scope.spawn_lasting("federation", member::run(config, env.clone(), scope.child("federation")));
+    }
+
+    fn start_hub(&self, connect: Connect) {
+        let Self { scope, env, .. } = self;
+        let controllers = quorate_controllers::run_on_hub(self.controllers(), env.clone(), scope.child("controllers"));
+        scope.spawn_lasting("controllers", controllers);
+        let mut config = hub::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
+        config.connect = connect;
+        scope.spawn_lasting("federation", hub::run(config, env.clone(), scope.child("federation")));
+    }
+
+    fn controllers(&self) -> quorate_controllers::Config {
+        let term = self.clone();
+        quorate_controllers::Config {
+            client: self.user(CONTROLLERS_USER, &[]),
+            client_for: Arc::new(move |name| term.client(Identity::controller(name))),
+            sign_token: Arc::new(|_| Err("a simulated cluster has no signing key".to_owned())),
+            metrics: self.parts.controller_metrics.clone(),
+            cluster_ca_pem: "simulated".to_owned(),
+            node_grace: NODE_GRACE,
+        }
+    }
+
+    fn user(&self, name: &str, groups: &[&str]) -> kube::Client {
+        self.client(Identity::new(name, groups).authenticated())
+    }
+
+    fn client(&self, identity: Identity) -> kube::Client {
+        let Parts { cluster, host, server, context, lag, .. } = &self.parts;
+        let client = format!("{} on {host}", identity.user);
+        let service = server.in_process(identity, Some(self.fence.clone()));
+        let transport: Transport = Arc::new(move |request| {
+            let answer = service.clone().oneshot(request);
+            Box::pin(async move {
+                let Ok(response) = answer.await;
+                Ok(response.map(|body| body.map_err(BoxError::from).boxed_unsync()))
+            })
+        });
+        let (context, exited, lag) = (context.clone(), self.scope.token(), Some(Arc::clone(lag)));
+        Tap { context, cluster, client, exited, lag }.client(transport)
+    }
+}
