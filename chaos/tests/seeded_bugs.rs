@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use quorate_control_plane_sim::{Check, Plan, Workload};
 use quorate_raft_store::bugs::Bug;
 
 /// A bug that shows itself in none of so many seeds goes unnoticed.
@@ -64,5 +65,36 @@ fn every_bug_on_purpose_is_caught() {
     let missed: Vec<String> = Bug::ALL.into_iter().filter_map(|bug| caught(bug).err()).collect();
     if !missed.is_empty() {
         panic!("{}", missed.join("\n\n"));
+    }
+}
+
+/// Bugs of the control plane, the workload that each needs, and the check that must fail.
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 4] = [
+    ("stale-cache", Workload::Rollout, Check::Surge),
+    ("unguarded-eviction", Workload::Evictions, Check::Budget),
+    ("owner-by-name", Workload::Owners, Check::Owners),
+    ("early-lease", Workload::Federation, Check::AtMostOne),
+];
+/// Those of them that lack the bug's workload are not run.
+const CONTROL_PLANE_SEEDS: u64 = 100;
+
+fn control_plane(seed: u64, flags: &[&str]) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-chaos"));
+    String::from_utf8(command.args(["control-plane", "seed", &seed.to_string()]).args(flags).output().unwrap().stdout)
+        .unwrap()
+}
+
+#[test]
+fn every_seeded_bug_of_the_control_plane_is_caught() {
+    for (bug, workload, check) in OF_THE_CONTROL_PLANE {
+        let is_caught = |seed: &u64| {
+            let said = control_plane(*seed, &["--bug", bug]);
+            said.contains(&format!("\n{check:?}: ")) && !said.contains("\nfired: 0\n")
+        };
+        let mut seeds = (0..CONTROL_PLANE_SEEDS).filter(|seed| Plan::of(*seed).workloads.contains(&workload));
+        let Some(seed) = seeds.find(is_caught) else { panic!("{bug} was not caught in {CONTROL_PLANE_SEEDS} seeds") };
+        let without = control_plane(seed, &[]);
+        assert!(without.ends_with("violations: 0\n"), "seed {seed} fails without {bug}, too:\n{without}");
+        println!("{bug} is caught by seed {seed}");
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! Invariants:
 //! - a seed gives the same trace again (`chaos/tests/it.rs`);
-//! - each check fails on a bad history (`check::tests`), and each seeded bug is caught (`chaos/tests/seeded_bugs.rs`).
+//! - each check fails on a bad history (`check::tests`), and seeded bugs are caught (`chaos/tests/seeded_bugs.rs`).
 //!
 //! Bounds: `STARTUP_LIMIT`, `CONVERGENCE_LIMIT`, `user::ATTEMPTS_MAX`, `balancer::FRAMES_IN_FLIGHT`.
 
