@@ -45,9 +45,9 @@ demo: programs ## Bring up a cluster, run the main job end to end, clean up
 demo-federation: programs ## The demo's second act alone: a hub, three clusters, and one of them killed under load
 	$(QUICK)/quorate-demo federation
 
-test: root lint unit cluster-tests zone-loss simulation chaos-short scenarios-short ## What must pass before a change lands
+test: root lint unit cluster-tests zone-loss simulation simulation-control-plane chaos-short scenarios-short ## What must pass before a change lands
 
-test-all: test cluster-tests-long simulation-long seeded-bugs fuzz deny test-install test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
+test-all: test cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
 test-install: root dist ## Install from the package and by `cargo install`, and run the main job (compiles everything again)
 	tests/install package $(TARGET)/dist/quorate_*.deb
@@ -99,8 +99,14 @@ simulation: programs ## Three simulated members under the faults of 500 seeds
 simulation-long: build ## The same, optimised, with SEEDS=N (2,000)
 	$(BUILT)/quorate-chaos simulate --seeds $(or $(SEEDS),2000)
 
-# The bugs are a feature of the store, so this compiles it once more, but none of its dependencies.
-seeded-bugs: setup ## Bugs seeded on purpose, which the checks of the simulation must find
+simulation-control-plane: programs ## The whole control plane, simulated under the faults of 10 seeds
+	$(QUICK)/quorate-chaos control-plane simulate --seeds 10
+
+simulation-control-plane-long: build ## The same, optimised, with SEEDS=N (2,000)
+	$(BUILT)/quorate-chaos control-plane simulate --seeds $(or $(SEEDS),2000)
+
+# The bugs are a cargo feature, so this compiles our crates once more, but none of their dependencies.
+seeded-bugs: setup ## Bugs seeded on purpose, which the checks of the simulations must find
 	$(CARGO) test --release $(FEATURES) -p quorate-chaos --features quorate-chaos/seeded-bugs --test seeded_bugs
 
 chaos-short: root programs ## Three real members of the store, each fault once under load
