@@ -14,6 +14,10 @@ pub(crate) const NODE_GRACE: Duration = Duration::from_secs(20);
 const FEDERATED_EVERY: u64 = 5;
 const FAULTS_MIN: u64 = 4;
 const FAULTS_MAX: u64 = 9;
+/// A fault lasts at least for one of these, and up to the spread longer.
+const SHORT: Duration = Duration::from_millis(200);
+const LONG: Duration = NODE_GRACE.saturating_add(Duration::from_secs(6));
+const DURATION_SPREAD: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -134,11 +138,10 @@ impl FaultKind {
 
     /// Half of the faults that silence a node outlast its grace and its pods' tolerations.
     fn duration(self, random: &Random) -> Duration {
-        use FaultKind::{IsolateCluster, IsolateNode, Partition, PauseAgent, PowerCutNode, PowerCutZone};
+        use FaultKind::{IsolateNode, Partition, PauseAgent, PowerCutNode, PowerCutZone};
         let silences_node = matches!(self, IsolateNode | Partition | PauseAgent | PowerCutNode | PowerCutZone);
-        let is_long = self == IsolateCluster || (silences_node && random.below(2) == 0);
-        let least = if is_long { NODE_GRACE + Duration::from_secs(6) } else { Duration::from_millis(200) };
-        least + up_to(random, Duration::from_secs(10))
+        let least = if silences_node && random.below(2) == 0 { LONG } else { SHORT };
+        least + up_to(random, DURATION_SPREAD)
     }
 }
 
@@ -154,12 +157,19 @@ impl Plan {
         } else {
             workloads.extend(Workload::OPTIONAL.into_iter().filter(|_| random.below(2) == 0));
         }
+        // Ordinals and Leases are tested only where a running pod is replaced elsewhere, which chance seldom brings.
+        let has_ordinals = workloads.contains(&Workload::StatefulSet);
+        let needed =
+            is_federated.then_some(FaultKind::IsolateCluster).or(has_ordinals.then_some(FaultKind::IsolateNode));
         let count = FAULTS_MIN + random.below(FAULTS_MAX - FAULTS_MIN + 1);
-        let planned = |(number, _)| {
-            let kind = if is_federated && number == 0 { FaultKind::IsolateCluster } else { *pick(&random, &kinds) };
-            Planned { number, kind, at: up_to(&random, ACTIVE * 3 / 4), lasts: kind.duration(&random) }
+        let planned = |(number, kind): (usize, FaultKind)| {
+            let at = up_to(&random, ACTIVE * 3 / 4);
+            match needed.filter(|_| number == 0) {
+                Some(kind) => Planned { number, kind, at, lasts: LONG + up_to(&random, DURATION_SPREAD) },
+                None => Planned { number, kind, at, lasts: kind.duration(&random) },
+            }
         };
-        let faults = (0..count).enumerate().map(planned).collect();
+        let faults = (0..count).map(|_| *pick(&random, &kinds)).enumerate().map(planned).collect();
         Self { seed, workloads, watch_delay: Duration::from_millis(*pick(&random, &[0, 5, 40])), faults }
     }
 

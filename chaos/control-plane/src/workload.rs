@@ -22,6 +22,7 @@ use crate::world::{Cluster, Context, MEMBER_CLUSTERS, USERS, World};
 use manifests::{GANG_SIZE, collection};
 
 const NAMESPACE: &str = "apps";
+const SECOND_SCHEDULER: &str = "second";
 const LIMITED: &str = "limited";
 /// The namespaces of the hub's two Placements.
 pub(crate) const AT_MOST_ONE: &str = "single";
@@ -73,14 +74,14 @@ impl<'a> Users<'a> {
         Ok(())
     }
 
-    /// It takes the same pods as the leader's, unfenced: only the API server keeps the two from over-committing a node.
+    /// It races the leader's for the same nodes, and only the API server keeps the two from over-committing one.
     fn start_second_scheduler(&self, random: Random) -> anyhow::Result<()> {
         let Self { context, cluster, .. } = self;
         let identity = Identity::new(SCHEDULER_USER, &[]).authenticated();
         let transport = Balancer::start(USERS, &cluster.members, 1, context).transport(identity);
         let config = quorate_scheduler::Config {
             client: context.tap(cluster.name, "second scheduler").client(transport),
-            scheduler_name: quorate_scheduler::profile::DEFAULT_NAME.to_owned(),
+            scheduler_name: SECOND_SCHEDULER.to_owned(),
             metrics: quorate_scheduler::metrics::Metrics::register(&prometheus::Registry::new())?,
         };
         let env = Env { clock: context.clock.clone(), random };

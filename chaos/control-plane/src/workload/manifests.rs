@@ -3,7 +3,7 @@
 use quorate_federation::cluster::{API_VERSION as FEDERATION, KUBECONFIG_KEY, NAMESPACE as FEDERATION_NAMESPACE};
 use serde_json::{Value, json};
 
-use super::{AT_MOST_ONE, DIVIDED, LIMITED, NAMESPACE};
+use super::{AT_MOST_ONE, DIVIDED, LIMITED, NAMESPACE, SECOND_SCHEDULER};
 use crate::object::{self, text};
 
 pub(super) const GANG_SIZE: u32 = 3;
@@ -117,7 +117,11 @@ pub(super) fn daemon_set() -> Value {
 }
 
 pub(super) fn large_pod(round: u32, number: u32) -> Value {
-    pod(NAMESPACE, &format!("large-{round}-{number}"), batch_template("large", 40, 3))
+    let mut pod = pod(NAMESPACE, &format!("large-{round}-{number}"), batch_template("large", 40, 3));
+    if number % 2 == 1 {
+        pod["spec"]["schedulerName"] = json!(SECOND_SCHEDULER);
+    }
+    pod
 }
 
 pub(super) fn pod_group(round: u32) -> Value {
