@@ -17,6 +17,7 @@ pub mod fields;
 pub mod manager;
 pub mod memory;
 mod resize;
+mod restart_all;
 pub mod run;
 pub(crate) mod shared;
 pub mod status;
@@ -142,8 +143,12 @@ pub fn container_restart_policy(pod: &Pod, kind: ContainerKind, container: &Cont
 /// Whether a container that has ended so is started again: by the first of its rules that fits the exit code (KEP-5307), else
 /// by the policy that decides over it.
 pub fn restarts(policy: RestartPolicy, container: &ContainerSpec, exit_code: i32) -> bool {
-    let rules = container.restart_policy_rules.iter().flatten().filter(|_| container.restart_policy.is_some());
-    let mut rules = rules.filter_map(|rule| rule.exit_codes.as_ref());
+    matching_action(container, exit_code).is_some() || policy.allows(exit_code)
+}
+
+/// The action of the first restart rule that fits the exit code.
+fn matching_action(container: &ContainerSpec, exit_code: i32) -> Option<&str> {
+    let mut rules = container.restart_policy_rules.iter().flatten().filter(|_| container.restart_policy.is_some());
     let fits = |codes: &ContainerRestartRuleOnExitCodes| {
         let is_listed = codes.values.iter().flatten().any(|code| *code == exit_code);
         match codes.operator.as_str() {
@@ -152,7 +157,7 @@ pub fn restarts(policy: RestartPolicy, container: &ContainerSpec, exit_code: i32
             _ => false,
         }
     };
-    rules.any(fits) || policy.allows(exit_code)
+    rules.find(|rule| rule.exit_codes.as_ref().is_some_and(fits)).map(|rule| rule.action.as_str())
 }
 
 pub fn init_kind(container: &ContainerSpec) -> ContainerKind {

@@ -39,9 +39,12 @@ const IMAGES_MAX: usize = 50;
 const ANNOTATION_LABELS: &str = "quorate.io/labels";
 /// A node that was ready before its agent started again stays so in the API until its parts run, but no longer.
 const READY_CREDIT: Duration = Duration::from_secs(30);
-/// The API refuses resizes of these kinds unless the pod's node declares them.
-const DECLARED_FEATURES: [&str; 2] =
-    ["InPlacePodLevelResourcesVerticalScaling", "InPlacePodVerticalScalingInitContainers"];
+/// The API and kube-scheduler keep pods and resizes that need these features off nodes that do not declare them.
+const DECLARED_FEATURES: [&str; 3] = [
+    "InPlacePodLevelResourcesVerticalScaling",
+    "InPlacePodVerticalScalingInitContainers",
+    "RestartAllContainersOnContainerExits",
+];
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(7);
 

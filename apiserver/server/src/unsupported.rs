@@ -85,11 +85,6 @@ fn of_pod(spec: &Value, place: &str) -> Vec<String> {
             "containers[*].volumeMounts[*].recursiveReadOnly",
             REFUSED,
         ),
-        (
-            of_containers("restartPolicyRules").any(|own| own["action"] == "RestartAllContainers"),
-            "containers[*].restartPolicyRules[*].action",
-            REFUSED,
-        ),
         (!items(spec.get("resourceClaims")).is_empty(), "resourceClaims", NO_DEVICES),
         (spec["hostUsers"] == false, "hostUsers", "Quorate's nodes refuse pods that ask for a user namespace"),
         (sets_selinux(spec), "securityContext.seLinuxOptions", NO_SELINUX),

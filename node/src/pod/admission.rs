@@ -34,8 +34,6 @@ const SAFE_NET_SYSCTLS: [&str; 13] = [
     "net.ipv4.tcp_slow_start_after_idle",
     "net.ipv4.tcp_notsent_lowat",
 ];
-/// What a container's end can do to the others of its pod.
-const RESTART_ALL: &str = "RestartAllContainers";
 
 /// Why a pod is not taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,12 +211,6 @@ fn check_features(pod: &Pod, machine: Machine) -> Result<(), Refusal> {
     if let Some(why) = context.sysctls.iter().flatten().find_map(|sysctl| forbidden(&sysctl.name, &own)) {
         return Err(Refusal::new("SysctlForbidden", format!("forbidden sysctl: {why}")));
     }
-    let mut rules =
-        containers(pod).into_iter().filter_map(|(_, container)| container.into_owned().restart_policy_rules);
-    if rules.any(|rules| rules.iter().any(|rule| rule.action == RESTART_ALL)) {
-        let message = "Pod requires node features that are not available: RestartAllContainersOnContainerExits";
-        return Err(Refusal::new("PodFeatureUnsupported", message));
-    }
     if !machine.has_apparmor && wants_apparmor(pod) {
         let message = "Cannot enforce AppArmor: AppArmor is not enabled on the host";
         return Err(Refusal::new("AppArmor", message));
@@ -359,11 +351,6 @@ mod tests {
             (
                 json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}}),
                 "SupplementalGroupsPolicyNotSupported: SupplementalGroupsPolicy=Strict is not supported in this node",
-            ),
-            (
-                json!({"containers": [{"name": "c", "restartPolicy": "Never", "restartPolicyRules": [{"action": RESTART_ALL}]}]}),
-                "PodFeatureUnsupported: Pod requires node features that are not available: \
-                 RestartAllContainersOnContainerExits",
             ),
             (apparmor, "AppArmor: Cannot enforce AppArmor: AppArmor is not enabled on the host"),
         ] {

@@ -15,6 +15,7 @@ use crate::runtime::{
 };
 
 mod security;
+pub(super) mod sizing;
 
 pub use security::ConfigError;
 
@@ -193,7 +194,13 @@ pub fn container_config(
         options.set_pid(proto::NamespaceMode::Target);
         options.target_id.clone_from(target);
     }
-    let mut resources = resources(container.resources.as_ref(), context.qos, context.node_memory_bytes);
+    let mut resources = sizing::of_container(
+        pod,
+        &container.name,
+        container.resources.as_ref(),
+        context.qos,
+        context.node_memory_bytes,
+    );
     if context.ends_whole {
         resources.unified.insert("memory.oom.group".to_owned(), "1".to_owned());
     }

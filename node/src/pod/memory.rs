@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
 
 use super::admission::Refusal;
 use super::step::{Action, KillReason, Work};
@@ -164,12 +165,16 @@ pub struct Memory {
     pub failures: BTreeMap<String, StartFailure>,
     /// The number of the start of each container that was begun last.
     attempts: BTreeMap<String, u32>,
+    /// The image that each container's back-offs are about.
+    images: BTreeMap<String, Option<String>>,
     pub sandbox_failure: Option<(String, Timestamp)>,
     /// Attempts below this one may have left their name reserved in the runtime.
     pub sandbox_attempt: u32,
     pub stopped_sandboxes: BTreeSet<String>,
     /// Containers that were ended because a probe failed, or for a resize.
     pub unhealthy: BTreeSet<String>,
+    /// Containers from before the pod last started over.
+    pub(super) superseded: BTreeSet<String>,
     pub volumes: VolumeState,
     pub ending_since: Option<Timestamp>,
     pub verdict: Option<Verdict>,
@@ -197,6 +202,16 @@ impl Memory {
 
     pub fn starts_under_way(&self) -> bool {
         self.busy.keys().any(|work| matches!(work, Work::Sandbox | Work::Container(_) | Work::Volumes))
+    }
+
+    /// A new image is likely the fix for what failed, so its container starts over without a delay.
+    pub(super) fn note_images(&mut self, pod: &Pod) {
+        for (_, spec) in super::containers(pod) {
+            if self.images.insert(spec.name.clone(), spec.image.clone()).is_some_and(|old| old != spec.image) {
+                self.backoffs.remove(&spec.name);
+                self.started(&spec.name);
+            }
+        }
     }
 
     /// Record that `action` begins.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, ResourceRequirements};
 
 use super::config::Amounts;
+use super::config::sizing::inherit;
 use super::step::reported_status;
 use crate::runtime::{ContainerState, PodObservation};
 
@@ -20,12 +21,17 @@ pub(super) struct Sizes {
     pub pod: Option<ResourceRequirements>,
 }
 
+/// The pod-level resources whose limits each container has inherited, by container name.
+pub(super) type Inherited = BTreeMap<String, Option<ResourceRequirements>>;
+
 /// What one running container needs to reach its allocated size.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Change {
     pub id: String,
     pub name: String,
     pub resources: ResourceRequirements,
+    /// The pod-level resources whose limits it inherits.
+    pub of_pod: Option<ResourceRequirements>,
     /// Its `resizePolicy` asks for a restart for one of the resources that change.
     pub needs_restart: bool,
     /// The new memory limit, if it is lower than the present one.
@@ -78,13 +84,19 @@ impl Sizes {
     }
 
     /// The changes that bring the running containers from these sizes to those in `pod`'s specification.
-    pub(super) fn changes(&self, pod: &Pod, observed: &PodObservation) -> Vec<Change> {
+    pub(super) fn changes(&self, inherited: &Inherited, pod: &Pod, observed: &PodObservation) -> Vec<Change> {
+        let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
         let running = observed.containers.iter().filter(|container| container.state == ContainerState::Running);
         let changes = running.filter_map(|container| {
             let spec = resizable(pod).find(|spec| spec.name == container.name)?;
             let resources = spec.resources.as_ref().map(size).unwrap_or_default();
-            let present = self.containers.get(&container.name).filter(|present| **present != resources)?;
-            let (old, new) = (Amounts::of(Some(present)), Amounts::of(Some(&resources)));
+            let present = self.containers.get(&container.name)?;
+            let before = inherited.get(&container.name).unwrap_or(&self.pod);
+            let old = Amounts::of(Some(&inherit(Some(present), before.as_ref())));
+            let new = Amounts::of(Some(&inherit(Some(&resources), of_pod)));
+            if *present == resources && old == new {
+                return None;
+            }
             let changes = |resource: &str| match resource {
                 "cpu" => (old.cpu_request_milli, old.cpu_limit_milli) != (new.cpu_request_milli, new.cpu_limit_milli),
                 _ => (old.memory_request, old.memory_limit) != (new.memory_request, new.memory_limit),
@@ -99,6 +111,7 @@ impl Sizes {
                     .memory_limit
                     .filter(|new| *new > 0 && old.memory_limit.is_none_or(|old| *new < old)),
                 resources,
+                of_pod: of_pod.cloned(),
             })
         });
         changes.collect()

@@ -106,6 +106,9 @@ fn phase(input: &Input<'_>, views: &Views<'_>, old: &PodStatus) -> &'static str 
     if input.memory.verdict.is_some() {
         return if any_live { "Running" } else { "Failed" };
     }
+    if !ending && old.phase.as_deref() == Some("Running") && views.all.iter().any(|view| view.is_superseded) {
+        return "Running";
+    }
     let count = count(views, ending);
     let init_failed = views.of_kind(ContainerKind::Init).any(|view| view.ended_for_good() && !view.succeeded());
     let all_done = views.of_kind(ContainerKind::Main).all(super::step::View::succeeded);

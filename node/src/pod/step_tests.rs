@@ -48,6 +48,8 @@ impl World {
 
     /// One step: the status is reported, the actions are begun. Returns how many.
     pub(super) fn step(&mut self) -> usize {
+        self.memory.note_images(&self.pod);
+        super::restart_all::release(&self.pod, &self.observed, &mut self.memory, self.now);
         let input = Input {
             pod: &self.pod,
             gone: self.gone,
@@ -654,4 +656,50 @@ fn a_container_that_was_made_and_could_not_be_started_is_tried_again_after_a_pau
     world.pass(2);
     world.settle();
     assert_eq!((world.starts["web"], world.states("web").0.as_str()), (2, "running"));
+}
+
+#[test]
+fn a_rule_restarts_all_containers_in_order_also_across_a_restart_of_the_agent() {
+    let rule = json!({"action": "RestartAllContainers", "exitCodes": {"operator": "In", "values": [42]}});
+    let mut world = World::new(json!({
+        "restartPolicy": "Never",
+        "initContainers": [
+            {"name": "watcher", "image": "i", "restartPolicy": "Always", "restartPolicyRules": [rule]},
+            {"name": "init", "image": "i"}],
+        "containers": [{"name": "web", "image": "i"}],
+    }));
+    world.settle();
+    world.exit("init", 0);
+    world.settle();
+    world.pass(5);
+    world.exit("watcher", 42);
+    world.settle();
+    assert!(world.running().is_empty());
+    assert_eq!((world.phase().as_str(), world.condition("AllContainersRestarting").0.as_str()), ("Running", "True"));
+    assert_eq!(world.states("web").0, "waiting(RestartingAllContainers)");
+    world.pass(1);
+    world.settle();
+    assert_eq!(world.condition("AllContainersRestarting").0, "False");
+    assert_eq!(world.starts["web"], 1);
+    world.restart_agent();
+    world.exit("init", 0);
+    world.settle();
+    assert_eq!(world.starts.values().collect::<Vec<_>>(), [&2, &2, &2]);
+    world.exit("web", 0);
+    world.settle();
+    assert_eq!(world.phase(), "Succeeded");
+}
+
+#[test]
+fn a_new_image_ends_the_back_off() {
+    let mut world = World::new(web("Always"));
+    for _ in 0..2 {
+        world.settle();
+        world.exit("web", 1);
+    }
+    world.settle();
+    assert_eq!(world.states("web").0, "waiting(CrashLoopBackOff)");
+    world.pod.spec.as_mut().unwrap().containers[0].image = Some("nginx:2".into());
+    world.settle();
+    assert_eq!(world.running(), ["web"]);
 }

@@ -235,6 +235,8 @@ impl Worker {
         if let (None, Some(refusal)) = (&self.memory.verdict, &desired.refused) {
             self.memory.verdict = Some(Verdict::refused(refusal.clone()));
         }
+        self.memory.note_images(&pod);
+        super::restart_all::release(&pod, observed, &mut self.memory, now);
         self.judge(&pod, desired.gone, observed, now);
         let probes = self.prober.known(&pod, observed);
         let input = self.input(&pod, desired.gone, observed, &probes, now);

@@ -21,6 +21,8 @@ pub(in crate::pod) enum BeforeSignal {
     AwaitHook(CancellationToken),
     /// Time for service proxies to remove the pod's endpoint.
     Drain(Duration),
+    /// There is no grace period.
+    Nothing,
 }
 
 impl Runner {
@@ -44,7 +46,7 @@ impl Runner {
         let after_hook = || grace.saturating_sub(clock.now() - began).max(GRACE_MIN);
         let rest = match before {
             BeforeSignal::Hook if self.pre_stop(at, id, name, grace).await => after_hook(),
-            BeforeSignal::Hook => grace,
+            BeforeSignal::Hook | BeforeSignal::Nothing => grace,
             BeforeSignal::AwaitHook(hook) => {
                 if clock.timeout(grace, hook.cancelled()).await.is_err() {
                     tracing::debug!(name, "the preStop hook has outlasted the grace period");

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 
 use super::{BeforeSignal, Outcome, Runner, Situation};
-use crate::pod::config::resources;
+use crate::pod::config::sizing;
 use crate::pod::resize::Change;
 use crate::pod::step::KillReason;
 use crate::pod::{qos, spec_grace};
@@ -32,7 +32,13 @@ impl Runner {
                 }
                 continue;
             }
-            let limits = resources(Some(&change.resources), qos(&at.pod), self.node.memory_bytes);
+            let limits = sizing::of_container(
+                &at.pod,
+                &change.name,
+                Some(&change.resources),
+                qos(&at.pod),
+                self.node.memory_bytes,
+            );
             let updated = self.runtime.update_container(&change.id, limits).await;
             updated.map_err(|error| format!("failed to resize container {:?}: {error}", change.name))?;
             done.push(change);

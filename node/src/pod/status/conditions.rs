@@ -4,10 +4,11 @@ use k8s_openapi::api::core::v1::{PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::pod::step::{Input, View, Views};
-use crate::pod::{ContainerKind, host_network};
+use crate::pod::{ContainerKind, host_network, restart_all};
 
 /// Says that a pod ends for a reason outside of it. Others set it as well.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
+const ALL_RESTARTING: &str = "AllContainersRestarting";
 
 struct Verdict {
     holds: bool,
@@ -43,6 +44,9 @@ pub(super) fn conditions(
     ];
     let mut conditions: Vec<PodCondition> =
         own.into_iter().map(|(kind, verdict)| condition(input, kind, verdict, old)).collect();
+    if restart_all::has_rule(input.pod) {
+        conditions.push(condition(input, ALL_RESTARTING, all_restarting(views, phase), old));
+    }
     let others = old.conditions.iter().flatten();
     let disruption = input.memory.verdict.as_ref().and_then(|given| Some((given.disruption?, given.message.clone())));
     let ours = |kind: &str| is_own(kind) || (kind == DISRUPTION_TARGET && disruption.is_some());
@@ -55,7 +59,23 @@ pub(super) fn conditions(
 }
 
 fn is_own(kind: &str) -> bool {
-    matches!(kind, "PodReadyToStartContainers" | "Initialized" | "Ready" | "ContainersReady" | "PodScheduled")
+    matches!(
+        kind,
+        "PodReadyToStartContainers" | "Initialized" | "Ready" | "ContainersReady" | "PodScheduled" | ALL_RESTARTING
+    )
+}
+
+fn all_restarting(views: &Views<'_>, phase: &str) -> Verdict {
+    match phase {
+        "Succeeded" => Verdict::no("PodCompleted", String::new()),
+        "Failed" => Verdict::no("PodFailed", String::new()),
+        _ if views.restart_all_at.is_none() => Verdict { holds: false, reason: None, message: None },
+        _ => Verdict {
+            holds: true,
+            reason: Some("RestartAllContainersStarted"),
+            message: Some("container exited with restart policy rule".to_owned()),
+        },
+    }
 }
 
 fn condition(input: &Input<'_>, kind: &str, verdict: Verdict, old: &PodStatus) -> PodCondition {

@@ -33,6 +33,12 @@ pub(super) fn statuses(input: &Input<'_>, views: &Views<'_>, kinds: &[ContainerK
 fn container_status(input: &Input<'_>, views: &Views<'_>, view: &View<'_>) -> ContainerStatus {
     let newest = view.newest.as_deref();
     let old = reported_status(input.pod, view.name());
+    // A restart is reported once the new container has started; clients compute delays from the two times.
+    let is_restarting = newest.is_some_and(|newest| newest.state == ContainerState::Created && newest.attempt > 0);
+    let is_down = |old: &&ContainerStatus| old.state.as_ref().is_some_and(|state| state.running.is_none());
+    if let Some(old) = old.filter(|_| is_restarting && failure(input, view).is_none()).filter(is_down) {
+        return old.clone();
+    }
     let mut status = ContainerStatus {
         name: view.name().to_owned(),
         image: view.spec.image.clone().unwrap_or_default(),
@@ -101,6 +107,9 @@ fn waiting_to_restart(input: &Input<'_>, views: &Views<'_>, view: &View<'_>) -> 
         && !matches!(failure.0, "RunContainerError" | "PostStartHookError")
     {
         return Some(waiting(failure.0, Some(failure.1)));
+    }
+    if view.is_superseded {
+        return Some(waiting("RestartingAllContainers", None));
     }
     // The first restart waits for nothing; the back-off that it records is for the next.
     let is_first_restart = view.newest.as_ref().is_some_and(|newest| newest.attempt == 0)

@@ -15,6 +15,19 @@ pub(super) fn run(input: &Input<'_>, views: &Views<'_>, decision: &mut Decision)
         decision.wake(deadline);
     }
     collect_garbage(input, views, decision);
+    if let Some(at) = views.restart_all_at {
+        let live = input.observed.containers.iter().filter(|held| is_live_container(held));
+        decision.actions.extend(live.map(|held| Action::KillContainer {
+            id: held.id.clone(),
+            name: held.name.clone(),
+            grace: Duration::ZERO,
+            reason: KillReason::PodEnds,
+        }));
+        if at > input.now {
+            decision.wake(at);
+        }
+        return;
+    }
     if !volumes_ready(input, decision) {
         return;
     }

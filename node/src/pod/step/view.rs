@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Po
 
 use super::{Input, Work, current_sandbox};
 use crate::pod::memory::Memory;
+use crate::pod::restart_all;
 use crate::pod::{ContainerKind, RestartPolicy, container_restart_policy, containers, restart_policy, restarts};
 use crate::runtime::{Container, ContainerState, Sandbox};
 
@@ -30,6 +31,8 @@ pub struct View<'a> {
     pub is_current: bool,
     /// The newest one was ended because a probe failed.
     was_unhealthy: bool,
+    /// The newest one is from before a restart of all containers.
+    pub(in crate::pod) is_superseded: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -38,18 +41,28 @@ pub struct Views<'a> {
     pub all: Vec<View<'a>>,
     /// Whether the main containers have been let start in the present sandbox.
     pub initialized: bool,
+    /// While all containers are stopped for a restart: the earliest time at which they start again.
+    pub(in crate::pod) restart_all_at: Option<Timestamp>,
     never: bool,
 }
 
 impl<'a> Views<'a> {
     pub fn of(input: &Input<'a>) -> Self {
         let sandbox = current_sandbox(input.observed);
-        let all: Vec<View<'a>> =
+        let mut all: Vec<View<'a>> =
             containers(input.pod).into_iter().map(|(kind, spec)| View::of(input, sandbox, kind, spec)).collect();
+        let has_rule = sandbox.is_some() && restart_all::has_rule(input.pod);
+        let restart_all_at = has_rule.then(|| restart_all::pending(input.pod, input.observed, input.memory)).flatten();
+        for view in all.iter_mut().filter(|view| has_rule && view.kind != ContainerKind::Ephemeral) {
+            view.is_superseded = view.newest.as_deref().is_some_and(|newest| {
+                restart_all_at.is_some() || restart_all::is_superseded(input.pod, input.observed, input.memory, newest)
+            });
+            view.is_current &= !view.is_superseded;
+        }
         let main_seen = all.iter().any(|view| view.kind == ContainerKind::Main && view.is_current);
         let initialized = main_seen || all.iter().filter(|view| view.is_init()).all(|view| view.init_done(input));
         let never = restart_policy(input.pod) == RestartPolicy::Never;
-        Self { sandbox, all, initialized, never }
+        Self { sandbox, all, initialized, restart_all_at, never }
     }
 
     pub fn init(&self) -> impl Iterator<Item = &View<'a>> {
@@ -100,7 +113,7 @@ impl<'a> View<'a> {
             (_, _) => false,
         };
         let was_unhealthy = newest.as_ref().is_some_and(|newest| input.memory.unhealthy.contains(&newest.id));
-        Self { kind, spec, policy, newest, previous, next_attempt, is_current, was_unhealthy }
+        Self { kind, spec, policy, newest, previous, next_attempt, is_current, was_unhealthy, is_superseded: false }
     }
 
     pub fn name(&self) -> &str {
@@ -130,6 +143,9 @@ impl<'a> View<'a> {
 
     /// Ended, and its restart policy leaves it so.
     pub fn ended_for_good(&self) -> bool {
+        if self.is_superseded {
+            return false;
+        }
         if self.kind == ContainerKind::Init && self.succeeded() {
             return true;
         }

@@ -12,7 +12,7 @@ use super::Worker;
 use crate::events::Level;
 use crate::pod::admission::Refusal;
 use crate::pod::memory::after;
-use crate::pod::resize::{Change, Sizes};
+use crate::pod::resize::{Change, Inherited, Sizes};
 use crate::pod::run::Situation;
 use crate::pod::step::Work;
 
@@ -32,6 +32,8 @@ pub(super) struct Resize {
     generation: Option<i64>,
     /// What each container was created with or updated to.
     actuated: Sizes,
+    /// Where that differs from `actuated.pod`.
+    inherited: Inherited,
     /// What the pod's cgroup was last sized for.
     cgroup: Sizes,
     /// Why the requested sizes are not allocated.
@@ -49,6 +51,7 @@ impl Resize {
             allocated: sizes.clone(),
             generation: pod.metadata.generation,
             actuated: sizes.clone(),
+            inherited: Inherited::new(),
             cgroup: sizes,
             pending: None,
             is_in_progress: false,
@@ -61,6 +64,7 @@ impl Resize {
     pub(super) fn container_starts(&mut self, name: &str) {
         if let Some(size) = self.allocated.containers.get(name) {
             self.actuated.containers.insert(name.to_owned(), size.clone());
+            self.inherited.insert(name.to_owned(), self.allocated.pod.clone());
         }
     }
 
@@ -138,7 +142,10 @@ impl Worker {
     pub(super) fn note_actuation(&mut self, pod: &Pod) {
         let Some(Ok((done, outcome))) = self.resize.actuation.as_mut().map(oneshot::Receiver::try_recv) else { return };
         (self.resize.actuation, self.resize.error) = (None, None);
-        self.resize.actuated.containers.extend(done.into_iter().map(|change| (change.name, change.resources)));
+        for change in done {
+            self.resize.inherited.insert(change.name.clone(), change.of_pod);
+            self.resize.actuated.containers.insert(change.name, change.resources);
+        }
         match outcome {
             Ok(sizes) => self.resize.cgroup = sizes,
             Err(message) => {
@@ -153,7 +160,7 @@ impl Worker {
         if self.resize.actuation.is_some() || self.ending.is_cancelled() {
             return None;
         }
-        let changes = self.resize.actuated.changes(&at.pod, &at.observed);
+        let changes = self.resize.actuated.changes(&self.resize.inherited, &at.pod, &at.observed);
         if changes.is_empty() && self.resize.cgroup == self.resize.allocated {
             self.resize.error = None;
             if std::mem::take(&mut self.resize.is_in_progress) {

@@ -19,6 +19,9 @@ impl Worker {
         let Action::KillContainer { id, name, grace, reason: KillReason::PodEnds } = action else {
             return BeforeSignal::Hook;
         };
+        if grace.is_zero() {
+            return BeforeSignal::Nothing;
+        }
         self.start_sidecar_hooks(at, *grace);
         if let Some(done) = self.sidecar_hooks.get(id) {
             return BeforeSignal::AwaitHook(done.clone());
