@@ -319,11 +319,12 @@ impl Owner {
         let catalog = self.parts.catalog.read();
         let dead = self.liveness.dead.borrow().clone();
         for key in dirty {
-            let (service, from) = (catalog.service(key), &self.parts.viewpoint);
+            let (service, from) = (self.details.proxied_service(&catalog, key), &self.parts.viewpoint);
+            let groups = self.details.proxied_groups(&catalog, key);
             let hints = self.details.hints(key, &from.node);
-            let wanted = match (service, liveness::living(catalog.groups_of(key), &dead)) {
+            let wanted = match (service, liveness::living(groups.iter().copied(), &dead)) {
                 (Some(service), Some(living)) => plan_with_hints(service, living.iter(), from, &hints),
-                (Some(service), None) => plan_with_hints(service, catalog.groups_of(key), from, &hints),
+                (Some(service), None) => plan_with_hints(service, groups.into_iter(), from, &hints),
                 (None, _) => Plan::default(),
             };
             self.source_ranges.set(key, service.zip(self.details.exposure(key)), &self.parts.addresses);
@@ -344,7 +345,8 @@ impl Owner {
         self.health.set_node_leaving(self.details.is_leaving(&self.parts.viewpoint.node));
         let catalog = self.parts.catalog.read();
         for key in dirty.iter().filter(|_| self.parts.proxy) {
-            let port = self.details.exposure(key).and_then(|exposure| exposure.health_check_port);
+            let exposure = self.details.exposure(key).filter(|exposure| !exposure.has_other_proxy);
+            let port = exposure.and_then(|exposure| exposure.health_check_port);
             self.health.set(key, port, catalog.groups_of(key), &self.parts.viewpoint.node);
         }
     }

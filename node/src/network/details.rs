@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Node, ObjectReference};
 
-use super::catalog::{Change, ServiceKey, SliceSource};
+use super::catalog::{Catalog, Change, Group, Service, ServiceKey, SliceSource};
 use super::feed::Event;
 use crate::events::{Level, Recorder};
 use crate::proxy::exposure::{Exposure, NODE_PORT_RANGES};
@@ -146,6 +146,17 @@ impl Details {
 
     pub(super) fn exposure(&self, service: &ServiceKey) -> Option<&Exposure> {
         self.exposures.get(service)
+    }
+
+    /// The Service, unless it is another proxy's.
+    pub(super) fn proxied_service<'a>(&self, catalog: &'a Catalog, key: &ServiceKey) -> Option<&'a Service> {
+        catalog.service(key).filter(|_| self.exposure(key).is_none_or(|exposure| !exposure.has_other_proxy))
+    }
+
+    /// The endpoints of a Service, without those of slices that are labelled as headless.
+    pub(super) fn proxied_groups<'a>(&self, catalog: &'a Catalog, key: &ServiceKey) -> Vec<&'a Group> {
+        let is_headless = |slice: &ServiceKey| self.slices.get(slice).is_some_and(|hints| hints.is_headless);
+        catalog.slices_of(key).filter(|slice| !is_headless(&slice.key)).flat_map(|slice| &slice.groups).collect()
     }
 
     pub(super) fn hints(&self, service: &ServiceKey, own_node: &str) -> Hints {

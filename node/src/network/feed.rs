@@ -219,6 +219,27 @@ mod tests {
     }
 
     #[test]
+    fn labels_keep_a_service_or_a_slice_from_the_proxy_but_not_from_dns() {
+        let (mut catalog, mut details) = (catalog::Catalog::default(), super::super::details::Details::default());
+        let key = ServiceKey::new("default", "web");
+        let mut apply = |source, mut object: Value, label: &str| {
+            object["metadata"] = json!({"namespace": "default", "name": "web",
+                "labels": {"kubernetes.io/service-name": "web", label: ""}});
+            let update = translate(source, watcher::Event::Apply(object.into()), &mut Batch::default()).remove(0);
+            details.apply(&update.event, update.details, "n1");
+            let Event::Catalog(change) = update.event else { panic!("no change of the catalog") };
+            catalog.apply(change);
+            assert!(catalog.service(&key).is_some());
+            (details.proxied_service(&catalog, &key).is_some(), details.proxied_groups(&catalog, &key).len())
+        };
+        let (service, slice) = (json!({"spec": {}}), json!({"addressType": "IPv4", "endpoints": []}));
+        assert_eq!(apply(Source::Services, service.clone(), "service.kubernetes.io/service-proxy-name"), (false, 0));
+        assert_eq!(apply(Source::Services, service, "other"), (true, 0));
+        assert_eq!(apply(Source::Slices, slice.clone(), "other"), (true, 1));
+        assert_eq!(apply(Source::Slices, slice, "service.kubernetes.io/headless"), (true, 0));
+    }
+
+    #[test]
     fn an_undecodable_object_is_skipped_and_the_rest_of_its_list_is_kept() {
         let mut list = Batch::default();
         let mut step = |event| translate(Source::Services, event, &mut list);

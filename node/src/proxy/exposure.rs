@@ -7,6 +7,8 @@ use k8s_openapi::api::core::v1::Service;
 pub(crate) const NODE_PORT_RANGES: &str = "quorate.io/node-port-source-ranges";
 /// The older form of `spec.loadBalancerSourceRanges`; the field takes precedence.
 const LOAD_BALANCER_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+/// The label that hands a Service to another proxy.
+const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// How much of an invalid range an event quotes.
 const MAX_QUOTED_CHARS: usize = 64;
 
@@ -19,6 +21,8 @@ pub(crate) struct Exposure {
     /// The first entry of [`NODE_PORT_RANGES`] that is no range. The API server validates the other ranges.
     pub(crate) invalid_range: Option<String>,
     pub(crate) health_check_port: Option<u16>,
+    /// Another proxy implements it, so it gets no rules here.
+    pub(crate) has_other_proxy: bool,
 }
 
 impl Exposure {
@@ -36,6 +40,7 @@ impl Exposure {
             invalid_range: invalid.map(|text| text.chars().take(MAX_QUOTED_CHARS).collect()),
             node_port_ranges: node_ports.as_deref().map(ranges),
             health_check_port: spec.health_check_node_port.and_then(|port| port.try_into().ok()).filter(|p| *p != 0),
+            has_other_proxy: service.metadata.labels.iter().any(|labels| labels.contains_key(PROXY_NAME_LABEL)),
         };
         (exposure != Self::default()).then(|| Self { uid: service.metadata.uid.clone(), ..exposure })
     }
@@ -81,6 +86,7 @@ mod tests {
             node_port_ranges: Some(vec!["10.0.0.0/8".parse().unwrap()]),
             invalid_range: Some("} accept {".into()),
             health_check_port: Some(30001),
+            has_other_proxy: false,
         };
         assert_eq!(found, Some(wanted));
         assert_eq!(exposure(json!({NODE_PORT_RANGES: ""}), json!({})).unwrap().node_port_ranges, Some(Vec::new()));

@@ -8,11 +8,15 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use super::element::Backend;
 use crate::network::catalog::ServiceKey;
 
+const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+
 /// The hints of one slice.
 #[derive(Debug)]
 pub(crate) struct SliceHints {
     pub(crate) service: ServiceKey,
     endpoints: Vec<EndpointHints>,
+    /// It is for DNS alone.
+    pub(crate) is_headless: bool,
 }
 
 #[derive(Debug)]
@@ -23,10 +27,11 @@ struct EndpointHints {
 }
 
 impl SliceHints {
-    /// `None` if no endpoint has hints.
+    /// `None` if it is not headless and no endpoint has hints.
     pub(crate) fn of(slice: &EndpointSlice, service: &ServiceKey) -> Option<Self> {
         let endpoints: Vec<EndpointHints> = slice.endpoints.iter().flatten().filter_map(EndpointHints::of).collect();
-        (!endpoints.is_empty()).then(|| Self { service: service.clone(), endpoints })
+        let is_headless = slice.metadata.labels.iter().any(|labels| labels.contains_key(HEADLESS_LABEL));
+        (is_headless || !endpoints.is_empty()).then(|| Self { service: service.clone(), endpoints, is_headless })
     }
 }
 
@@ -87,7 +92,7 @@ mod tests {
             zones: vec![zone.into()],
         };
         let endpoints = vec![endpoint(1, "a1", "a"), endpoint(2, "a2", "a"), endpoint(3, "b1", "b")];
-        let slices = [SliceHints { service: ServiceKey::new("default", "web"), endpoints }];
+        let slices = [SliceHints { service: ServiceKey::new("default", "web"), endpoints, is_headless: false }];
         let chosen = |node, zone, ready: &[u8]| -> Vec<u8> {
             let mut ready =
                 ready.iter().map(|last| Backend { address: Ipv4Addr::new(10, 0, 0, *last), port: 80 }).collect();
