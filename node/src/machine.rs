@@ -194,6 +194,11 @@ pub(crate) async fn usage(at: jiff::Timestamp) -> Result<crate::runtime::Usage, 
     .await
 }
 
+/// The machine's memory in use, page cache included, and the anonymous part of it.
+pub(crate) async fn memory_use() -> Result<(i64, i64), LookError> {
+    blocking(|| Ok((memory("MemTotal:")? - memory("MemFree:")?, memory("AnonPages:")?))).await
+}
+
 /// A value of `/proc/meminfo`, in bytes.
 fn memory(key: &str) -> Result<i64, LookError> {
     let text = read(MEMINFO)?;

@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
 use super::{Node, Refusal};
-use crate::machine::{FileSystem, Levels};
+use crate::machine::{FileSystem, Levels, memory_use};
 use crate::pod::config::Amounts;
 use crate::pod::{PodKey, container};
 use crate::runtime::Usage;
@@ -54,6 +54,11 @@ pub(super) async fn summary(
     let time = json!(Time(usage.at));
     let mut writer = Writer { previous: &samples, samples: Samples::new(), levels, with_disk, time };
     let mut whole = writer.node(usage);
+    if !node.runtime.is_simulated() {
+        let (used, anonymous) = memory_use().await.map_err(|error| failed(&error))?;
+        whole["memory"]["usageBytes"] = json!(used);
+        whole["memory"]["rssBytes"] = json!(anonymous);
+    }
     whole["nodeName"] = json!(node.config.name);
     whole["startTime"] = json!(Time(summaries.started));
     let pods: Vec<Value> =
