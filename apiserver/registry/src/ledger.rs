@@ -17,7 +17,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
-use quorate_api::requests::{AmountError, HostPort, PODS, Resources, host_ports, pod_requests};
+use quorate_api::requests::{AmountError, CPU, HostPort, MEMORY, PODS, Resources, host_ports, pod_requests};
 use quorate_api::status::Status;
 use quorate_apiserver_storage::by_namespace::ByNamespace;
 use quorate_apiserver_storage::{Home, Storage, key, stored_status};
@@ -145,6 +145,11 @@ async fn bounds(
     let allocatable = allocatable.map(|map| Resources::from_json(Some(map))).transpose();
     let allocatable = allocatable.map_err(|error| stored_status(stored.damaged(&error)))?;
     let mut bounds = Amounts::new();
+    // No race between schedulers leads to this, and the node rejects the pod, as it does upstream.
+    let exceeds = |whole: &Resources, name: &str| (1..*amounts.get(name).unwrap_or(&0)).contains(&whole.get(name));
+    if allocatable.as_ref().is_some_and(|whole| exceeds(whole, CPU) || exceeds(whole, MEMORY)) {
+        return Ok(bounds);
+    }
     for (name, by) in amounts {
         if name.starts_with(PORT_PREFIX) {
             bounds.insert(name.clone(), port_bound(name, *by));

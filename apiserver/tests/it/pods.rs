@@ -67,6 +67,15 @@ async fn the_leader_puts_a_ledger_right_that_differs_from_the_pods() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pod_that_is_larger_than_its_node_is_left_to_the_node_to_reject() {
+    let world = World::new().await;
+    world.default_account("a").await;
+    node(&world, "n1", "1", "10").await;
+    pod(&world, "huge", "1001m").await;
+    bind(&world, "huge", "n1").await.expect(201);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_is_never_overcommitted() {
     let world = World::new().await;
     world.default_account("a").await;
