@@ -150,8 +150,9 @@ test-peers: peer-servers peer-clients peer-node peer-federation ## Upstream's ow
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
 	$(TEST_OPTIMISED) --test api_clients -- --peers
 
-peer-node: root build ## Of these: the same pods on the kubelet and on our node
+peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd
 	tests/node/run differential $(BUILT)/quorate
+	tests/node/run migration $(BUILT)/quorate
 
 peer-federation: root build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite
 	$(TEST_OPTIMISED) --test federation -- --peers
@@ -161,6 +162,7 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 	$(TEST_OPTIMISED) --test peers --test wire
 	tests/peers/admission $(BUILT)/quorate
 	tests/peers/migration $(BUILT)/quorate
+	tests/peers/snapshots $(BUILT)/quorate
 	tests/recovery $(BUILT)/quorate "$$(tests/peers/build --held kubectl)/kubectl"
 	python3 -B tests/peers/feasible.py $(BUILT)/quorate "$$(tests/peers/build kube-scheduler)/kube-scheduler"
 	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -

@@ -61,6 +61,9 @@ def succeeds(*words):
 
 
 class Rig:
+    ca = "/var/lib/member/pki/ca.crt"
+    kubelet_kubeconfig = WORK / "kubeconfig"
+
     def __init__(self, side, logs):
         self.side, self.logs, self.processes = side, Path(logs), []
 
@@ -68,8 +71,7 @@ class Rig:
         self.isolate()
         quorate, images = os.environ["QUORATE_BIN"], os.environ["QUORATE_IMAGES"]
         os.environ.update(KUBECONFIG=f"{WORK}/kubeconfig", KUBECACHEDIR=f"{WORK}/cache")
-        self.start("member", quorate, "up", "--name=member", "--runtime=none", f"--listen={ADDRESS}:6443",
-                   "--data-dir=/var/lib/member", f"--kubeconfig={WORK}/kubeconfig", "--without=routes")
+        self.start_control_plane(quorate)
         (WORK / "containerd.toml").write_text(CONTAINERD)
         if self.side == "kubelet":
             (WORK / "cni/conf").mkdir(parents=True)
@@ -110,6 +112,10 @@ class Rig:
             self.processes.append(subprocess.Popen(words, stdout=log, stderr=log))
         return self.processes[-1]
 
+    def start_control_plane(self, quorate):
+        self.start("member", quorate, "up", "--name=member", "--runtime=none", f"--listen={ADDRESS}:6443",
+                   "--data-dir=/var/lib/member", f"--kubeconfig={WORK}/kubeconfig", "--without=routes")
+
     def start_node(self, quorate):
         return self.start("node", quorate, "node", "--name=one", f"--join={ADDRESS}:6443", "--data-dir=/var/lib/node",
                           "--token", sh(quorate, "token", "create").strip(), f"--containerd-address={SOCKET}",
@@ -124,7 +130,7 @@ class Rig:
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
             "kind": "KubeletConfiguration",
             "containerRuntimeEndpoint": f"unix://{SOCKET}",
-            "authentication": {"x509": {"clientCAFile": "/var/lib/member/pki/ca.crt"}},
+            "authentication": {"x509": {"clientCAFile": self.ca}},
             "serverTLSBootstrap": True,
             "clusterDNS": ["10.96.0.10"],
             "clusterDomain": "cluster.local",
@@ -138,7 +144,8 @@ class Rig:
             "imageGCHighThresholdPercent": 100,
             "evictionHard": {"memory.available": "1Mi"},
         }))
-        return self.start("node", os.environ["KUBELET"], f"--config={WORK}/kubelet.json", f"--kubeconfig={WORK}/kubeconfig",
+        return self.start("node", os.environ["KUBELET"], f"--config={WORK}/kubelet.json",
+                          f"--kubeconfig={self.kubelet_kubeconfig}",
                           "--hostname-override=one", f"--node-ip={ADDRESS}", "--protect-kernel-defaults")
 
     def node_answers(self):
