@@ -17,7 +17,7 @@ use super::clock::ProcessClock;
 use super::contact::{Contact, Contacts, Leader};
 use super::reach::CLIENT_URL;
 
-const PEER_PORT: u16 = 2380;
+pub(super) const PEER_PORT: u16 = 2380;
 /// From a start to the first answer that needs a leader, on a busy machine.
 pub const SERVE_DEADLINE: Duration = Duration::from_secs(60);
 

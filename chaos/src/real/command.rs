@@ -68,6 +68,8 @@ pub struct CalmFlags {
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
     #[command(flatten)]
+    stress: calm::Stress,
+    #[command(flatten)]
     beside: Beside,
 }
 
@@ -98,9 +100,9 @@ impl Command {
                 let times = Times { each: times, kills: kills.unwrap_or(times), etcd_every };
                 measure(beside, |places, systems, handle| failover::measure(places, systems, times, seed, handle))
             }
-            Self::Calm(CalmFlags { minutes, beside }) => {
+            Self::Calm(CalmFlags { minutes, stress, beside }) => {
                 let duration = Duration::from_secs_f64(minutes * 60.0);
-                measure(beside, |places, systems, handle| calm::watch(places, systems, duration, handle))
+                measure(beside, |places, systems, handle| calm::watch_under(stress, places, systems, duration, handle))
             }
             Self::Clean { run } => clean(run).map(|()| 0),
         }

@@ -6,6 +6,7 @@
 
 pub mod cuts;
 pub mod link;
+pub(crate) mod reset;
 pub mod switch;
 
 use std::net::Ipv4Addr;

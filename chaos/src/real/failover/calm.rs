@@ -14,11 +14,23 @@ use tokio::runtime::Handle;
 use super::pulse::{Pulse, Writers};
 use super::{MEMBERS, SETTLE_DEADLINE, SETTLED_WRITES, System};
 use crate::real::cluster::{Cluster, Places, folders};
+use crate::real::network::reset::reset_peer_connections;
 
 /// Threads for each processor that want it all the time.
 const LOAD: usize = 2;
 /// Between two looks at whether somebody wants this to end.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// What the members must tolerate without an election.
+#[derive(Clone, Copy, Debug, Default, clap::Args)]
+pub(crate) struct Stress {
+    /// Threads that keep a CPU busy; the default is two for each CPU. Use 0 if other programs supply the load.
+    #[arg(long, value_name = "N")]
+    busy_threads: Option<usize>,
+    /// Reset the leader's connections to the other members this many times, at even intervals.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    resets: u32,
+}
 
 /// What each system did.
 #[derive(Debug, Default)]
@@ -30,18 +42,30 @@ struct Row {
     watched: Duration,
     /// Terms that began.
     elections: u64,
+    busy_threads: usize,
+    connections_reset: usize,
     longest_silence: Duration,
 }
 
 /// Each of `systems` for `duration`, under writes.
 pub fn watch(places: &Places, systems: &[System], duration: Duration, handle: &Handle) -> Result<Table> {
+    watch_under(Stress::default(), places, systems, duration, handle)
+}
+
+pub(crate) fn watch_under(
+    stress: Stress,
+    places: &Places,
+    systems: &[System],
+    duration: Duration,
+    handle: &Handle,
+) -> Result<Table> {
     let mut table = Table::default();
     for system in systems {
         let directory = places.lab.dir.join(system.name.replace([' ', '/'], "-"));
         std::fs::create_dir(&directory)?;
         let homes = folders(&directory, MEMBERS);
         let mut cluster = Cluster::start(&system.program, places, &directory, homes, handle)?;
-        let row = watch_one(system.name, &cluster, duration).with_context(|| system.name)?;
+        let row = watch_one(system.name, &cluster, duration, stress).with_context(|| system.name)?;
         cluster.stop()?;
         std::fs::remove_dir_all(&directory)?;
         table.0.push(row);
@@ -49,7 +73,7 @@ pub fn watch(places: &Places, systems: &[System], duration: Duration, handle: &H
     Ok(table)
 }
 
-fn watch_one(system: &'static str, cluster: &Cluster, duration: Duration) -> Result<Row> {
+fn watch_one(system: &'static str, cluster: &Cluster, duration: Duration, stress: Stress) -> Result<Row> {
     let (clock, scope) = (Clock::real(), Scope::root("writers"));
     let pulse = Pulse::new(clock.clone());
     let before = cluster.leader()?;
@@ -61,18 +85,24 @@ fn watch_one(system: &'static str, cluster: &Cluster, duration: Duration) -> Res
     }
     let settled = clock.timeout(SETTLE_DEADLINE, pulse.reached(SETTLED_WRITES));
     cluster.handle.block_on(settled).context("no writes")?;
-    let hunger = Hunger::begin()?;
+    let busy_threads = stress.busy_threads.unwrap_or(LOAD * std::thread::available_parallelism()?.get());
+    let hunger = Hunger::begin(busy_threads);
     pulse.mark();
-    let end = clock.now() + duration;
-    while clock.now() < end {
+    let (began, mut resets, mut connections_reset) = (clock.now(), 0, 0);
+    while clock.now() < began + duration {
         interrupt::check()?;
+        if resets < stress.resets && clock.now() >= began + duration / stress.resets * resets {
+            connections_reset += reset_peer_connections(cluster.leader()?.index)?;
+            resets += 1;
+        }
         cluster.handle.block_on(clock.sleep(LOOK_EVERY));
     }
     let longest_silence = pulse.longest();
     drop(hunger);
     let after = cluster.leader()?;
     drop(cluster.handle.block_on(scope.close(SETTLE_DEADLINE)));
-    Ok(Row { system, watched: duration, elections: after.term - before.term, longest_silence })
+    let elections = after.term - before.term;
+    Ok(Row { system, watched: duration, elections, busy_threads, connections_reset, longest_silence })
 }
 
 /// Threads that want a processor until this is dropped.
@@ -82,9 +112,9 @@ struct Hunger {
 }
 
 impl Hunger {
-    fn begin() -> Result<Self> {
+    fn begin(threads: usize) -> Self {
         let mut hunger = Self { is_over: Arc::default(), threads: Vec::new() };
-        for _ in 0..LOAD * std::thread::available_parallelism()?.get() {
+        for _ in 0..threads {
             let is_over = Arc::clone(&hunger.is_over);
             hunger.threads.push(std::thread::spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
@@ -92,7 +122,7 @@ impl Hunger {
                 }
             }));
         }
-        Ok(hunger)
+        hunger
     }
 }
 
@@ -108,11 +138,14 @@ impl Drop for Hunger {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "| nothing is wrong, others want {LOAD} × the processors | for | elections | longest silence |")?;
-        writeln!(f, "|---|---|---|---|")?;
-        for Row { system, watched, elections, longest_silence } in &self.0 {
-            let silence = longest_silence.as_millis();
-            writeln!(f, "| {system} | {} s | {elections} | {silence} ms |", watched.as_secs())?;
+        writeln!(f, "| no member fails | for | elections | longest silence | busy threads | connections reset |")?;
+        writeln!(f, "|---|---|---|---|---|---|")?;
+        for Row { system, watched, elections, busy_threads, connections_reset, longest_silence } in &self.0 {
+            let (seconds, silence) = (watched.as_secs(), longest_silence.as_millis());
+            writeln!(
+                f,
+                "| {system} | {seconds} s | {elections} | {silence} ms | {busy_threads} | {connections_reset} |"
+            )?;
         }
         Ok(())
     }

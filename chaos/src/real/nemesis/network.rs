@@ -11,6 +11,7 @@ use crate::history::FaultKind;
 use crate::real::network::Network;
 use crate::real::network::cuts::{self, Edges};
 use crate::real::network::link::Link;
+use crate::real::network::reset::reset_peer_connections;
 use crate::real::network::switch::{Passed, Weather};
 
 /// Below, around and above the members' election times.
@@ -71,13 +72,16 @@ impl Scene {
     fn bad_links(&self, network: &Network, link: Link) -> Result<Hit> {
         let (target, role) = self.target()?;
         let around = (self.random.below(2) == 0).then_some(target);
+        // A lossy link breaks connections too.
+        let resets = if link.lost > 0 { reset_peer_connections(target)? } else { 0 };
         network.switch.detour(Weather { link, around })?;
         self.pause(Duration::from_millis(self.one_of(&HOLD_MS[1..])?));
         let Passed { frames, lost, doubled, overtaken } = network.switch.straight()?;
         let has_hit = frames > 0 && (link.lost == 0 || lost > 0) && (link.doubled == 0 || doubled > 0);
         let members = around.map_or_else(|| (0..self.contacts.0.len()).collect(), |target| vec![target]);
         let seen = format!(
-            "{frames} frames met {:?} and up to {:?} more, {lost} were lost, {doubled} doubled, {overtaken} overtaken; {role}",
+            "{frames} frames met {:?} and up to {:?} more, {lost} were lost, {doubled} doubled, {overtaken} overtaken; \
+             {resets} connections were reset; {role}",
             link.delay, link.jitter
         );
         Ok(Hit { members, evidence: has_hit.then_some(seen) })

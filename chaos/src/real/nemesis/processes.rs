@@ -146,7 +146,7 @@ impl Scene {
             Ok((self.shown_time(target)? - jump).abs() <= 1)
         });
         clock.set(0)?;
-        Ok(shown.is_ok().then(|| format!("{jump} s ahead of the machine's clock, {role}")))
+        Ok(shown.is_ok().then(|| format!("{jump:+} s from the machine's clock, {role}")))
     }
 
     /// By how many seconds the time that a member's answers show is ahead of the machine's.
