@@ -8,9 +8,10 @@ use std::time::Duration;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::ConfigExt;
+use quorate_api::kubeconfig::{Kubeconfig, Section};
 use serde_json::{Value, json};
 
-use crate::rest::{Error, items, text};
+use crate::rest::{Error, text};
 use crate::routes::BoxError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,17 +26,17 @@ const USER_FIELDS: [&str; 5] = ["client-certificate-data", "client-key-data", "t
 /// Reduces a kubeconfig to one context (the current one by default), or says why the hub will not use it.
 pub fn minify(kubeconfig: &str, context: Option<&str>) -> Result<Value, String> {
     // The parser's message would quote the text, which holds a key.
-    let file: Value = serde_saphyr::from_str(kubeconfig).map_err(|_quoting| "the kubeconfig is not valid YAML")?;
-    let entry = |list: &str, field: &str, name: &str| {
-        let found = items(&file, list).iter().find(|entry| entry["name"] == name).map(|entry| &entry[field]);
-        found.filter(|value| value.is_object()).ok_or_else(|| format!("the kubeconfig has no {field} {name:?}"))
+    let file = Kubeconfig::parse(kubeconfig.as_bytes()).map_err(|_quoting| "the kubeconfig is not valid YAML")?;
+    let entry = |section: Section, what: &str, name: &str| {
+        let found = file.get(section, name).filter(|value| value.is_object());
+        found.ok_or_else(|| format!("the kubeconfig has no {what} {name:?}"))
     };
-    let context = match context.unwrap_or_else(|| text(&file, "/current-context")) {
+    let context = match context.unwrap_or_else(|| file.current_context()) {
         "" => return Err("the kubeconfig has no current-context".to_owned()),
-        name => entry("/contexts", "context", name)?,
+        name => entry(Section::Context, "context", name)?,
     };
-    let cluster = accepted(entry("/clusters", "cluster", text(context, "/cluster"))?, &CLUSTER_FIELDS)?;
-    let user = accepted(entry("/users", "user", text(context, "/user"))?, &USER_FIELDS)?;
+    let cluster = accepted(entry(Section::Cluster, "cluster", text(context, "/cluster"))?, &CLUSTER_FIELDS)?;
+    let user = accepted(entry(Section::User, "user", text(context, "/user"))?, &USER_FIELDS)?;
     Ok(json!({
         "apiVersion": "v1", "kind": "Config", "current-context": "member",
         "clusters": [{"name": "member", "cluster": cluster}],
