@@ -22,6 +22,9 @@ const usualTime = 20 * time.Second
 
 const conformanceTag = "[Conformance]"
 
+// The area in e2e.tsv that takes a test out of the list.
+const leftOut = "-"
+
 //go:embed *.tsv
 var tables embed.FS
 
@@ -52,7 +55,7 @@ var lists = map[string]list{
 	"conformance": {conformancePreface, "SIG", 2, func(conformance, _ []test) []test { return conformance }},
 	// Some tests spread a StatefulSet over three nodes.
 	"e2e": {e2ePreface, "area", 3, func(_, others []test) []test {
-		return slices.DeleteFunc(others, func(t test) bool { return t.Area == "" })
+		return slices.DeleteFunc(others, func(t test) bool { return t.Area == "" || t.Area == leftOut })
 	}},
 }
 

@@ -82,11 +82,17 @@ func (s share) run(ctx context.Context, test test) error {
 	limit := s.Limit + test.Waits
 	bounded, cancel := context.WithTimeout(ctx, limit+2*cleanupLimit)
 	defer cancel()
-	command := exec.CommandContext(bounded, inSuite("e2e.test"), "--provider=skeleton", "--kubectl-path="+inSuite("kubectl"),
+	// One test copies this file into a pod, where a link is of no use.
+	kubectl, err := filepath.EvalSymlinks(inSuite("kubectl"))
+	if err != nil {
+		return err
+	}
+	command := exec.CommandContext(bounded, inSuite("e2e.test"), "--provider=skeleton", "--kubectl-path="+kubectl,
 		"--ginkgo.focus="+test.focus(), "--ginkgo.timeout="+limit.String(), "--ginkgo.grace-period="+cleanupLimit.String(),
 		"--ginkgo.v", "--ginkgo.no-color", "--ginkgo.silence-skips", "--disable-log-dump")
-	// A third of the suite's start is spent collecting garbage. All clusters have one address, and must not share kubectl's cache.
-	command.Env = append(os.Environ(), "GOGC=400", "KUBECACHEDIR="+os.Getenv("KUBECONFIG")+".cache")
+	// A third of the suite's start is spent collecting garbage. Tests that define short names need a discovery cache of their own.
+	cache := os.Getenv("KUBECONFIG") + ".cache/" + digest([]byte(test.Name))
+	command.Env = append(os.Environ(), "GOGC=400", "KUBECACHEDIR="+cache)
 	command.Stdout, command.Stderr = log, log
 	begun := time.Now()
 	ending := command.Run()

@@ -146,7 +146,8 @@ func startCluster(share share, nodes int) error {
 	}
 	command := exec.Command("bash", "-c", isolate, "isolate", filepath.Join(*built, "quorate-cluster"),
 		"--members", strconv.Itoa(*members), "--nodes", strconv.Itoa(nodes),
-		"--member-flags", "--legacy-apis=false "+*memberFlags, "--", os.Args[0], besideCluster)
+		"--member-flags", "--legacy-apis=false "+*memberFlags,
+		"--node-flags", "--runtime-handlers=test-handler=io.containerd.runc.v2", "--", os.Args[0], besideCluster)
 	command.Stdin, command.Stdout, command.Stderr = bytes.NewReader(told), os.Stdout, os.Stderr
 	return command.Run()
 }

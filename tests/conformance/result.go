@@ -28,6 +28,7 @@ var (
 	// In the summary that follows the test's steps.
 	complaint = regexp.MustCompile(`(?ms)^[•S\[][^\n]*\[(?:FAILED|PANICKED|SKIPPED|TIMEDOUT)\].*?^  \[(FAILED|PANICKED|SKIPPED|TIMEDOUT)\] (.*?)^  In \[`)
 	lastStep  = regexp.MustCompile(`At \[By Step\] (.*) \(Step Runtime`)
+	skippedAt = regexp.MustCompile(`\[SKIPPED\] in \[\w+\] - \S*?(test/e2e/\S+)`)
 )
 
 type result struct {
@@ -44,6 +45,8 @@ func judge(output string, ending error, limit time.Duration) result {
 	}
 	var reason string
 	switch found := complaint.FindStringSubmatch(output); {
+	case found == nil && skippedAt.MatchString(output):
+		reason = "skipped itself at " + skippedAt.FindStringSubmatch(output)[1]
 	case found == nil:
 		reason = fmt.Sprint("the suite ended without a verdict: ", cmp.Or(ending, errors.New("it did not run this one test")))
 	case found[1] == "TIMEDOUT":

@@ -70,6 +70,8 @@ pub struct Cluster {
     balancer: Option<Process>,
     pub members: Vec<Member>,
     flags: &'static [&'static str],
+    /// Further flags for the nodes that are added from now on.
+    pub node_flags: Vec<String>,
     pub kubectl: Kubectl,
     pub runtime: Runtime,
     pub tools: Tools,
@@ -96,8 +98,17 @@ impl Cluster {
             cache: lab.dir.join("cache"),
             prefix: Vec::new(),
         };
-        let mut cluster =
-            Self { nodes: Vec::new(), balancer: None, members: Vec::new(), flags, kubectl, runtime, tools, lab };
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            balancer: None,
+            members: Vec::new(),
+            flags,
+            node_flags: Vec::new(),
+            kubectl,
+            runtime,
+            tools,
+            lab,
+        };
         cluster.quorate(&["pki", "create", "--dir", path_text(&cluster.pki())?])?;
         let addresses: Vec<String> =
             (0..members).map(|index| Ok(cluster.lab.member_address(index)?.to_string())).collect::<Result<_>>()?;
@@ -231,7 +242,7 @@ impl Cluster {
             words.extend(["--image-archives".to_owned(), list.join(",")]);
         }
         let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).env("QUORATE_TOKEN", token);
+        command.args(&words[1..]).args(&self.node_flags).env("QUORATE_TOKEN", token);
         let process = Process::spawn(&name, &self.lab.dir, command)?;
         Ok(NodeProcess { name, address: address.to_string(), process })
     }

@@ -24,6 +24,9 @@ struct Options {
     /// Further flags for every member, with spaces between them.
     #[arg(long, value_name = "FLAGS", default_value = "", allow_hyphen_values = true)]
     member_flags: String,
+    /// The same for every node.
+    #[arg(long, value_name = "FLAGS", default_value = "", allow_hyphen_values = true)]
+    node_flags: String,
     #[arg(required = true, last = true)]
     command: Vec<String>,
 }
@@ -48,6 +51,7 @@ fn run(flags: Options) -> Result<()> {
     }
     let member_flags: Vec<&'static str> = flags.member_flags.leak().split_whitespace().collect();
     let mut cluster = Cluster::start_with(tools, lab, Runtime::Containerd, flags.members, member_flags.leak())?;
+    cluster.node_flags = flags.node_flags.split_whitespace().map(str::to_owned).collect();
     cluster.add_nodes(flags.nodes)?;
     let status = Command::new(program).args(words).env("KUBECONFIG", &cluster.kubectl.kubeconfig).status();
     cluster.stop()?;

@@ -1,10 +1,12 @@
-// CoreDNS with only the plugins that a cluster's Corefile needs here, which keeps its build short.
+// CoreDNS with only the plugins that the tests' Corefiles need, which keeps its build short.
 package main
 
 import (
 	"github.com/coredns/coredns/coremain"
 	_ "github.com/coredns/coredns/plugin/errors"
+	_ "github.com/coredns/coredns/plugin/hosts"
 	_ "github.com/coredns/coredns/plugin/kubernetes"
+	_ "github.com/coredns/coredns/plugin/log"
 )
 
 func main() {
