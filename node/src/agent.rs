@@ -259,6 +259,7 @@ async fn start(
     held.machine =
         host.clone().map(|host| Machine { config: config.clone(), env: env.clone(), runtime: runtime.clone(), host });
     launch_runtime(&config, &runtime, scopes, held).await?;
+    options.on_runtime_started.inspect(|notify| notify());
     let health = Arc::new(RuntimeHealth::new(&config));
     let seen = (runtime.clone(), health.clone(), capacity);
     let shared = Arc::new(Shared::new(options.drain_delay));
@@ -474,7 +475,7 @@ async fn farewell(machine: &Machine, pods: &manager::Control) {
         if whole.is_zero() {
             return;
         }
-        tracing::info!(critical = is_critical, "pods have {} s to end", grace.as_secs());
+        tracing::info!(critical = is_critical, "pods have {grace:.1?} to exit");
         let limit = grace.saturating_add(FAREWELL_SLACK);
         if machine.env.clock.timeout(limit, pods.leave(is_critical, grace)).await.is_err() {
             tracing::warn!(critical = is_critical, "not all pods have ended in time");

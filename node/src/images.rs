@@ -9,15 +9,16 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, Secret};
 use quorate_env::Env;
 use serde::Deserialize;
-use tokio::sync::Semaphore;
 
 use crate::events::{Level, Recorder};
 use crate::objects::Objects;
 use crate::pod::memory::Cause;
 use crate::runtime::{Image, Runtime, proto::AuthConfig};
 
-/// Pulls that run at the same time; others wait.
-const PULLS_MAX: usize = 5;
+mod slots;
+
+/// A pull that has not ended after this long gets a warning.
+const SLOW_PULL: std::time::Duration = std::time::Duration::from_secs(60);
 /// The registry that names without one mean, under the names credentials are stored by.
 const DEFAULT_REGISTRY: [&str; 3] = ["docker.io", "index.docker.io", "registry-1.docker.io"];
 
@@ -27,7 +28,7 @@ pub struct Images {
     objects: Objects,
     events: Recorder,
     env: Env,
-    pulls: Arc<Semaphore>,
+    pulls: Arc<slots::Slots>,
     /// Docker configuration files with credentials for every pod of the node.
     credential_files: Vec<PathBuf>,
 }
@@ -66,7 +67,7 @@ impl PullPolicy {
 
 impl Images {
     pub fn new(runtime: Runtime, objects: Objects, events: Recorder, env: Env) -> Self {
-        Self { runtime, objects, events, env, pulls: Arc::new(Semaphore::new(PULLS_MAX)), credential_files: Vec::new() }
+        Self { runtime, objects, events, env, pulls: Arc::new(slots::Slots::new()), credential_files: Vec::new() }
     }
 
     pub(crate) fn with_credential_files(self, credential_files: Vec<PathBuf>) -> Self {
@@ -97,7 +98,18 @@ impl Images {
                 self.events.container(pod, field, Level::Warning, "ErrImageNeverPull", message.clone());
                 Err(ImageError { cause: Cause::ErrImageNeverPull, message })
             }
-            (PullPolicy::Always, _) | (PullPolicy::IfNotPresent, None) => Box::pin(self.pull(pod, name, field)).await,
+            (PullPolicy::Always, _) | (PullPolicy::IfNotPresent, None) => {
+                let mut pull = Box::pin(self.pull(pod, name, field));
+                if let Ok(outcome) = self.env.clock.timeout(SLOW_PULL, &mut pull).await {
+                    return outcome;
+                }
+                let message = format!(
+                    "Image \"{name}\" is not pulled after {SLOW_PULL:?}; unless it is large, check that the node reaches {}",
+                    registry_of(name)
+                );
+                self.events.container(pod, field, Level::Warning, "SlowPull", message);
+                pull.await
+            }
         }
     }
 
@@ -111,7 +123,7 @@ impl Images {
     async fn pull(&self, pod: &Pod, name: &str, field: &str) -> Result<Image, ImageError> {
         let asked = self.env.clock.now();
         self.events.container(pod, field, Level::Normal, "Pulling", format!("Pulling image \"{name}\""));
-        let _slot = self.pulls.acquire().await;
+        let _slot = self.pulls.take(registry_of(name), pod.metadata.namespace.as_deref().unwrap_or_default()).await;
         let began = self.env.clock.now();
         let mut outcome = Ok(String::new());
         // Which of several is right shows only when it is tried.
@@ -122,7 +134,7 @@ impl Images {
             }
         }
         let failed = |message: String| {
-            let text = format!("Failed to pull image \"{name}\": {message}");
+            let text = format!("Failed to pull image \"{name}\": {message}{}", next_step(&message));
             self.events.container(pod, field, Level::Warning, "Failed", text);
             ImageError { cause: Cause::ErrImagePull, message }
         };
@@ -163,7 +175,8 @@ impl Images {
                 Ok(matching) => found.extend(matching),
                 Err(error) => {
                     let message = format!(
-                        "image pull secret {} cannot be read ({error}); attempting to pull the image may not succeed.",
+                        "image pull secret {} cannot be read ({error}); attempting to pull the image may not succeed. Create it again \
+                         with `kubectl create secret docker-registry`.",
                         reference.name
                     );
                     self.events.pod(pod, Level::Warning, "FailedToRetrieveImagePullSecret", message);
@@ -223,6 +236,22 @@ fn docker_config(secret: &Secret) -> Result<Option<DockerConfig>, PullSecretErro
             Ok(Some(DockerConfig { auths }))
         }
         (None, None) => Ok(None),
+    }
+}
+
+/// What to do about a pull that has failed with this message of the runtime.
+fn next_step(error: &str) -> &'static str {
+    let says = |words: &[&str]| words.iter().any(|word| error.to_lowercase().contains(word));
+    if says(&["no space left"]) {
+        "; free disk space on the node"
+    } else if says(&["unauthorized", "forbidden", "denied", "authorization failed"]) {
+        "; check the image's name and the pod's imagePullSecrets"
+    } else if says(&["x509", "http response to https"]) {
+        "; add the registry's CA or its http address under /etc/containerd/certs.d"
+    } else if says(&["dial tcp", "proxyconnect", "timeout"]) {
+        "; check that the node reaches the registry, its mirror or HTTPS_PROXY"
+    } else {
+        ""
     }
 }
 

@@ -19,4 +19,6 @@ pub struct Options {
     /// With [`crate::RuntimeChoice::Simulated`]: the runtime of a simulated machine, which outlives the agent. Such a node
     /// creates no file, and enforces at-most-one Leases with a simulated watchdog.
     pub simulated_machine: Option<SimulatedRuntime>,
+    /// Called once the container runtime answers, which needs no API server.
+    pub on_runtime_started: Option<fn()>,
 }

@@ -428,7 +428,10 @@ impl Registration {
             pressed(
                 "DiskPressure",
                 pressure.disk,
-                ("KubeletHasDiskPressure", "kubelet has disk pressure"),
+                (
+                    "KubeletHasDiskPressure",
+                    "kubelet has disk pressure; free space on the disks of its data directory and images",
+                ),
                 ("KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
             ),
             pressed(

@@ -141,7 +141,11 @@ pub struct Reset {
 impl Reset {
     /// `root` is the node's directory.
     pub async fn prepare(root: &Path, with_volumes: bool) -> Result<Self, ResetError> {
-        let (directory, footprint) = (agent::take(root).map_err(failed("the node runs"))?, Footprint::load(root).await);
+        let directory = agent::take(root).map_err(|error| match error {
+            agent::AgentError::InUse { .. } => failed("the node runs")("stop it, then reset it"),
+            error => failed("cannot reset")(error),
+        })?;
+        let footprint = Footprint::load(root).await;
         // The rules and routes of another node on this machine have the same names.
         let network = footprint.as_ref().map(|_| agent::take_network()).transpose().map_err(failed("cannot reset"))?;
         if footprint.is_none() && root.join("network").exists() {
@@ -190,12 +194,21 @@ impl Reset {
             let (config, scope) =
                 (footprint.config(&self.root).map_err(failed("this program's path"))?, Scope::root("reset"));
             let _ends_the_tasks = scope.token().drop_guard();
+            // containerd needs a little free space to start.
+            let logs = [config.pod_logs_dir(), config.containerd_dir().join("containerd.log")];
+            let mut logs = logs.into_iter().filter(|path| path.exists());
+            blocking(move || logs.try_for_each(|path| remove(&path).map_err(failed(path.display())))).await?;
             Box::pin(remove_pods(footprint, &config, env, &scope)).await?;
+            // A sandbox whose creation was cut off is unknown to the runtime, and keeps its interface.
+            let netlink = network::netlink::open(&scope).map_err(failed("netlink"))?;
+            let removed = network::netlink::delete_links_with_prefix(&netlink, network::link::HOST_PREFIX).await;
+            removed.map_err(failed("the pods' interfaces"))?;
             Network::remove(&network::Config::of(&config), env, &scope).await.map_err(failed("rules and routes"))?;
             Cgroups::find(&config.cgroup_root, env.clock.clone()).await.map_err(failed("cgroups"))?.remove_all().await;
             Footprint::remove_cni_files(&self.root).await;
         }
-        blocking(move || self.paths.iter().try_for_each(|path| remove(path).map_err(failed(path.display())))).await
+        let mut paths = self.paths.into_iter().filter(|path| path.symlink_metadata().is_ok());
+        blocking(move || paths.try_for_each(|path| remove(&path).map_err(failed(path.display())))).await
     }
 }
 
@@ -204,7 +217,10 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
     let mut private = None;
     if !is_shared {
         let containerd = Containerd::prepare(config, &env.clock).await.map_err(failed("containerd"))?;
-        containerd.launch(&supervision).await.map_err(failed("containerd"))?;
+        if let Err(error) = containerd.launch(&supervision).await {
+            containerd.stop().await;
+            return Err(failed("containerd")(error));
+        }
         private = Some(containerd);
     }
     let address = footprint.containerd_address.clone().unwrap_or_else(|| containerd::socket(config));

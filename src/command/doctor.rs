@@ -110,6 +110,16 @@ fn ports() -> Finding {
     if taken.is_empty() {
         return Finding::good("ports", "6443, 2380 and 10250 are free");
     }
+    let holders =
+        std::process::Command::new("ss").arg("-Hltnp").output().map(|listed| listed.stdout).unwrap_or_default();
+    let is_ours = |port: u16| {
+        String::from_utf8_lossy(&holders)
+            .lines()
+            .any(|line| line.contains(&format!(":{port} ")) && line.contains("\"quorate\""))
+    };
+    if taken.iter().all(|(port, _)| is_ours(*port)) {
+        return Finding::good("ports", "6443, 2380 and 10250 are free or quorate's own");
+    }
     let (ports, flags): (Vec<String>, Vec<&str>) =
         taken.into_iter().map(|(port, flag)| (port.to_string(), flag)).unzip();
     let cure = format!("unless quorate itself has them (`ss -ltnp`), stop that program or set {}", flags.join(", "));

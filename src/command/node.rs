@@ -28,7 +28,6 @@ pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
         let node = Scope::root("node");
         let (agent, way) = (node.child("agent"), node.child("way"));
         let failure = start(flags, joining, &env, &agent, &way).await?;
-        shutdown::notify_service_manager("READY=1");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             error = failure => Err(error),
@@ -79,5 +78,7 @@ async fn start(
     membership.keep_certified(env, way);
     let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &joining.directory, without: &flags.without };
     let config = node_agent::config(&flags.agent, &place, &membership)?;
-    Ok(node_agent::start(config, node_agent::options(&flags.agent)?, client, env, agent))
+    let mut options = node_agent::options(&flags.agent)?;
+    options.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
+    Ok(node_agent::start(config, options, client, env, agent))
 }

@@ -147,9 +147,7 @@ async fn bounds(
     let mut bounds = Amounts::new();
     // No race between schedulers leads to this, and the node rejects the pod, as it does upstream.
     let exceeds = |whole: &Resources, name: &str| (1..*amounts.get(name).unwrap_or(&0)).contains(&whole.get(name));
-    if allocatable.as_ref().is_some_and(|whole| exceeds(whole, CPU) || exceeds(whole, MEMORY)) {
-        return Ok(bounds);
-    }
+    let allocatable = allocatable.filter(|whole| !exceeds(whole, CPU) && !exceeds(whole, MEMORY));
     for (name, by) in amounts {
         if name.starts_with(PORT_PREFIX) {
             bounds.insert(name.clone(), port_bound(name, *by));

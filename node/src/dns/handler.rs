@@ -14,6 +14,7 @@ use hickory_server::net::xfer::Protocol;
 use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
 use hickory_server::zone_handler::MessageResponseBuilder;
 use parking_lot::Mutex;
+use quorate_env::Random;
 
 use super::upstream::{Transport, Upstream};
 use super::zone::{Answer, Zone};
@@ -98,7 +99,8 @@ impl Handler {
             Answer::NoSuchName => self.negative(query.name(), ResponseCode::NXDomain),
             Answer::Records { answers, .. } if answers.is_empty() => self.negative(query.name(), ResponseCode::NoError),
             Answer::Records { answers, additionals } => {
-                let answers = self.follow_aliases(answers, query.query_type(), transport).await;
+                let mut answers = self.follow_aliases(answers, query.query_type(), transport).await;
+                shuffle(&mut answers, self.upstream.random());
                 Reply { authoritative: true, answers, additionals, ..Reply::default() }
             }
         }
@@ -178,6 +180,12 @@ impl Handler {
     }
 }
 
+/// Most clients take the first address, so the order spreads them over a headless Service's pods. Aliases stay in front.
+fn shuffle(answers: &mut [Record], random: &Random) {
+    let aliases = answers.iter().rposition(|record| matches!(record.data, RData::CNAME(_))).map_or(0, |last| last + 1);
+    answers[aliases..].sort_by_cached_key(|_| random.u64());
+}
+
 impl RequestHandler for Handler {
     fn handle_request<'handler, 'request, 'answer, R, T>(
         &'handler self,
@@ -210,6 +218,21 @@ fn unanswered(request: &Request) -> ResponseInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_address_comes_first_at_times_but_never_before_an_alias() {
+        use hickory_proto::rr::rdata::{A, CNAME};
+        let record = |data| Record::from_rdata(Name::root(), 5, data);
+        let (alias, random) = (record(RData::CNAME(CNAME(Name::root()))), Random::seeded(1));
+        let first = |_| {
+            let mut answers = vec![alias.clone()];
+            answers.extend((1..=3).map(|last| record(RData::A(A::new(10, 0, 0, last)))));
+            shuffle(&mut answers, &random);
+            assert_eq!(answers[0], alias);
+            answers[1].data.to_string()
+        };
+        assert_eq!((0..30).map(first).collect::<std::collections::BTreeSet<_>>().len(), 3);
+    }
 
     #[test]
     fn one_client_cannot_crowd_out_another() {

@@ -74,6 +74,10 @@ impl Upstream {
         Self { resolvers: Arc::new(Mutex::new(resolvers)), places: Semaphore::new(MAX_RELAYED), env }
     }
 
+    pub(super) fn random(&self) -> &quorate_env::Random {
+        &self.env.random
+    }
+
     /// Follows the machine's resolvers, which DHCP and VPN clients change. Never returns.
     pub(super) fn follow_machine(&self, own: Ipv4Addr) -> impl Future<Output = ()> + use<> {
         let (resolvers, clock) = (Arc::clone(&self.resolvers), self.env.clock.clone());

@@ -20,6 +20,7 @@ pub const POD_GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 pub const HOST_MAC: [u8; 6] = [0xee; 6];
 /// Interface names hold 15 bytes: four letters and eleven hexadecimal digits.
 const NAME_MASK: u64 = (1 << 44) - 1;
+pub(crate) const HOST_PREFIX: &str = "qpod";
 
 /// What a pod's cable looks like.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +39,7 @@ pub struct PodLink {
 pub fn host_name(sandbox: &str, interface: &str) -> String {
     let digest = Sha256::digest(format!("{sandbox}/{interface}"));
     let number = digest.iter().take(8).fold(0u64, |number, byte| number << 8 | u64::from(*byte));
-    format!("qpod{:011x}", number & NAME_MASK)
+    format!("{HOST_PREFIX}{:011x}", number & NAME_MASK)
 }
 
 /// Locally administered, and the same whenever the pod has this address.

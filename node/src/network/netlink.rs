@@ -131,6 +131,18 @@ pub async fn delete_link(handle: &rtnetlink::Handle, name: &str) -> Result<bool,
     }
 }
 
+pub(crate) async fn delete_links_with_prefix(handle: &rtnetlink::Handle, prefix: &str) -> Result<(), NetlinkError> {
+    let links: Vec<_> = handle.link().get().execute().try_collect().await.doing("list the interfaces")?;
+    for attribute in links.iter().flat_map(|link| &link.attributes) {
+        if let LinkAttribute::IfName(name) = attribute
+            && name.starts_with(prefix)
+        {
+            delete_link(handle, name).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Add an address for this machine only: the kernel never picks it as a source for other machines.
 pub async fn add_host_address(handle: &rtnetlink::Handle, index: u32, address: Ipv4Addr) -> Result<(), NetlinkError> {
     let mut request = handle.address().add(index, IpAddr::V4(address), 32);

@@ -2,6 +2,7 @@
 //! with the node's name. Upstream's rules and words: the kubelet's lifecycle handlers, and the scheduler's `AdmissionCheck`.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
@@ -62,17 +63,25 @@ pub struct Machine {
 #[derive(Debug, Default)]
 pub struct Taken(BTreeMap<String, Share>);
 
+/// A deferred resize. The smallest rank is served first: by priority, then Guaranteed pods, then by the time of asking.
+#[derive(Debug)]
+struct Deferred {
+    rank: (Reverse<i32>, bool, u64),
+    wanted: Resources,
+}
+
 #[derive(Debug)]
 struct Share {
     requests: Resources,
     ports: BTreeSet<HostPort>,
+    deferred: Option<Deferred>,
 }
 
 impl Share {
     fn of(pod: &Map<String, Value>) -> Result<Self, AmountError> {
         let mut requests = pod_requests(pod)?;
         requests.set(PODS, 1);
-        Ok(Self { requests, ports: host_ports(pod) })
+        Ok(Self { requests, ports: host_ports(pod), deferred: None })
     }
 }
 
@@ -109,7 +118,7 @@ impl Taken {
     /// Allocates what a pod's specification requests now, if that fits beside the other pods. The reason of a refusal is
     /// that of the condition `PodResizePending`.
     pub(super) fn resize(&mut self, uid: &str, pod: &Pod, node: &Allocatable) -> Result<(), Refusal> {
-        let mut wanted = requests(pod);
+        let (mut wanted, asked) = (requests(pod), self.withdraw_resize(uid));
         wanted.set(PODS, 1);
         let limits = [(CPU, node.cpu_milli), (MEMORY, node.memory_bytes)];
         if let Some((name, capacity)) = limits.into_iter().find(|(name, capacity)| wanted.get(name) > *capacity) {
@@ -118,21 +127,40 @@ impl Taken {
                 format!("Node didn't have enough capacity: {name}, requested: {requested}, capacity: {capacity}");
             return Err(Refusal::new("Infeasible", message));
         }
-        for (name, capacity) in limits {
+        let waiting = || self.0.iter().filter_map(|(uid, share)| Some((uid, share.deferred.as_ref()?)));
+        let next = waiting().map(|(_, other)| other.rank.2 + 1).max().unwrap_or(0);
+        let rank = (Reverse(spec(pod).priority.unwrap_or(0)), qos(pod) != Qos::Guaranteed, asked.unwrap_or(next));
+        let grows =
+            self.0.get(uid).is_some_and(|own| limits.iter().any(|(name, _)| wanted.get(name) > own.requests.get(name)));
+        let yields = grows
+            && waiting().any(|(other, its)| its.rank < rank && self.shortage(other, &its.wanted, limits).is_none());
+        let message = self.shortage(uid, &wanted, limits);
+        let message = message.or_else(|| yields.then(|| "Another pod's resize comes first".to_owned()));
+        if let Some(share) = self.0.get_mut(uid) {
+            if message.is_some() {
+                share.deferred = Some(Deferred { rank, wanted });
+            } else {
+                share.requests = wanted;
+            }
+        }
+        message.map_or(Ok(()), |message| Err(Refusal::new("Deferred", message)))
+    }
+
+    /// Forgets a pod's deferred resize. Returns its place in the order of asking.
+    pub(super) fn withdraw_resize(&mut self, uid: &str) -> Option<u64> {
+        Some(self.0.get_mut(uid)?.deferred.take()?.rank.2)
+    }
+
+    /// Why a pod cannot grow to `wanted` beside the others.
+    fn shortage(&self, uid: &str, wanted: &Resources, limits: [(&str, i64); 2]) -> Option<String> {
+        limits.into_iter().find_map(|(name, capacity)| {
             let others = self.0.iter().filter(|(other, _)| *other != uid);
             let used = others.fold(0, |sum: i64, (_, share)| sum.saturating_add(share.requests.get(name)));
             let (requested, held) = (wanted.get(name), self.0.get(uid).map_or(0, |share| share.requests.get(name)));
-            if requested > held && requested > capacity.saturating_sub(used) {
-                let message = format!(
-                    "Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}"
-                );
-                return Err(Refusal::new("Deferred", message));
-            }
-        }
-        if let Some(share) = self.0.get_mut(uid) {
-            share.requests = wanted;
-        }
-        Ok(())
+            (requested > held && requested > capacity.saturating_sub(used)).then(|| {
+                format!("Node didn't have enough resource: {name}, requested: {requested}, used: {used}, capacity: {capacity}")
+            })
+        })
     }
 
     pub fn release(&mut self, uid: &str) {
@@ -300,6 +328,25 @@ mod tests {
 
     fn with_cpu(cpu: &str) -> Value {
         json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": cpu, "example.com/unknown": "1"}}}]})
+    }
+
+    #[test]
+    fn freed_resources_go_to_the_deferred_resize_of_the_highest_priority() {
+        let sized = |cpu: &str, priority: i32| -> Pod {
+            let containers = json!([{"name": "c", "resources": {"requests": {"cpu": cpu}}}]);
+            serde_json::from_value(json!({"metadata": {}, "spec": {"priority": priority, "containers": containers}}))
+                .unwrap()
+        };
+        let (mut taken, node) = (Taken::default(), Allocatable { cpu_milli: 4000, memory_bytes: 1 << 30 });
+        for (uid, cpu) in [("large", "2"), ("low", "1"), ("high", "1")] {
+            taken.keep(uid, &sized(cpu, 0));
+        }
+        let both = |taken: &mut Taken| {
+            [("low", 0), ("high", 1)].map(|(uid, priority)| taken.resize(uid, &sized("3", priority), &node).is_ok())
+        };
+        assert_eq!(both(&mut taken), [false, false]);
+        taken.release("large");
+        assert_eq!(both(&mut taken), [false, true]);
     }
 
     #[test]

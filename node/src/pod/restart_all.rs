@@ -3,15 +3,15 @@
 //! The exit *triggers* a restart. While the trigger is pending, all containers are killed and none starts. Then they are
 //! recorded as *superseded*, which makes the pod look as if nothing had run in the sandbox.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::memory::{Memory, after};
-use super::step::is_live_container;
-use super::{container, containers, matching_action};
+use super::step::{Input, View, Views, is_live_container};
+use super::{ContainerKind, container, containers, matching_action};
 use crate::runtime::{Container, ContainerState, PodObservation};
 
 const ACTION: &str = "RestartAllContainers";
@@ -32,7 +32,19 @@ pub(super) fn pending(pod: &Pod, observed: &PodObservation, memory: &Memory) -> 
     let mut names = BTreeSet::new();
     let newest = observed.containers.iter().filter(|held| names.insert(&held.name));
     let triggers = newest.filter(|held| is_trigger(pod, held) && !memory.superseded.contains(&held.id));
-    triggers.map(|held| after(held.finished_at.unwrap_or(held.created_at), PAUSE)).min()
+    let times = triggers.map(|held| after(held.finished_at.unwrap_or(held.created_at), PAUSE));
+    // A container from after the pause shows that an earlier agent has let the pod start over.
+    times.filter(|at| observed.containers.iter().all(|held| held.created_at < *at)).min()
+}
+
+/// Whether the pod's work was over at that time. Its sidecars are stopped then, and their exits trigger nothing.
+pub(super) fn had_finished(views: &[View<'_>], at: Timestamp) -> bool {
+    let ended = |view: &View<'_>| {
+        view.ended_for_good()
+            && view.exited().and_then(|held| held.finished_at).is_some_and(|own| after(own, PAUSE) <= at)
+    };
+    let of_kind = |kind: ContainerKind| views.iter().filter(move |view| view.kind == kind);
+    of_kind(ContainerKind::Main).all(ended) || of_kind(ContainerKind::Init).any(|view| ended(view) && !view.succeeded())
 }
 
 /// The comparison of times covers what a restart of the agent has erased from its memory.
@@ -44,7 +56,8 @@ pub(super) fn is_superseded(pod: &Pod, observed: &PodObservation, memory: &Memor
 
 /// Lets the pod start over once nothing of it runs.
 pub(super) fn release(pod: &Pod, observed: &PodObservation, memory: &mut Memory, now: Timestamp) {
-    let is_due = pending(pod, observed, memory).is_some_and(|at| at <= now);
+    let input = Input { pod, gone: false, observed, probes: &BTreeMap::new(), memory, now };
+    let is_due = has_rule(pod) && Views::of(&input).restart_all_at.is_some_and(|at| at <= now);
     if is_due && !memory.starts_under_way() && !observed.containers.iter().any(is_live_container) {
         memory.superseded = observed.containers.iter().map(|held| held.id.clone()).collect();
     }

@@ -703,3 +703,21 @@ fn a_new_image_ends_the_back_off() {
     world.settle();
     assert_eq!(world.running(), ["web"]);
 }
+
+#[test]
+fn a_sidecar_that_is_stopped_after_the_work_restarts_nothing() {
+    let rule = json!({"action": "RestartAllContainers", "exitCodes": {"operator": "NotIn", "values": [0]}});
+    let mut world = World::new(json!({
+        "restartPolicy": "Never",
+        "initContainers": [{"name": "watcher", "image": "i", "restartPolicy": "Always", "restartPolicyRules": [rule]}],
+        "containers": [{"name": "web", "image": "i"}],
+    }));
+    world.settle();
+    world.pass(5);
+    world.exit("web", 0);
+    for _ in 0..2 {
+        world.settle();
+        world.pass(5);
+    }
+    assert_eq!((world.phase().as_str(), world.starts["web"]), ("Succeeded", 1));
+}

@@ -104,7 +104,7 @@ impl Check {
     }
 
     /// The warning is that of a redirect that was not followed, which counts as a success.
-    pub(super) async fn run_with_warning(&self) -> (Verdict, Option<&'static str>) {
+    pub(super) async fn run_with_warning(&self) -> (Verdict, Option<String>) {
         let verdict = match &self.action {
             Action::Exec(exec) => self.exec(exec).await,
             Action::Assume => Verdict::Healthy,
@@ -154,22 +154,24 @@ impl Check {
         }
     }
 
-    async fn http(&self, request: &http::Request) -> (Verdict, Option<&'static str>) {
-        let verdict =
-            match self.env.clock.timeout(self.timeout, http::get(request)).await {
-                Ok(Ok(answer)) if (200..400).contains(&answer.status) => {
-                    return (Verdict::Healthy, (answer.status >= 300).then_some("Probe terminated redirects"));
-                }
-                Ok(Ok(answer)) => Verdict::Unhealthy(format!("HTTP probe failed with statuscode: {}", answer.status)),
-                Ok(Err(http::GetError::Connect(error))) if error.raw_os_error().is_some() => Verdict::Unhealthy(
-                    format!("Get \"{}\": {}", request.url(), not_connected(&request.host, request.port, &error)),
-                ),
-                Ok(Err(error)) => Verdict::Unhealthy(format!("Get \"{}\": {error}", request.url())),
-                Err(_elapsed) => Verdict::Unhealthy(format!(
-                    "Get \"{}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
-                    request.url()
-                )),
-            };
+    async fn http(&self, request: &http::Request) -> (Verdict, Option<String>) {
+        let verdict = match self.env.clock.timeout(self.timeout, http::get_with_text(request)).await {
+            Ok(Ok((answer, text))) if (200..400).contains(&answer.status) => {
+                let warning = format!("Probe terminated redirects, Response body: {text}");
+                return (Verdict::Healthy, (answer.status >= 300).then_some(warning));
+            }
+            Ok(Ok((answer, _))) => Verdict::Unhealthy(format!("HTTP probe failed with statuscode: {}", answer.status)),
+            Ok(Err(http::GetError::Connect(error))) if error.raw_os_error().is_some() => Verdict::Unhealthy(format!(
+                "Get \"{}\": {}",
+                request.url(),
+                not_connected(&request.host, request.port, &error)
+            )),
+            Ok(Err(error)) => Verdict::Unhealthy(format!("Get \"{}\": {error}", request.url())),
+            Err(_elapsed) => Verdict::Unhealthy(format!(
+                "Get \"{}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
+                request.url()
+            )),
+        };
         (verdict, None)
     }
 

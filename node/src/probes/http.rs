@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http_body_util::Empty;
+use futures::FutureExt;
+use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use quorate_api::level::{MAJOR, MINOR};
@@ -18,6 +19,8 @@ use crate::trust::{Trust, client_config};
 const REQUESTS_MAX: usize = 10;
 const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
 const NOT_IN_URIS: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
+/// Of a body, in an event.
+const QUOTED_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Debug)]
 pub struct Request {
@@ -83,19 +86,24 @@ fn resolve(base: &str, reference: &str) -> String {
 
 /// Follows redirects on the same host. A redirect to another host is itself the answer.
 pub async fn get(request: &Request) -> Result<Answer, GetError> {
+    Ok(get_with_text(request).await?.0)
+}
+
+/// Also returns the beginning of the body, if the answer is a redirect.
+pub(super) async fn get_with_text(request: &Request) -> Result<(Answer, String), GetError> {
     let mut request = request.clone();
     for _ in 0..REQUESTS_MAX {
-        let (status, location) = Box::pin(get_once(&request)).await?;
+        let (status, location, text) = Box::pin(get_once(&request)).await?;
         match location.filter(|_| REDIRECTS.contains(&status)).and_then(|location| request.redirected(&location)) {
             Some(next) => request = next,
-            None => return Ok(Answer { status }),
+            None => return Ok((Answer { status }, text)),
         }
     }
     Err(std::io::Error::other(format!("stopped after {REQUESTS_MAX} redirects")).into())
 }
 
-/// Returns the status code and the `Location` header.
-async fn get_once(request: &Request) -> Result<(u16, Option<String>), GetError> {
+/// Returns the status code, the `Location` header, and of a redirect what has arrived of its body.
+async fn get_once(request: &Request) -> Result<(u16, Option<String>, String), GetError> {
     let stream = TcpStream::connect((request.host.as_str(), request.port)).await?;
     if !request.https {
         return exchange(request, stream).await;
@@ -105,7 +113,7 @@ async fn get_once(request: &Request) -> Result<(u16, Option<String>), GetError> 
     exchange(request, connector.connect(name, stream).await?).await
 }
 
-async fn exchange<S>(request: &Request, stream: S) -> Result<(u16, Option<String>), GetError>
+async fn exchange<S>(request: &Request, stream: S) -> Result<(u16, Option<String>, String), GetError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -139,9 +147,12 @@ where
             answer.await
         }
     };
-    let answer = answer?;
-    let location = answer.headers().get(::http::header::LOCATION).and_then(|value| value.to_str().ok());
-    Ok((answer.status().as_u16(), location.map(str::to_owned)))
+    let (head, mut body) = answer?.into_parts();
+    let location = head.headers.get(::http::header::LOCATION).and_then(|value| value.to_str().ok());
+    let first = body.frame().now_or_never().flatten().and_then(|frame| frame.ok()?.into_data().ok());
+    let text = first.filter(|_| head.status.is_redirection()).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text[..text.len().min(QUOTED_BYTES_MAX)]).into_owned();
+    Ok((head.status.as_u16(), location.map(str::to_owned), text))
 }
 
 #[cfg(test)]

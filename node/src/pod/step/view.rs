@@ -53,6 +53,8 @@ impl<'a> Views<'a> {
             containers(input.pod).into_iter().map(|(kind, spec)| View::of(input, sandbox, kind, spec)).collect();
         let has_rule = sandbox.is_some() && restart_all::has_rule(input.pod);
         let restart_all_at = has_rule.then(|| restart_all::pending(input.pod, input.observed, input.memory)).flatten();
+        let has_rule = has_rule && !restart_all_at.is_some_and(|at| restart_all::had_finished(&all, at));
+        let restart_all_at = restart_all_at.filter(|_| has_rule);
         for view in all.iter_mut().filter(|view| has_rule && view.kind != ContainerKind::Ephemeral) {
             view.is_superseded = view.newest.as_deref().is_some_and(|newest| {
                 restart_all_at.is_some() || restart_all::is_superseded(input.pod, input.observed, input.memory, newest)

@@ -1,16 +1,20 @@
 //! Carries one pod through its resizes (see [`crate::pod::resize`]), and reports them in its status.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_api::quantity::{Format, Quantity};
+use quorate_api::requests::CPU;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use super::Worker;
 use crate::events::Level;
-use crate::pod::admission::Refusal;
+use crate::pod::admission::{Refusal, requests};
 use crate::pod::memory::after;
 use crate::pod::resize::{Change, Inherited, Sizes};
 use crate::pod::run::Situation;
@@ -78,7 +82,7 @@ impl Resize {
             container.allocated_resources = allocated.and_then(|size| size.requests.clone());
         }
         status.resources.clone_from(&self.cgroup.pod);
-        status.allocated_resources = self.allocated.pod.as_ref().and_then(|size| size.requests.clone());
+        status.allocated_resources = allocated_to(pod);
         let conditions = status.conditions.get_or_insert_default();
         let old: Vec<PodCondition> =
             conditions.extract_if(.., |condition| [PENDING, IN_PROGRESS].contains(&condition.type_.as_str())).collect();
@@ -104,13 +108,28 @@ impl Resize {
     }
 }
 
+/// The requests of the whole pod, its overhead included. `pod` has the allocated sizes.
+fn allocated_to(pod: &Pod) -> Option<BTreeMap<String, ApiQuantity>> {
+    let shown = |(name, amount): (&str, i64)| {
+        let quantity = match name {
+            CPU => Quantity::from_milli(amount, Format::DecimalSi),
+            _ if name.contains('/') => Quantity::new(amount, Format::DecimalSi),
+            _ => Quantity::new(amount, Format::BinarySi),
+        };
+        (name.to_owned(), ApiQuantity(quantity.to_string()))
+    };
+    Some(requests(pod).iter().map(shown).collect::<BTreeMap<_, _>>()).filter(|all| !all.is_empty())
+}
+
 impl Worker {
     /// Allocates the requested sizes if they fit, and leaves the allocated ones in `pod`: everything else that the node
     /// does for the pod goes by those. Returns when to try again.
     pub(super) fn allocate(&mut self, pod: &mut Pod, now: Timestamp) -> Option<Timestamp> {
         let requested = Sizes::requested(pod);
         if requested == self.resize.allocated || self.ending.is_cancelled() {
-            self.resize.pending = None;
+            if self.resize.pending.take().is_some() {
+                self.shared.taken.lock().withdraw_resize(&self.key.uid);
+            }
             self.resize.allocated.apply_to(pod);
             return None;
         }
