@@ -7,6 +7,10 @@ use quorate_chaos::{real, simulation};
 use quorate_env::answer;
 use quorate_scenario::command::{CleanFlags, ScenarioFlags};
 
+/// The simulations allocate as much as the members that they hold.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const CLEAN: &str = "clean";
 
 /// Injects faults into your application or into the store, and checks what must hold. Ends with the line `violations: N`.

@@ -69,7 +69,10 @@ fn every_bug_on_purpose_is_caught() {
 }
 
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
-const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 4] = [
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 7] = [
+    ("force-delete", Workload::StatefulSet, Check::Ordinal),
+    ("unbounded-ledger", Workload::Packing, Check::Capacity),
+    ("unready-pods", Workload::Rollout, Check::Converged),
     ("stale-cache", Workload::Rollout, Check::Surge),
     ("unguarded-eviction", Workload::Evictions, Check::Budget),
     ("owner-by-name", Workload::Owners, Check::Owners),

@@ -3,6 +3,7 @@
 mod api;
 mod batch;
 mod converged;
+pub(crate) mod coverage;
 mod disruption;
 mod instances;
 mod limits;
@@ -85,7 +86,8 @@ const OF_EACH_CLUSTER: [(Check, OfCluster); 13] = [
     (Check::Owners, owners::orphans),
 ];
 
-const OF_THE_WHOLE: [(Check, OfHistory); 6] = [
+const OF_THE_WHOLE: [(Check, OfHistory); 7] = [
+    (Check::Owners, owners::wrongly_deleted),
     (Check::Ordinal, instances::ordinals),
     (Check::Binding, instances::bindings),
     (Check::JobCounts, batch::job_counts),

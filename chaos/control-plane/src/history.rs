@@ -112,6 +112,8 @@ pub(crate) struct Operation {
     pub(crate) invoked: Time,
     pub(crate) returned: Time,
     pub(crate) writes: Option<String>,
+    /// The revision that a conditional write may replace.
+    pub(crate) precondition: Option<u64>,
     pub(crate) outcome: Outcome,
 }
 

@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use check::coverage::coverage;
 pub use check::{Check, Violation};
 pub use history::History;
 pub use plan::{FaultKind, Plan, Workload};

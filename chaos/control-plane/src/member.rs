@@ -163,6 +163,23 @@ impl Member {
         *self.disk.lock() = kept;
         scope.cancel();
         store.halt().await;
+        self.await_exit(scope).await;
+    }
+
+    /// Hands over the leadership, and syncs what it has written.
+    pub(crate) async fn stop(&self) {
+        self.report_failure();
+        let Some(Process { store, scope, .. }) = self.process() else { return };
+        // Without a quorum it exits all the same.
+        let _timed_out = self.context.clock.timeout(EXIT_LIMIT, store.transfer_leadership()).await;
+        self.process.lock().take();
+        scope.cancel();
+        store.close().await;
+        self.context.network.peers.kill(&address(&self.host));
+        self.await_exit(scope).await;
+    }
+
+    async fn await_exit(&self, scope: Scope) {
         for task in scope.close(EXIT_LIMIT).await {
             self.context.recorder.failure(format!("{task} does not exit"));
         }

@@ -62,7 +62,7 @@ impl<'a> Nemesis<'a> {
     async fn inject(&self) -> Evidence {
         let (member, node) = (std::slice::from_ref(self.member), std::slice::from_ref(self.node));
         match self.planned.kind {
-            FaultKind::KillMember => self.kill().await,
+            FaultKind::KillMember | FaultKind::StopMember => self.kill().await,
             FaultKind::PowerCutMember => self.cut_power(member, &[]).await,
             FaultKind::PowerCutZone => self.cut_power(member, &self.nodes_of_zone()).await,
             FaultKind::PowerCutMembers => self.cut_power(&self.cluster.members, &[]).await,
@@ -125,7 +125,11 @@ impl<'a> Nemesis<'a> {
     async fn kill(&self) -> Evidence {
         let _turn = self.member.turn.try_lock().ok()?;
         let role = self.member.role();
-        self.member.kill(false).await;
+        if self.planned.kind == FaultKind::StopMember {
+            self.member.stop().await;
+        } else {
+            self.member.kill(false).await;
+        }
         self.wait().await;
         self.restart(self.member).await;
         role

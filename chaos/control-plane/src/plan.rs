@@ -58,6 +58,8 @@ pub enum Workload {
 #[non_exhaustive]
 pub enum FaultKind {
     KillMember,
+    /// A graceful shutdown, as in a rolling restart.
+    StopMember,
     PowerCutMember,
     /// Of all members and nodes in a member's zone.
     PowerCutZone,
@@ -111,8 +113,9 @@ impl Workload {
 }
 
 impl FaultKind {
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::KillMember,
+        Self::StopMember,
         Self::PowerCutMember,
         Self::PowerCutZone,
         Self::PowerCutMembers,

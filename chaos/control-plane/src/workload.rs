@@ -23,7 +23,7 @@ use manifests::{GANG_SIZE, collection};
 
 const NAMESPACE: &str = "apps";
 const SECOND_SCHEDULER: &str = "second";
-const LIMITED: &str = "limited";
+pub(crate) const LIMITED: &str = "limited";
 /// The namespaces of the hub's two Placements.
 pub(crate) const AT_MOST_ONE: &str = "single";
 const DIVIDED: &str = "divided";

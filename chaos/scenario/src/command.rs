@@ -14,9 +14,11 @@ use tokio::runtime::Runtime;
 
 use crate::api::{self, Api, Call};
 use crate::existing::{self, Leftovers};
+use crate::fault::pods;
 use crate::report::{self, Report};
 use crate::run::{self, Outcome, Own};
 use crate::spec::step::{Step, faults};
+use crate::spec::target::Target;
 use crate::spec::topology::{Role, Topology};
 use crate::spec::{self, Scenario};
 use crate::testbed::{self, Programs};
@@ -160,6 +162,14 @@ impl ScenarioFlags {
         let (api, server) = connect(kubeconfig, self.context.as_deref(), &runtime)?;
         let apis = [api];
         let world = World::new(scenario, run_id, &apis, None);
+        for name in scenario.namespace_names() {
+            let found = apis[0].get(&format!("/api/v1/namespaces/{name}"));
+            let is_missing = found.is_err_and(|failure| failure.code == Some(404));
+            ensure!(!is_missing, "{}: the cluster has no namespace {name:?}; check `namespaces`", self.place(1));
+        }
+        for (line, selector) in validate::selectors::selectors(scenario) {
+            pods::matching(&world, &Target::Pods(selector.clone())).with_context(|| self.place(line))?;
+        }
         let mut previews = Vec::new();
         for fault in faults(&scenario.faults) {
             let targets = existing::preview(&world, fault).with_context(|| self.place(fault.line))?;

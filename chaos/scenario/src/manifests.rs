@@ -55,6 +55,10 @@ pub(crate) fn parse(file: &Path, content: &str) -> Result<Vec<Manifest>> {
         let value = decoded.with_context(|| format!("{}:{line}: invalid manifest", file.display()))?.value;
         let objects = if text(&value, "/kind") == "List" { items(&value, "/items").to_vec() } else { vec![value] };
         for object in objects {
+            if text(&object, "/kind") == "Kustomization" || file.file_stem().is_some_and(|stem| stem == "kustomization")
+            {
+                bail!("{}: kustomize is not applied; list the output of `kubectl kustomize` instead", file.display());
+            }
             if let Some(field) =
                 ["/apiVersion", "/kind", "/metadata/name"].iter().find(|field| text(&object, field).is_empty())
             {

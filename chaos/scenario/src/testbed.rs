@@ -17,7 +17,7 @@ use quorate_lab::router::Router;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
-pub(crate) use self::machine::Machine;
+pub(crate) use self::machine::{Avoided, Machine};
 use crate::api::{self, Api, Call, STATUS_PATH, is_ready, text, tolerate};
 use crate::spec::Scenario;
 use crate::spec::step::{Action, faults};

@@ -73,7 +73,16 @@ fn check_own(scenario: &Scenario, topology: &Topology, has_upgrade_binary: bool)
         }
         let targets = candidates(&fault.target)?;
         let peers = fault.peer.as_ref().map_or_else(|| Ok(vec![topology.select(|_| true)]), candidates)?;
-        let has_link = |one: &Vec<usize>| peers.iter().flatten().any(|peer| !one.contains(peer));
+        let machines = targets.concat();
+        let has_node = machines.iter().any(|index| topology.machines[*index].role == Role::Node);
+        if fault.action == Action::Drain && !has_node {
+            return refuse(fault.line, format!("`{fault}` has no node to drain; choose a zone with a node"));
+        }
+        if fault.action == Action::MoveLeader && !machines.iter().any(|index| topology.members(0).contains(index)) {
+            return refuse(fault.line, "moveLeader moves the hub's leadership only; name a member of the hub");
+        }
+        let has_link =
+            |one: &Vec<usize>| fault.impairs_all_links() || peers.iter().flatten().any(|peer| !one.contains(peer));
         if fault.action.is_network() && !targets.iter().any(has_link) {
             return refuse(
                 fault.line,

@@ -85,7 +85,7 @@ impl Batch {
             total.violations += 1;
             total
                 .failures
-                .push(format!("vacuous: in {} seeds no fault of these kinds has hit: {missing:?}", total.seeds));
+                .push(format!("vacuous: in {} seeds these faults or cases never occurred: {missing:?}", total.seeds));
         }
         total
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use quorate_control_plane_sim::{FaultKind, Plan, Run};
+use quorate_control_plane_sim::{FaultKind, History, Plan, Run, coverage};
 use quorate_env::clock::Instant;
 use quorate_env::{Clock, answer, bugs};
 use tracing_subscriber::EnvFilter;
@@ -54,11 +54,15 @@ impl Command {
             Self::Simulate(asked) => asked.run(Subject {
                 command: &["control-plane", "seed"],
                 limit: SEED_LIMIT,
-                fault_kinds: FaultKind::ALL.iter().map(|kind| format!("{kind:?}")).collect(),
+                fault_kinds: FaultKind::ALL.iter().map(|kind| format!("{kind:?}")).chain(cases()).collect(),
                 fault_count: |seed| Plan::of(seed).fault_count(),
             }),
         }
     }
+}
+
+fn cases() -> impl Iterator<Item = String> {
+    coverage(&History::default()).into_iter().map(|(case, _)| case.to_owned())
 }
 
 impl Seed {
@@ -80,7 +84,9 @@ impl Seed {
         }
         answer::say(format_args!("seed {}: {}, trace {:016x}", self.number, run.history.summary(), run.trace))?;
         answer::say(format_args!("workloads: {:?}", plan.workloads))?;
-        let hits: Vec<String> = run.history.hits().iter().map(|(kind, count)| format!("{kind:?} {count}")).collect();
+        let faults = run.history.hits().into_iter().map(|(kind, count)| format!("{kind:?} {count}"));
+        let cases = coverage(&run.history).into_iter().filter(|(_, count)| *count > 0);
+        let hits: Vec<String> = faults.chain(cases.map(|(case, count)| format!("{case} {count}"))).collect();
         answer::say(format_args!("{HIT}{}", hits.join(", ")))?;
         if self.bug.is_some() {
             answer::say(format_args!("fired: {}", bugs::fired()))?;

@@ -1,6 +1,6 @@
 //! What clients saw of the API, against the store's log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::Value;
 
@@ -15,11 +15,15 @@ pub(super) fn registers(cluster: &Cluster) -> Vec<String> {
     let log: Vec<(&str, u64, Option<String>)> =
         cluster.changes_of(CONFIG_MAPS).map(|change| (change.key.as_str(), change.revision, value(change))).collect();
     for operation in &cluster.operations {
-        let Operation { key, invoked, writes, outcome, .. } = operation;
+        let Operation { key, invoked, writes, precondition, outcome, .. } = operation;
         let versions = || log.iter().filter(|(own, ..)| own == key);
         let times_written = versions().filter(|(.., value)| writes.is_some() && value == writes).count();
         if times_written > usize::from(*outcome != Outcome::Conflict) {
             found.push(format!("{operation:?} was committed {times_written} times"));
+        }
+        let replaced = versions().take_while(|(.., value)| value != writes).last().map(|(_, revision, _)| *revision);
+        if times_written > 0 && precondition.is_some() && *precondition != replaced {
+            found.push(format!("{operation:?} has replaced revision {replaced:?}"));
         }
         let Outcome::Answered { revision, value } = outcome else { continue };
         let is_logged = versions().any(|(_, own, logged)| own == revision && logged.as_ref() == Some(value));
@@ -80,13 +84,17 @@ pub(super) fn watches(cluster: &Cluster) -> Vec<String> {
 
 /// With [`watches`], this leaves no gap and no duplicate across connections, whichever members serve them.
 pub(super) fn resumptions(cluster: &Cluster) -> Vec<String> {
-    let mut reached: BTreeSet<(&Source, u64)> = cluster.lists.iter().map(|it| (&it.source, it.revision)).collect();
-    let mut found = Vec::new();
+    // Each list starts one reader, which each of its watches moves on.
+    let (mut readers, mut found) = (BTreeMap::<(&Source, u64), usize>::new(), Vec::new());
+    for list in &cluster.lists {
+        *readers.entry((&list.source, list.revision)).or_default() += 1;
+    }
     for Watch { source, from, events } in &cluster.watches {
-        if !reached.contains(&(source, *from)) {
-            found.push(format!("a watch of {source:?} begins at {from}, where no list or earlier watch ended"));
+        match readers.get_mut(&(source, *from)).filter(|count| **count > 0) {
+            Some(count) => *count -= 1,
+            None => found.push(format!("a watch of {source:?} begins at {from}, where no list or earlier watch ended")),
         }
-        reached.extend(events.last().map(|last| (source, last.revision)));
+        *readers.entry((source, events.last().map_or(*from, |last| last.revision))).or_default() += 1;
     }
     found
 }

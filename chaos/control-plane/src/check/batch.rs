@@ -21,7 +21,10 @@ pub(super) fn gangs(cluster: &Cluster) -> Vec<String> {
         }
     }
     let partial = |(group, bindings): (&String, &Vec<&Change>)| {
-        let needed = number(&cluster.state.get(POD_GROUPS, group)?["spec"]["schedulingPolicy"]["gang"]["minCount"]);
+        let Some(object) = cluster.state.get(POD_GROUPS, group) else {
+            return Some(format!("pods of {group} are bound, but there is no such PodGroup"));
+        };
+        let needed = number(&object["spec"]["schedulingPolicy"]["gang"]["minCount"]);
         let first = bindings.first()?;
         let bound = bindings.iter().filter(|binding| binding.at == first.at).count();
         (bound < needed).then(|| format!("{bound} of the {needed} pods of {group} are bound at {}", first.revision))

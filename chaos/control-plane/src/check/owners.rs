@@ -2,8 +2,28 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{CONFIG_MAPS, Cluster};
-use crate::object::{is_deleting, is_owned_by, key, owners, uid};
+use crate::history::{CONFIG_MAPS, Change, Cluster, History, REPLICA_SETS};
+use crate::object::{is_deleting, is_owned_by, key, number, owners, uid};
+use crate::world::MEMBER_CLUSTERS;
+
+/// The beginnings of the resources that users create.
+const KEPT: [&str; 7] =
+    ["apps/", "batch/", "policy/", "scheduling.k8s.io/", "core/services", "core/resourcequotas", "core/namespaces"];
+
+/// The workloads delete only pods and ConfigMaps, so the checks of the final state see all else that they created.
+pub(super) fn wrongly_deleted(history: &History) -> Vec<String> {
+    let is_wrong = |change: &&Change| match (change.resource.as_str(), &change.old, &change.new) {
+        (REPLICA_SETS, Some(set), None) => number(&set["spec"]["replicas"]) > 0,
+        (resource, Some(object), None) => {
+            owners(object).next().is_none() && KEPT.iter().any(|kept| resource.starts_with(kept))
+        }
+        _ => false,
+    };
+    // A hub deletes copies in its members.
+    let clusters = history.clusters.iter().filter(|(name, _)| !MEMBER_CLUSTERS.contains(name));
+    let wrong = clusters.flat_map(|(_, cluster)| &cluster.log).filter(is_wrong);
+    wrong.map(|change| format!("{} {} is deleted at {}", change.resource, change.key, change.revision)).collect()
+}
 
 /// Of ConfigMaps, whose dependents nothing but the garbage collector deletes.
 pub(super) fn collected_too_early(cluster: &Cluster) -> Vec<String> {

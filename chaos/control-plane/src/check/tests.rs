@@ -86,6 +86,7 @@ fn a_stale_read_a_lost_write_and_a_repeated_write_are_not_linearizable() {
         invoked: seconds(at),
         returned: seconds(at + 2),
         writes: writes.map(str::to_owned),
+        precondition: None,
         outcome: Outcome::Answered { revision, value: value.to_owned() },
     };
     let found = |values: &[&str], operations| {
@@ -97,6 +98,9 @@ fn a_stale_read_a_lost_write_and_a_repeated_write_are_not_linearizable() {
     assert_names(found(&["old", "new"], vec![write(), answered(3, None, 1, "old")]), "goes back behind");
     assert_names(found(&["old"], vec![write()]), "is not in the log");
     assert_names(found(&["old", "new", "other", "new"], vec![write()]), "was committed 2 times");
+    let swap = || Operation { precondition: Some(1), outcome: Outcome::Unknown, ..write() };
+    assert_eq!(found(&["old", "new"], vec![swap()]), NOTHING);
+    assert_names(found(&["old", "other", "new"], vec![swap()]), "has replaced revision Some(2)");
     let refused = Operation { outcome: Outcome::Conflict, ..write() };
     assert_names(found(&["old", "new"], vec![refused]), "was committed 1 times");
 }
@@ -138,6 +142,7 @@ fn a_watch_resumes_where_its_client_was() {
         api::resumptions(&Cluster { lists, watches, ..Cluster::default() })
     };
     assert_eq!(found(2), NOTHING);
+    assert_names(found(1), "begins at 1");
     assert_names(found(4), "begins at 4, where no list or earlier watch ended");
 }
 
@@ -314,4 +319,15 @@ fn the_final_state_has_ready_pods_their_endpoints_and_nothing_else_running() {
     );
     assert_names(found(deployment(), &["p"]), "apps/deployments n/d has");
     assert_names(found((NODES, object("n1", &[])), &["p"]), "core/nodes n/n1 has");
+}
+
+#[test]
+fn what_no_user_deletes_stays() {
+    let set = |replicas| (REPLICA_SETS, object("r", &[owner("d"), ("/spec/replicas", json!(replicas))]));
+    let found = |replicas, last| {
+        owners::wrongly_deleted(&history(vec![(DEPLOYMENTS, object("d", &[])), set(replicas), last], Vec::new()))
+    };
+    assert_eq!(found(0, (REPLICA_SETS, deleted("r"))), NOTHING);
+    assert_names(found(1, (REPLICA_SETS, deleted("r"))), "n/r is deleted at 3");
+    assert_names(found(0, (DEPLOYMENTS, deleted("d"))), "n/d is deleted at 3");
 }

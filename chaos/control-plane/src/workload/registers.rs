@@ -26,7 +26,7 @@ async fn client(users: &Users<'_>, number: usize, user: &User, random: &Random) 
     while clock.now() < deadline {
         clock.sleep(up_to(random, PAUSE_MAX)).await;
         // A write right after a read is conditional on it, half of the time.
-        let precondition = seen.take().filter(|_| random.below(2) == 0);
+        let precondition: Option<u64> = seen.take().filter(|_| random.below(2) == 0);
         if precondition.is_none() {
             name = *pick(random, &NAMES);
         }
@@ -37,7 +37,7 @@ async fn client(users: &Users<'_>, number: usize, user: &User, random: &Random) 
             Some(value) => {
                 let mut patch = json!({"data": {"value": value}});
                 if let Some(revision) = precondition {
-                    patch["metadata"] = json!({"resourceVersion": revision});
+                    patch["metadata"] = json!({"resourceVersion": revision.to_string()});
                 }
                 user.send(Method::PATCH, &path, &patch).await
             }
@@ -45,14 +45,20 @@ async fn client(users: &Users<'_>, number: usize, user: &User, random: &Random) 
         let outcome = match answer {
             Some((StatusCode::OK, object)) => {
                 let revision = resource_version(&object);
-                seen = writes.is_none().then(|| revision.to_string());
+                seen = writes.is_none().then_some(revision);
                 Outcome::Answered { revision, value: text(&object["data"]["value"]).to_owned() }
             }
             Some((StatusCode::CONFLICT, _)) => Outcome::Conflict,
             Some(_) | None => Outcome::Unknown,
         };
-        let operation =
-            Operation { key: format!("{NAMESPACE}/{name}"), invoked, returned: recorder.now(), writes, outcome };
+        let operation = Operation {
+            key: format!("{NAMESPACE}/{name}"),
+            invoked,
+            returned: recorder.now(),
+            writes,
+            precondition,
+            outcome,
+        };
         recorder.cluster(users.cluster.name).operations.push(operation);
     }
 }

@@ -11,7 +11,10 @@ use super::Injection;
 use super::pods::{self, Pod};
 use crate::api::{Call, items, text, tolerate};
 use crate::observe::matches;
+use crate::spec::load::Probe;
 use crate::spec::target::Target;
+use crate::testbed::Avoided;
+use crate::validate::sources;
 use crate::world::{RUN_LABEL, World};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -74,6 +77,7 @@ pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
     let pods = isolatable(world, &fault.target)?;
     let name = format!("chaos-{}-{:x}", world.run_id, fault.seed);
     let policy = policy(&name, &world.run_id, fault.target.selector().context("not a target of pods")?)?;
+    let _avoided = avoid_hosts(world, &pods)?;
     let witness = pods.first().filter(|pod| answers(world, pod));
     injection.begin(pods.iter().map(Pod::title).collect());
     let start = world.now();
@@ -83,7 +87,7 @@ pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
     let mut silent = None;
     if created.is_ok() {
         while silent.is_none() && !injection.remaining().is_zero() && world.sleep(PROBE_INTERVAL) {
-            silent = witness.filter(|pod| !answers(world, pod));
+            silent = witness.filter(|pod| !answers(world, pod) && world.apis[pod.cluster].get(&pod.path()).is_ok());
         }
         injection.hold();
     }
@@ -96,7 +100,9 @@ pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
     created?;
     // That the policy exists shows nothing: a network plugin may ignore it.
     let recording = world.recording.lock();
-    let requests = recording.loads.iter().flat_map(|load| &load.requests);
+    let loads = recording.loads.iter().zip(&world.scenario.load);
+    let to_pods = loads.filter(|(_, load)| !matches!(load.probe, Probe::ApiWrites { .. }));
+    let requests = to_pods.flat_map(|(record, _)| &record.requests);
     match (silent, requests.filter(|request| request.start >= start && request.error.is_some()).count()) {
         (Some(pod), _) => Ok(format!("{} stopped answering", pod.title())),
         (None, 0) => {
@@ -104,6 +110,18 @@ pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
         }
         (None, failed) => Ok(format!("requests that failed under the policy: {failed}")),
     }
+}
+
+/// No policy keeps a node from its own pods, so loads come from other nodes where there are any.
+fn avoid_hosts<'a>(world: &World<'a>, pods: &[Pod]) -> Result<Vec<Avoided<'a>>> {
+    let Some(testbed) = world.testbed else { return Ok(Vec::new()) };
+    let hosts = testbed.topology.select(|machine| pods.iter().any(|pod| pod.node() == machine.name));
+    for load in world.scenario.load.iter().filter(|load| matches!(load.probe, Probe::Http { .. } | Probe::Tcp(_))) {
+        if hosts.len() == 1 && sources(&testbed.topology, load.from.as_ref()).is_ok_and(|nodes| nodes == hosts) {
+            bail!("load {} comes only from the pods' own node, which no policy can deny; add a node", load.name);
+        }
+    }
+    Ok(hosts.iter().map(|host| testbed.machines[*host].avoid()).collect())
 }
 
 /// Whether the pod's first port answers HTTP through the API server, with whatever status.

@@ -46,13 +46,28 @@ pub(crate) fn prepare(world: &World<'_>, target: &Target) -> Result<Transfer> {
 }
 
 pub(super) fn transfer(injection: &Injection<'_>) -> Result<String> {
-    let Transfer { leader, leader_api, candidates } = prepare(injection.world, &injection.fault.target)?;
-    let name = choose(&candidates, &injection.random).with_context(|| format!("{leader} leads already"))?;
-    injection.begin(vec![leader.clone(), name.clone()]);
-    leader_api
-        .json(&Call::post(MEMBERS_PATH, &json!({"action": "transfer", "name": name})).timeout(TRANSFER_DEADLINE))?;
-    await_until(&format!("{name} to lead"), TRANSFER_DEADLINE, || {
-        let status = injection.world.apis[0].get(STATUS_PATH)?;
-        Ok((status["leader"] == *name).then(|| format!("{name} took over from {leader} in term {}", status["term"])))
-    })
+    let world = injection.world;
+    let mut transfer = prepare(world, &injection.fault.target)?;
+    // Elections are not seeded, so the named member may lead already.
+    if transfer.candidates.is_empty() {
+        let away = prepare(world, &Target::Member(None))?;
+        away.to(world, away.candidates.first().context("no other member can lead")?)?;
+        transfer = prepare(world, &injection.fault.target)?;
+    }
+    let name = choose(&transfer.candidates, &injection.random);
+    let name = name.with_context(|| format!("{} leads already", transfer.leader))?;
+    injection.begin(vec![transfer.leader.clone(), name.clone()]);
+    transfer.to(world, name)
+}
+
+impl Transfer {
+    fn to(&self, world: &World<'_>, name: &str) -> Result<String> {
+        let request = Call::post(MEMBERS_PATH, &json!({"action": "transfer", "name": name}));
+        self.leader_api.json(&request.timeout(TRANSFER_DEADLINE))?;
+        await_until(&format!("{name} to lead"), TRANSFER_DEADLINE, || {
+            let status = world.apis[0].get(STATUS_PATH)?;
+            let evidence = || format!("{name} took over from {} in term {}", self.leader, status["term"]);
+            Ok((status["leader"] == name).then(evidence))
+        })
+    }
 }

@@ -11,9 +11,11 @@ pub(super) fn impair(injection: &Injection<'_>) -> Result<String> {
     let side = injection.resolve(&fault.target)?;
     let mut peers =
         fault.peer.as_ref().map_or_else(|| Ok(testbed.topology.select(|_| true)), |peer| injection.resolve(peer))?;
-    peers.retain(|peer| !side.contains(peer));
+    peers.retain(|peer| fault.impairs_all_links() || !side.contains(peer));
     let mut impairment = Impairment::default();
-    for (from, to) in side.iter().flat_map(|from| peers.iter().map(move |to| (*from, *to))) {
+    for (from, to) in
+        side.iter().flat_map(|from| peers.iter().map(move |to| (*from, *to))).filter(|(from, to)| from != to)
+    {
         let (from, to) = (testbed.machines[from].address, testbed.machines[to].address);
         impairment.links.insert((from, to));
         impairment.links.extend((fault.action != Action::Cut).then_some((to, from)));

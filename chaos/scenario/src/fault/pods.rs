@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::Signal;
 use quorate_lab::await_until::{await_true, await_until};
 use serde_json::{Value, json};
 
@@ -11,6 +12,7 @@ use crate::api::{Call, text};
 use crate::plan::choose;
 use crate::spec::step::Action;
 use crate::spec::target::Target;
+use crate::testbed::Testbed;
 use crate::world::World;
 
 /// How long a disruption budget may refuse an eviction.
@@ -59,14 +61,13 @@ fn begin(injection: &Injection<'_>) -> Result<Vec<Pod>> {
     Ok(pods)
 }
 
-/// `kill` deletes without a grace period; `stop` evicts, which respects disruption budgets.
+/// `kill` sends SIGKILL and deletes; `stop` evicts, which respects disruption budgets.
 pub(super) fn remove(injection: &Injection<'_>) -> Result<String> {
     let (world, pods) = (injection.world, begin(injection)?);
     let is_kill = injection.fault.action == Action::Kill;
     for pod in &pods {
         if is_kill {
-            let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": pod.uid()}});
-            world.apis[pod.cluster].retry(&Call::delete(&pod.path(), &options)).with_context(|| pod.title())?;
+            pod.kill(world)?;
         } else {
             pod.evict(world)?;
         }
@@ -77,15 +78,7 @@ pub(super) fn remove(injection: &Injection<'_>) -> Result<String> {
 
 pub(super) fn pause(injection: &Injection<'_>) -> Result<String> {
     let (testbed, pods) = (injection.world.testbed()?, begin(injection)?);
-    let mut processes = Vec::new();
-    for pod in &pods {
-        for node in testbed.topology.select(|machine| machine.name == pod.node()) {
-            let is_inside = |pid: &i32| {
-                std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(pod.uid()))
-            };
-            processes.extend(testbed.processes(node)?.into_iter().filter(is_inside));
-        }
-    }
+    let processes = pods.iter().map(|pod| pod.processes(testbed)).collect::<Result<Vec<_>>>()?.concat();
     process::freeze(injection, &processes)
 }
 
@@ -108,6 +101,29 @@ impl Pod {
 
     pub(super) fn path(&self) -> String {
         format!("/api/v1/namespaces/{}/pods/{}", self.namespace(), text(&self.object, "/metadata/name"))
+    }
+
+    fn processes(&self, testbed: &Testbed) -> Result<Vec<i32>> {
+        let is_inside = |pid: &i32| {
+            std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(self.uid()))
+        };
+        let mut processes = Vec::new();
+        for node in testbed.topology.select(|machine| machine.name == self.node()) {
+            processes.extend(testbed.processes(node)?.into_iter().filter(is_inside));
+        }
+        Ok(processes)
+    }
+
+    /// Stopped processes handle no SIGTERM, and are not restarted before the deletion. An existing cluster's are out of
+    /// reach, and get the shortest grace period: with none, a StatefulSet could run the pod twice.
+    fn kill(&self, world: &World<'_>) -> Result<()> {
+        let processes = world.testbed.map_or(Ok(Vec::new()), |testbed| self.processes(testbed))?;
+        process::signal(&processes, Signal::SIGSTOP);
+        let seconds = u8::from(processes.is_empty());
+        let options = json!({"gracePeriodSeconds": seconds, "preconditions": {"uid": self.uid()}});
+        let deleted = world.apis[self.cluster].retry(&Call::delete(&self.path(), &options));
+        process::signal(&processes, Signal::SIGKILL);
+        deleted.map(drop).with_context(|| self.title())
     }
 
     pub(super) fn evict(&self, world: &World<'_>) -> Result<()> {

@@ -125,7 +125,7 @@ pub(super) fn freeze(injection: &Injection<'_>, processes: &[i32]) -> Result<Str
     stopped.map(|count| format!("processes seen stopped by SIGSTOP: {count}"))
 }
 
-fn signal(processes: &[i32], signal: Signal) {
+pub(super) fn signal(processes: &[i32], signal: Signal) {
     for pid in processes {
         let _already_gone = kill(Pid::from_raw(*pid), signal);
     }

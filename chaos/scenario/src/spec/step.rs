@@ -58,6 +58,14 @@ pub(crate) struct Fault {
     pub(crate) seed: u64,
 }
 
+impl Fault {
+    /// Delay and loss of `all` have no other side: they apply between any two machines.
+    pub(crate) fn impairs_all_links(&self) -> bool {
+        matches!((&self.action, &self.target), (Action::Delay { .. } | Action::Loss(_), Target::All))
+            && self.peer.is_none()
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Action {
     Kill,

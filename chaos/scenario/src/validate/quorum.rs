@@ -76,6 +76,7 @@ impl Group<'_> {
             Action::Upgrade => targets.iter().flatten().map(|member| BTreeSet::from([*member])).collect(),
             Action::Delay { by, jitter } if by + jitter < SEVERE_DELAY => Vec::new(),
             Action::Loss(rate) if rate < SEVERE_LOSS => Vec::new(),
+            _ if fault.impairs_all_links() => targets,
             action if action.is_network() => {
                 let peers =
                     fault.peer.as_ref().map(|peer| members_in(peer.candidates(self.topology).unwrap_or_default()));

@@ -1,4 +1,4 @@
-//! Finds label selectors that no pod of the manifests can match, which is nearly always a typing mistake.
+//! Finds label selectors and Service names that nothing in the manifests matches, which is nearly always a typing mistake.
 
 use quorate_api::selector::{LabelSelector, Requirement};
 use serde_json::{Map, Value};
@@ -38,10 +38,17 @@ pub(crate) fn check(scenario: &Scenario, objects: &[&Value]) -> Checked<()> {
             );
         }
     }
+    for load in &scenario.load {
+        let (Probe::Http { to, .. } | Probe::Tcp(to)) = &load.probe else { continue };
+        let Some((name, _)) = to.service("").filter(|(name, _)| *name != "kubernetes") else { continue };
+        if !objects.iter().any(|object| text(object, "/kind") == "Service" && text(object, "/metadata/name") == name) {
+            return refuse(load.line, format!("the manifests have no Service {name:?}; check the name"));
+        }
+    }
     Ok(())
 }
 
-fn selectors(scenario: &Scenario) -> Vec<(usize, &LabelSelector)> {
+pub(crate) fn selectors(scenario: &Scenario) -> Vec<(usize, &LabelSelector)> {
     let loads = scenario.load.iter().filter_map(|load| match &load.probe {
         Probe::Exec { pods, .. } => Some((load.line, pods)),
         _ => None,

@@ -1,0 +1,52 @@
+//! Counts the cases that the checks judge. A batch of seeds in which one never occurs has checked nothing.
+
+use quorate_federation::fencing::WORKLOAD_ANNOTATION;
+use serde_json::Value;
+
+use crate::history::{Cluster, History, JOBS, Outcome, PODS, REPLICA_SETS};
+use crate::object::{condition, name, namespace, node_name, owners, phase};
+
+type Count = fn(&Cluster) -> usize;
+
+const CASES: [(&str, Count); 11] = [
+    ("CompareAndSwap", |it| swaps(it, |outcome| matches!(outcome, Outcome::Answered { .. }))),
+    ("RefusedSwap", |it| swaps(it, |outcome| *outcome == Outcome::Conflict)),
+    ("ResumedWatch", |it| {
+        it.watches.iter().filter(|watch| it.lists.iter().all(|list| list.revision != watch.from)).count()
+    }),
+    ("OrdinalReplaced", |it| became(it, PODS, |pod| name(pod).starts_with("db-") && is_disrupted(pod))),
+    ("Eviction", |it| became(it, PODS, |pod| name(pod).starts_with("guarded-") && is_disrupted(pod))),
+    ("Rollout", |it| became(it, REPLICA_SETS, |set| set["spec"]["template"]["metadata"]["annotations"].is_object())),
+    ("GangBinding", |it| {
+        became(it, PODS, |pod| pod["spec"]["schedulingGroup"].is_object() && !node_name(pod).is_empty())
+    }),
+    ("CompleteJob", |it| became(it, JOBS, |job| condition(job, "Complete").is_some())),
+    ("CronSlot", |it| became(it, JOBS, |job| owners(job).next().is_some())),
+    ("PodUnderQuota", |it| became(it, PODS, |pod| namespace(pod) == crate::workload::LIMITED)),
+    ("AtMostOnePod", |it| {
+        became(it, PODS, |pod| {
+            pod["metadata"]["annotations"][WORKLOAD_ANNOTATION].is_string() && phase(pod) == "Running"
+        })
+    }),
+];
+
+fn swaps(cluster: &Cluster, ended: fn(&Outcome) -> bool) -> usize {
+    cluster.operations.iter().filter(|operation| operation.precondition.is_some() && ended(&operation.outcome)).count()
+}
+
+/// How many changes made `holds` true.
+fn became(cluster: &Cluster, resource: &str, holds: fn(&Value) -> bool) -> usize {
+    let changes = cluster.changes_of(resource);
+    changes
+        .filter(|change| change.new.as_deref().is_some_and(holds) && !change.old.as_deref().is_some_and(holds))
+        .count()
+}
+
+fn is_disrupted(pod: &Value) -> bool {
+    condition(pod, "DisruptionTarget").is_some()
+}
+
+/// Each case with how often it occurred, which may be never.
+pub fn coverage(history: &History) -> Vec<(&'static str, usize)> {
+    CASES.iter().map(|(case, count)| (*case, history.clusters.values().map(count).sum())).collect()
+}
