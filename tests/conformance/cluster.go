@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -93,6 +94,10 @@ func (s share) run(ctx context.Context, test test) error {
 	// A third of the suite's start is spent collecting garbage. Tests that define short names need a discovery cache of their own.
 	cache := os.Getenv("KUBECONFIG") + ".cache/" + digest([]byte(test.Name))
 	command.Env = append(os.Environ(), "GOGC=400", "KUBECACHEDIR="+cache)
+	// kubectl uses no proxy for the balancer's loopback address, so this test gets a member's.
+	if strings.Contains(test.Name, "through an HTTP proxy") {
+		command.Env = append(command.Env, "KUBECONFIG="+os.Getenv("KUBECONFIG")+"-a")
+	}
 	command.Stdout, command.Stderr = log, log
 	begun := time.Now()
 	ending := command.Run()
