@@ -18,10 +18,14 @@ const e2ePreface = "# Upstream's tests outside conformance\n\n" +
 	"Written by `make e2e`: tests of the e2e suite of Kubernetes 1.37 that are not [conformance tests](conformance.md), unmodified, on three\n" +
 	"nodes (six for autoscalers) with real containers and, unless noted beside the binary, three members. Each counts with its last result.\n" +
 	"[How it is run](../tests/conformance/README.md), and how to add an area. The list has the suites `PersistentVolumes-local` and\n" +
-	"`PersistentVolumes-expansion` for local volumes, but not the generic storage suites (`In-tree Volumes [Driver: local]`).\n"
+	"`PersistentVolumes-expansion` for local volumes, but not the generic storage suites (`In-tree Volumes [Driver: local]`).\n" +
+	"Of the six SIGs it has every test that needs no cloud, no SSH and no feature gate that upstream turns off.\n"
 
 // Of an area; more tests that were left out are only counted.
 const maxUnfocused = 20
+
+// More tests with one reason in not-run.tsv share a row.
+const maxNamed = 10
 
 type tally struct{ passed, failed, notRun int }
 
@@ -71,6 +75,7 @@ func binaries(known map[string]result) string {
 func shortfalls(tests []test, known map[string]result) string {
 	cell := strings.NewReplacer("|", "\\|", "`", "'").Replace
 	failed, missing, unfocused := "", "", []string{}
+	byReason := map[string][]string{}
 	for _, test := range tests {
 		name := cell(strings.NewReplacer("["+test.sig()+"] ", "", " "+conformanceTag, "").Replace(test.Name))
 		switch outcome, ran := known[test.Name]; {
@@ -78,9 +83,18 @@ func shortfalls(tests []test, known map[string]result) string {
 		case ran:
 			failed += fmt.Sprintf("| %s | **failed**: `%s` |\n", name, cell(outcome.Reason))
 		case test.Missing != "":
-			missing += fmt.Sprintf("| %s | %s |\n", name, test.Missing)
+			byReason[test.Missing] = append(byReason[test.Missing], name)
 		default:
 			unfocused = append(unfocused, name)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		names := byReason[reason]
+		if len(names) > maxNamed {
+			names = []string{fmt.Sprintf("%d tests, such as: %s", len(names), names[0])}
+		}
+		for _, name := range names {
+			missing += fmt.Sprintf("| %s | %s |\n", name, reason)
 		}
 	}
 	if len(unfocused) > maxUnfocused {

@@ -99,6 +99,9 @@ func (r results) forget(test test) error {
 func (r results) read(tests []test) (map[string]result, error) {
 	known := map[string]result{}
 	for _, test := range tests {
+		if test.Missing != "" {
+			continue
+		}
 		var outcome result
 		text, err := os.ReadFile(r.path(test, ".json"))
 		if errors.Is(err, fs.ErrNotExist) {
