@@ -47,11 +47,14 @@ demo-federation: programs ## The demo's second act alone: a hub, three clusters,
 
 test: root lint unit cluster-tests zone-loss simulation simulation-control-plane chaos-short scenarios-short ## What must pass before a change lands
 
-test-all: test cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
+test-all: test cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
 test-install: root dist ## Install from the package and by `cargo install`, and run the main job (compiles everything again)
 	tests/install package $(TARGET)/dist/quorate_*.deb
 	tests/install cargo
+
+test-upgrade: root programs ## Data directories, a snapshot and three running members of the last release go on with this version
+	tests/upgrade/run $(QUICK)/quorate
 
 test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld and a reboot; CASES='A B' picks some
 	tests/machine/run $(TARGET)/dist/quorate_*.deb $(CASES)
@@ -177,7 +180,7 @@ conformance: root tools ## Upstream's conformance tests, or those of FOCUS='PATT
 
 e2e: root tools ## The same for upstream's tests of tests/conformance/e2e.tsv; writes docs/e2e.md
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -list e2e -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
+	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
 
 bench: root tools ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
 	bench/run $(if $(PEER),--peer)

@@ -1,0 +1,175 @@
+"""`cases.py RELEASED QUORATE`, in network and PID namespaces of its own."""
+
+import itertools
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+
+OLD, NEW = sys.argv[1:]
+DEADLINE = 120
+KINDS = "configmaps,secrets,services,deployments,customresourcedefinitions,widgets"
+OBJECTS = """
+{apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {password: kept}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80}]}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c, image: nginx}]}}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {plural: widgets, kind: Widget}
+  versions:
+  - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+"""
+
+
+def run(*words, text=None):
+    return subprocess.run(words, input=text, capture_output=True, text=True, check=False)
+
+
+def sh(*words, text=None):
+    done = run(*words, text=text)
+    assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
+    return done.stdout
+
+
+def until(what, holds):
+    deadline = time.monotonic() + DEADLINE
+    while not holds():
+        assert time.monotonic() < deadline, f"not within {DEADLINE} s: {what}"
+        time.sleep(0.1)
+
+
+class Member:
+    def __init__(self, number, count, *flags):
+        self.server = f"--server=https://127.0.0.1:{6443 + number}"
+        self.directory = tempfile.mkdtemp(dir=".")
+        members = ",".join(f"m{own}=127.0.0.1:{2380 + own}" for own in range(count))
+        self.identity = [f"--name=m{number}", f"--initial-members={members}", f"--data-dir={self.directory}"]
+        self.flags = ["--pki-dir=pki", f"--listen=127.0.0.1:{6443 + number}", f"--listen-peer=127.0.0.1:{2380 + number}", *flags]
+
+    def start(self, binary):
+        with open("log", "a") as log:
+            self.process = subprocess.Popen([binary, "server", *self.identity, *self.flags], stderr=log)
+        return self
+
+    def await_ready(self):
+        until("readiness", lambda: self.process.poll() is None and run("kubectl", self.server, "get", "--raw=/readyz").returncode == 0)
+        return self
+
+    def stop(self):
+        self.process.terminate()
+        assert self.process.wait(DEADLINE) == 0
+
+
+def fill():
+    until("the namespace", lambda: run("kubectl", "get", "configmap", "kube-root-ca.crt").returncode == 0)
+    sh("kubectl", "apply", "-f-", text=OBJECTS)
+    widget = "{apiVersion: example.com/v1, kind: Widget, metadata: {name: w}, size: 3}"
+    until("the CRD", lambda: run("kubectl", "apply", "-f-", text=widget).returncode == 0)
+    until("the Deployment's pod", lambda: sh("kubectl", "get", "pods", "-o", "name"))
+
+
+def stored():
+    """Without what controllers write, and without versions, which a restore raises."""
+    items = json.loads(sh("kubectl", "get", f"{KINDS},pods", "-o", "json"))["items"]
+    kept = {item["metadata"]["uid"]: {key: item[key] for key in item.keys() - {"metadata", "status"}} for item in items}
+    assert {item["kind"] for item in items} >= {"Secret", "Widget", "Pod"}
+    return kept
+
+
+def feature_level():
+    return json.loads(sh(NEW, "status", "-o", "json"))["featureLevel"]
+
+
+def data_directory(*flags):
+    member = Member(0, 1, *flags).start(OLD).await_ready()
+    fill()
+    before = stored()
+    member.process.kill()
+    member.process.wait()
+    member.start(NEW).await_ready()
+    assert stored() == before
+    member.stop()
+
+
+def snapshot_and_archive():
+    os.mkdir("archive")
+    old = Member(0, 1, "--archive-dir=archive").start(OLD).await_ready()
+    fill()
+    sh(OLD, "snapshot", "save", "backup")
+    at_snapshot = stored()
+    sh("kubectl", "create", "configmap", "later", "--from-literal=a=b")
+    at_end = stored()
+    old.stop()
+    for flags, wanted in (([], at_snapshot), (["--archive=archive"], at_end)):
+        new = Member(0, 1)
+        sh(NEW, "snapshot", "restore", "backup", *new.identity, *flags)
+        new.start(NEW).await_ready()
+        assert stored() == wanted
+        new.stop()
+
+
+def rolling_upgrade():
+    members = [Member(number, 3).start(OLD) for number in range(3)]
+    for member in members:
+        member.await_ready()
+    level, acknowledged, done = feature_level(), set(), threading.Event()
+
+    def write():
+        for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
+            if run("kubectl", members[number % 3].server, "create", "configmap", f"c{number}").returncode == 0:
+                acknowledged.add(f"configmap/c{number}")
+
+    def await_writes():
+        wanted = len(acknowledged) + 10
+        until("writes", lambda: len(acknowledged) >= wanted)
+
+    writer = threading.Thread(target=write, daemon=True)
+    writer.start()
+    for member in members:
+        await_writes()
+        assert feature_level() == level
+        member.stop()
+        member.start(NEW).await_ready()
+    until("a higher feature level", lambda: feature_level() > level)
+    await_writes()
+    done.set()
+    writer.join()
+    for member in members:
+        assert acknowledged <= set(sh("kubectl", member.server, "get", "configmaps", "-o", "name").split())
+    for member in members:
+        member.process.kill()
+
+
+sh("ip", "link", "set", "lo", "up")
+with tempfile.TemporaryDirectory() as home:
+    os.chdir(home)
+    os.environ.update(KUBECONFIG="kubeconfig", KUBECACHEDIR="cache")
+    sh(OLD, "pki", "create", "--dir=pki")
+    sh(OLD, "kubeconfig", "--pki-dir=pki", "--server=https://127.0.0.1:6443", "--out=kubeconfig")
+    for name, case in {
+        "a plain data directory": lambda: data_directory("--unseal"),
+        "an encrypted data directory": data_directory,
+        "a snapshot and its log archive": snapshot_and_archive,
+        "three members under writes": rolling_upgrade,
+    }.items():
+        try:
+            case()
+        except AssertionError:
+            print(sh("tail", "-n", "30", "log"))
+            raise
+        print(f"upgrade: {name}: ok", flush=True)
