@@ -13,6 +13,8 @@ use crate::proxy::presence::has_chain;
 const TABLE: &str = "inet firewalld";
 /// In the node's state directory while the files below are this node's.
 const MARKER: &str = "firewalld";
+/// The marker's content once the zone has its interfaces. Its chains alone may be left from an earlier node.
+const ACTIVE: &str = "active";
 const FILES: [(&str, &str); 3] = [
     ("/etc/firewalld/zones/quorate.xml", r#"<zone><interface name="qpod+"/><service name="dns"/><forward/></zone>"#),
     (
@@ -33,7 +35,7 @@ pub(crate) async fn is_running() -> bool {
 pub(super) async fn open(state_dir: &Path, clock: &Clock) -> std::io::Result<()> {
     let marker = state_dir.join(MARKER);
     if !is_running().await
-        || (marker.exists()
+        || (tokio::fs::read_to_string(&marker).await.is_ok_and(|content| content == ACTIVE)
             && Path::new(FILES[0].0).exists()
             && has_chain(TABLE, "filter_IN_quorate").await == Some(true))
     {
@@ -45,9 +47,11 @@ pub(super) async fn open(state_dir: &Path, clock: &Clock) -> std::io::Result<()>
     }
     tokio::fs::write(&marker, "").await?;
     // A reload drops what an administrator has not made permanent, so it is used only if firewalld does not know the zone.
-    if run(clock, "firewall-cmd", "--zone=quorate --add-interface=qpod+").await.is_err() {
-        run(clock, "firewall-cmd", "--reload").await?;
-    }
+    match run(clock, "firewall-cmd", "--zone=quorate --add-interface=qpod+").await {
+        Err(error) if error.kind() != std::io::ErrorKind::TimedOut => run(clock, "firewall-cmd", "--reload").await?,
+        outcome => outcome?,
+    };
+    tokio::fs::write(&marker, ACTIVE).await?;
     tracing::info!("firewalld is running; added the zone quorate and two policies for pod traffic");
     Ok(())
 }

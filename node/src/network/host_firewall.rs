@@ -17,7 +17,8 @@ use crate::proxy::ruleset::MASQUERADE_BIT;
 
 /// Docker may start, and ufw may reload, at any time.
 const CHECK_EVERY: Duration = Duration::from_secs(4);
-const DEADLINE: Duration = Duration::from_secs(20);
+/// `firewall-cmd` is slow on a busy machine.
+const DEADLINE: Duration = Duration::from_secs(60);
 /// Marks our rules.
 const COMMENT: &str = "-m comment --comment quorate";
 
@@ -62,7 +63,8 @@ async fn iptables(clock: &Clock, arguments: &str) -> std::io::Result<String> {
 pub(super) async fn run(clock: &Clock, program: &str, arguments: &str) -> std::io::Result<String> {
     let mut command = Command::new(program);
     command.args(arguments.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
-    let output = clock.timeout(DEADLINE, command.output()).await.map_err(std::io::Error::other)??;
+    let timed_out = |elapsed| std::io::Error::new(std::io::ErrorKind::TimedOut, elapsed);
+    let output = clock.timeout(DEADLINE, command.output()).await.map_err(timed_out)??;
     if !output.status.success() {
         return Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
     }

@@ -41,7 +41,7 @@ pub(super) fn pending(pod: &Pod, observed: &PodObservation, memory: &Memory) -> 
 pub(super) fn had_finished(views: &[View<'_>], at: Timestamp) -> bool {
     let ended = |view: &View<'_>| {
         view.ended_for_good()
-            && view.exited().and_then(|held| held.finished_at).is_some_and(|own| after(own, PAUSE) <= at)
+            && view.exited().and_then(|held| held.finished_at).is_some_and(|own| after(own, PAUSE) < at)
     };
     let of_kind = |kind: ContainerKind| views.iter().filter(move |view| view.kind == kind);
     of_kind(ContainerKind::Main).all(ended) || of_kind(ContainerKind::Init).any(|view| ended(view) && !view.succeeded())

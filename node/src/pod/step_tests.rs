@@ -716,8 +716,8 @@ fn a_sidecar_that_is_stopped_after_the_work_restarts_nothing() {
     world.pass(5);
     world.exit("web", 0);
     for _ in 0..2 {
-        world.settle();
         world.pass(5);
+        world.settle();
     }
     assert_eq!((world.phase().as_str(), world.starts["web"]), ("Succeeded", 1));
 }

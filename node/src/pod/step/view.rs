@@ -51,7 +51,7 @@ impl<'a> Views<'a> {
         let sandbox = current_sandbox(input.observed);
         let mut all: Vec<View<'a>> =
             containers(input.pod).into_iter().map(|(kind, spec)| View::of(input, sandbox, kind, spec)).collect();
-        let has_rule = sandbox.is_some() && restart_all::has_rule(input.pod);
+        let has_rule = sandbox.is_some() && input.memory.ending_since.is_none() && restart_all::has_rule(input.pod);
         let restart_all_at = has_rule.then(|| restart_all::pending(input.pod, input.observed, input.memory)).flatten();
         let has_rule = has_rule && !restart_all_at.is_some_and(|at| restart_all::had_finished(&all, at));
         let restart_all_at = restart_all_at.filter(|_| has_rule);
