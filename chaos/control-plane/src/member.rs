@@ -97,7 +97,7 @@ impl Member {
         self.paused.load(Ordering::Relaxed)
     }
 
-    /// The term in which it believes that it leads.
+    /// Its term, if it reports itself as the leader.
     pub(crate) fn leads(&self) -> Option<u64> {
         let leadership = *self.process()?.store.leadership().borrow();
         leadership.is_self.then_some(leadership.term)

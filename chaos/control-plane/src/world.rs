@@ -76,7 +76,7 @@ impl Cluster {
         Ok(Self { name, members, nodes, lag })
     }
 
-    /// The member that believes that it leads in the newest term.
+    /// The member that reports itself as the leader of the newest term.
     pub(crate) fn leader(&self) -> Option<&Arc<Member>> {
         self.members.iter().filter(|member| member.leads().is_some()).max_by_key(|member| member.leads())
     }
