@@ -10,7 +10,7 @@ use futures::StreamExt;
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use quorate_env::{Clock, Scope};
+use quorate_env::{Clock, Scope, blocking};
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -23,6 +23,7 @@ use super::{
 };
 
 mod devices;
+mod kernel_log;
 mod storage;
 
 pub(crate) use devices::Device;
@@ -44,6 +45,7 @@ const EVENTS_RETRY: Duration = Duration::from_secs(1);
 static LOOKS_AFTER_EVENT: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(60)];
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
+const OOM_KILLED: &str = "OOMKilled";
 /// How long after such an exit containerd may still name its cause.
 const OOM_NOTICE: Duration = Duration::from_millis(250);
 /// Closer looks that are under way together.
@@ -265,7 +267,8 @@ impl CriRuntime {
         Ok(Some(container))
     }
 
-    /// containerd can learn of an out-of-memory kill after the exit that it caused, so a fresh SIGKILL is read twice.
+    /// containerd can miss an OOM kill, or learn of it after the exit. The kernel logs only ten in five seconds, so a fresh
+    /// SIGKILL that is not in its log is read twice.
     async fn container_status(&self, id: &str) -> Result<Option<proto::ContainerStatus>, RuntimeError> {
         let read = async || {
             let request = proto::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
@@ -276,9 +279,18 @@ impl CriRuntime {
             }
         };
         let Some(status) = read().await? else { return Ok(None) };
+        if status.exit_code != KILLED || status.reason == OOM_KILLED {
+            return Ok(Some(status));
+        }
+        let own = id.to_owned();
+        match blocking(move || kernel_log::has_oom_kill(&own)).await {
+            Ok(true) => return Ok(Some(proto::ContainerStatus { reason: OOM_KILLED.to_owned(), ..status })),
+            Ok(false) => {}
+            Err(error) => tracing::debug!(%error, "cannot read the kernel's log"),
+        }
         let age = self.clock.wall().as_nanosecond() - i128::from(status.finished_at);
         let age = Duration::from_nanos(u64::try_from(age).unwrap_or(0));
-        if status.exit_code != KILLED || status.reason == "OOMKilled" || age >= OOM_NOTICE {
+        if age >= OOM_NOTICE {
             return Ok(Some(status));
         }
         self.clock.sleep(OOM_NOTICE.saturating_sub(age)).await;
