@@ -8,11 +8,12 @@
 //!
 //! Bounds: [`Options`], `auth::HASHES_AT_ONCE`, a watch's `QUEUED_ANSWERS`, a stream's `MAX_WATCHES`.
 
+mod alarms;
 mod auth;
 mod cluster;
 mod election;
 mod health;
-pub(crate) mod kv;
+mod kv;
 mod lease;
 mod lock;
 mod maintenance;
@@ -34,56 +35,17 @@ use tonic::Status;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 
-use crate::disk::envelope::MAX_BODY_BYTES;
 use crate::error::ReadError;
+pub use crate::limits::MAX_REQUEST_BYTES;
+pub use crate::proto::etcd as proto;
 use crate::state::apply::etcd::Failure;
-pub use crate::state::etcd::alarms::alarms;
 use crate::state::etcd::keys::{self, signed};
 use crate::store::Store;
+pub use alarms::alarms;
 use proto::etcdserverpb as pb;
 use proto::quorate::etcd::v1 as command;
 use token::Tokens;
 pub use unary::Unary;
-
-/// The generated protocols, with clients for them.
-pub mod proto {
-    #![expect(
-        clippy::pedantic,
-        clippy::allow_attributes,
-        clippy::allow_attributes_without_reason,
-        unused_qualifications,
-        reason = "generated code"
-    )]
-    pub mod etcdserverpb {
-        tonic::include_proto!("etcdserverpb");
-    }
-    pub mod mvccpb {
-        tonic::include_proto!("mvccpb");
-    }
-    pub mod authpb {
-        tonic::include_proto!("authpb");
-    }
-    pub mod v3lockpb {
-        tonic::include_proto!("v3lockpb");
-    }
-    pub mod v3electionpb {
-        tonic::include_proto!("v3electionpb");
-    }
-    pub mod grpc {
-        pub mod health {
-            pub mod v1 {
-                tonic::include_proto!("grpc.health.v1");
-            }
-        }
-    }
-    pub mod quorate {
-        pub mod etcd {
-            pub mod v1 {
-                tonic::include_proto!("quorate.etcd.v1");
-            }
-        }
-    }
-}
 
 /// What the messages and methods of the API are, as protobuf describes itself.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd-descriptors.bin"));
@@ -91,8 +53,6 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/etcd-de
 pub const API_VERSION: &str = "3.6.0";
 /// Members below it could not apply what this API writes.
 const FEATURE_LEVEL: u32 = 3;
-/// [`Options::max_request_bytes`] is at most so large: an entry of the log holds the request and what is around it.
-pub const MAX_REQUEST_BYTES: usize = MAX_BODY_BYTES - (1 << 20);
 /// What gRPC may add to a request that is within its bound; a longer message is not read at all.
 const REQUEST_OVERHEAD_BYTES: usize = 512 << 10;
 

@@ -62,6 +62,7 @@ mod metrics;
 mod model;
 mod open;
 mod pool;
+mod proto;
 mod raft;
 mod state;
 mod status;

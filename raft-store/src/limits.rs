@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::disk::envelope::MAX_BODY_BYTES;
 use crate::error::CommitError;
 use crate::model::{Op, Transaction};
 
@@ -16,6 +17,9 @@ pub const LARGE_TRANSACTIONS_FROM_LEVEL: u32 = 7;
 /// Leaves a quarter of a log entry's body for the encoding and for the proposals that share the entry.
 pub const MAX_LARGE_TRANSACTION_BYTES: usize = 12 << 20;
 pub const MAX_LARGE_TRANSACTION_PARTS: usize = 16_384;
+
+/// The largest request of the etcd API: an entry of the log holds the request and what is around it.
+pub const MAX_REQUEST_BYTES: usize = MAX_BODY_BYTES - (1 << 20);
 
 pub(crate) fn check(transaction: &Transaction, feature_level: u32) -> Result<(), CommitError> {
     let (max_bytes, max_parts) = if feature_level >= LARGE_TRANSACTIONS_FROM_LEVEL {

@@ -11,9 +11,9 @@ use quorate_env::{Env, Random, Scope};
 use super::*;
 use crate::disk::record::Current;
 use crate::disk::{Family, StateDisk};
-use crate::etcd::proto::etcdserverpb::LeaseGrantRequest;
-use crate::etcd::proto::quorate::etcd::v1 as etcd;
 use crate::model::{Consistency, Delta, Numbering, Op, Range, Seconds, Transaction};
+use crate::proto::etcd::etcdserverpb::LeaseGrantRequest;
+use crate::proto::etcd::quorate::etcd::v1 as etcd;
 use crate::{Config, Disk, SimulatedDisk, Store};
 
 type Records = BTreeMap<Vec<u8>, Vec<u8>>;

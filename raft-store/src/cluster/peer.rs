@@ -13,15 +13,4 @@ pub(crate) mod tls;
 pub use simulated::{LinkFaults, SimulatedNetwork, Tally};
 pub use tls::{PeerIdentity, PeerIdentityError, PeerTls};
 
-/// The generated protocol.
-pub(crate) mod proto {
-    #![expect(
-        clippy::pedantic,
-        clippy::allow_attributes,
-        clippy::allow_attributes_without_reason,
-        unused_qualifications,
-        unreachable_pub,
-        reason = "generated code"
-    )]
-    tonic::include_proto!("quorate.peer.v1");
-}
+pub(crate) use crate::proto::peer as proto;

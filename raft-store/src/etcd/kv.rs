@@ -21,16 +21,6 @@ use crate::state::etcd::keys::{pair, signed, stored};
 use crate::state::etcd::{check, range, records};
 use crate::state::mvcc;
 
-/// All operations of both branches, down to the innermost ones.
-pub(crate) fn all_ops(request: &TxnRequest, holds: &dyn Fn(&Op) -> bool) -> bool {
-    let ops = request.success.iter().chain(&request.failure).filter_map(|op| op.request.as_ref());
-    let mut ops = ops;
-    ops.all(|op| match op {
-        Op::RequestTxn(inner) => all_ops(inner, holds),
-        op => holds(op),
-    })
-}
-
 impl Etcd {
     async fn confirm(&self, serializable: bool) -> Result<Revision, Status> {
         let consistency = if serializable { Consistency::Local } else { Consistency::Linearizable };
@@ -73,7 +63,7 @@ impl Etcd {
 
     /// A transaction that changes nothing, whichever branches it takes, needs no place in the log.
     async fn read_txn(&self, request: TxnRequest, asker: String) -> Result<TxnResponse, Status> {
-        let local = all_ops(&request, &|op| matches!(op, Op::RequestRange(range) if range.serializable));
+        let local = check::all_ops(&request, &|op| matches!(op, Op::RequestRange(range) if range.serializable));
         self.confirm(local).await?;
         let asks = self.asks_users();
         let read = self.store().0.reader.view(move |view| {
@@ -192,7 +182,7 @@ impl Kv for Etcd {
         let asker = self.asker(request.metadata()).await?;
         let request = request.into_inner();
         check::txn(&request, self.0.options.max_txn_ops)?;
-        let reads_only = all_ops(&request, &|op| matches!(op, Op::RequestRange(_)));
+        let reads_only = check::all_ops(&request, &|op| matches!(op, Op::RequestRange(_)));
         let response =
             if reads_only { self.read_txn(request, asker).await? } else { self.write_txn(request, asker).await? };
         Ok(Response::new(response))

@@ -14,8 +14,8 @@ use quorate_env::clock::Instant;
 
 use crate::cluster::peer::proto::{LeaseRequest, LeaseResponse};
 use crate::error::ReadError;
-use crate::etcd::proto::etcdserverpb::LeaseRevokeRequest;
-use crate::etcd::proto::quorate::etcd::v1 as proto;
+use crate::proto::etcd::etcdserverpb::LeaseRevokeRequest;
+use crate::proto::etcd::quorate::etcd::v1 as proto;
 use crate::raft::commit::Committer;
 use crate::raft::leader::LeaderLink;
 use crate::raft::machine::StateMachine;

@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 use crate::disk::record::{Changed, Current, Old, expiry_key, revision_key};
 use crate::disk::{DiskError, Family, View};
-use crate::etcd::proto::quorate::etcd::v1 as etcd_proto;
 use crate::model::{Change, Compare, Event, KeyValue, Numbering, Op, OpResult, Outcome, Revision, Transaction};
+use crate::proto::etcd::quorate::etcd::v1 as etcd_proto;
 use crate::state::entry::{Command, Entry, RequestId};
 use crate::state::etcd::alarms::Refused;
 use crate::state::hash::{self, Effects, Point};

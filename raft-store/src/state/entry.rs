@@ -4,10 +4,10 @@ use bincode::{BorrowDecode, Encode};
 use bytes::Bytes;
 use prost::Message;
 
-use crate::cluster::peer::proto::MemberEvent;
 use crate::disk::{DiskError, envelope};
-use crate::etcd::proto::quorate::etcd::v1 as etcd;
 use crate::model::{Compare, Delta, Numbering, Op, Revision, Seconds, Transaction};
+use crate::proto::etcd::quorate::etcd::v1 as etcd;
+use crate::proto::peer::MemberEvent;
 use crate::state::etcd::check;
 
 /// Who asked first, and their how-manieth request it was.

@@ -6,3 +6,4 @@ pub(crate) mod check;
 pub(crate) mod keys;
 pub(crate) mod range;
 pub(crate) mod records;
+pub(crate) mod status;

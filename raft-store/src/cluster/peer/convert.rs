@@ -8,8 +8,8 @@ use prost::Message;
 
 use super::proto;
 use crate::cluster::membership_check::Stamp;
-use crate::etcd::proto::quorate::etcd::v1 as etcd;
 use crate::model::{KeyValue, OpResult, Outcome, Revision};
+use crate::proto::etcd::quorate::etcd::v1 as etcd;
 use crate::raft::log::record::{decode_membership, encode_membership};
 use crate::raft::{Body, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 use crate::state::apply::Reply;

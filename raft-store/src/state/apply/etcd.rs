@@ -16,10 +16,10 @@ use super::dedup::{NOTHING_FROM_LEVEL, Remembered};
 use super::overlay::Overlay;
 use super::{Effect, Machine, Numbers, Reply, Request, Scalars, delete};
 use crate::disk::{DiskError, Family};
-use crate::etcd::proto::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, TxnRequest};
-use crate::etcd::proto::quorate::etcd::v1::command::Command;
-use crate::etcd::proto::quorate::etcd::v1::{self as proto, reply};
 use crate::model::{Event, Numbering, OpResult, Revision};
+use crate::proto::etcd::etcdserverpb::{LeaseGrantRequest, LeaseGrantResponse, TxnRequest};
+use crate::proto::etcd::quorate::etcd::v1::command::Command;
+use crate::proto::etcd::quorate::etcd::v1::{self as proto, reply};
 use crate::state::etcd::access::Rights;
 use crate::state::etcd::alarms::Refused;
 use crate::state::etcd::keys::{decode_value, signed, stored};
@@ -172,7 +172,7 @@ impl<'a, 'b> Execution<'a, 'b> {
         &mut self,
         request: &TxnRequest,
         rights: &Rights,
-    ) -> Result<crate::etcd::proto::etcdserverpb::TxnResponse, Failure> {
+    ) -> Result<crate::proto::etcd::etcdserverpb::TxnResponse, Failure> {
         rights.txn(self.state, request)?;
         let mut path = Vec::new();
         self.decide(request, &mut path)?;

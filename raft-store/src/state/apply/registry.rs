@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use prost::Message;
 
 use super::overlay::Overlay;
-use crate::cluster::peer::proto::member_event::Event;
-use crate::cluster::peer::proto::{MemberAdded, MemberEvent, MemberRecord};
 use crate::disk::{DiskError, Family, View};
 use crate::model::prefix_end;
+use crate::proto::peer::member_event::Event;
+use crate::proto::peer::{MemberAdded, MemberEvent, MemberRecord};
 use crate::status::MemberId;
 
 pub(crate) const PREFIX: &[u8] = b"registry/";
@@ -73,7 +73,7 @@ fn after(old: Option<&MemberRecord>, event: Event) -> Option<MemberRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::peer::proto::{MemberPromoted, MemberRemoved};
+    use crate::proto::peer::{MemberPromoted, MemberRemoved};
 
     fn told(incarnation: u64, zone: &str) -> Event {
         Event::Introduced(MemberRecord { name: "d".into(), incarnation, zone: zone.into(), ..MemberRecord::default() })

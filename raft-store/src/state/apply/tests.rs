@@ -5,11 +5,11 @@ use prost::Message;
 use super::*;
 use crate::disk::memory_state::MemoryState;
 use crate::disk::{Batch, StateDisk};
-use crate::etcd::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::etcd::proto::etcdserverpb::request_op::Request as EtcdOp;
-use crate::etcd::proto::etcdserverpb::{Compare as EtcdCompare, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::etcd::proto::quorate::etcd::v1::command::Command as EtcdCommand;
-use crate::etcd::proto::quorate::etcd::v1::reply;
+use crate::proto::etcd::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use crate::proto::etcd::etcdserverpb::request_op::Request as EtcdOp;
+use crate::proto::etcd::etcdserverpb::{Compare as EtcdCompare, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::proto::etcd::quorate::etcd::v1::command::Command as EtcdCommand;
+use crate::proto::etcd::quorate::etcd::v1::reply;
 
 /// A state, and the entries that it has applied.
 struct State {

@@ -7,12 +7,12 @@ use prost::Message;
 use super::keys::bounds;
 use super::records;
 use crate::disk::{DiskError, Family, View};
-use crate::etcd::proto::authpb::Permission;
-use crate::etcd::proto::authpb::permission::Type;
-use crate::etcd::proto::etcdserverpb::request_op::Request as Op;
-use crate::etcd::proto::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
-use crate::etcd::proto::quorate::etcd::v1::{AccessState, Refusal, Role, User};
 use crate::model::{WatchRange, prefix_end};
+use crate::proto::etcd::authpb::Permission;
+use crate::proto::etcd::authpb::permission::Type;
+use crate::proto::etcd::etcdserverpb::request_op::Request as Op;
+use crate::proto::etcd::etcdserverpb::{DeleteRangeRequest, PutRequest, TxnRequest};
+use crate::proto::etcd::quorate::etcd::v1::{AccessState, Refusal, Role, User};
 use crate::state::apply::etcd::Failure;
 
 /// The user and the role that may do everything.

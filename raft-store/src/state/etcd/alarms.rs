@@ -2,13 +2,12 @@
 //! among themselves: these are for all members, and until they are taken back the API refuses what could make things worse.
 
 use super::access;
+use super::check::all_ops;
 use crate::disk::{DiskError, View};
-use crate::etcd::kv::all_ops;
-use crate::etcd::proto::etcdserverpb::request_op::Request as Op;
-use crate::etcd::proto::etcdserverpb::{AlarmMember, AlarmResponse, AlarmType};
-use crate::etcd::proto::quorate::etcd::v1::Refusal;
-use crate::etcd::proto::quorate::etcd::v1::command::Command;
-use crate::store::Store;
+use crate::proto::etcd::etcdserverpb::request_op::Request as Op;
+use crate::proto::etcd::etcdserverpb::{AlarmMember, AlarmResponse, AlarmType};
+use crate::proto::etcd::quorate::etcd::v1::Refusal;
+use crate::proto::etcd::quorate::etcd::v1::command::Command;
 
 pub(crate) const KEY: &[u8] = b"etcd-alarms";
 /// Members below it know no alarms of clients.
@@ -46,17 +45,4 @@ impl Refused {
             Self { .. } => Ok(()),
         }
     }
-}
-
-/// The names of all alarms that a probe of this member should hear of: its own, and those of clients.
-pub async fn alarms(store: &Store) -> Vec<&'static str> {
-    let parts = &store.0;
-    let mut kinds = Vec::new();
-    kinds.extend(parts.proposer.is_disk_full().then_some(AlarmType::Nospace));
-    kinds.extend(parts.fence.is_raised().then_some(AlarmType::Corrupt));
-    // Who cannot read has said why.
-    if let Ok(raised) = parts.reader.view(|view| Ok(raised(view)?)).await {
-        kinds.extend(raised.iter().map(AlarmMember::alarm));
-    }
-    kinds.iter().map(AlarmType::as_str_name).collect()
 }

@@ -5,21 +5,30 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::keys::bounds;
-use crate::etcd::proto::etcdserverpb::compare::{CompareResult, TargetUnion};
-use crate::etcd::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::etcd::proto::etcdserverpb::request_op::Request;
-use crate::etcd::proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::etcd::proto::quorate::etcd::v1::Command;
-use crate::etcd::proto::quorate::etcd::v1::command::Command as Kind;
-use crate::etcd::status::{
-    DUPLICATE_KEY, EMPTY_KEY, INVALID_SORT, KEY_NOT_FOUND, Known, LEASE_PROVIDED, TOO_MANY_OPS, VALUE_PROVIDED,
-};
 use crate::limits::MAX_TRANSACTION_PARTS;
 use crate::model::WatchRange;
+use crate::proto::etcd::etcdserverpb::compare::{CompareResult, TargetUnion};
+use crate::proto::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::proto::etcd::etcdserverpb::request_op::Request;
+use crate::proto::etcd::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::proto::etcd::quorate::etcd::v1::Command;
+use crate::proto::etcd::quorate::etcd::v1::command::Command as Kind;
+use crate::state::etcd::status::{
+    DUPLICATE_KEY, EMPTY_KEY, INVALID_SORT, KEY_NOT_FOUND, Known, LEASE_PROVIDED, TOO_MANY_OPS, VALUE_PROVIDED,
+};
 
 /// So many transactions may be within each other: what is deeper could be decoded from a client's request, but neither from
 /// the log nor from an answer, which have more around it.
 const MAX_NESTED: usize = 32;
+
+/// All operations of both branches, down to the innermost ones.
+pub(crate) fn all_ops(request: &TxnRequest, holds: &dyn Fn(&Request) -> bool) -> bool {
+    let mut ops = request.success.iter().chain(&request.failure).filter_map(|op| op.request.as_ref());
+    ops.all(|op| match op {
+        Request::RequestTxn(inner) => all_ops(inner, holds),
+        op => holds(op),
+    })
+}
 
 /// A command that another member has checked by its own, perhaps narrower, limits.
 pub(crate) fn command(command: &Command) -> Result<(), Known> {
@@ -177,10 +186,10 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::etcd::proto::etcdserverpb::response_op::Response;
-    use crate::etcd::proto::etcdserverpb::{RangeResponse, ResponseOp, TxnResponse};
-    use crate::etcd::proto::mvccpb::KeyValue;
-    use crate::etcd::proto::quorate::etcd::v1::{Reply, reply};
+    use crate::proto::etcd::etcdserverpb::response_op::Response;
+    use crate::proto::etcd::etcdserverpb::{RangeResponse, ResponseOp, TxnResponse};
+    use crate::proto::etcd::mvccpb::KeyValue;
+    use crate::proto::etcd::quorate::etcd::v1::{Reply, reply};
     use crate::state::entry;
 
     fn put_op(key: &'static str) -> RequestOp {

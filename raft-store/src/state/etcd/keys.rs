@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::disk::DiskError;
-use crate::etcd::proto::mvccpb;
 use crate::model::{KeyValue, WatchRange, key_after, prefix_end};
+use crate::proto::etcd::mvccpb;
 
 /// No key of any other API begins with it.
 pub(crate) const PREFIX: &[u8] = b"etcd/";

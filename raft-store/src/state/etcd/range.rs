@@ -3,11 +3,11 @@
 use super::keys::{bounds, pair, signed};
 use crate::disk::{DiskError, View};
 use crate::error::ReadError;
-use crate::etcd::proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::etcd::proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
-use crate::etcd::proto::mvccpb::KeyValue;
-use crate::etcd::proto::quorate::etcd::v1::Refusal;
 use crate::model::{self, Revision};
+use crate::proto::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::proto::etcd::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use crate::proto::etcd::mvccpb::KeyValue;
+use crate::proto::etcd::quorate::etcd::v1::Refusal;
 use crate::state::apply::Scalars;
 use crate::state::mvcc;
 

@@ -2,9 +2,9 @@
 
 use super::{Execution, Failure};
 use crate::disk::Family;
-use crate::etcd::proto::authpb::Permission;
-use crate::etcd::proto::quorate::etcd::v1::access_change::Change;
-use crate::etcd::proto::quorate::etcd::v1::{
+use crate::proto::etcd::authpb::Permission;
+use crate::proto::etcd::quorate::etcd::v1::access_change::Change;
+use crate::proto::etcd::quorate::etcd::v1::{
     AccessChange, AccessState, Refusal, Role, RolePermission, SetPassword, User, UserAdd, UserRole,
 };
 use crate::state::etcd::access::{self, ROOT, Rights, STATE_KEY, encode, role_key, user_key};

@@ -2,8 +2,8 @@
 
 use super::{Execution, Failure};
 use crate::disk::Family;
-use crate::etcd::proto::etcdserverpb::alarm_request::AlarmAction;
-use crate::etcd::proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use crate::proto::etcd::etcdserverpb::alarm_request::AlarmAction;
+use crate::proto::etcd::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
 use crate::state::etcd::access::{Rights, encode};
 use crate::state::etcd::alarms::{self, Refused};
 

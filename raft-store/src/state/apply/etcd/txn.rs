@@ -8,16 +8,16 @@ use super::super::{Put, put};
 use super::{Execution, Failure};
 use crate::disk::record::Current;
 use crate::disk::{DiskError, Family, View};
-use crate::etcd::proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use crate::etcd::proto::etcdserverpb::request_op::Request as Op;
-use crate::etcd::proto::etcdserverpb::response_op::Response;
-use crate::etcd::proto::etcdserverpb::{
+use crate::model::WatchRange;
+use crate::proto::etcd::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use crate::proto::etcd::etcdserverpb::request_op::Request as Op;
+use crate::proto::etcd::etcdserverpb::response_op::Response;
+use crate::proto::etcd::etcdserverpb::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
-use crate::etcd::proto::mvccpb::KeyValue;
-use crate::etcd::proto::quorate::etcd::v1::Refusal;
-use crate::model::WatchRange;
+use crate::proto::etcd::mvccpb::KeyValue;
+use crate::proto::etcd::quorate::etcd::v1::Refusal;
 use crate::state::apply::Scalars;
 use crate::state::etcd::keys::{PREFIX, bare, bounds, decode_value, lease_part, pair, signed, stored};
 use crate::state::etcd::{range, records};
