@@ -10,6 +10,7 @@ pub(crate) mod backup;
 pub(crate) mod cli;
 pub(crate) mod config_file;
 pub(crate) mod default_paths;
+pub(crate) mod encryption;
 pub(crate) mod endpoints;
 pub(crate) mod flagz;
 mod help;

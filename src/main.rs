@@ -5,12 +5,10 @@
 
 mod client;
 mod command;
-mod encryption;
 mod flags;
 mod migration;
 mod process;
 mod run;
-mod store_server;
 
 use std::process::ExitCode;
 

@@ -38,6 +38,7 @@
 //! [`quantity::QUANTITY_MAX_DIGITS`], [`validate::ANNOTATIONS_MAX_BYTES`] and the like.
 
 pub mod codec;
+pub mod config_file;
 pub mod continuation;
 pub mod duration;
 pub mod field;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use quorate_apiserver_encryption::{Keyring, Settings};
 use quorate_env::Env;
 use quorate_raft_store::backup::{self, BUMP_REVISION, Survivor};
 use quorate_raft_store::{Config, Disk, SealRule, Sealing};
 
 use crate::command;
-use crate::encryption::{AtRest, Keyring};
 use crate::flags::default_paths;
 
 const DIAL_LIMIT: Duration = Duration::from_secs(2);
@@ -45,16 +45,15 @@ pub(crate) struct Keys {
 
 impl Keys {
     pub(crate) fn sealing(&self, data_dir: &Path, env: &Env) -> anyhow::Result<Sealing> {
-        let mut flags =
-            AtRest { encryption_provider_config: self.encryption_provider_config.clone(), ..AtRest::default() };
-        flags.seal.seal_key_file.clone_from(&self.seal_key_file);
-        if !Keyring::is_in(data_dir) && flags.encryption_provider_config.is_none() {
-            return flags.seal.sealing(Vec::new());
+        let (key_file, provider_config) = (self.seal_key_file.clone(), self.encryption_provider_config.clone());
+        let mut settings = Settings { key_file, provider_config, ..Settings::default() };
+        if !Keyring::is_in(data_dir) && settings.provider_config.is_none() {
+            return settings.key_file_only(Vec::new());
         }
         let has_own_key = Keyring::has_local_key(data_dir);
         // Otherwise a key would be created in the directory.
-        flags.seal.unseal = !has_own_key && self.seal_key_file.is_none();
-        let mut sealing = command::block_on(Keyring::open(&flags, data_dir, env))?.sealing;
+        settings.disabled = !has_own_key && self.seal_key_file.is_none();
+        let mut sealing = command::block_on(Keyring::open(settings, data_dir, env))?.sealing;
         // The member's --seal-resources are not known here. It decrypts the rest again when it starts.
         let rest = sealing.retired.first().filter(|_| has_own_key).cloned();
         sealing.rules.extend(rest.map(|sealer| SealRule { prefix: Vec::new(), sealer: Some(sealer) }));

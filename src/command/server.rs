@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use anyhow::bail;
+use quorate_apiserver_encryption::Keyring;
 use quorate_env::Env;
 
 use crate::command;
-use crate::encryption::Keyring;
 use crate::flags::cli::Server;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
@@ -21,7 +21,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         if membership.witness {
             default_paths::create_private_dir(&membership.data_dir)?;
             let pki = Arc::new(control_plane::open_pki(&flags.api, &membership, &env)?);
-            let keyring = Keyring::open(&flags.api.at_rest, &membership.data_dir, &env).await?;
+            let keyring = Keyring::open(flags.api.at_rest.settings(), &membership.data_dir, &env).await?;
             let store = control_plane::store_config(&flags.api, &membership, &pki, &keyring)?;
             let listening = flags.api.etcd.bind().await?;
             return command::witness::run(store, keyring, listening, &env).await;

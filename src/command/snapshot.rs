@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use futures::AsyncReadExt;
 use quorate_apiserver::backup::SNAPSHOT_PATH;
+use quorate_apiserver_encryption::{CONFIG_FLAG, Keyring, Settings};
 use quorate_env::Env;
 use quorate_raft_store::backup::{self, Landing, Summary};
 use quorate_raft_store::etcd::proto::etcdserverpb::auth_client::AuthClient;
@@ -16,7 +17,6 @@ use quorate_raft_store::{Disk, KeyId, Sealing};
 use tonic::metadata::MetadataValue;
 
 use crate::command;
-use crate::encryption::{AtRest, CONFIG_FLAG, Keyring};
 use crate::flags::backup::{FromEtcd, Restore, Save, Snapshot};
 use crate::flags::cli::{Client, Output};
 use crate::flags::default_paths;
@@ -185,8 +185,8 @@ fn with_keys<T>(
     work: impl FnOnce(backup::FindKey<'_>, &Sealing) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let env = Env::real();
-    let at_rest = AtRest { encryption_provider_config: config.map(Path::to_owned), ..AtRest::default() };
-    let open = || command::block_on(Keyring::open(&at_rest, data_dir, &env));
+    let settings = Settings { provider_config: config.map(Path::to_owned), ..Settings::default() };
+    let open = || command::block_on(Keyring::open(settings, data_dir, &env));
     let keyring = config.is_some().then(open).transpose()?;
     let sealing = keyring.as_ref().map(|keyring| keyring.sealing.clone()).unwrap_or_default();
     let known = RefCell::new(sealing.sealers().cloned().collect::<Vec<_>>());

@@ -4,18 +4,19 @@ use std::path::Path;
 
 use quorate_apiserver::founding;
 use quorate_apiserver::storage::Storage;
+use quorate_apiserver_encryption::Keyring;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::etcd::Etcd;
 use quorate_raft_store::{Consistency, Store};
+use quorate_raft_store_server::{self as store_server, Front, Listening};
 use tokio::sync::watch;
 
 use crate::command;
-use crate::encryption::Keyring;
 use crate::flags::default_paths;
 use crate::flags::store::Store as Flags;
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::{open_store, part_failed, report_unfinished};
-use crate::store_server::{self, Front, Listening};
+use crate::run::etcd_api::STATUS;
 
 /// `notes` are about where the flags were found.
 pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
@@ -39,11 +40,11 @@ pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
         let mut clients = Vec::new();
         // A witness tells how it is, and nothing else.
         for url in flags.client_urls()?.into_iter().filter(|_| !flags.witness) {
-            clients.push(Listening::on("--listen-client-urls", &url, &flags.client_tls).await?);
+            clients.push(Listening::on("--listen-client-urls", &url, &flags.client_tls.files()).await?);
         }
         let mut observers = Vec::new();
         for url in flags.metrics_urls()? {
-            observers.push(Listening::on("--listen-metrics-urls", &url, &flags.client_tls).await?);
+            observers.push(Listening::on("--listen-metrics-urls", &url, &flags.client_tls.files()).await?);
         }
         let running = Running {
             env: Env::real(),
@@ -53,7 +54,7 @@ pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
         };
         // Probes are answered while a new cluster waits for its members.
         let (open, seen) = watch::channel(None);
-        running.serve(observers, &store_server::plain_front(seen, Some(prometheus::default_registry())));
+        running.serve(observers, &store_server::plain_front(seen, Some(prometheus::default_registry()), STATUS));
         let opened = tokio::select! {
             opened = open_store(config, &running.env, &running.store) => Some(opened?),
             signal = shutdown::requested() => { signal?; None }
@@ -72,7 +73,7 @@ pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
         open.send_replace(Some(store.clone()));
         let etcd = Etcd::new(store.clone(), options, running.env.random.clone(), running.etcd.clone());
         let process = Some(prometheus::default_registry());
-        running.serve(clients, &store_server::full_front(&etcd, &store, process, &running.env.clock)?);
+        running.serve(clients, &store_server::full_front(&etcd, &store, process, STATUS, &running.env.clock)?);
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             () = live(&store, flags) => Ok(()),

@@ -1,20 +1,21 @@
 //! A member that serves nobody: its store votes and keeps the log.
 
+use quorate_apiserver_encryption::Keyring;
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config, Store};
+use quorate_raft_store_server::{self as store_server, Listening};
 use tokio::sync::watch;
 
-use crate::encryption::Keyring;
 use crate::process::shutdown;
 use crate::run::control_plane::{open_store, part_failed, report_unfinished};
-use crate::store_server::{self, Listening};
+use crate::run::etcd_api::STATUS;
 
 /// Until the process is told to end, or the others have removed this member.
 pub(crate) async fn run(config: Config, keyring: Keyring, listening: Vec<Listening>, env: &Env) -> anyhow::Result<()> {
     let (name, scope, serving) = (config.name.clone(), Scope::root("store"), Scope::root("serving"));
     // Probes are answered while a new cluster waits for its members.
     let (open, seen) = watch::channel(None);
-    let front = store_server::plain_front(seen, Some(prometheus::default_registry()));
+    let front = store_server::plain_front(seen, Some(prometheus::default_registry()), STATUS);
     for listening in listening {
         let serve = store_server::serve(listening, front.clone(), env.clock.clone(), serving.clone());
         serving.spawn_lasting("listener", serve);
@@ -29,7 +30,7 @@ pub(crate) async fn run(config: Config, keyring: Keyring, listening: Vec<Listeni
         report_unfinished(scope.close(shutdown::CLOSE).await);
         return Ok(());
     };
-    keyring.follow(store.clone(), None, prometheus::default_registry(), &serving)?;
+    keyring.follow(store.clone(), drop, prometheus::default_registry(), &serving)?;
     open.send_replace(Some(store.clone()));
     let outcome = tokio::select! {
         signal = shutdown::requested() => signal,

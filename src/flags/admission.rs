@@ -54,7 +54,7 @@ impl AdmissionFlags {
 }
 
 fn read(path: &Path) -> anyhow::Result<Value> {
-    Ok(crate::flags::yaml_file::document(&std::fs::read_to_string(path)?)?)
+    Ok(quorate_api::config_file::document(&std::fs::read_to_string(path)?)?)
 }
 
 fn configure(plugins: &mut Plugins, file: &Path) -> anyhow::Result<()> {

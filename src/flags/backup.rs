@@ -10,10 +10,10 @@ use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use quorate_raft_store::Revision;
 use quorate_raft_store::backup::{Archive, BUMP_REVISION, Replay, Schedule, Until};
+use quorate_raft_store_server::Url;
 
 use crate::flags::cli::Output;
 use crate::flags::endpoints::Endpoints;
-use crate::flags::store::Url;
 use crate::flags::{self, default_paths};
 
 /// What a running store does about backups by itself; the member that leads does it for all.

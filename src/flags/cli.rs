@@ -206,7 +206,7 @@ pub(crate) struct ApiFlags {
     #[command(flatten)]
     pub admission: crate::flags::admission::AdmissionFlags,
     #[command(flatten)]
-    pub at_rest: crate::encryption::AtRest,
+    pub at_rest: crate::flags::encryption::AtRest,
     /// All flags of the command with their values.
     #[arg(skip)]
     pub told: std::collections::BTreeMap<String, String>,

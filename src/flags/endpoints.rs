@@ -4,12 +4,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use quorate_raft_store_server::Url;
+use quorate_raft_store_server::tls_files::read;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
-
-use crate::flags::store::Url;
-use crate::store_server::tls_files::read;
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct Endpoints {

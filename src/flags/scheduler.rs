@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use quorate_api::config_file;
 use quorate_scheduler::profile::{self, Profile};
 
 use crate::flags::cli::{ApiFlags, Part};
-use crate::flags::yaml_file;
 use crate::run::control_plane::is_without;
 
 #[derive(Debug, Clone, Args)]
@@ -26,6 +26,6 @@ pub(crate) fn profiles(flags: &ApiFlags) -> anyhow::Result<Vec<Profile>> {
     if !has_scheduler {
         bail!("--scheduler-config: --hub and --without scheduler run no scheduler; leave out either");
     }
-    let read = || -> anyhow::Result<_> { Ok(profile::read(&yaml_file::document(&std::fs::read_to_string(path)?)?)?) };
+    let read = || -> anyhow::Result<_> { Ok(profile::read(&config_file::document(&std::fs::read_to_string(path)?)?)?) };
     read().with_context(|| format!("--scheduler-config {}", path.display()))
 }

@@ -2,7 +2,6 @@
 
 pub(crate) mod etcd_words;
 mod unserved;
-mod url;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,14 +13,14 @@ use clap::{Args, ValueEnum};
 use quorate_env::Clock;
 use quorate_raft_store::etcd::{MAX_REQUEST_BYTES, Options, stored_key};
 use quorate_raft_store::{Config, MAX_TRANSACTION_PARTS, NO_ZONE, PeerIdentity, PeerTls, Timers};
+use quorate_raft_store_server::tls_files::{Followed, Named};
+use quorate_raft_store_server::{ClientTls, Url};
 
-use crate::encryption::SealFlags;
 use crate::flags;
 use crate::flags::cli::LogFormat;
+use crate::flags::encryption::SealFlags;
 use crate::flags::raft_timers::Pace;
-use crate::store_server::tls_files::{Followed, Named};
 use unserved::Unserved;
-pub(crate) use url::Url;
 
 /// Old history is looked for this often, at least.
 const COMPACT_EVERY: Duration = Duration::from_mins(5);
@@ -102,7 +101,7 @@ pub(crate) struct Store {
     #[command(flatten)]
     pub pace: Pace,
     #[command(flatten)]
-    pub client_tls: ClientTls,
+    pub client_tls: ClientTlsFlags,
     #[command(flatten)]
     pub peer_tls: PeerTlsFlags,
     /// The maximum size of a write request.
@@ -148,7 +147,7 @@ pub(crate) enum CompactionMode {
 }
 
 #[derive(Debug, Clone, Args)]
-pub(crate) struct ClientTls {
+pub(crate) struct ClientTlsFlags {
     /// The serving certificate. TLS files are reloaded for each connection.
     #[arg(long, value_name = "FILE", requires = "key_file")]
     pub cert_file: Option<PathBuf>,
@@ -161,6 +160,13 @@ pub(crate) struct ClientTls {
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = false, default_missing_value = "true",
         action = clap::ArgAction::Set)]
     pub client_cert_auth: bool,
+}
+
+impl ClientTlsFlags {
+    pub(crate) fn files(&self) -> ClientTls {
+        let Self { cert_file, key_file, trusted_ca_file, client_cert_auth } = self.clone();
+        ClientTls { cert_file, key_file, trusted_ca_file, client_cert_auth }
+    }
 }
 
 #[derive(Debug, Clone, Args)]

@@ -1,27 +1,13 @@
-//! YAML files that users write by hand. A byte order mark, CRLF and empty documents are fine in all of them.
+//! YAML files of flags, whose values are taken as typed.
 
 use std::collections::BTreeMap;
 
+use quorate_api::config_file::{SECOND_DOCUMENT, without_bom};
 use serde_json::{Map, Value};
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput};
 
 /// Flags are a mapping of lists, in etcd's file within sections; more is a mistake.
 const MAX_DEPTH: usize = 4;
-const SECOND_DOCUMENT: &str = "more than one YAML document; merge them, or remove all but one";
-
-/// The file's only document that is not empty, with YAML's own types.
-pub(crate) fn document(text: &str) -> Result<Value, serde_saphyr::Error> {
-    let mut documents: Vec<Value> = serde_saphyr::from_multiple(without_bom(text))?;
-    documents.retain(|document| !document.is_null());
-    if documents.len() > 1 {
-        return Err(serde::de::Error::custom(SECOND_DOCUMENT));
-    }
-    Ok(documents.pop().unwrap_or_default())
-}
-
-pub(crate) fn without_bom(text: &str) -> &str {
-    text.strip_prefix('\u{feff}').unwrap_or(text)
-}
 
 /// A file of flags.
 #[derive(Debug, Default)]
@@ -134,6 +120,7 @@ impl<'a> Reader<'a> {
 
 #[cfg(test)]
 mod tests {
+    use quorate_api::config_file::document;
     use serde_json::json;
 
     use super::*;

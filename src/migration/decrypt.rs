@@ -8,10 +8,9 @@ use aes::cipher::{BlockCipherDecrypt, BlockModeDecrypt, KeyInit, KeyIvInit, Stre
 use anyhow::{Context, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_apiserver_encryption::CONFIG_FLAG;
 use ring::aead;
 use serde_json::Value;
-
-use crate::encryption::CONFIG_FLAG;
 
 const MARK: &[u8] = b"k8s:enc:";
 /// How an object begins in protobuf, JSON and CBOR.
@@ -29,7 +28,7 @@ impl Keys {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let place = || format!("{CONFIG_FLAG} {}", path.display());
         // The parser's error would quote a key.
-        let file: Value = crate::flags::yaml_file::document(&std::fs::read_to_string(path).with_context(place)?)
+        let file: Value = quorate_api::config_file::document(&std::fs::read_to_string(path).with_context(place)?)
             .ok()
             .with_context(|| place() + ": invalid YAML")?;
         let providers = items(&file["resources"]).flat_map(|group| items(&group["providers"]));

@@ -15,12 +15,12 @@ use quorate_apiserver::pki::Pki;
 use quorate_apiserver::pod_cidr::{self, PodNetwork};
 use quorate_apiserver::server::{self, Server};
 use quorate_apiserver::storage::Storage;
+use quorate_apiserver_encryption::Keyring;
 use quorate_env::{Env, Scope};
 use quorate_node::network::reach;
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
 use tokio::net::TcpListener;
 
-use crate::encryption::Keyring;
 use crate::flags::cli::{ApiFlags, BindingGuards, Part};
 use crate::flags::{self, default_paths};
 use crate::process::{open_files, shutdown, version};
@@ -157,7 +157,7 @@ impl ControlPlane {
         let for_etcd = flags.etcd.bind().await?;
         let pki = Arc::new(open_pki(flags, &membership, env)?);
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
-        let keyring = Keyring::open(&flags.at_rest, &membership.data_dir, env).await?;
+        let keyring = Keyring::open(flags.at_rest.settings(), &membership.data_dir, env).await?;
         let store = open_store(store_config(flags, &membership, &pki, &keyring)?, env, &store_scope).await?;
         let founding = Founding::new(flags, &cluster, &pki);
         if let Err(refused) = founding.judge(&Storage::new(store.clone())).await {
@@ -186,7 +186,8 @@ impl ControlPlane {
             max_connections: open_files::connections(listeners.len())?,
         };
         let server = Server::open_with(config, server_options(flags)?, store.clone(), env.clone(), api.clone())?;
-        keyring.follow(store.clone(), Some(server.clone()), metrics, &api)?;
+        let reporting = server.clone();
+        keyring.follow(store.clone(), move |health| reporting.set_key_services(health), metrics, &api)?;
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
         crate::process::memory::keep_returning(&api, env.clock.clone());

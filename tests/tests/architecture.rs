@@ -52,6 +52,11 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-lab", BTreeSet::from(["quorate-env"])),
         ("quorate-scenario", BTreeSet::from(["quorate-api", "quorate-env", "quorate-lab"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
+        ("quorate-raft-store-server", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
+        (
+            "quorate-apiserver-encryption",
+            BTreeSet::from(["quorate-api", "quorate-env", "quorate-raft-store", LAYERS[0], LAYERS[1]]),
+        ),
         ("quorate-cel", BTreeSet::from(["quorate-api"])),
         ("quorate-scheduler", BTreeSet::from(leaf)),
         ("quorate-controllers", BTreeSet::from(leaf)),
@@ -83,6 +88,8 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-node",
                 "quorate-federation",
                 "quorate-console",
+                "quorate-raft-store-server",
+                "quorate-apiserver-encryption",
             ]),
         ),
     ]);

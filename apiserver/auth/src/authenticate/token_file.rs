@@ -23,7 +23,7 @@ impl TokenFile {
     fn parse(text: &str) -> Result<Self, usize> {
         let mut users = BTreeMap::new();
         // A byte order mark would become part of the first token.
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = quorate_api::config_file::without_bom(text);
         for (number, line) in (1_usize..).zip(text.lines()).filter(|(_, line)| !line.is_empty()) {
             let cells = cells(line).ok_or(number)?;
             let [token, user, uid, more @ ..] = &cells[..] else { return Err(number) };

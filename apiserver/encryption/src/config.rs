@@ -16,15 +16,15 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One item of `resources`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Group {
+pub(crate) struct Group {
     /// Of the store's keys.
-    pub(super) prefixes: Vec<Vec<u8>>,
+    pub(crate) prefixes: Vec<Vec<u8>>,
     /// The first seals, all open.
-    pub(super) providers: Vec<Provider>,
+    pub(crate) providers: Vec<Provider>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Provider {
+pub(crate) enum Provider {
     /// The first seals; `identity` has none. Whichever cipher is named, the store's is used (docs/decisions/0020).
     Keys(Vec<SealKey>),
     Service(Service),
@@ -62,9 +62,9 @@ struct WrittenKey {
     secret: String,
 }
 
-pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Group>> {
+pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Group>> {
     // Both parsers quote what they stumble over, which may be a key.
-    let tree: Value = crate::flags::yaml_file::document(text)
+    let tree: Value = quorate_api::config_file::document(text)
         .map_err(|error| anyhow!("it is no YAML, at line {}", error.location().map_or(0, |at| at.line())))?;
     let file = File::deserialize(tree)
         .map_err(|error| anyhow!(error.to_string().split('"').step_by(2).collect::<Vec<_>>().join("…")))?;
@@ -83,7 +83,7 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Group>> {
 }
 
 /// With whether each is to seal.
-pub(super) fn services(groups: &[Group]) -> Vec<(&Service, bool)> {
+pub(crate) fn services(groups: &[Group]) -> Vec<(&Service, bool)> {
     let providers = groups.iter().flat_map(|group| group.providers.iter().enumerate());
     let services = providers.filter_map(|(index, provider)| match provider {
         Provider::Service(service) => Some((service, index == 0)),
@@ -114,7 +114,7 @@ fn prefix(resource: &str) -> anyhow::Result<Vec<u8>> {
     ensure!(is_name, "{resource:?} is no resource: write secrets, widgets.example.com, *.apps, *. or *.*");
     let is_alias = matches!(resource.split_once('.'), Some((_, "events.k8s.io" | "extensions")));
     ensure!(!is_alias, "nothing is stored as {resource}: name the group that it is stored in");
-    let prefix = super::prefix(resource);
+    let prefix = crate::settings::prefix(resource);
     Ok(prefix.strip_suffix(b"*/").unwrap_or(&prefix).to_vec())
 }
 
@@ -129,7 +129,7 @@ fn provider(written: WrittenProvider) -> anyhow::Result<Provider> {
                 bail!("kms provider {name}: an endpoint such as unix:///run/kms.sock is wanted");
             };
             let socket = path.strip_prefix("/@").map_or_else(|| path.to_owned(), |name| format!("\0{name}"));
-            let timeout = timeout.map_or(Ok(DEFAULT_TIMEOUT), |text| crate::flags::duration(&text));
+            let timeout = timeout.map_or(Ok(DEFAULT_TIMEOUT), |text| quorate_api::duration::non_negative(&text));
             let timeout = timeout.map_err(|why| anyhow!("kms provider {name}: timeout: {why}"))?;
             ensure!(!name.is_empty() && !timeout.is_zero(), "a kms provider needs a name, and a timeout above 0");
             Ok(Provider::Service(Service { name, socket, timeout }))

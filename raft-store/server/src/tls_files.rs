@@ -1,4 +1,4 @@
-//! Certificates in files that somebody else renews. As etcd does, each handshake reads them again: a changed file counts
+//! Certificates in files that another program renews. As etcd does, each handshake reads them again: a changed file counts
 //! from the next one on, and a broken one changes nothing.
 
 use std::path::{Path, PathBuf};
@@ -8,12 +8,12 @@ use anyhow::Context;
 use parking_lot::Mutex;
 
 /// A flag, and the file that it names.
-pub(crate) type Named<'a> = (&'static str, &'a Path);
+pub type Named<'a> = (&'static str, &'a Path);
 
 type Make<T> = Box<dyn Fn(&[String]) -> anyhow::Result<T> + Send + Sync>;
 
 /// Something made from the texts of files, and made again once these have changed.
-pub(crate) struct Followed<T> {
+pub struct Followed<T> {
     what: String,
     files: Vec<(&'static str, PathBuf)>,
     make: Make<T>,
@@ -21,7 +21,7 @@ pub(crate) struct Followed<T> {
 }
 
 struct Current<T> {
-    /// The last texts that were looked at, or why there were none: each is judged, and told of, once.
+    /// The last texts that were looked at, or why there were none: each is validated and logged once.
     seen: Result<Vec<String>, String>,
     /// Of the last ones that were good.
     value: Arc<T>,
@@ -29,7 +29,7 @@ struct Current<T> {
 
 impl<T> Followed<T> {
     /// `make` is given the texts in the order of `files`.
-    pub(crate) fn new(
+    pub fn new(
         what: String,
         files: &[Named<'_>],
         make: impl Fn(&[String]) -> anyhow::Result<T> + Send + Sync + 'static,
@@ -41,7 +41,7 @@ impl<T> Followed<T> {
     }
 
     /// Made from the files as they are now, if that can be. Reads them: not for a thread that must not wait.
-    pub(crate) fn get(&self) -> Arc<T> {
+    pub fn get(&self) -> Arc<T> {
         let mut current = self.current.lock();
         let found = read_all(&self.files).map_err(|error| format!("{error:#}"));
         if found != current.seen {
@@ -70,7 +70,7 @@ fn read_all(files: &[(&'static str, PathBuf)]) -> anyhow::Result<Vec<String>> {
 }
 
 /// The file that `flag` names.
-pub(crate) fn read(flag: &str, path: &Path) -> anyhow::Result<String> {
+pub fn read(flag: &str, path: &Path) -> anyhow::Result<String> {
     std::fs::read_to_string(path).with_context(|| format!("{flag} {}", path.display()))
 }
 

@@ -25,7 +25,7 @@ const OK: HeaderValue = HeaderValue::from_static("0");
 
 /// See the module.
 #[derive(Clone)]
-pub(crate) struct Front {
+pub struct Front {
     api: Option<Api>,
     /// All that is not gRPC.
     plain: Router,
@@ -42,7 +42,7 @@ struct Api {
 type Answer = Either<Message, Body>;
 
 /// A message that is the whole answer to a call.
-pub(crate) struct Message {
+pub struct Message {
     bytes: Option<Bytes>,
     has_status: bool,
 }
@@ -70,19 +70,19 @@ impl Front {
         Self { api: None, plain }
     }
 
-    pub(super) fn new(etcd: Etcd, calls: Arc<Calls>, plain: Router) -> Self {
+    pub(crate) fn new(etcd: Etcd, calls: Arc<Calls>, plain: Router) -> Self {
         let services = etcd.routes().prepare().into_axum_router();
         Self { api: Some(Api { etcd, services, calls }), plain }
     }
 
     /// The same for a client whose certificate is for `user`. The JSON gateway does not go by it, as in etcd.
-    pub(super) fn of_client(self, user: &str) -> Self {
+    pub(crate) fn of_client(self, user: &str) -> Self {
         let Some(Api { etcd, calls, .. }) = self.api else { return self };
         Self::new(etcd.of_client(user), calls, self.plain)
     }
 
     /// A client's connection, its bytes counted.
-    pub(super) fn counted<T>(&self, stream: T) -> Counted<T> {
+    pub(crate) fn counted<T>(&self, stream: T) -> Counted<T> {
         Counted::new(stream, self.api.as_ref().map(|api| api.calls.traffic()))
     }
 }

@@ -17,11 +17,11 @@ use tonic::transport::Endpoint;
 const MAX_ANSWER_BYTES: usize = 40 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Service {
-    pub(super) name: String,
+pub(crate) struct Service {
+    pub(crate) name: String,
     /// An abstract one begins with a zero byte.
-    pub(super) socket: String,
-    pub(super) timeout: Duration,
+    pub(crate) socket: String,
+    pub(crate) timeout: Duration,
 }
 
 #[derive(Message)]
@@ -49,24 +49,24 @@ struct Question {
 
 /// `EncryptResponse`.
 #[derive(Clone, Message)]
-pub(super) struct Wrapped {
+pub(crate) struct Wrapped {
     #[prost(bytes = "vec", tag = 1)]
     ciphertext: Vec<u8>,
     #[prost(string, tag = 2)]
-    pub(super) key_id: String,
+    pub(crate) key_id: String,
     #[prost(btree_map = "string, bytes", tag = 3)]
     annotations: BTreeMap<String, Vec<u8>>,
 }
 
 /// Calls are seconds apart, so each has a connection of its own.
-pub(super) struct Client {
-    pub(super) env: Env,
-    pub(super) latency: HistogramVec,
+pub(crate) struct Client {
+    pub(crate) env: Env,
+    pub(crate) latency: HistogramVec,
 }
 
 impl Client {
     /// Of the key that a healthy service wraps with now.
-    pub(super) async fn key_id(&self, service: &Service) -> anyhow::Result<String> {
+    pub(crate) async fn key_id(&self, service: &Service) -> anyhow::Result<String> {
         let StatusResponse { version, healthz, key_id } =
             self.call(service, "/v2.KeyManagementService/Status", Question::default()).await?;
         ensure!(matches!(version.as_str(), "v2" | "v2beta1"), "it speaks {version:?}, not v2");
@@ -75,12 +75,12 @@ impl Client {
         Ok(key_id)
     }
 
-    pub(super) async fn encrypt(&self, service: &Service, text: Vec<u8>) -> anyhow::Result<Wrapped> {
+    pub(crate) async fn encrypt(&self, service: &Service, text: Vec<u8>) -> anyhow::Result<Wrapped> {
         let question = Question { text, uid: self.env.random.uuid().to_string(), ..Question::default() };
         self.call(service, "/v2.KeyManagementService/Encrypt", question).await
     }
 
-    pub(super) async fn decrypt(&self, service: &Service, wrapped: Wrapped) -> anyhow::Result<Vec<u8>> {
+    pub(crate) async fn decrypt(&self, service: &Service, wrapped: Wrapped) -> anyhow::Result<Vec<u8>> {
         let Wrapped { ciphertext: text, key_id, annotations } = wrapped;
         let question = Question { text, uid: self.env.random.uuid().to_string(), key_id, annotations };
         // For prost, bytes are the message whose first field they are.

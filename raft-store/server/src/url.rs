@@ -7,14 +7,14 @@ use anyhow::{Context, bail};
 
 /// A URL taken apart.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Url {
+pub struct Url {
     pub is_tls: bool,
     /// `host:port`.
     pub address: String,
 }
 
 impl Url {
-    pub(crate) fn parse(flag: &str, text: &str) -> anyhow::Result<Self> {
+    pub fn parse(flag: &str, text: &str) -> anyhow::Result<Self> {
         let (scheme, rest) = text.split_once("://").unwrap_or_default();
         let is_tls = match scheme {
             "http" => false,
@@ -29,12 +29,12 @@ impl Url {
         Ok(Self { is_tls, address: address.to_owned() })
     }
 
-    pub(super) fn parse_all(flag: &str, texts: &[String]) -> anyhow::Result<Vec<Self>> {
+    pub fn parse_all(flag: &str, texts: &[String]) -> anyhow::Result<Vec<Self>> {
         texts.iter().map(|text| Self::parse(flag, text)).collect()
     }
 
     /// Where to listen for this URL.
-    pub(crate) fn resolve(&self, flag: &str) -> anyhow::Result<SocketAddr> {
+    pub fn resolve(&self, flag: &str) -> anyhow::Result<SocketAddr> {
         let found = self.address.to_socket_addrs().with_context(|| format!("{flag}: {}", self.address))?;
         let found: Vec<SocketAddr> = found.collect();
         // Of a name's addresses etcd takes the old kind first.
@@ -43,7 +43,7 @@ impl Url {
     }
 
     /// Whether both lead to one place. `localhost` is another one on each machine, so it is only itself.
-    pub(super) fn is_same(&self, other: &Self) -> bool {
+    pub fn is_same(&self, other: &Self) -> bool {
         let place = |url: &Self| url.resolve("").ok().filter(|_| !url.address.starts_with("localhost:"));
         self == other || self.is_tls == other.is_tls && place(self).is_some_and(|own| Some(own) == place(other))
     }

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
-use quorate_apiserver::pki::write_private;
+use quorate_apiserver_pki::write_private;
 use quorate_raft_store::{KeyId, SealKey, Sealer};
 
 use super::kms::{Client, Service, Wrapped};
@@ -17,14 +17,14 @@ const MAX_KEYS_OF_A_SERVICE: usize = 16;
 
 /// A line of the file, and what backups carry.
 #[derive(Clone, Message)]
-pub(super) struct Record {
+pub(crate) struct Record {
     #[prost(string, tag = 1)]
-    pub(super) provider: String,
+    pub(crate) provider: String,
     #[prost(message, required, tag = 2)]
     wrapped: Wrapped,
 }
 
-pub(super) struct DataKeys {
+pub(crate) struct DataKeys {
     path: PathBuf,
     client: Client,
     /// The newest first; without a key until its service has unwrapped it.
@@ -32,7 +32,7 @@ pub(super) struct DataKeys {
 }
 
 impl DataKeys {
-    pub(super) fn load(path: PathBuf, client: Client) -> anyhow::Result<Self> {
+    pub(crate) fn load(path: PathBuf, client: Client) -> anyhow::Result<Self> {
         let text = match std::fs::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             text => text.with_context(|| path.display().to_string())?,
@@ -43,7 +43,7 @@ impl DataKeys {
     }
 
     /// The first is to seal.
-    pub(super) fn of(&self, service: &Service) -> Vec<SealKey> {
+    pub(crate) fn of(&self, service: &Service) -> Vec<SealKey> {
         self.all
             .iter()
             .filter(|(record, _)| record.provider == service.name)
@@ -51,12 +51,12 @@ impl DataKeys {
             .collect()
     }
 
-    pub(super) fn has_any_of(&self, service: &Service) -> bool {
+    pub(crate) fn has_any_of(&self, service: &Service) -> bool {
         self.all.iter().any(|(record, _)| record.provider == service.name)
     }
 
     /// Unwraps what `service` has wrapped. If it `seals`, sees to it that the newest key is wrapped with its present one.
-    pub(super) async fn follow(&mut self, service: &Service, seals: bool) -> anyhow::Result<()> {
+    pub(crate) async fn follow(&mut self, service: &Service, seals: bool) -> anyhow::Result<()> {
         let present = self.client.key_id(service).await?;
         let own: Vec<usize> = (0..self.all.len()).filter(|index| self.all[*index].0.provider == service.name).collect();
         for &index in &own {
@@ -76,7 +76,7 @@ impl DataKeys {
     }
 
     async fn draw(&mut self, service: &Service, present: &str) -> anyhow::Result<()> {
-        let secret = super::secret(&self.client.env);
+        let secret = crate::settings::secret(&self.client.env);
         let record =
             Record { provider: service.name.clone(), wrapped: self.client.encrypt(service, secret.to_vec()).await? };
         ensure!(record.wrapped.key_id == present, "it wraps with another key than its status names");
@@ -87,11 +87,11 @@ impl DataKeys {
         self.replace([(record, Some(key))].into_iter().chain(self.all.iter().cloned()).collect())
     }
 
-    pub(super) async fn open(&self, service: &Service, record: &Record) -> anyhow::Result<SealKey> {
+    pub(crate) async fn open(&self, service: &Service, record: &Record) -> anyhow::Result<SealKey> {
         Ok(SealKey::lasting(&self.client.decrypt(service, record.wrapped.clone()).await?, record.encode_to_vec())?)
     }
 
-    pub(super) fn keep_only(&mut self, needed: &[KeyId]) -> anyhow::Result<()> {
+    pub(crate) fn keep_only(&mut self, needed: &[KeyId]) -> anyhow::Result<()> {
         let mut kept = self.all.clone();
         kept.retain(|(_, key)| key.as_ref().is_some_and(|key| needed.contains(&key.id())));
         if kept.len() == self.all.len() { Ok(()) } else { self.replace(kept) }

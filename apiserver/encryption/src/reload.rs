@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use prometheus::Registry;
-use quorate_apiserver::Server;
 use quorate_env::Scope;
 use quorate_raft_store::{KeyId, Sealing, Store};
 
@@ -23,28 +22,26 @@ fn outline(sealing: &Sealing) -> Outline<'_> {
 }
 
 impl Keyring {
-    /// A witness has no `server`.
-    pub(crate) fn follow(
+    /// `report` receives the health of the KMS plugins, or None where there are none.
+    pub fn follow(
         self,
         store: Store,
-        server: Option<Server>,
+        report: impl Fn(Option<Result<(), String>>) + Send + 'static,
         metrics: &Registry,
         scope: &Scope,
     ) -> anyhow::Result<()> {
         self.metrics.register(metrics)?;
-        scope.spawn_lasting_until_cancelled("keys", Box::pin(self.run(store, server)));
+        scope.spawn_lasting_until_cancelled("keys", Box::pin(self.run(store, report)));
         Ok(())
     }
 
-    async fn run(mut self, store: Store, server: Option<Server>) {
+    async fn run(mut self, store: Store, report: impl Fn(Option<Result<(), String>>) + Send + 'static) {
         let (mut health, mut refusal) = (None, None);
         for look in (0..LOOKS_A_PROBE).cycle() {
             let reloaded = self.reload(&store).await;
             if look == 0 || matches!(reloaded, Ok(true)) {
                 let found = self.probe().await;
-                if let Some(server) = &server {
-                    server.set_key_services(found.clone());
-                }
+                report(found.clone());
                 match (&health, &found) {
                     (None | Some(Ok(())), Some(Err(why))) => {
                         tracing::error!("{why}; this member works on, but could not start");
@@ -60,16 +57,16 @@ impl Keyring {
             self.metrics.refused.set(found.is_some().into());
             if let Some(why) = found.as_ref().filter(|_| found != refusal) {
                 self.metrics.reloads.with_label_values(&["failure"]).inc_by(is_of_config.into());
-                tracing::error!("the keys of before stay in force; mend this before the next start: {why}");
+                tracing::error!("the previous keys stay in use; fix this before the next start: {why}");
             }
             refusal = found;
             self.env.clock.sleep(LOOK).await;
         }
     }
 
-    /// Tells whether another configuration is in force now.
+    /// Returns whether another configuration is in force now.
     async fn reload(&mut self, store: &Store) -> anyhow::Result<bool> {
-        let read = self.flags.encryption_provider_config_automatic_reload.then(|| self.read_config()).transpose()?;
+        let read = self.settings.automatic_reload.then(|| self.read_config()).transpose()?;
         let Some(groups) = read.filter(|groups| *groups != self.groups) else { return Ok(false) };
         self.fetch(&groups).await?;
         self.make_local_key(&groups)?;

@@ -26,7 +26,7 @@ const URLS: [[u8; 5]; 2] = [[0x9d, 0x29, 0xae, 0xe3, 0x0c], [0x9d, 0x29, 0xad, 0
 const REPLACED: &[u8] = b"\x04etcd";
 
 /// A connection whose first request has an authority that HTTP/2 allows.
-pub(super) struct Tolerant<T> {
+pub(crate) struct Tolerant<T> {
     stream: T,
     /// Not looked at yet; none once there is nothing more to look for.
     came: Option<BytesMut>,
@@ -35,7 +35,7 @@ pub(super) struct Tolerant<T> {
 }
 
 impl<T> Tolerant<T> {
-    pub(super) fn new(stream: T) -> Self {
+    pub(crate) fn new(stream: T) -> Self {
         Self { stream, came: Some(BytesMut::new()), seen: Bytes::new() }
     }
 }

@@ -52,7 +52,7 @@ struct Method {
 }
 
 /// One call, which has been handled when this is dropped.
-pub(super) struct Call {
+pub(crate) struct Call {
     method: Arc<Method>,
     code: usize,
     started: Instant,
@@ -101,13 +101,13 @@ impl Calls {
     }
 
     /// `None` for what is no method of the API.
-    pub(super) fn begin(&self, path: &str) -> Option<Call> {
+    pub(crate) fn begin(&self, path: &str) -> Option<Call> {
         let method = Arc::clone(self.methods.get(path)?);
         method.started.inc();
         Some(Call { method, code: 0, started: self.clock.now(), clock: self.clock.clone() })
     }
 
-    pub(super) fn traffic(&self) -> Traffic {
+    pub(crate) fn traffic(&self) -> Traffic {
         self.traffic.clone()
     }
 }
@@ -130,7 +130,7 @@ fn labels_of(method: &MethodDescriptor) -> [String; 3] {
 
 impl Call {
     /// 0 is none.
-    pub(super) fn fails(&mut self, code: i32) {
+    pub(crate) fn fails(&mut self, code: i32) {
         self.code = usize::try_from(code).unwrap_or(CODES.len());
     }
 }
@@ -150,13 +150,13 @@ impl Drop for Call {
 }
 
 /// A connection whose bytes are counted.
-pub(super) struct Counted<T> {
+pub(crate) struct Counted<T> {
     stream: T,
     traffic: Option<Traffic>,
 }
 
 impl<T> Counted<T> {
-    pub(super) fn new(stream: T, traffic: Option<Traffic>) -> Self {
+    pub(crate) fn new(stream: T, traffic: Option<Traffic>) -> Self {
         Self { stream, traffic }
     }
 }

@@ -1,45 +1,27 @@
-//! Where clients of `quorate store` are served: gRPC, health and metrics on one port, in plain text or TLS.
-
-mod authority;
-mod calls;
-mod front;
-mod gateway;
-mod health;
-pub(crate) mod tls_files;
+//! Client ports, in plain text or TLS, and the connections accepted on them.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use axum::Router;
-use axum::extract::State;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use http::{StatusCode, header};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use prometheus::{Encoder, Registry, TextEncoder};
-use quorate_apiserver::join;
 use quorate_env::{Clock, Scope, blocking};
-use quorate_raft_store::Store;
-use quorate_raft_store::etcd::{API_VERSION, Etcd};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::flags::store::{ClientTls, Url};
-use authority::Tolerant;
-use calls::Calls;
-pub(crate) use front::Front;
-use health::Opened;
-use tls_files::{Followed, Named};
+use crate::authority_header::Tolerant;
+use crate::tls_files::{Followed, Named};
+use crate::{Front, Url};
 
 /// More connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 16_384;
@@ -56,8 +38,19 @@ const SEND_BUFFER_BYTES: usize = 1 << 20;
 /// A connection whose client answers no ping for so long is closed.
 const PING_EVERY: Duration = Duration::from_secs(30);
 
+/// The files for serving `https://` URLs.
+#[derive(Debug, Clone, Default)]
+pub struct ClientTls {
+    pub cert_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
+    /// The CAs for clients, which must then present a certificate.
+    pub trusted_ca_file: Option<PathBuf>,
+    /// Whether the common name of a client's certificate is its user name.
+    pub client_cert_auth: bool,
+}
+
 /// A bound port and how to speak on it.
-pub(crate) struct Listening {
+pub struct Listening {
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
 }
@@ -69,7 +62,7 @@ struct Tls {
 }
 
 impl Listening {
-    pub(crate) async fn on(flag: &str, url: &Url, tls: &ClientTls) -> anyhow::Result<Self> {
+    pub async fn on(flag: &str, url: &Url, tls: &ClientTls) -> anyhow::Result<Self> {
         let address: SocketAddr = url.resolve(flag)?;
         if !url.is_tls && !address.ip().is_loopback() {
             bail!(
@@ -94,6 +87,10 @@ impl Listening {
         let listener = listener.with_context(|| format!("{flag}: {address} cannot be listened on"))?;
         Ok(Self { listener, tls: secured })
     }
+
+    pub fn local_addr(&self) -> std::io::Result<SocketAddr> {
+        self.listener.local_addr()
+    }
 }
 
 /// What is shown to clients of `url` and wanted of them, as the files say it at the moment.
@@ -103,7 +100,7 @@ fn server_config(tls: &ClientTls, url: &Url) -> anyhow::Result<Followed<ServerCo
     };
     let mut files: Vec<Named<'_>> = vec![("--cert-file", cert), ("--key-file", key)];
     match (&tls.trusted_ca_file, tls.client_cert_auth) {
-        // As in etcd, whoever names an authority wants certificates of it, whatever the other flag says.
+        // As in etcd, a CA file makes client certificates mandatory, whatever the other flag says.
         (Some(ca), _) => files.push(("--trusted-ca-file", ca)),
         (None, true) => bail!("--client-cert-auth needs --trusted-ca-file"),
         (None, false) => {}
@@ -115,7 +112,7 @@ fn server_config(tls: &ClientTls, url: &Url) -> anyhow::Result<Followed<ServerCo
     })
 }
 
-/// With an authority only clients with a certificate of it are served.
+/// With a CA, only clients with a certificate that it signed are served.
 fn configured(cert: &str, key: &str, ca: Option<&str>) -> anyhow::Result<ServerConfig> {
     let chain =
         CertificateDer::pem_slice_iter(cert.as_bytes()).collect::<Result<Vec<_>, _>>().context("--cert-file")?;
@@ -141,69 +138,9 @@ fn configured(cert: &str, key: &str, ca: Option<&str>) -> anyhow::Result<ServerC
     Ok(config)
 }
 
-/// What metrics are told from.
-#[derive(Clone)]
-struct Seen {
-    opened: Opened,
-    process: Option<Registry>,
-}
-
-/// Health, version, status and metrics alone, also of a store that is not open yet.
-pub(crate) fn plain_front(opened: Opened, process: Option<&Registry>) -> Front {
-    Front::plain(plain_routes(opened, process))
-}
-
-/// Health, version, status and metrics: the store's, and those of the process where it is nothing but the store. Anybody may read
-/// them.
-fn plain_routes(opened: Opened, process: Option<&Registry>) -> Router {
-    let seen = Seen { opened: opened.clone(), process: process.cloned() };
-    Router::new()
-        .route("/version", get(version))
-        .route("/metrics", get(metrics))
-        .route(join::STATUS_PATH, get(status))
-        .with_state(seen)
-        .merge(health::routes(opened))
-}
-
-/// The same beside the gRPC services.
-pub(crate) fn full_front(
-    etcd: &Etcd,
-    store: &Store,
-    process: Option<&Registry>,
-    clock: &Clock,
-) -> anyhow::Result<Front> {
-    let gateway = gateway::routes(&etcd.routes().prepare().into_axum_router())?;
-    let (_open, opened) = watch::channel(Some(store.clone()));
-    let plain = plain_routes(opened, process).merge(gateway);
-    Ok(Front::new(etcd.clone(), Arc::new(Calls::new(&store.metrics(), clock.clone())?), plain))
-}
-
-async fn version() -> Response {
-    let versions = serde_json::json!({"etcdserver": API_VERSION, "etcdcluster": API_VERSION, "storage": API_VERSION});
-    gateway::json_response(StatusCode::OK, &versions)
-}
-
-/// What `quorate status` shows, as the API server tells it.
-async fn status(State(seen): State<Seen>) -> Response {
-    match seen.opened.borrow().as_ref() {
-        Some(store) => gateway::json_response(StatusCode::OK, &join::store_answer(store)),
-        None => (StatusCode::SERVICE_UNAVAILABLE, "the store is not open yet").into_response(),
-    }
-}
-
-async fn metrics(State(seen): State<Seen>) -> Response {
-    let mut families = seen.process.map(|process| process.gather()).unwrap_or_default();
-    families.extend(seen.opened.borrow().as_ref().map(|store| store.metrics().gather()).unwrap_or_default());
-    let mut text = Vec::new();
-    match TextEncoder::new().encode(&families, &mut text) {
-        Ok(()) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
-        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
-    }
-}
-
 /// Serve until the scope is cancelled; requests in flight may then finish until the scope is closed. A connection that
 /// fails is its client's affair.
-pub(crate) async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scope) {
+pub async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scope) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let clients = scope.part("clients");
     loop {
@@ -303,18 +240,13 @@ async fn speak(
 
 #[cfg(test)]
 mod tests {
-    use http::Request;
-    use quorate_apiserver::pki::Pki;
-    use quorate_apiserver::pki::tls::unverified_client;
-    use quorate_env::Env;
-    use quorate_raft_store::Config;
+    use axum::Router;
+    use axum::routing::get;
+    use rustls::ClientConfig;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio_rustls::TlsConnector;
-    use tower::ServiceExt;
 
     use super::*;
-    use crate::command::status;
-    use crate::flags::endpoints::Endpoints;
 
     async fn broken() -> &'static str {
         panic!("as this test wants")
@@ -334,9 +266,9 @@ mod tests {
     async fn a_connection_that_panics_is_its_clients_affair_and_a_listener_that_does_is_not() {
         let (serving, clock) = (Scope::root("serving"), Clock::real());
         let url = Url { is_tls: false, address: "127.0.0.1:0".to_owned() };
-        let tls = ClientTls { cert_file: None, key_file: None, trusted_ca_file: None, client_cert_auth: false };
+        let tls = ClientTls::default();
         let listening = Listening::on("--listen", &url, &tls).await.unwrap();
-        let address = listening.listener.local_addr().unwrap();
+        let address = listening.local_addr().unwrap();
         let router = Router::new().route("/livez", get(async || "ok")).route("/broken", get(broken));
         serving.spawn_lasting("listener", serve(listening, Front::plain(router), clock, serving.clone()));
         assert_eq!(asked(address, "/broken").await, "");
@@ -346,79 +278,47 @@ mod tests {
         assert_eq!(serving.close(Duration::from_secs(5)).await, Vec::<String>::new());
     }
 
-    #[tokio::test]
-    async fn a_store_alone_tells_its_status_to_who_names_its_endpoint() {
-        let (serving, clock) = (Scope::root("serving"), Clock::real());
-        let config = Config { client_urls: vec!["http://a:1".to_owned()], ..Config::in_memory("a") };
-        let store = Store::open(config, Env::real(), Scope::root("test")).await.unwrap();
-        let url = Url { is_tls: false, address: "127.0.0.1:0".to_owned() };
-        let tls = ClientTls { cert_file: None, key_file: None, trusted_ca_file: None, client_cert_auth: false };
-        let listening = Listening::on("--listen", &url, &tls).await.unwrap();
-        let endpoint = listening.listener.local_addr().unwrap().to_string();
-        let serve =
-            serve(listening, plain_front(watch::channel(Some(store.clone())).1, None), clock.clone(), serving.clone());
-        serving.spawn_lasting("listener", serve);
-        let endpoints = Endpoints { named: vec![endpoint], ..Endpoints::default() };
-        let told = endpoints.first(async |url| status::ask_member(&endpoints.client(url)?, &clock).await).await;
-        let expected = "MEMBER   ZONE   STATE    HEARD OF   API          PEER\n\
-                        a               leader   now        http://a:1\n";
-        assert_eq!(status::members(&told.unwrap()), expected);
-        serving.close(Duration::from_secs(5)).await;
-        store.close().await;
+    fn self_signed(name: &str) -> rcgen::CertifiedKey<rcgen::KeyPair> {
+        let signing_key = rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        rcgen::CertifiedKey { cert: params.self_signed(&signing_key).unwrap(), signing_key }
     }
 
     /// The certificate that a client is shown.
-    async fn shown(address: SocketAddr) -> CertificateDer<'static> {
+    async fn shown(address: SocketAddr, roots: &RootCertStore) -> CertificateDer<'static> {
+        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots.clone());
         let stream = TcpStream::connect(address).await.unwrap();
-        let connector = TlsConnector::from(Arc::new(unverified_client().unwrap()));
+        let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
         let stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();
         stream.get_ref().1.peer_certificates().unwrap()[0].clone().into_owned()
     }
 
     #[tokio::test]
     async fn a_changed_certificate_counts_from_the_next_handshake_once_it_is_whole() {
-        let (home, serving, env) = (tempfile::tempdir().unwrap(), Scope::root("serving"), Env::real());
-        let pki = Pki::create(&home.path().join("pki"), &env).unwrap();
-        let [old, new] = [0, 1].map(|_| pki.server(&[], "10.96.0.1".parse().unwrap()).unwrap());
+        let (home, serving) = (tempfile::tempdir().unwrap(), Scope::root("serving"));
+        let [old, new] = ["old", "new"].map(self_signed);
         let (cert, key) = (home.path().join("cert"), home.path().join("key"));
-        std::fs::write(&cert, &old.certificate).unwrap();
-        std::fs::write(&key, &old.key).unwrap();
+        std::fs::write(&cert, old.cert.pem()).unwrap();
+        std::fs::write(&key, old.signing_key.serialize_pem()).unwrap();
         let url = Url { is_tls: true, address: "127.0.0.1:0".to_owned() };
         let (cert_file, key_file) = (Some(cert.clone()), Some(key.clone()));
         let tls = ClientTls { cert_file, key_file, trusted_ca_file: None, client_cert_auth: false };
         let listening = Listening::on("--listen", &url, &tls).await.unwrap();
-        let address = listening.listener.local_addr().unwrap();
-        let serve = serve(listening, Front::plain(Router::new()), env.clock, serving.clone());
+        let address = listening.local_addr().unwrap();
+        let serve = serve(listening, Front::plain(Router::new()), Clock::real(), serving.clone());
         serving.spawn_lasting("listener", serve);
 
-        let [old_der, new_der] =
-            [&old, &new].map(|leaf| CertificateDer::from_pem_slice(leaf.certificate.as_bytes()).unwrap());
-        assert_eq!(shown(address).await, old_der);
-        std::fs::write(&cert, &new.certificate).unwrap();
-        assert_eq!(shown(address).await, old_der, "its key is not there yet");
-        std::fs::write(&key, &new.key).unwrap();
-        assert_eq!(shown(address).await, new_der);
+        let [old_der, new_der] = [&old, &new].map(|leaf| leaf.cert.der().clone());
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates([old_der.clone(), new_der.clone()]);
+        assert_eq!(shown(address, &roots).await, old_der);
+        std::fs::write(&cert, new.cert.pem()).unwrap();
+        assert_eq!(shown(address, &roots).await, old_der, "its key is not there yet");
+        std::fs::write(&key, new.signing_key.serialize_pem()).unwrap();
+        assert_eq!(shown(address, &roots).await, new_der);
         assert_eq!(serving.close(Duration::from_secs(5)).await, Vec::<String>::new());
-    }
-
-    async fn told(router: Router) -> String {
-        let request = Request::get("/metrics").body(axum::body::Body::empty()).unwrap();
-        let answer = router.oneshot(request).await.unwrap();
-        let text = axum::body::to_bytes(answer.into_body(), usize::MAX).await.unwrap();
-        String::from_utf8(text.to_vec()).unwrap()
-    }
-
-    #[tokio::test]
-    async fn the_metrics_of_a_process_are_told_only_where_it_is_the_store_alone() {
-        let store = Store::open(Config::in_memory("a"), Env::real(), Scope::root("test")).await.unwrap();
-        let process = Registry::new();
-        process.register(Box::new(prometheus::IntCounter::new("of_the_process", "x").unwrap())).unwrap();
-        let opened = watch::channel(Some(store.clone())).1;
-        let (alone, beside) = (plain_routes(opened.clone(), Some(&process)), plain_routes(opened, None));
-        let (alone, beside) = (told(alone).await, told(beside).await);
-        assert!(alone.contains("of_the_process") && alone.contains("store_revision"), "{alone}");
-        assert!(!beside.contains("of_the_process") && beside.contains("store_revision"), "{beside}");
-        store.close().await;
     }
 
     #[test]

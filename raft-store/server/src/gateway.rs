@@ -272,7 +272,7 @@ fn refusal(code: i32, message: &str) -> Response {
     json_response(http_status(code), &json!({ "code": code, "message": message }))
 }
 
-pub(super) fn json_response(status: StatusCode, value: &Value) -> Response {
+pub(crate) fn json_response(status: StatusCode, value: &Value) -> Response {
     (status, [(header::CONTENT_TYPE, "application/json")], value.to_string()).into_response()
 }
 

@@ -64,7 +64,7 @@ async fn read(store: &Store, consistency: Consistency) -> Result<(), String> {
     store.get("", consistency).await.map(drop).map_err(|error| error.to_string())
 }
 
-pub(super) fn routes(opened: Opened) -> Router {
+pub(crate) fn routes(opened: Opened) -> Router {
     Router::new()
         .route("/health", get(health))
         .route("/livez", get(|opened: State<Opened>, words: Words| all(LIVE, opened, words)))

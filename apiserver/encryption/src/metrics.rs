@@ -2,14 +2,14 @@
 
 use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, IntGauge, Opts, Registry};
 
-pub(super) struct Metrics {
-    pub(super) latency: HistogramVec,
-    pub(super) reloads: IntCounterVec,
-    pub(super) refused: IntGauge,
+pub(crate) struct Metrics {
+    pub(crate) latency: HistogramVec,
+    pub(crate) reloads: IntCounterVec,
+    pub(crate) refused: IntGauge,
 }
 
 impl Metrics {
-    pub(super) fn new() -> prometheus::Result<Self> {
+    pub(crate) fn new() -> prometheus::Result<Self> {
         let latency = HistogramOpts::new(
             "apiserver_envelope_encryption_kms_operations_latency_seconds",
             "Calls of key services.",
@@ -25,7 +25,7 @@ impl Metrics {
         })
     }
 
-    pub(super) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
+    pub(crate) fn register(&self, registry: &Registry) -> prometheus::Result<()> {
         registry.register(Box::new(self.latency.clone()))?;
         registry.register(Box::new(self.reloads.clone()))?;
         registry.register(Box::new(self.refused.clone()))

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
-use quorate_apiserver::pki::write_private;
+use quorate_apiserver_pki::write_private;
 use quorate_env::Env;
 use quorate_raft_store::{SealKey, SealRule, Sealer, Sealing};
 
@@ -16,7 +16,7 @@ use super::config::{self, Group, Provider};
 use super::data_keys::{DataKeys, Record};
 use super::kms::Client;
 use super::metrics::Metrics;
-use super::{AtRest, CONFIG_FLAG, FLAG, prefix};
+use super::settings::{CONFIG_FLAG, FLAG, Settings, prefix};
 
 /// In the data directory.
 const LOCAL_KEYS: &str = "seal.keys";
@@ -25,15 +25,15 @@ const WRAPPED_KEYS: &str = "wrapped.keys";
 const START_ATTEMPTS: u32 = 120;
 const START_PAUSE: Duration = Duration::from_millis(500);
 
-pub(crate) struct Keyring {
-    pub(super) flags: AtRest,
-    pub(super) env: Env,
-    pub(super) metrics: Metrics,
-    pub(super) data_keys: DataKeys,
+pub struct Keyring {
+    pub(crate) settings: Settings,
+    pub(crate) env: Env,
+    pub(crate) metrics: Metrics,
+    pub(crate) data_keys: DataKeys,
     /// The configuration in force.
-    pub(super) groups: Vec<Group>,
+    pub(crate) groups: Vec<Group>,
     /// What the store was given last.
-    pub(crate) sealing: Sealing,
+    pub sealing: Sealing,
     local: PathBuf,
 }
 
@@ -43,19 +43,19 @@ fn sealer(key: &SealKey) -> Arc<dyn Sealer> {
 
 impl Keyring {
     /// Only a member with an API server keeps keys in its directory.
-    pub(crate) fn is_in(data_dir: &Path) -> bool {
+    pub fn is_in(data_dir: &Path) -> bool {
         [LOCAL_KEYS, WRAPPED_KEYS].iter().any(|file| data_dir.join(file).exists())
     }
 
-    pub(crate) fn has_local_key(data_dir: &Path) -> bool {
+    pub fn has_local_key(data_dir: &Path) -> bool {
         data_dir.join(LOCAL_KEYS).exists()
     }
 
-    pub(crate) async fn open(flags: &AtRest, data_dir: &Path, env: &Env) -> anyhow::Result<Self> {
+    pub async fn open(settings: Settings, data_dir: &Path, env: &Env) -> anyhow::Result<Self> {
         let metrics = Metrics::new()?;
         let client = Client { env: env.clone(), latency: metrics.latency.clone() };
         let mut keyring = Self {
-            flags: flags.clone(),
+            settings,
             env: env.clone(),
             metrics,
             data_keys: DataKeys::load(data_dir.join(WRAPPED_KEYS), client)?,
@@ -69,7 +69,7 @@ impl Keyring {
                 Ok(()) => break,
                 Err(error) if attempt == START_ATTEMPTS => return Err(error.context("the store's keys cannot be had")),
                 Err(error) if attempt == 1 => tracing::warn!("waiting for {error:#}"),
-                Err(_told) => {}
+                Err(_logged) => {}
             }
             env.clock.sleep(START_PAUSE).await;
         }
@@ -78,13 +78,13 @@ impl Keyring {
         Ok(keyring)
     }
 
-    pub(super) fn read_config(&self) -> anyhow::Result<Vec<Group>> {
-        let Some(path) = &self.flags.encryption_provider_config else { return Ok(Vec::new()) };
+    pub(crate) fn read_config(&self) -> anyhow::Result<Vec<Group>> {
+        let Some(path) = &self.settings.provider_config else { return Ok(Vec::new()) };
         let read = || {
             let groups = config::parse(&std::fs::read_to_string(path)?)?;
             let mut providers = groups.iter().flat_map(|group| &group.providers);
             if providers.any(|provider| matches!(provider, Provider::Keys(keys) if !keys.is_empty())) {
-                super::check_private(path)?;
+                crate::settings::check_private(path)?;
             }
             anyhow::Ok(groups)
         };
@@ -92,7 +92,7 @@ impl Keyring {
     }
 
     /// From the services that `groups` cannot do without.
-    pub(super) async fn fetch(&mut self, groups: &[Group]) -> anyhow::Result<()> {
+    pub(crate) async fn fetch(&mut self, groups: &[Group]) -> anyhow::Result<()> {
         for (service, seals) in config::services(groups) {
             if self.data_keys.of(service).is_empty() && (seals || self.data_keys.has_any_of(service)) {
                 self.data_keys
@@ -106,10 +106,10 @@ impl Keyring {
 
     /// What is for the key of a file: what the flags choose, unless the configuration speaks of it.
     fn left_over(&self, groups: &[Group]) -> Vec<Vec<u8>> {
-        let AtRest { seal, seal_resources, .. } = &self.flags;
-        let mut chosen = match &seal_resources[..] {
-            _ if seal.unseal => Vec::new(),
-            [] if seal.seal_key_file.is_some() => vec![Vec::new()],
+        let Settings { key_file, disabled, resources, .. } = &self.settings;
+        let mut chosen = match &resources[..] {
+            _ if *disabled => Vec::new(),
+            [] if key_file.is_some() => vec![Vec::new()],
             [] => vec![prefix("secrets")],
             named => named.iter().map(|resource| prefix(resource)).collect(),
         };
@@ -117,21 +117,21 @@ impl Keyring {
         chosen
     }
 
-    pub(super) fn make_local_key(&self, groups: &[Group]) -> anyhow::Result<()> {
-        if self.flags.seal.seal_key_file.is_none() && !self.left_over(groups).is_empty() && !self.local.try_exists()? {
-            let line = STANDARD.encode(super::secret(&self.env)) + "\n";
+    pub(crate) fn make_local_key(&self, groups: &[Group]) -> anyhow::Result<()> {
+        if self.settings.key_file.is_none() && !self.left_over(groups).is_empty() && !self.local.try_exists()? {
+            let line = STANDARD.encode(crate::settings::secret(&self.env)) + "\n";
             write_private(&self.local, line.as_bytes(), &self.env)?;
         }
         Ok(())
     }
 
     /// Reads the files of keys anew.
-    pub(super) fn assemble(&self, groups: &[Group]) -> anyhow::Result<Sealing> {
+    pub(crate) fn assemble(&self, groups: &[Group]) -> anyhow::Result<Sealing> {
         let mut of_files =
-            self.flags.seal.seal_key_file.as_ref().map_or(Ok(Vec::new()), |path| super::read(FLAG, path))?;
+            self.settings.key_file.as_ref().map_or(Ok(Vec::new()), |path| crate::settings::read(FLAG, path))?;
         let left_over = self.left_over(groups);
         if self.local.try_exists()? || (of_files.is_empty() && !left_over.is_empty()) {
-            of_files.extend(super::read("the member's own keys", &self.local)?);
+            of_files.extend(crate::settings::read("the member's own keys", &self.local)?);
         }
         let Sealing { rules: last, mut retired } = Sealing::with_keys(of_files, left_over);
         let mut rules = Vec::new();
@@ -162,7 +162,7 @@ impl Keyring {
     }
 
     /// The data key that a backup carries.
-    pub(crate) async fn key_of_backup(&self, wrapped: &[u8]) -> anyhow::Result<Arc<dyn Sealer>> {
+    pub async fn key_of_backup(&self, wrapped: &[u8]) -> anyhow::Result<Arc<dyn Sealer>> {
         ensure!(!wrapped.is_empty(), "put that key back into the file of {CONFIG_FLAG}");
         let record = Record::decode(wrapped)?;
         let found = config::services(&self.groups).into_iter().find(|(service, _)| service.name == record.provider);

@@ -1,0 +1,114 @@
+//! What a member is configured to encrypt, and files of keys.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use quorate_apiserver_storage::Home;
+use quorate_env::Env;
+use quorate_raft_store::{SealKey, Sealing};
+
+pub(crate) const FLAG: &str = "--seal-key-file";
+pub const CONFIG_FLAG: &str = "--encryption-provider-config";
+
+#[derive(Debug, Clone, Default)]
+pub struct Settings {
+    /// Takes the place of the member's own keys.
+    pub key_file: Option<PathBuf>,
+    /// The keys of files only decrypt.
+    pub disabled: bool,
+    /// What the keys of files encrypt. Empty means Secrets, or everything with a `key_file`.
+    pub resources: Vec<String>,
+    /// An `EncryptionConfiguration`.
+    pub provider_config: Option<PathBuf>,
+    pub automatic_reload: bool,
+}
+
+impl Settings {
+    /// For a store without an API server. `prefixes` of the store's keys; none stands for all.
+    pub fn key_file_only(&self, prefixes: Vec<Vec<u8>>) -> anyhow::Result<Sealing> {
+        let Some(path) = &self.key_file else { return Ok(Sealing::default()) };
+        let prefixes = match (self.disabled, prefixes) {
+            (true, _) => Vec::new(),
+            (false, none) if none.is_empty() => vec![Vec::new()],
+            (false, some) => some,
+        };
+        Ok(Sealing::with_keys(read(FLAG, path)?, prefixes))
+    }
+}
+
+/// The prefix of all objects of a resource, such as `secrets` or `deployments.apps`.
+pub(crate) fn prefix(resource: &str) -> Vec<u8> {
+    let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
+    Home::new(group, plural).range("").0.to_vec()
+}
+
+pub(crate) fn secret(env: &Env) -> [u8; 32] {
+    let mut secret = [0; 32];
+    env.random.fill(&mut secret);
+    secret
+}
+
+pub(crate) fn check_private(path: &Path) -> anyhow::Result<()> {
+    if std::fs::metadata(path)?.permissions().mode() & 0o077 != 0 {
+        bail!("others than its owner may use it; run `chmod 600 {}`", path.display());
+    }
+    Ok(())
+}
+
+pub(crate) fn read(called: &str, path: &Path) -> anyhow::Result<Vec<SealKey>> {
+    let place = path.display();
+    let text = std::fs::read_to_string(path).with_context(|| format!("{called} {place}"))?;
+    check_private(path).with_context(|| format!("{called} {place}"))?;
+    let lines = quorate_api::config_file::without_bom(&text)
+        .lines()
+        .map(str::trim)
+        .enumerate()
+        .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let keys = lines.map(|(number, line)| {
+        SealKey::parse(line).with_context(|| format!("{called} {place}: line {} is no key", number + 1))
+    });
+    let keys: Vec<SealKey> = keys.collect::<anyhow::Result<_>>()?;
+    if keys.is_empty() {
+        bail!("{called} {place}: there is no key in it; make one with `head -c 32 /dev/urandom | base64 > {place}`");
+    }
+    Ok(keys)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
+
+    fn load(text: &str, mode: u32) -> Result<Sealing, String> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("keys");
+        std::fs::write(&path, text).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
+        let settings = Settings { key_file: Some(path), ..Settings::default() };
+        let sealing = settings.key_file_only(Vec::new());
+        sealing.map_err(|error| format!("{error:#}").replace(&directory.path().display().to_string(), ""))
+    }
+
+    #[test]
+    fn keys_are_read_from_a_file_that_only_its_owner_can_read() {
+        let sealing = load(&format!("# new\n{KEY}\n\n"), 0o600).unwrap();
+        assert_eq!((sealing.retired.len(), &sealing.rules[0].prefix[..]), (1, &[][..]));
+        for (text, mode, refusal) in [
+            (KEY, 0o640, "--seal-key-file /keys: others than its owner may use it; run `chmod 600 /keys`"),
+            ("#\n", 0o600, "--seal-key-file /keys: there is no key in it; make one with `head -c 32"),
+            ("\nsecret", 0o600, "--seal-key-file /keys: line 2 is no key: 32 random bytes in base64 are wanted"),
+        ] {
+            let error = load(text, mode).unwrap_err();
+            assert!(error.starts_with(refusal), "{error}");
+        }
+        assert!(Settings::default().key_file_only(vec!["a".into()]).unwrap().is_empty());
+    }
+
+    #[test]
+    fn resources_are_named_as_kubectl_names_them() {
+        assert_eq!(prefix("secrets"), b"local/core/secrets/");
+        assert_eq!(prefix("widgets.example.com"), b"local/example.com/widgets/");
+    }
+}
