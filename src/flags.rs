@@ -65,7 +65,7 @@ pub(crate) fn zone(zone: &str) -> anyhow::Result<()> {
 pub(crate) fn labels(texts: &[String]) -> anyhow::Result<BTreeMap<String, String>> {
     let mut labels = BTreeMap::new();
     for text in texts {
-        let (key, value) = text.split_once('=').with_context(|| format!("--labels {text:?}: KEY=VALUE is wanted"))?;
+        let (key, value) = text.split_once('=').with_context(|| format!("--labels {text:?}: expected KEY=VALUE"))?;
         let mut wrong = validate::label_key(key);
         wrong.extend(validate::label_value(value));
         refuse("--labels", text, &wrong)?;
@@ -94,9 +94,7 @@ pub(crate) fn tls_sans(names: &[String]) -> anyhow::Result<()> {
             || validate::dns1123_subdomain(name).is_empty()
             || validate::wildcard_dns1123_subdomain(name).is_empty();
         if !is_name {
-            bail!(
-                "--tls-san {name:?}: a DNS name such as api.example.com or *.example.com, or an IP address is wanted"
-            );
+            bail!("--tls-san {name:?}: expected a DNS name such as api.example.com or *.example.com, or an IP address");
         }
     }
     Ok(())
@@ -106,7 +104,7 @@ pub(crate) fn tls_sans(names: &[String]) -> anyhow::Result<()> {
 pub(crate) fn address(flag: &str, text: &str) -> anyhow::Result<String> {
     let bare = text.strip_prefix(HTTPS).unwrap_or(text);
     if !is_address(bare) {
-        bail!("{flag} {text:?}: ADDR:PORT is wanted, such as 10.0.0.1:6443 or api.example.com:6443");
+        bail!("{flag} {text:?}: expected ADDR:PORT, such as 10.0.0.1:6443 or api.example.com:6443");
     }
     Ok(bare.to_owned())
 }
@@ -131,10 +129,10 @@ pub(crate) fn members(texts: &[String]) -> anyhow::Result<BTreeMap<String, Strin
     let mut members = BTreeMap::new();
     for text in texts {
         let (name, address) =
-            text.split_once('=').with_context(|| format!("{FLAG} {text:?}: NAME=ADDR:PORT is wanted"))?;
+            text.split_once('=').with_context(|| format!("{FLAG} {text:?}: expected NAME=ADDR:PORT"))?;
         self::name(FLAG, name)?;
         if !is_address(address) {
-            bail!("{FLAG} {text:?}: NAME=ADDR:PORT is wanted, such as a=10.0.0.1:2380");
+            bail!("{FLAG} {text:?}: expected NAME=ADDR:PORT, such as a=10.0.0.1:2380");
         }
         if let Some((other, _)) = members.iter().find(|(other, known)| *known == address && *other != name) {
             bail!("{FLAG}: {other} and {name} have the same address {address}; each member needs one of its own");
@@ -161,14 +159,14 @@ pub(crate) fn listen_peer(listen: SocketAddr, own: &str) -> anyhow::Result<()> {
 /// An address to tell others must be one.
 pub(crate) fn told_address(flag: &str, address: IpAddr) -> anyhow::Result<()> {
     if address.is_unspecified() {
-        bail!("{flag} {address}: nobody can connect to this address; name one that the machine has");
+        bail!("{flag} {address}: this address is not connectable; use one of the machine's addresses");
     }
     Ok(())
 }
 
 /// A range of addresses; what an address within it says beyond the range is dropped.
 pub(crate) fn range(flag: &str, text: &str) -> anyhow::Result<Ipv4Net> {
-    const WANTED: &str = "an IPv4 range such as 10.96.0.0/16 is wanted";
+    const WANTED: &str = "expected an IPv4 range such as 10.96.0.0/16";
     if let Ok(range) = text.parse::<Ipv4Net>() {
         return Ok(range.trunc());
     }
@@ -190,7 +188,7 @@ pub(crate) fn service_ranges(text: &str) -> anyhow::Result<(IpNet, Option<IpNet>
     let one = |part: &str| match part.parse::<ipnet::Ipv6Net>() {
         Ok(range) if PREFIXES.contains(&range.prefix_len()) => Ok(IpNet::V6(range.trunc())),
         _ if part.contains(':') => {
-            bail!("{FLAG} {part:?}: an IPv6 range from /64 to /124 is wanted, such as fd00:10:96::/112")
+            bail!("{FLAG} {part:?}: expected an IPv6 range from /64 to /124, such as fd00:10:96::/112")
         }
         _ => range(FLAG, part).map(IpNet::V4),
     };
@@ -209,7 +207,7 @@ pub(crate) fn node_ports(text: &str) -> anyhow::Result<std::ops::RangeInclusive<
         (1..=last).contains(&first).then_some(first..=last)
     };
     read().ok_or_else(|| {
-        anyhow::anyhow!("--service-node-port-range {text:?}: ports from 1 to 65535 are wanted, as in 30000-32767")
+        anyhow::anyhow!("--service-node-port-range {text:?}: expected ports from 1 to 65535, as in 30000-32767")
     })
 }
 
@@ -240,7 +238,7 @@ mod tests {
     fn node_ports_are_read_as_upstream_writes_them() {
         assert_eq!(["80-90", "80+10", "80"].map(|text| node_ports(text).unwrap()), [80..=90, 80..=90, 80..=80]);
         for bad in ["", "0-9", "90-80", "1-65536", "65535+1"] {
-            let why = "ports from 1 to 65535 are wanted, as in 30000-32767";
+            let why = "expected ports from 1 to 65535, as in 30000-32767";
             assert_eq!(refusal(node_ports(bad)), format!("--service-node-port-range {bad:?}: {why}"));
         }
     }
@@ -278,7 +276,7 @@ mod tests {
     fn labels_are_those_that_a_node_may_give_itself() {
         let told = labels(&words(&["pool=gpu", "node.kubernetes.io/x=", "example.com/a=b", "pool=gpu"])).unwrap();
         assert_eq!(told.len(), 3);
-        assert_eq!(refusal(labels(&words(&["pool"]))), "--labels \"pool\": KEY=VALUE is wanted");
+        assert_eq!(refusal(labels(&words(&["pool"]))), "--labels \"pool\": expected KEY=VALUE");
         assert_eq!(
             refusal(labels(&words(&["bad key!=x"]))),
             "--labels \"bad key!=x\": name part must consist of alphanumeric characters, '-', '_' or '.', and must start \
@@ -316,7 +314,7 @@ mod tests {
         tls_sans(&words(&["api.example.com", "*.example.com", "10.0.0.1", "::1"])).unwrap();
         assert_eq!(
             refusal(tls_sans(&words(&["good", "bad name!"]))),
-            "--tls-san \"bad name!\": a DNS name such as api.example.com or *.example.com, or an IP address is wanted"
+            "--tls-san \"bad name!\": expected a DNS name such as api.example.com or *.example.com, or an IP address"
         );
     }
 
@@ -333,7 +331,7 @@ mod tests {
         for bad in ["foo", "", "10.0.0.1", "10.0.0:6443", "10.0.0.1:0", "a:70000", "0.0.0.0:6443", "bad host:1", ":1"] {
             assert_eq!(
                 refusal(address("--members", bad)),
-                format!("--members {bad:?}: ADDR:PORT is wanted, such as 10.0.0.1:6443 or api.example.com:6443")
+                format!("--members {bad:?}: expected ADDR:PORT, such as 10.0.0.1:6443 or api.example.com:6443")
             );
         }
     }
@@ -343,8 +341,8 @@ mod tests {
         let told = members(&words(&["a=10.0.0.1:2380", "b=10.0.0.2:2380"])).unwrap();
         assert_eq!(told.get("b").map(String::as_str), Some("10.0.0.2:2380"));
         for (bad, refused) in [
-            (vec!["10.0.0.1:2380"], "--initial-members \"10.0.0.1:2380\": NAME=ADDR:PORT is wanted"),
-            (vec!["a=10.0.0.1"], "--initial-members \"a=10.0.0.1\": NAME=ADDR:PORT is wanted, such as a=10.0.0.1:2380"),
+            (vec!["10.0.0.1:2380"], "--initial-members \"10.0.0.1:2380\": expected NAME=ADDR:PORT"),
+            (vec!["a=10.0.0.1"], "--initial-members \"a=10.0.0.1\": expected NAME=ADDR:PORT, such as a=10.0.0.1:2380"),
             (vec!["a=h:1", "a=h:2"], "--initial-members names a twice"),
             (vec!["a=h:1", "a=h:1"], "--initial-members names a twice"),
             (
@@ -376,7 +374,7 @@ mod tests {
         told_address("--node-address", "10.0.0.1".parse().unwrap()).unwrap();
         assert_eq!(
             refusal(told_address("--advertise", "0.0.0.0".parse().unwrap())),
-            "--advertise 0.0.0.0: nobody can connect to this address; name one that the machine has"
+            "--advertise 0.0.0.0: this address is not connectable; use one of the machine's addresses"
         );
     }
 
@@ -384,11 +382,11 @@ mod tests {
     fn ranges_are_of_ipv4() {
         assert_eq!(range("--service-cidr", "10.96.7.1/16").unwrap().to_string(), "10.96.0.0/16");
         for (bad, refused) in [
-            ("10.0.0.0/33", "the prefix 33 is not a number from 0 to 32; an IPv4 range such as 10.96.0.0/16 is wanted"),
-            ("10.0.0.0/x", "the prefix x is not a number from 0 to 32; an IPv4 range such as 10.96.0.0/16 is wanted"),
-            ("fd00::/108", "IPv6 ranges are not supported; an IPv4 range such as 10.96.0.0/16 is wanted"),
-            ("10.0.0.0", "an IPv4 range such as 10.96.0.0/16 is wanted"),
-            ("here", "an IPv4 range such as 10.96.0.0/16 is wanted"),
+            ("10.0.0.0/33", "the prefix 33 is not a number from 0 to 32; expected an IPv4 range such as 10.96.0.0/16"),
+            ("10.0.0.0/x", "the prefix x is not a number from 0 to 32; expected an IPv4 range such as 10.96.0.0/16"),
+            ("fd00::/108", "IPv6 ranges are not supported; expected an IPv4 range such as 10.96.0.0/16"),
+            ("10.0.0.0", "expected an IPv4 range such as 10.96.0.0/16"),
+            ("here", "expected an IPv4 range such as 10.96.0.0/16"),
         ] {
             assert_eq!(refusal(range("--service-cidr", bad)), format!("--service-cidr {bad:?}: {refused}"));
         }

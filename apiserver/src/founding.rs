@@ -25,9 +25,9 @@ pub enum FoundingError {
     )]
     Range { flag: &'static str, users: &'static str, told: IpNet, recorded: IpNet },
     #[error(
-        "{} is another authority than the one that this cluster was made with (SHA-256 {told}, the cluster's is \
-         {recorded}): put the cluster's own pki directory there, from another member or a backup; or start once with \
-         --replace-pki to go on with this one: every kubeconfig, node and token must then be made anew",
+        "{} is not the CA that this cluster was created with (SHA-256 {told}, the cluster's is {recorded}): put the \
+         cluster's own pki directory there, from another member or a backup; or start once with --replace-pki to \
+         continue with this one: every kubeconfig, node and token must then be recreated",
         path.display()
     )]
     Authority { path: PathBuf, told: String, recorded: String },

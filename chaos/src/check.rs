@@ -158,6 +158,6 @@ fn reached_enough(history: &History, log: &Log<'_>, report: &mut Report) {
     }
     let (holes, revisions) = (log.holes(history.began_at, log.head()), log.head() - history.began_at);
     if holes * HOLES > revisions {
-        report.add(Promise::Vacuous, format!("{holes} of {revisions} revisions are known to nobody"));
+        report.add(Promise::Vacuous, format!("{holes} of {revisions} revisions were observed by no client"));
     }
 }

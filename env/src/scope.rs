@@ -171,8 +171,8 @@ impl Scope {
         Box::pin(async move {
             task.await;
             if !scope.is_cancelled() {
-                tracing::error!(task = full, "a task has ended that was to last");
-                scope.fail(format!("{full} has ended, and was to last"));
+                tracing::error!(task = full, "a long-running task exited unexpectedly");
+                scope.fail(format!("{full} exited unexpectedly"));
             }
         })
     }
@@ -276,7 +276,7 @@ mod tests {
         let root = Scope::root("root");
         let (short, long) = (root.part("short"), root.part("long"));
         short.spawn_lasting("ends", async {});
-        assert_eq!(short.failed().await, "root/short/ends has ended, and was to last");
+        assert_eq!(short.failed().await, "root/short/ends exited unexpectedly");
         let waiting = long.clone();
         long.spawn_lasting("waits", async move { waiting.cancelled().await });
         long.spawn_lasting_until_cancelled("forever", std::future::pending());

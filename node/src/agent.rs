@@ -179,7 +179,7 @@ pub fn run_with(
         };
         match &ended {
             Err(AgentError::Part(failure)) => {
-                tracing::error!(failure, "a part of the node has failed: the agent ends, and pods go on without it");
+                tracing::error!(failure, "a part of the node has failed: the agent exits, and pods keep running");
                 leave(&scopes).await;
             }
             Ok(()) | Err(_) => Box::pin(stop(&scopes, held)).await,
@@ -478,7 +478,7 @@ async fn farewell(machine: &Machine, pods: &manager::Control) {
         tracing::info!(critical = is_critical, "pods have {grace:.1?} to exit");
         let limit = grace.saturating_add(FAREWELL_SLACK);
         if machine.env.clock.timeout(limit, pods.leave(is_critical, grace)).await.is_err() {
-            tracing::warn!(critical = is_critical, "not all pods have ended in time");
+            tracing::warn!(critical = is_critical, "not all pods terminated in time");
         }
     }
 }
@@ -503,7 +503,7 @@ async fn remove_network(machine: &Machine) {
 
 async fn close(scope: &Scope) {
     for name in scope.close(PART_LIMIT).await {
-        tracing::warn!(%name, "task did not end in time");
+        tracing::warn!(%name, "task did not stop in time");
     }
 }
 
@@ -513,7 +513,7 @@ async fn stop_pods(machine: &Machine) {
     let observed = match machine.runtime.observe().await {
         Ok(observed) => observed,
         Err(error) => {
-            tracing::warn!(%error, "the runtime does not tell which pods are left");
+            tracing::warn!(%error, "cannot list the remaining pods from the runtime");
             return;
         }
     };

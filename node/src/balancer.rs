@@ -169,7 +169,7 @@ async fn accept(listener: TcpListener, handle: Handle, most: usize) {
             }
         };
         let Ok(place) = places.clone().try_acquire_owned() else {
-            tracing::warn!(most, "the balancer has no room for a connection");
+            tracing::warn!(most, "the balancer has no capacity for another connection");
             continue;
         };
         let (pool, clock) = (handle.pool.clone(), handle.env.clock.clone());

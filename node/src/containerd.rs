@@ -183,7 +183,7 @@ impl Containerd {
                     continue;
                 }
                 if !is_told {
-                    tracing::error!(log, "containerd has ended, its log tells why; starting it until it answers again");
+                    tracing::error!(log, "containerd exited, see its log; restarting it until it responds");
                 }
                 is_told = true;
                 if let Err(error) = this.begin()

@@ -95,7 +95,7 @@ async fn serve(
     scope.spawn_lasting("dns", async move {
         tokio::select! {
             () = token.cancelled() => {}
-            ended = server.block_until_done() => tracing::error!(?ended, "the DNS server has ended"),
+            ended = server.block_until_done() => tracing::error!(?ended, "the DNS server exited"),
         }
         if let Err(error) = server.shutdown_gracefully().await {
             tracing::warn!(%error, "the DNS server did not end cleanly");

@@ -75,15 +75,15 @@ pub struct Thresholds(BTreeMap<Signal, Least>);
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ThresholdError {
-    #[error("{0:?} is no threshold; memory.available<100Mi or nodefs.available<10% are")]
+    #[error("invalid threshold {0:?} (examples: memory.available<100Mi, nodefs.available<10%)")]
     Form(String),
     #[error("{name}: there is no such signal; there are {}", Signal::ALL.map(Signal::name).join(", "))]
     Signal { name: String },
     #[error("{0}: it is given twice")]
     Twice(&'static str),
-    #[error("{signal}: {text:?} is no share of it: 0% to 100% are")]
+    #[error("{signal}: invalid percentage {text:?}: expected 0% to 100%")]
     Share { signal: &'static str, text: String },
-    #[error("{signal}: {text:?} is no amount: {source}")]
+    #[error("{signal}: invalid quantity {text:?}: {source}")]
     Amount { signal: &'static str, text: String, source: QuantityError },
     #[error("{signal}: {text:?} must be more than nothing")]
     Nothing { signal: &'static str, text: String },
@@ -183,13 +183,14 @@ mod tests {
                 told("memory.available<0"),
             ],
             [
-                "\"memory.available\" is no threshold; memory.available<100Mi or nodefs.available<10% are".to_owned(),
+                "invalid threshold \"memory.available\" (examples: memory.available<100Mi, nodefs.available<10%)"
+                    .to_owned(),
                 format!("memory.free: there is no such signal; there are {signals}"),
                 "nodefs.available: it is given twice".to_owned(),
-                "nodefs.available: \"101%\" is no share of it: 0% to 100% are".to_owned(),
-                "imagefs.available: \"-1%\" is no share of it: 0% to 100% are".to_owned(),
-                "imagefs.inodesFree: \"x%\" is no share of it: 0% to 100% are".to_owned(),
-                format!("memory.available: \"100MM\" is no amount: {}", QuantityError::Suffix),
+                "nodefs.available: invalid percentage \"101%\": expected 0% to 100%".to_owned(),
+                "imagefs.available: invalid percentage \"-1%\": expected 0% to 100%".to_owned(),
+                "imagefs.inodesFree: invalid percentage \"x%\": expected 0% to 100%".to_owned(),
+                format!("memory.available: invalid quantity \"100MM\": {}", QuantityError::Suffix),
                 "memory.available: \"0\" must be more than nothing".to_owned(),
             ]
         );

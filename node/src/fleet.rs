@@ -89,7 +89,7 @@ pub fn run(
         };
         let unfinished = parts.close(STOP_LIMIT).await.len();
         if unfinished > 0 {
-            tracing::warn!(unfinished, "tasks of the simulated nodes did not end in time");
+            tracing::warn!(unfinished, "tasks of the simulated nodes did not stop in time");
         }
         ended
     })
@@ -250,6 +250,6 @@ async fn route_pods(client: kube::Client, routes: BTreeMap<String, Route>) {
 
 async fn deliver(route: &Route, event: Box<Event<Pod>>) {
     if route.send(event).await.is_err() {
-        tracing::debug!("a simulated node has ended");
+        tracing::debug!("a simulated node exited");
     }
 }

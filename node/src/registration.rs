@@ -360,7 +360,7 @@ impl Registration {
         let images = match self.runtime.images_dir().await {
             Ok(images) => images,
             Err(error) => {
-                tracing::debug!(%error, "the runtime does not tell where its images are");
+                tracing::debug!(%error, "cannot get the image filesystem from the runtime");
                 None
             }
         };

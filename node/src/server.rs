@@ -162,7 +162,8 @@ pub(crate) fn start_with(node: Node, host: Option<HostParts>, listener: Listener
                 let _permit = permit;
                 tokio::select! {
                     () = connection(stream, peer, acceptor, router, node) => {}
-                    () = guest.dismissed() => tracing::debug!(%peer, "a stranger makes room"),
+                    () = guest.dismissed() => tracing::debug!(%peer, "closing an unauthenticated connection to free a \
+                        slot"),
                 }
             });
         }

@@ -203,7 +203,7 @@ impl Config {
             return fail("a member that joins a cluster needs the addresses of its members".to_owned());
         }
         if members.len() < 2 && self.witness {
-            return fail("a witness serves nobody, so it cannot be a cluster's only member".to_owned());
+            return fail("a witness serves no clients, so it cannot be a cluster's only member".to_owned());
         }
         if members.len() > 1 && matches!(self.network, Network::Grpc) && self.peer_listen.is_none() {
             return fail("a member among several needs an address to listen on for the others".to_owned());

@@ -67,14 +67,14 @@ pub enum OpenError {
     )]
     Wiped { name: String, path: PathBuf, peer: String },
     #[error(
-        "this member and member {peer} at {address} do not accept each other's certificates ({detail}); \
-         issue both from the same peer authority: give all members a copy of the same --pki-dir"
+        "this member and member {peer} at {address} do not accept each other's certificates ({detail}); issue both \
+         from the same peer CA: give all members a copy of the same --pki-dir"
     )]
     Untrusted { peer: String, address: String, detail: String },
     #[error("configuration: {0}")]
     Config(String),
     #[error(
-        "cannot listen on {address} for the other members; is another member running? End it, or set another \
+        "cannot listen on {address} for the other members; is another member running? Stop it, or set another \
          --listen-peer (and --initial-members accordingly, on all members)"
     )]
     Listen { address: String, source: std::io::Error },
@@ -89,22 +89,22 @@ pub enum OpenError {
     )]
     Damaged { path: PathBuf, detail: String },
     #[error(
-        "the state in data directory {path} is damaged ({detail}); where there are other members, move {path}/state away \
-         and start this member again: it takes its state anew from them; a lone one is restored from a backup"
+        "the state in data directory {path} is damaged ({detail}); where there are other members, move {path}/state \
+         away and start this member again: it rebuilds its state from them; a lone one is restored from a backup"
     )]
     DamagedState { path: PathBuf, detail: String },
     #[error(
-        "the state in data directory {path} must not be served: {detail}; stop this member, move {path}/state away and start \
-         it again: it takes its state anew from the log and from the other members"
+        "the state in data directory {path} must not be served: {detail}; stop this member, move {path}/state away \
+         and start it again: it rebuilds its state from the log and from the other members"
     )]
     Fenced { path: PathBuf, detail: String },
     #[error(
-        "data directory {path} holds values sealed with key {key}, which this member was not given; put that key back into \
-         the file of --seal-key-file, after the one that is to seal, or where else it was: seal.keys beside this directory, or \
-         the file of --encryption-provider-config"
+        "data directory {path} holds values encrypted with key {key}, which this member was not given; put that key \
+         back into the file of --seal-key-file, after the active key, or where else it was: seal.keys beside this \
+         directory, or the file of --encryption-provider-config"
     )]
     Sealed { path: PathBuf, key: String },
-    #[error("the store was told to stop while it opened")]
+    #[error("the store was stopped while opening")]
     Stopped,
 }
 
@@ -135,7 +135,7 @@ pub enum CommitError {
     #[error("no leader to commit with: {0}")]
     Unavailable(String),
     /// It may have been applied, or may still be.
-    #[error("the transaction's fate is unknown after {0:?}")]
+    #[error("the transaction's outcome is unknown after {0:?}")]
     FateUnknown(Duration),
     #[error("the transaction has {size} bytes, the limit is {limit}")]
     TooLarge { size: usize, limit: usize },
@@ -153,7 +153,7 @@ pub enum CommitError {
     )]
     DiskFull,
     /// It was applied.
-    #[error("the transaction was applied, but its answer is too long to be told; read what it has changed")]
+    #[error("the transaction was applied, but its response is too large to return; read what it has changed")]
     Untold,
     /// Not applied: members could not read it again from the log.
     #[error("the transaction cannot be written down so that members can read it again; the leader's log says why")]

@@ -69,29 +69,34 @@ impl Metrics {
         let made = Maker(&registry);
         Arc::new(Self {
             latencies: Latencies {
-                propose: made.seconds("store_propose_seconds", "From a proposal to its answer, elections included."),
-                fsync: made.seconds("etcd_disk_wal_fsync_duration_seconds", "One synced write of the log."),
-                apply: made.seconds("store_apply_seconds", "One group of entries applied and published."),
-                read_index: made.seconds("store_read_index_seconds", "One confirmation for all reads that waited."),
-                watch_lag: made.seconds("store_watch_lag_seconds", "From an event's apply until its watcher took it."),
+                propose: made
+                    .seconds("store_propose_seconds", "Time from a proposal to its response, including elections."),
+                fsync: made.seconds("etcd_disk_wal_fsync_duration_seconds", "Duration of one synced write of the log."),
+                apply: made.seconds("store_apply_seconds", "Time to apply and publish one batch of entries."),
+                read_index: made.seconds(
+                    "store_read_index_seconds",
+                    "Duration of one read index confirmation, shared by all waiting reads.",
+                ),
+                watch_lag: made
+                    .seconds("store_watch_lag_seconds", "Time from applying an event until its watcher receives it."),
             },
             backend_commit_seconds: made.seconds(
                 "etcd_disk_backend_commit_duration_seconds",
-                "One write of the state, which a later flush makes durable.",
+                "Duration of one write of the state, which a later flush makes durable.",
             ),
             entries_per_fsync: made.histogram(
                 "store_log_fsync_entries",
                 "Entries in one synced write of the log.",
                 exponential(1.0, 2.0, 13),
             ),
-            leader_changes: made.counter("etcd_server_leader_changes_seen_total", "Leaders seen after the first."),
+            leader_changes: made.counter("etcd_server_leader_changes_seen_total", "Leader changes seen."),
             hand_overs: made
-                .counter("store_slow_disk_hand_overs_total", "Leaderships let go of for a stalled or slow disk."),
+                .counter("store_slow_disk_hand_overs_total", "Leadership transfers caused by a stalled or slow disk."),
             failed: made.counter("etcd_server_proposals_failed_total", "Proposals without an answer."),
-            pending: made.gauge("etcd_server_proposals_pending", "Proposals that wait for their answer."),
-            fenced: made.gauge("store_fenced", "1 while this member answers nothing because its state is wrong."),
-            resealing: made.gauge("store_resealing", "1 while what is stored is sealed anew."),
-            resealed: made.counter("store_resealed_records_total", "Records and log entries that were sealed anew."),
+            pending: made.gauge("etcd_server_proposals_pending", "Pending proposals."),
+            fenced: made.gauge("store_fenced", "1 while this member serves no requests because its state is corrupt."),
+            resealing: made.gauge("store_resealing", "1 while stored data is being re-encrypted."),
+            resealed: made.counter("store_resealed_records_total", "Records and log entries that were re-encrypted."),
             compared_revision: made.gauge(
                 "store_compared_revision",
                 "The newest revision at which the leader, if this is it, found the states of all members equal.",
@@ -103,20 +108,27 @@ impl Metrics {
                 committed: made.gauge("etcd_server_proposals_committed_total", "Log entries known to be committed."),
                 applied: made.gauge("etcd_server_proposals_applied_total", "Log entries applied here."),
                 revision: made.gauge("store_revision", "The newest revision of this member."),
-                cut: made.gauge("store_log_cut_index", "The last log entry that is gone: checkpoints have it."),
+                cut: made.gauge("store_log_cut_index", "Index of the last purged log entry, which checkpoints cover."),
             },
-            size: made.gauge("etcd_mvcc_db_total_size_in_bytes", "All files of this member's data directory."),
-            size_in_use: made
-                .gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: none has to be defragmented."),
+            size: made
+                .gauge("etcd_mvcc_db_total_size_in_bytes", "Total size of the files in this member's data directory."),
+            size_in_use: made.gauge(
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                "Size in use; equal to the total size, as no defragmentation is needed.",
+            ),
             peers: Peers {
                 round_trip_seconds: made.register(HistogramVec::new(
-                    HistogramOpts::new("etcd_network_peer_round_trip_time_seconds", "A message to a member and back.")
+                    HistogramOpts::new("etcd_network_peer_round_trip_time_seconds", "Round-trip time to a peer.")
                         .buckets(seconds()),
                     &[TO],
                 )),
                 send_failures: made.counters("etcd_network_peer_sent_failures_total", "Messages not answered.", TO),
                 sent_bytes: made.counters("etcd_network_peer_sent_bytes_total", "Log and checkpoints sent.", TO),
-                received_bytes: made.counters("etcd_network_peer_received_bytes_total", "Log had from a leader.", FROM),
+                received_bytes: made.counters(
+                    "etcd_network_peer_received_bytes_total",
+                    "Log data received from a leader.",
+                    FROM,
+                ),
                 checkpoints: made.counters("etcd_network_snapshot_receive_success", "Checkpoints installed.", FROM),
             },
             registry,

@@ -475,7 +475,7 @@ impl Parts {
                 }
             };
             if let Some(Err(error)) = stopped {
-                tracing::warn!(%error, "the raft core did not stop well");
+                tracing::warn!(%error, "the raft core did not stop cleanly");
             }
             if flush && let Err(error) = self.machine.flush().await {
                 tracing::warn!(%error, "the state was not flushed; the next start replays the log");
@@ -483,7 +483,7 @@ impl Parts {
             self.writer.close();
             let unfinished = self.scope.close(CLOSE_LIMIT).await;
             if !unfinished.is_empty() {
-                tracing::warn!(?unfinished, "tasks that did not end");
+                tracing::warn!(?unfinished, "tasks did not stop");
             }
             // What runs holds the disk, which may be opened again as soon as this returns.
             for pool in &self.pools {

@@ -27,20 +27,20 @@ pub(crate) fn run(words: &Words) -> anyhow::Result<()> {
             Words::Add { client, name, peer, learner } => add(client, name, peer, *learner).await?,
             Words::Promote { client, name } => {
                 change(client, &json!({"action": "promote", "name": name})).await?;
-                format!("member {name} votes from now on\n")
+                format!("member {name} is now a voting member\n")
             }
             Words::Update { client, name, peer } => {
                 let address = flags::address("--peer", peer)?;
                 change(client, &json!({"action": "update", "name": name, "address": address})).await?;
-                format!("the others look for member {name} at {address} from now on\n")
+                format!("member {name} now has the peer address {address}\n")
             }
             Words::Remove { client, name, force } => {
                 change(client, &json!({"action": "remove", "name": name, "force": force})).await?;
-                format!("member {name} is removed; it ends by itself if it runs\n")
+                format!("member {name} is removed; if it is running, it exits by itself\n")
             }
             Words::Replace { client, name, with: Some(by) } => {
                 change(client, &json!({"action": "replace", "name": name, "by": by})).await?;
-                format!("member {by} has taken the place of {name}\n")
+                format!("member {by} has replaced {name}\n")
             }
             Words::Replace { client, name, with: None } => renew(client, name).await?,
         };

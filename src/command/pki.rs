@@ -20,15 +20,15 @@ fn take_step(step: RotationStep, dir: &Path) -> anyhow::Result<()> {
     let (step, done, then) = match step {
         RotationStep::Trust => (
             Step::Trust,
-            "new authorities are believed beside the old ones",
-            "Then give clients the new ca.crt, and go on with `sign` when every node has been Ready for a minute.\n",
+            "the new CAs are trusted alongside the old ones",
+            "Then give clients the new ca.crt, and continue with `sign` when every node has been Ready for a minute.\n",
         ),
         RotationStep::Sign => (
             Step::Sign,
-            "the new authorities sign",
-            "Then make kubeconfigs anew, and go on with `retire` when every node has been Ready for a minute.\n",
+            "the new CAs now sign certificates",
+            "Then regenerate kubeconfigs, and continue with `retire` when every node has been Ready for a minute.\n",
         ),
-        RotationStep::Retire => (Step::Retire, "the old authorities are believed no more", ""),
+        RotationStep::Retire => (Step::Retire, "the old CAs are no longer trusted", ""),
     };
     rotate::rotate(dir, step, &Env::real()).context("the step was not taken")?;
     let next = "Copy the directory to every member, and restart the members one by one.";

@@ -23,7 +23,7 @@ pub(crate) fn run(flags: &Node, count: u32) -> anyhow::Result<()> {
         shutdown::notify_service_manager("READY=1");
         tokio::select! {
             signal = shutdown::requested() => signal?,
-            ended = &mut nodes => return ended.context("the simulated nodes ended"),
+            ended = &mut nodes => return ended.context("the simulated nodes exited"),
         }
         shutdown::begin();
         scope.cancel();

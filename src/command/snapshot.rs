@@ -71,7 +71,7 @@ async fn save(flags: &Save) -> anyhow::Result<Summary> {
     let landing = Landing::begin(&flags.file)?;
     let landed =
         if flags.store.is_empty() { from_cluster(flags, landing).await? } else { from_store(flags, landing).await? };
-    landed.finish().context("the snapshot did not arrive whole")
+    landed.finish().context("the snapshot is incomplete")
 }
 
 async fn from_cluster(flags: &Save, mut landing: Landing) -> anyhow::Result<Landing> {
@@ -81,7 +81,7 @@ async fn from_cluster(flags: &Save, mut landing: Landing) -> anyhow::Result<Land
     let mut body = Box::pin(client.request_stream(request).await.map_err(command::said)?);
     let mut piece = vec![0; PIECE_BYTES];
     loop {
-        match body.read(&mut piece).await.context("the snapshot was broken off")? {
+        match body.read(&mut piece).await.context("the snapshot transfer was interrupted")? {
             0 => return Ok(landing),
             length => landing.write(&piece[..length])?,
         }
@@ -95,7 +95,7 @@ async fn from_store(flags: &Save, mut landing: Landing) -> anyhow::Result<Landin
         let (name, password) = match (user.split_once(':'), &flags.password) {
             (Some((name, password)), None) => (name, password),
             (None, Some(password)) => (user.as_str(), password.as_str()),
-            _ => bail!("--user {user}: a password is wanted, behind a colon or by --password"),
+            _ => bail!("--user {user}: a password is required, after a colon or with --password"),
         };
         let asked = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
         let answer = AuthClient::new(channel.clone()).authenticate(asked).await.map_err(said)?;
@@ -140,7 +140,7 @@ fn json(summary: &Summary) -> serde_json::Value {
 
 fn restore(flags: &Restore) -> anyhow::Result<String> {
     if !flags.mark_compacted {
-        bail!("--mark-compacted=false: what was before the snapshot is not in it, so that nobody can read it");
+        bail!("--mark-compacted=false: the snapshot holds no earlier revisions, so they cannot be read");
     }
     let (name, members) = flags.members()?;
     let data_dir = default_paths::data_dir(Some(&flags.data_dir))?;
@@ -162,8 +162,8 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         let file = flags.file.display();
         std::fs::File::open(&flags.file).with_context(|| file.to_string())?;
         bail!(
-            "{file} is truncated or damaged, or no snapshot of etcd; for one of Quorate, leave out --for, --skip-hash-check, \
-             --drop-auth and --skip-unconvertible"
+            "{file} is truncated or damaged, or is not an etcd snapshot; for a Quorate snapshot, leave out --for, \
+             --skip-hash-check, --drop-auth and --skip-unconvertible"
         );
     }
     let made = with_keys(flags.encryption_provider_config.as_deref(), &data_dir, |find, sealing| {

@@ -232,20 +232,22 @@ fn heard(silent_ms: Option<u64>) -> String {
 
 fn fence(member: &Member) -> String {
     let (name, reason) = (&member.name, member.fence.as_deref().unwrap_or("its log says why"));
-    format!("{name} answers nothing, because its state is wrong: {reason}; its log says how to repair it\n\n")
+    format!("{name} serves no requests because its state is corrupt: {reason}; its log says how to repair it\n\n")
 }
 
 /// Each member has keys of its own.
 fn sealing(member: &Member) -> Option<String> {
     let sealing = member.sealing.as_ref()?;
-    let key =
-        sealing.key.as_ref().map_or_else(|| "nothing is sealed".to_owned(), |key| format!("sealed with key {key}"));
+    let key = sealing
+        .key
+        .as_ref()
+        .map_or_else(|| "not encrypted at rest".to_owned(), |key| format!("encrypted with key {key}"));
     let state = if !member.alive {
-        "so it was when last heard of; keep all keys until it is back".to_owned()
+        "last known state; keep all keys until it is back".to_owned()
     } else if sealing.complete {
-        "all that is stored is so, other keys are not needed any more".to_owned()
+        "applies to all stored data, other keys are no longer needed".to_owned()
     } else {
-        format!("on the way there, {} records so far; keep the other keys", sealing.resealed)
+        format!("rewrite in progress, {} records so far; keep the other keys", sealing.resealed)
     };
     Some(format!("{}: {key}: {state}\n", member.name))
 }
@@ -403,7 +405,7 @@ mod tests {
     fn a_dead_member_gives_no_key_free() {
         let last = Some(Sealing { key: Some("01ab".to_owned()), complete: true, resealed: 7 });
         let told = sealing(&Member { sealing: last, alive: false, ..member("a", Some(9000)) }).unwrap();
-        assert_eq!(told, "a: sealed with key 01ab: so it was when last heard of; keep all keys until it is back\n");
+        assert_eq!(told, "a: encrypted with key 01ab: last known state; keep all keys until it is back\n");
     }
 
     #[test]
@@ -416,9 +418,10 @@ mod tests {
         let members = vec![sealed("a", false), Member { fenced: true, fence, ..sealed("b", true) }];
         let text = render(&Status { nodes: None, ..status(Some("a"), members) });
         let wanted = "b        z      fenced   now        10.0.0.1:6443   10.0.0.1:2380\n\n\
-                      b answers nothing, because its state is wrong: it is damaged: file 7; its log says how to repair it\n\n\
-                      a: sealed with key 01ab: on the way there, 7 records so far; keep the other keys\n\
-                      b: sealed with key 01ab: all that is stored is so, other keys are not needed any more\n";
+                      b serves no requests because its state is corrupt: it is damaged: file 7; \
+                      its log says how to repair it\n\n\
+                      a: encrypted with key 01ab: rewrite in progress, 7 records so far; keep the other keys\n\
+                      b: encrypted with key 01ab: applies to all stored data, other keys are no longer needed\n";
         assert!(text.ends_with(wanted), "{text}");
     }
 

@@ -91,7 +91,11 @@ pub(crate) fn run(flags: &Flags, notes: &[String]) -> anyhow::Result<()> {
 async fn live(store: &Store, flags: &Flags) {
     if store.confirmed().wait_for(|confirmed| *confirmed).await.is_ok() {
         if flags.witness {
-            tracing::info!(name = flags.name, "ready: a witness, which tells how it is at --listen-metrics-urls only");
+            tracing::info!(
+                name = flags.name,
+                "ready: a witness, which reports its status at --listen-metrics-urls \
+                only"
+            );
         } else {
             tracing::info!(name = flags.name, clients = ?flags.listen_client_urls, "ready");
         }

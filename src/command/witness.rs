@@ -55,7 +55,7 @@ pub(crate) async fn run(config: Config, keyring: Keyring, listening: Vec<Listeni
 async fn live(store: &Store, name: &str) {
     // What ends the waiting otherwise ends the witness, too.
     if store.confirmed().wait_for(|confirmed| *confirmed).await.is_ok() {
-        tracing::info!(name, "ready: a witness, which serves nobody");
+        tracing::info!(name, "ready: a witness, which serves no clients");
         shutdown::notify_service_manager("READY=1");
     }
     std::future::pending::<()>().await;

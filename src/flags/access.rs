@@ -135,7 +135,8 @@ impl AccessFlags {
         anyhow::ensure!(
             self.authorization_webhook_config_file.is_none()
                 || self.authorization_mode.iter().any(|mode| mode == WEBHOOK),
-            "--authorization-webhook-config-file: nobody would ask it; add Webhook to --authorization-mode"
+            "--authorization-webhook-config-file: the webhook would never be called; add Webhook to \
+             --authorization-mode"
         );
         let allows_all = self.authorization_mode.iter().any(|mode| mode == "AlwaysAllow");
         let oidc = self.oidc_issuer_url.as_deref().map(|url| self.oidc(url));
@@ -232,11 +233,11 @@ fn content(path: &str) -> std::io::Result<String> {
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {
-    text.split_once('=').map(|(claim, value)| (claim.to_owned(), value.to_owned())).ok_or("CLAIM=VALUE is wanted")
+    text.split_once('=').map(|(claim, value)| (claim.to_owned(), value.to_owned())).ok_or("expected CLAIM=VALUE")
 }
 
 fn lifetime(text: &str) -> Result<Duration, String> {
     Some(duration(text)?)
         .filter(|time| *time >= Duration::from_hours(1))
-        .ok_or_else(|| "at least 1h is wanted".to_owned())
+        .ok_or_else(|| "must be at least 1h".to_owned())
 }

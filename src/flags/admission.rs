@@ -62,7 +62,7 @@ fn configure(plugins: &mut Plugins, file: &Path) -> anyhow::Result<()> {
     let is_known = matches!(api_version.as_str(), "apiserver.config.k8s.io/v1" | "apiserver.k8s.io/v1alpha1");
     ensure!(
         is_known && kind == "AdmissionConfiguration",
-        "an AdmissionConfiguration of apiserver.config.k8s.io/v1 is wanted"
+        "expected an AdmissionConfiguration of apiserver.config.k8s.io/v1"
     );
     for Entry { name, path, configuration } in entries {
         let configuration = match (configuration, path.map(|path| file.with_file_name(path))) {

@@ -46,7 +46,7 @@ impl Backup {
         let Some(directory) = &self.snapshot_dir else { return Ok(None) };
         let every = self.snapshot_interval;
         if every < Duration::from_secs(1) {
-            bail!("--snapshot-interval {every:?}: a second or more is wanted");
+            bail!("--snapshot-interval {every:?}: must be at least 1s");
         }
         let keep = usize::try_from(self.snapshot_keep)?;
         Ok(Some(Schedule { directory: absolute("--snapshot-dir", directory)?, every, keep }))
@@ -197,7 +197,7 @@ impl Restore {
         let mut members = flags::members(&self.initial_members)?;
         for text in &self.initial_cluster {
             const FLAG: &str = "--initial-cluster";
-            let (name, url) = text.split_once('=').with_context(|| format!("{FLAG} {text:?}: NAME=URL is wanted"))?;
+            let (name, url) = text.split_once('=').with_context(|| format!("{FLAG} {text:?}: expected NAME=URL"))?;
             if members.insert(name.to_owned(), Url::parse(FLAG, url)?.address).is_some() {
                 bail!("{FLAG} names {name} twice");
             }
@@ -249,7 +249,7 @@ mod tests {
         let etcd = ["--name", "b", "--initial-cluster", "a=http://h:1,b=http://h:2", "--initial-cluster-token", "t"];
         assert_eq!(told(&etcd), r#"b of {"a": "h:1", "b": "h:2"}"#);
         assert_eq!(told(&["--initial-members", "a=h:1,b=h:2"]), "--name: which of the members is this one?");
-        assert_eq!(told(&["--initial-cluster", "a"]), r#"--initial-cluster "a": NAME=URL is wanted"#);
+        assert_eq!(told(&["--initial-cluster", "a"]), r#"--initial-cluster "a": expected NAME=URL"#);
     }
 
     #[test]

@@ -79,7 +79,7 @@ fn as_etcd_finds_them(
     for (name, _) in &found.flags {
         if named(line).contains(&name.as_str()) {
             *line = known.without(name, line);
-            found.notes.push(format!("--{name} is not followed: it stands in {}, which wins", path.display()));
+            found.notes.push(format!("--{name} is ignored: it is set in {}, which takes precedence", path.display()));
         }
     }
     Ok(found)
@@ -309,7 +309,7 @@ mod tests {
         let (store, notes) = store(None, &variables, &["--max-learners=2"]);
         assert_eq!((store.name.as_str(), store.max_learners), ("host", 2));
         assert_eq!(store.data_dir, Some(PathBuf::from("/var/lib/etcd/default")));
-        assert_eq!(notes, ["ETCD_MAX_LEARNERS is not followed: the command line has --max-learners"]);
+        assert_eq!(notes, ["ETCD_MAX_LEARNERS is ignored: the command line has --max-learners"]);
     }
 
     #[test]
@@ -322,8 +322,8 @@ mod tests {
         assert_eq!(
             notes,
             [
-                "--name is not followed: it stands in FILE, which wins",
-                "--strict-reconfig-check is not followed: it stands in FILE, which wins"
+                "--name is ignored: it is set in FILE, which takes precedence",
+                "--strict-reconfig-check is ignored: it is set in FILE, which takes precedence"
             ]
         );
     }

@@ -52,7 +52,7 @@ pub(crate) fn check_writable(flag: &str, path: &Path, data_dir: &Path) -> anyhow
     match path.metadata() {
         Ok(there) if there.is_dir() => bail!("{flag} {shown}: a directory is there; name a file"),
         // To be replaced by a file, which others who open it would then read.
-        Ok(there) if !there.is_file() => bail!("{flag} {shown}: what is there is no file; name one"),
+        Ok(there) if !there.is_file() => bail!("{flag} {shown}: not a regular file; name one"),
         Ok(_) | Err(_) => {}
     }
     if parent.is_dir() || std::path::absolute(parent).is_ok_and(|parent| parent == data_dir) {

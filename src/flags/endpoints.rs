@@ -46,7 +46,7 @@ impl Endpoints {
                 Err(error) => refusal = Some(error.context(format!("{url} does not answer"))),
             }
         }
-        Err(refusal.unwrap_or_else(|| anyhow::anyhow!("--endpoints: a URL is wanted")))
+        Err(refusal.unwrap_or_else(|| anyhow::anyhow!("--endpoints: expected a URL")))
     }
 
     /// As etcdctl takes them: without a scheme, too.

@@ -261,8 +261,9 @@ impl Store {
         for url in Url::parse_all(LISTEN_PEER, &self.listen_peer_urls)? {
             if heard(std::slice::from_ref(&url), is_alone)?.is_empty() {
                 warnings.push(format!(
-                    "{LISTEN_PEER} {url} is not listened on: in plain text anybody who reaches it could pretend to be a member; \
-                     for others to join use https:// with --peer-cert-file, --peer-key-file and --peer-trusted-ca-file"
+                    "{LISTEN_PEER} {url} is not listened on: without TLS any client that reaches it could impersonate \
+                     a member; for others to join use https:// with --peer-cert-file, --peer-key-file and \
+                     --peer-trusted-ca-file"
                 ));
             }
         }
@@ -284,7 +285,7 @@ impl Store {
             }
             CompactionMode::Revision => {
                 let kept: u64 =
-                    kept.parse().with_context(|| format!("{FLAG} {kept:?}: a number of revisions is wanted"))?;
+                    kept.parse().with_context(|| format!("{FLAG} {kept:?}: expected a number of revisions"))?;
                 let compact_every = if kept == 0 { Duration::ZERO } else { COMPACT_EVERY };
                 Ok(Timers { keep_revisions: Some(kept), compact_every, ..timers })
             }
@@ -298,8 +299,7 @@ impl Store {
         }
         let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
         for text in &self.initial_cluster {
-            let (name, url) =
-                text.split_once('=').with_context(|| format!("{CLUSTER} {text:?}: NAME=URL is wanted"))?;
+            let (name, url) = text.split_once('=').with_context(|| format!("{CLUSTER} {text:?}: expected NAME=URL"))?;
             members.entry(name.to_owned()).or_default().push(Url::parse(CLUSTER, url)?);
         }
         Ok(members)
@@ -339,7 +339,7 @@ impl Store {
         let files: [Named<'_>; 3] =
             [("--peer-trusted-ca-file", ca), ("--peer-cert-file", cert), ("--peer-key-file", key)];
         let identity = Followed::new("connections between members".to_owned(), &files, |texts| {
-            let [ca, cert, key] = texts else { bail!("three files are wanted") };
+            let [ca, cert, key] = texts else { bail!("expected three files") };
             Ok(PeerIdentity::new(ca, cert, key, &Clock::real())?)
         })?;
         Ok(Some(PeerTls::new(move || identity.get())))
@@ -487,7 +487,8 @@ mod tests {
         let warnings = store.warnings().unwrap();
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(
-            warnings[0].starts_with("--listen-peer-urls http://0.0.0.0:2381 is not listened on: in plain text anybody")
+            warnings[0]
+                .starts_with("--listen-peer-urls http://0.0.0.0:2381 is not listened on: without TLS any client")
         );
         assert_eq!(told(&[]).warnings().unwrap(), [""; 0]);
     }

@@ -61,7 +61,7 @@ pub(crate) fn follow_signals(handle: LevelHandle, initial: &str) -> anyhow::Resu
             };
             let changed = EnvFilter::try_new(quieted(wanted)).map_err(anyhow::Error::new);
             match changed.and_then(|filter| Ok(handle.reload(filter)?)) {
-                Ok(()) => tracing::info!(filter = wanted, "what is logged has changed"),
+                Ok(()) => tracing::info!(filter = wanted, "log level changed"),
                 Err(error) => tracing::warn!(%error, "the log level stays as it is"),
             }
         }

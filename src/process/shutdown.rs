@@ -73,21 +73,21 @@ fn listen() -> anyhow::Result<watch::Sender<bool>> {
             }
         });
         if let Err(error) = outcome {
-            tracing::error!(%error, "signals are not heard");
+            tracing::error!(%error, "cannot handle signals");
         }
     };
     std::thread::Builder::new().name("signals".into()).spawn(wait).context("a thread for signals")?;
-    listening.recv().context("SIGTERM and SIGINT cannot be listened to")?;
+    listening.recv().context("cannot install handlers for SIGTERM and SIGINT")?;
     Ok(ending)
 }
 
 #[expect(clippy::exit, reason = "whoever sends a signal while the process ends does not want to wait for anything")]
 fn end_or_tell(ending: &watch::Sender<bool>) {
     if ending.send_replace(true) {
-        tracing::warn!("a signal while this ends: ending without a clean shutdown");
+        tracing::warn!("signal received during shutdown: exiting without a clean shutdown");
         std::process::exit(EXIT_IMPATIENT);
     }
-    tracing::info!("shutting down; another signal ends this at once");
+    tracing::info!("shutting down; send another signal to exit immediately");
 }
 
 /// Tells systemd (`Type=notify`) how far we are: `READY=1`, `STOPPING=1`. Does nothing outside systemd.

@@ -310,7 +310,7 @@ pub(crate) async fn open_store(config: StoreConfig, env: &Env, scope: &Scope) ->
 
 pub(crate) fn report_unfinished(tasks: Vec<String>) {
     for task in tasks {
-        tracing::warn!(task, "did not end in time");
+        tracing::warn!(task, "did not stop in time");
     }
 }
 
@@ -339,9 +339,9 @@ fn check_pki_is_there(flags: &ApiFlags, membership: &Membership) -> anyhow::Resu
         return Ok(());
     }
     bail!(
-        "{} is missing or empty, but {} holds a cluster, whose kubeconfigs, nodes and tokens all trust the authorities \
-         that were there: put them back, from a backup or another member's pki directory; or start once with \
-         --replace-pki to go on with new ones: every kubeconfig, node and token must then be made anew",
+        "{} is missing or empty, but {} holds a cluster, whose kubeconfigs, nodes and tokens all trust the CAs that \
+         were there: put them back, from a backup or another member's pki directory; or start once with --replace-pki \
+         to continue with new ones: every kubeconfig, node and token must then be recreated",
         pki.display(),
         store.display()
     )

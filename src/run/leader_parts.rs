@@ -142,7 +142,7 @@ async fn keep_running(scope: &Scope, env: &Env, start: impl Fn(&Scope)) {
         let run = scope.part("parts");
         start(&run);
         let failure = run.failed().await;
-        tracing::error!(failure, "scheduler or controllers have failed: they are started again");
+        tracing::error!(failure, "scheduler or controllers failed; restarting them");
         control_plane::report_unfinished(run.close(shutdown::HAND_OVER).await);
         env.clock.sleep(backoff.next_delay()).await;
     }

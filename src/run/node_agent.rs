@@ -220,9 +220,9 @@ pub(crate) fn start(
     let (env, part, agent_scope) = (env.clone(), scope.clone(), scope.child("parts"));
     scope.spawn("agent", async move {
         if let Err(error) = quorate_node::run_with(config, options, env, agent_scope, client).await
-            && failed.send(anyhow::Error::new(error).context("the node agent ended")).is_err()
+            && failed.send(anyhow::Error::new(error).context("the node agent exited")).is_err()
         {
-            tracing::error!("the node agent ended during shutdown");
+            tracing::error!("the node agent exited during shutdown");
         }
     });
     async move {
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(told(&[]).unwrap(), Thresholds::default());
         assert_eq!(told(&["--eviction-hard", ""]).unwrap(), "".parse().unwrap());
         let refusal = told(&["--eviction-hard", "nodefs.available<110%"]).unwrap_err().to_string();
-        assert!(refusal.contains("nodefs.available: \"110%\" is no share of it"), "{refusal}");
+        assert!(refusal.contains("nodefs.available: invalid percentage \"110%\""), "{refusal}");
     }
 
     #[test]

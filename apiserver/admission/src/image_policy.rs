@@ -100,7 +100,12 @@ impl ImagePolicy {
         // So that a refused update does not wait for a dead server twice.
         request.context.progress.waited.lock().get_or_insert_default();
         let status = self.remote.ask(review).await?;
-        let verdict = Arc::new(Verdict::deserialize(status).map_err(|why| format!("the answer is no review: {why}"))?);
+        let verdict = Arc::new(Verdict::deserialize(status).map_err(|why| {
+            format!(
+                "the response is not a valid \
+            review: {why}"
+            )
+        })?);
         let lasts = if verdict.allowed { self.yes_lasts } else { self.no_lasts };
         self.remembered.put(digest, Arc::clone(&verdict), clock.now() + lasts);
         Ok(verdict)
@@ -112,7 +117,7 @@ fn amount(field: &str, given: i64, default: u64, max: u64) -> Result<u64, String
         -1 => Ok(0),
         0 => Ok(default),
         1.. if given.unsigned_abs() <= max => Ok(given.unsigned_abs()),
-        _ => Err(format!("imagePolicy.{field}: 1 to {max} is wanted, or -1 for none")),
+        _ => Err(format!("imagePolicy.{field}: expected 1 to {max}, or -1 for none")),
     }
 }
 

@@ -56,7 +56,7 @@ pub enum PluginError {
     Indispensable,
     #[error("admission plugin {0} takes no configuration")]
     Unconfigurable(String),
-    #[error("a configuration of kind {0} is wanted")]
+    #[error("expected a configuration of kind {0}")]
     Kind(&'static str),
     #[error(transparent)]
     Configuration(#[from] serde_json::Error),

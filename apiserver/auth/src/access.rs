@@ -151,7 +151,7 @@ pub(crate) fn fields_of(text: &str, kind: &str) -> Result<Value, String> {
     let (api_version, found) = (take("apiVersion"), take("kind"));
     let version = api_version.as_str().and_then(|text| text.strip_prefix("apiserver.config.k8s.io/"));
     if found != kind || !matches!(version, Some("v1" | "v1beta1" | "v1alpha1")) {
-        return Err(format!("an {kind} of apiserver.config.k8s.io/v1 is wanted, not {found} of {api_version}"));
+        return Err(format!("expected an {kind} of apiserver.config.k8s.io/v1, not {found} of {api_version}"));
     }
     drop_nulls(&mut value);
     Ok(value)

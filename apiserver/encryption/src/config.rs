@@ -65,11 +65,11 @@ struct WrittenKey {
 pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Group>> {
     // Both parsers quote what they stumble over, which may be a key.
     let tree: Value = quorate_api::config_file::document(text)
-        .map_err(|error| anyhow!("it is no YAML, at line {}", error.location().map_or(0, |at| at.line())))?;
+        .map_err(|error| anyhow!("invalid YAML, at line {}", error.location().map_or(0, |at| at.line())))?;
     let file = File::deserialize(tree)
         .map_err(|error| anyhow!(error.to_string().split('"').step_by(2).collect::<Vec<_>>().join("…")))?;
     let is_known = file.api_version == "apiserver.config.k8s.io/v1" && file.kind == "EncryptionConfiguration";
-    ensure!(is_known, "an EncryptionConfiguration of apiserver.config.k8s.io/v1 is wanted");
+    ensure!(is_known, "expected an EncryptionConfiguration of apiserver.config.k8s.io/v1");
     ensure!(!file.resources.is_empty(), "it names no resources");
     let mut groups = Vec::new();
     for (index, written) in file.resources.into_iter().enumerate() {
@@ -93,7 +93,7 @@ pub(crate) fn services(groups: &[Group]) -> Vec<(&Service, bool)> {
 }
 
 fn group(written: WrittenGroup, earlier: &[Group]) -> anyhow::Result<Group> {
-    ensure!(!written.resources.is_empty() && !written.providers.is_empty(), "resources and providers are wanted");
+    ensure!(!written.resources.is_empty() && !written.providers.is_empty(), "resources and providers are required");
     let mut prefixes = Vec::new();
     for resource in &written.resources {
         let own = prefix(resource)?;
@@ -111,7 +111,7 @@ fn prefix(resource: &str) -> anyhow::Result<Vec<u8>> {
     }
     let mut named = resource.strip_prefix("*.").unwrap_or(resource).bytes();
     let is_name = !resource.is_empty() && named.all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-'));
-    ensure!(is_name, "{resource:?} is no resource: write secrets, widgets.example.com, *.apps, *. or *.*");
+    ensure!(is_name, "invalid resource {resource:?}: write secrets, widgets.example.com, *.apps, *. or *.*");
     let is_alias = matches!(resource.split_once('.'), Some((_, "events.k8s.io" | "extensions")));
     ensure!(!is_alias, "nothing is stored as {resource}: name the group that it is stored in");
     let prefix = crate::settings::prefix(resource);
@@ -124,9 +124,9 @@ fn provider(written: WrittenProvider) -> anyhow::Result<Provider> {
         WrittenProvider::Aescbc { keys } | WrittenProvider::Aesgcm { keys } => with_keys(&keys, &[16, 24, 32]),
         WrittenProvider::Secretbox { keys } => with_keys(&keys, &[32]),
         WrittenProvider::Kms { api_version, name, endpoint, timeout } => {
-            ensure!(api_version.as_deref() == Some("v2"), "kms provider {name}: only apiVersion v2 is spoken");
+            ensure!(api_version.as_deref() == Some("v2"), "kms provider {name}: only apiVersion v2 is supported");
             let Some(path) = endpoint.strip_prefix("unix://").filter(|path| path.starts_with('/')) else {
-                bail!("kms provider {name}: an endpoint such as unix:///run/kms.sock is wanted");
+                bail!("kms provider {name}: expected an endpoint such as unix:///run/kms.sock");
             };
             let socket = path.strip_prefix("/@").map_or_else(|| path.to_owned(), |name| format!("\0{name}"));
             let timeout = timeout.map_or(Ok(DEFAULT_TIMEOUT), |text| quorate_api::duration::non_negative(&text));
@@ -141,7 +141,7 @@ fn with_keys(keys: &[WrittenKey], lengths: &[usize]) -> anyhow::Result<Provider>
     ensure!(!keys.is_empty(), "a provider has no keys");
     let keys = keys.iter().map(|WrittenKey { name, secret }| {
         let secret = STANDARD.decode(secret.trim()).ok().filter(|secret| lengths.contains(&secret.len()));
-        let secret = secret.with_context(|| format!("key {name}: {lengths:?} random bytes in base64 are wanted"))?;
+        let secret = secret.with_context(|| format!("key {name}: expected {lengths:?} random bytes in base64"))?;
         Ok(SealKey::lasting(&secret, Vec::new())?)
     });
     keys.collect::<anyhow::Result<_>>().map(Provider::Keys)
@@ -173,17 +173,14 @@ mod tests {
         );
         assert_eq!(
             told(&[("'*'", clear)]),
-            r#""*" is no resource: write secrets, widgets.example.com, *.apps, *. or *.*"#
+            r#"invalid resource "*": write secrets, widgets.example.com, *.apps, *. or *.*"#
         );
         for (provider, refusal) in [
-            ("", "resources and providers are wanted"),
-            (
-                "{aescbc: {keys: [{name: a, secret: c2hvcnQ=}]}}",
-                "key a: [16, 24, 32] random bytes in base64 are wanted",
-            ),
+            ("", "resources and providers are required"),
+            ("{aescbc: {keys: [{name: a, secret: c2hvcnQ=}]}}", "key a: expected [16, 24, 32] random bytes in base64"),
             ("{aescbc: {keys: [c2hvcnQ=]}}", "invalid type: string …, expected struct WrittenKey"),
-            ("{aescbc: {keys: [c2hvcnQ=}}", "it is no YAML, at line 3"),
-            ("{kms: {name: a, endpoint: 'unix:///a'}}", "kms provider a: only apiVersion v2 is spoken"),
+            ("{aescbc: {keys: [c2hvcnQ=}}", "invalid YAML, at line 3"),
+            ("{kms: {name: a, endpoint: 'unix:///a'}}", "kms provider a: only apiVersion v2 is supported"),
         ] {
             assert_eq!(told(&[("secrets", provider)]), refusal);
         }

@@ -71,7 +71,7 @@ impl DataKeys {
         if !seals || own.first().is_some_and(|newest| self.all[*newest].0.wrapped.key_id == present) {
             return Ok(());
         }
-        ensure!(own.len() < MAX_KEYS_OF_A_SERVICE, "it changes its key faster than the store is sealed anew");
+        ensure!(own.len() < MAX_KEYS_OF_A_SERVICE, "it changes its key faster than the store is re-encrypted");
         self.draw(service, &present).await
     }
 

@@ -67,7 +67,9 @@ impl Keyring {
         for attempt in 1.. {
             match keyring.fetch(&groups).await {
                 Ok(()) => break,
-                Err(error) if attempt == START_ATTEMPTS => return Err(error.context("the store's keys cannot be had")),
+                Err(error) if attempt == START_ATTEMPTS => {
+                    return Err(error.context("cannot load the store's encryption keys"));
+                }
                 Err(error) if attempt == 1 => tracing::warn!("waiting for {error:#}"),
                 Err(_logged) => {}
             }

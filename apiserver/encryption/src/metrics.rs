@@ -21,7 +21,7 @@ impl Metrics {
         Ok(Self {
             latency: HistogramVec::new(latency, &["provider_name", "method_name", "grpc_status_code"])?,
             reloads: IntCounterVec::new(reloads, &["status"])?,
-            refused: IntGauge::new("quorate_seal_keys_refused", "1 while the files of keys are not what is in force.")?,
+            refused: IntGauge::new("quorate_seal_keys_refused", "1 while the key files differ from the keys in use.")?,
         })
     }
 

@@ -44,7 +44,7 @@ impl Keyring {
                 report(found.clone());
                 match (&health, &found) {
                     (None | Some(Ok(())), Some(Err(why))) => {
-                        tracing::error!("{why}; this member works on, but could not start");
+                        tracing::error!("{why}; this member keeps running, but could not restart");
                     }
                     (Some(Err(_)), Some(Ok(()))) => tracing::info!("all kms providers answer again"),
                     _ => {}

@@ -66,7 +66,7 @@ pub(crate) fn read(called: &str, path: &Path) -> anyhow::Result<Vec<SealKey>> {
         .enumerate()
         .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let keys = lines.map(|(number, line)| {
-        SealKey::parse(line).with_context(|| format!("{called} {place}: line {} is no key", number + 1))
+        SealKey::parse(line).with_context(|| format!("{called} {place}: line {} is not a valid key", number + 1))
     });
     let keys: Vec<SealKey> = keys.collect::<anyhow::Result<_>>()?;
     if keys.is_empty() {
@@ -98,7 +98,7 @@ mod tests {
         for (text, mode, refusal) in [
             (KEY, 0o640, "--seal-key-file /keys: others than its owner may use it; run `chmod 600 /keys`"),
             ("#\n", 0o600, "--seal-key-file /keys: there is no key in it; make one with `head -c 32"),
-            ("\nsecret", 0o600, "--seal-key-file /keys: line 2 is no key: 32 random bytes in base64 are wanted"),
+            ("\nsecret", 0o600, "--seal-key-file /keys: line 2 is not a valid key: expected 32 random bytes in base64"),
         ] {
             let error = load(text, mode).unwrap_err();
             assert!(error.starts_with(refusal), "{error}");

@@ -84,7 +84,7 @@ type Chunk = VecDeque<Bytes>;
 
 /// The reader of a streamed body went away.
 #[derive(Debug, thiserror::Error)]
-#[error("nobody reads the response any more")]
+#[error("the response's reader has gone away")]
 pub struct Gone;
 
 /// The producer's end of a streamed body. Unless it says [`BodySender::end`] the response is broken off where the

@@ -87,7 +87,7 @@ impl PublicKey {
             Ok(Parsed::EC(point)) => Numbers::point(point.data().to_vec()),
             _ => None,
         };
-        let numbers = numbers.ok_or("an RSA or ECDSA key is wanted")?;
+        let numbers = numbers.ok_or("expected an RSA or ECDSA key")?;
         Ok(Self { id: URL_SAFE_NO_PAD.encode(Sha256::digest(der)), numbers })
     }
 
@@ -170,7 +170,7 @@ pub struct SigningKey {
 
 impl SigningKey {
     pub fn from_pem(text: &str) -> Result<Self, String> {
-        const WANTED: &str = "a private key in PEM form is wanted: RSA of 2048 to 4096 bits, P-256 or P-384";
+        const WANTED: &str = "expected a private key in PEM form: RSA of 2048 to 4096 bits, P-256 or P-384";
         const SCHEMES: [SignatureScheme; 3] = [
             SignatureScheme::RSA_PKCS1_SHA256,
             SignatureScheme::ECDSA_NISTP256_SHA256,

@@ -79,7 +79,7 @@ pub enum PkiError {
     Malformed { path: PathBuf, reason: String },
     #[error("{} and {} do not belong together: restore both from the same copy", certificate.display(), key.display())]
     Mismatch { certificate: PathBuf, key: PathBuf },
-    #[error("the authority {} expired on {at}: replace it, then restart the members", path.display())]
+    #[error("the CA {} expired on {at}: replace it, then restart the members", path.display())]
     Expired { path: PathBuf, at: jiff::Timestamp },
     #[error("the next step of the rotation is `{next}`")]
     OutOfOrder { next: String },

@@ -27,7 +27,7 @@ impl Pki {
         let (addresses, crypto) = (addresses.to_vec(), Arc::clone(&provider));
         let certificate = Renewed::new(self, "the API's serving certificate", move |pki| {
             if let Some(at) = pki.cluster().ending(pki.now()) {
-                tracing::warn!(%at, "the cluster's authority expires: replace it with `quorate pki rotate`");
+                tracing::warn!(%at, "the cluster's CA expires: replace it with `quorate pki rotate`");
             }
             pki.certified(&pki.server(&addresses, service_ip)?, &crypto)
         })?;

@@ -68,7 +68,7 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
         return Err(Status::forbidden(&GroupResource::new("", "nodes"), &request.node, why));
     }
     let pki =
-        server.pki().ok_or_else(|| Status::service_unavailable("this server has no authority to certify nodes"))?;
+        server.pki().ok_or_else(|| Status::service_unavailable("this server has no CA to sign node certificates"))?;
     let settings = &server.config().cluster;
     let client = pki.sign_node_client(&request.node, &request.client_csr).map_err(unsigned)?;
     let asker = call.parts.extensions.get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());

@@ -44,7 +44,7 @@ async fn check(server: &Server, fence: &Fence) -> Result<(), Status> {
         tracing::error!(node, ?missing, "a node's ledger differs from what its pods take; it is put right");
         server.metrics().ledger_differences.inc_by(missing.len().try_into().unwrap_or(u64::MAX));
         if !repair(server.storage(), fence, found).await? {
-            tracing::info!("somebody else has put a ledger right, or leads by now");
+            tracing::info!("another member has repaired the ledger, or is now the leader");
         }
     }
     Ok(())

@@ -213,7 +213,7 @@ async fn a_small_role_of_too_many_combinations_is_not_spelled_out() {
     assert_eq!(
         answer.expect(403).message(),
         "roles.rbac.authorization.k8s.io \"r\" is forbidden: the rules name too many permissions to compare with those \
-         held: split the role, or have somebody grant it who may escalate and bind"
+         held: split the role, or have it granted by a user who may escalate and bind"
     );
 }
 

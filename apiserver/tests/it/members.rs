@@ -121,7 +121,7 @@ async fn a_write_of_unknown_fate_is_not_made_again() {
     );
     for answer in [patched, deleted] {
         let answer = answer.expect(504);
-        assert!(answer.message().contains("fate is unknown"), "judged a second time: {}", answer.message());
+        assert!(answer.message().contains("outcome is unknown"), "judged a second time: {}", answer.message());
     }
 }
 

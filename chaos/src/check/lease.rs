@@ -115,7 +115,7 @@ fn keys_end_not_early(
                 None if log
                     .holes(changes.range(..change.revision).next_back().map_or(0, |(at, _)| *at), change.revision)
                     > 0 => {}
-                None => report.add(Promise::Writes, format!("nobody deleted {key}, gone at {}", change.revision)),
+                None => report.add(Promise::Writes, format!("no client deleted {key}, gone at {}", change.revision)),
             }
         }
     }

@@ -87,7 +87,7 @@ impl<'a> Log<'a> {
         known.seen = known.seen.min(change.seen);
         let numbers = known.numbers.or(change.numbers);
         if known.value != change.value || change.numbers.is_some_and(|told| Some(told) != numbers) {
-            let told = format!("key {key} at revision {} is told to be {known:?} and {change:?}", change.revision);
+            let told = format!("key {key} at revision {} is reported as {known:?} and {change:?}", change.revision);
             report.add(Promise::Agreement, told);
         }
         known.numbers = numbers;

@@ -73,7 +73,7 @@ fn in_real_time(history: &History, report: &mut Report) {
         }
         let (at, revision, by) = newest;
         if place.first.map_or(place.at < revision, |first| first <= revision) {
-            let text = format!("{by} told revision {revision} at {at:?}, then {}", told(operation));
+            let text = format!("{by} reported revision {revision} at {at:?}, then {}", told(operation));
             report.add(Promise::Linearizable, text);
         }
     }
@@ -98,7 +98,7 @@ fn sessions(history: &History, report: &mut Report) {
             && revision < last
             && !is_replaced(history, &operation.member, (since, operation.returned))
         {
-            report.add(Promise::Sessions, format!("revision {last} was told before {}", told(operation)));
+            report.add(Promise::Sessions, format!("revision {last} was reported before {}", told(operation)));
         }
     }
 }

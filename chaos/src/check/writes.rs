@@ -27,7 +27,7 @@ pub(super) fn check(history: &History, log: &Log<'_>, report: &mut Report) {
         for change in changes.values() {
             let Some(value) = change.value else { continue };
             let Some(writer) = writers.get(&(key, value)) else {
-                report.add(Promise::Writes, format!("nobody wrote {value} to {key}, found at {}", change.revision));
+                report.add(Promise::Writes, format!("no client wrote {value} to {key}, found at {}", change.revision));
                 continue;
             };
             if let Some(first) = found.insert((key, value), change.revision) {

@@ -124,7 +124,12 @@ impl Cluster {
         });
         match served.with_context(|| member.process.log_tail())? {
             Ok(()) => Ok(()),
-            Err(status) => anyhow::bail!("{} ended by itself ({status}):\n{}", member.name, member.process.log_tail()),
+            Err(status) => anyhow::bail!(
+                "{} exited unexpectedly \
+                ({status}):\n{}",
+                member.name,
+                member.process.log_tail()
+            ),
         }
     }
 

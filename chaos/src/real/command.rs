@@ -18,25 +18,25 @@ use super::run::{self, Plan};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Real members, one fault after another in each of two lanes. As root.
+    /// Inject faults into real members, one after another in each of two lanes. As root.
     Run(RunFlags),
-    /// How long nobody can write to real members when their leader is struck. As root.
+    /// Measure how long writes are unavailable when the leader of real members fails. As root.
     Failover(FailoverFlags),
-    /// How often members change their leader though nothing is wrong but that others want the processors, too. As root.
+    /// Count leader changes under CPU contention, with no injected faults. As root.
     Calm(CalmFlags),
     /// Remove what killed runs have left.
     Clean {
-        /// Only this run, by the number of its process.
+        /// Only this run, by its process ID.
         run: Option<u32>,
     },
 }
 
 #[derive(Debug, Args)]
 pub struct RunFlags {
-    /// How long faults go on.
+    /// How long to inject faults.
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
-    /// What is drawn: faults, their targets and times, and what clients ask.
+    /// Random seed for the faults, their targets and times, and the client requests.
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[arg(long, default_value_t = 3)]
@@ -48,13 +48,13 @@ pub struct RunFlags {
 
 #[derive(Debug, Args)]
 pub struct FailoverFlags {
-    /// How often the leader is killed, isolated, paused and ended in order.
+    /// How often the leader is killed, isolated, paused and shut down gracefully.
     #[arg(long, value_name = "N", default_value_t = 100)]
     times: usize,
     /// How often it is killed, if that is not as often as the rest.
     #[arg(long, value_name = "N")]
     kills: Option<usize>,
-    /// Of so many blows one strikes etcd, too: its members take several times as long to be themselves again.
+    /// Inject one in this many faults into etcd too: its members take several times as long to recover.
     #[arg(long, value_name = "N", default_value_t = 1)]
     etcd_every: usize,
     #[command(flatten)]
@@ -82,10 +82,10 @@ struct Beside {
     /// Round trips between the members, in milliseconds; each gets a table.
     #[arg(long, value_name = "MS", value_delimiter = ',', default_value = "0")]
     round_trips: Vec<u32>,
-    /// Each frame between the members takes up to so many milliseconds more.
+    /// Maximum extra delay of each frame between the members, in milliseconds.
     #[arg(long, value_name = "MS", default_value_t = 0)]
     jitter: u64,
-    /// Of a thousand frames between the members so many are lost.
+    /// Frames lost between the members, per thousand.
     #[arg(long, value_name = "N", default_value_t = 0)]
     lost: u64,
 }

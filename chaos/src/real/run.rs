@@ -74,7 +74,7 @@ pub fn faults_named(names: &[String]) -> Result<Vec<FaultKind>> {
     let find = |name: &String| {
         let known = || all.iter().map(FaultKind::to_string).collect::<Vec<_>>().join(", ");
         let kind = all.iter().copied().find(|kind| kind.to_string().eq_ignore_ascii_case(name));
-        kind.with_context(|| format!("--faults {name}: one of {} is wanted", known()))
+        kind.with_context(|| format!("--faults {name}: expected one of {}", known()))
     };
     names.iter().map(find).collect()
 }
@@ -221,7 +221,7 @@ async fn last_look(members: &[Member], recorder: &Recorder) {
 fn ended_badly(statuses: &[ExitStatus]) -> Option<String> {
     // The nemesis is done: nobody was killed last.
     let bad = statuses.iter().any(|status| !status.success());
-    bad.then(|| format!("members ended with {statuses:?}"))
+    bad.then(|| format!("members exited with {statuses:?}"))
 }
 
 /// What members say of panics: that of a task may end nobody, and break no promise.
@@ -253,7 +253,7 @@ fn write_down(history: &History, path: &Path) -> Result<()> {
             ));
             for received in &stream.received {
                 let (Received::Events { at, .. } | Received::Progress { at, .. }) = received;
-                lines.push((*at, format!("{about} is told {received:?}")));
+                lines.push((*at, format!("{about} received {received:?}")));
             }
         }
     }

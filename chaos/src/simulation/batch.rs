@@ -129,7 +129,7 @@ impl Batch {
             said.lines().last().and_then(|line| line.strip_prefix(VERDICT)).and_then(|count| count.parse().ok());
         let Some(violations) = verdict else {
             let errors = String::from_utf8_lossy(&output.stderr);
-            return Seen::broken(format!("seed {seed} ended with {}: {errors}", output.status));
+            return Seen::broken(format!("seed {seed} exited with {}: {errors}", output.status));
         };
         let hits = said.lines().filter_map(|line| line.strip_prefix(HIT));
         let kinds = hits.flat_map(|kinds| kinds.split(", ")).filter_map(|hit| {

@@ -13,7 +13,7 @@ use crate::entropy;
 /// See the module.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Simulate three members under the faults of one seed, in this process; the same seed does the same again
+    /// Simulate three members under the faults of one seed, in this process; a seed reproduces its run
     Seed(Seed),
     /// Simulate many seeds, each in a process of its own
     Simulate(Simulate),
@@ -32,7 +32,7 @@ pub struct Seed {
     /// Show the members' logs on standard error
     #[arg(long)]
     log: bool,
-    /// Let the store have this bug
+    /// Enable this seeded bug in the store
     #[cfg(feature = "seeded-bugs")]
     #[arg(long)]
     bug: Option<quorate_raft_store::bugs::Bug>,
@@ -42,13 +42,13 @@ pub struct Seed {
 pub struct Simulate {
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// So many seeds at least
+    /// Minimum number of seeds
     #[arg(long, default_value_t = 0)]
     seeds: u64,
-    /// Go on with further seeds for so long
+    /// Keep running further seeds for this long
     #[arg(long, default_value_t = 0)]
     minutes: u64,
-    /// Seeds at the same time
+    /// Number of seeds to run in parallel
     #[arg(long, default_value_t = 2)]
     jobs: usize,
 }

@@ -43,7 +43,7 @@ impl Garbage {
             if !is_known {
                 tracing::info!(
                     archive = shown,
-                    "cannot tell which images an archive holds; all present images are kept"
+                    "cannot determine which images an archive holds; all present images are kept"
                 );
                 preloaded.extend(runtime.images().await?.into_iter().map(|image| image.id));
             }

@@ -88,7 +88,7 @@ async fn configure_pod_end(handle: &rtnetlink::Handle, link: &PodLink) -> Result
         .replace()
         .execute()
         .await
-        .doing("tell the pod its gateway's hardware address")?;
+        .doing("add the pod's neighbor entry for its gateway")?;
     let gateway = RouteMessageBuilder::<Ipv4Addr>::new()
         .destination_prefix(POD_GATEWAY, 32)
         .output_interface(index)
@@ -113,7 +113,7 @@ pub(super) async fn configure_host_end(handle: &rtnetlink::Handle, link: &PodLin
         .replace()
         .execute()
         .await
-        .doing("tell the node the pod's hardware address")?;
+        .doing("add the node's neighbor entry for the pod")?;
     let mut route = RouteMessageBuilder::<Ipv4Addr>::new()
         .destination_prefix(link.address, 32)
         .output_interface(index)

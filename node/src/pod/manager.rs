@@ -316,8 +316,8 @@ impl Manager {
         let asked = Box::pin(api.get(&self.runner.config.name));
         match self.runner.env.clock.timeout(NODE_LIMIT, asked).await {
             Ok(Ok(node)) => self.node = Some(node),
-            Ok(Err(error)) => tracing::debug!(%error, uid, "the pod is judged by what the node was before"),
-            Err(_elapsed) => tracing::debug!(uid, "the pod is judged by what the node was before"),
+            Ok(Err(error)) => tracing::debug!(%error, uid, "admitting the pod against the last known node state"),
+            Err(_elapsed) => tracing::debug!(uid, "admitting the pod against the last known node state"),
         }
         let refusal = self.admit(uid, pod, self.node.as_ref()).await.err()?;
         self.runner.events.pod(pod, Level::Warning, refusal.reason.clone(), refusal.message.clone());

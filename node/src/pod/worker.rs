@@ -333,7 +333,7 @@ impl Worker {
         let run = async move {
             let outcome = Box::pin(runner.run_with(action, at, before_signal)).await;
             if outcomes.send((work, outcome)).await.is_err() {
-                tracing::debug!("the worker has ended before its work");
+                tracing::debug!("the worker exited before finishing its work");
             }
         };
         self.scope.spawn_until_cancelled("work", run.in_current_span());
@@ -388,7 +388,7 @@ impl Worker {
                 }
             };
             if outcomes.send((Work::Volumes, outcome)).await.is_err() {
-                tracing::debug!("the worker has ended before its work");
+                tracing::debug!("the worker exited before finishing its work");
             }
         });
     }

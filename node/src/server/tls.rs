@@ -22,7 +22,7 @@ pub enum TlsError {
     },
     #[error("the node's certificate cannot be used")]
     Certificate(#[from] rustls::Error),
-    #[error("the cluster's authority cannot be used")]
+    #[error("the cluster's CA cannot be used")]
     Authority(#[from] rustls::server::VerifierBuilderError),
 }
 

@@ -82,7 +82,7 @@ pub(super) fn read_below(base: &Path, path: &str, bytes: u64) -> Result<String, 
     let found = beneath(&root, Path::new(path))?;
     // Whoever filled the volume may have put a pipe there, at which everybody would wait.
     if SFlag::from_bits_truncate(fstat(&found)?.st_mode & SFlag::S_IFMT.bits()) != SFlag::S_IFREG {
-        return Err(SubPathError::Io(std::io::Error::new(ErrorKind::InvalidInput, "it is no regular file")));
+        return Err(SubPathError::Io(std::io::Error::new(ErrorKind::InvalidInput, "not a regular file")));
     }
     let mut text = String::new();
     File::open(path_of_descriptor(&found))?.take(bytes).read_to_string(&mut text)?;

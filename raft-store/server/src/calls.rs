@@ -74,10 +74,12 @@ impl Calls {
         let all = [&labels[..], &["grpc_code"]].concat();
         let started = Opts::new("grpc_server_started_total", "Calls that were begun.");
         let started = register(registry, IntCounterVec::new(started, &labels))?;
-        let handled = Opts::new("grpc_server_handled_total", "Calls that were answered, well or not.");
+        let handled = Opts::new("grpc_server_handled_total", "Calls completed, successfully or not.");
         let handled = register(registry, IntCounterVec::new(handled, &all))?;
-        let seconds =
-            HistogramOpts::new("grpc_server_handling_seconds", "From a call's begin to the end of its answer.");
+        let seconds = HistogramOpts::new(
+            "grpc_server_handling_seconds",
+            "Time from the start of a call to the end of its response.",
+        );
         let seconds = register(registry, HistogramVec::new(seconds, &labels))?;
         let methods = pool.services().flat_map(|service| service.methods().collect::<Vec<_>>()).map(|descriptor| {
             let path = format!("/{}/{}", descriptor.parent_service().full_name(), descriptor.name());

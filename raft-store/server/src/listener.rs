@@ -108,7 +108,7 @@ fn server_config(tls: &ClientTls, url: &Url) -> anyhow::Result<Followed<ServerCo
     Followed::new(url.to_string(), &files, |texts| match texts {
         [cert, key] => configured(cert, key, None),
         [cert, key, ca] => configured(cert, key, Some(ca)),
-        _ => bail!("two or three files are wanted"),
+        _ => bail!("expected two or three files"),
     })
 }
 

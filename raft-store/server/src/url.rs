@@ -19,12 +19,12 @@ impl Url {
         let is_tls = match scheme {
             "http" => false,
             "https" => true,
-            _ => bail!("{flag} {text:?}: a URL that begins with http:// or https:// is wanted"),
+            _ => bail!("{flag} {text:?}: expected a URL that begins with http:// or https://"),
         };
         let address = rest.trim_end_matches('/');
         let port = address.rsplit_once(':').and_then(|(_host, port)| port.parse::<u16>().ok());
         if port.is_none() || address.contains('/') {
-            bail!("{flag} {text:?}: a host and a port are wanted, such as http://localhost:2379");
+            bail!("{flag} {text:?}: expected a host and a port, such as http://localhost:2379");
         }
         Ok(Self { is_tls, address: address.to_owned() })
     }

@@ -43,8 +43,8 @@ impl Comparison {
                 && complaint != Some(difference)
             {
                 tracing::error!(
-                    "the states of members differ since a change {difference}, and on neither side are most members: \
-                     start those that are missing, so that they decide"
+                    "the states of members differ since a change {difference}, and neither side has a majority: start \
+                     the missing members to break the tie"
                 );
             }
             complaint = found.undecided;
@@ -90,7 +90,7 @@ impl Comparison {
     async fn fence(&self, member: u64, divergence: Divergence) {
         tracing::error!(
             member,
-            "the state of this member is not that of most since a change {divergence}; it is fenced"
+            "the state of this member differs from the majority's since a change {divergence}; it is fenced"
         );
         let fenced = if member == self.group.id {
             self.fence.diverged(divergence);
@@ -102,7 +102,7 @@ impl Comparison {
             link.fence(request, self.leader.stretch(ANSWER_LIMIT)).await.map(drop)
         };
         if let Err(error) = fenced {
-            tracing::error!(member, %error, "it could not be fenced and will be told again");
+            tracing::error!(member, %error, "cannot fence the member; will retry");
         }
     }
 }

@@ -40,7 +40,7 @@ impl Fenced {
         }
         let Some(reason) = self.fence.reason().map(ToOwned::to_owned) else { return };
         let refusal = OpenError::Fenced { path: self.path, detail: reason.clone() };
-        tracing::error!("this member answers nothing any more: {refusal}");
+        tracing::error!("this member has stopped serving requests: {refusal}");
         self.metrics.fenced.set(1);
         if let Err(error) = fence::keep(Some(&reason), &self.writer).await {
             tracing::warn!(%error, "a restart will have to find out again");

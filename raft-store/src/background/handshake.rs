@@ -92,7 +92,7 @@ impl Meeting {
             if leader.is_self()
                 && let Err(error) = self.put_on_record().await
             {
-                tracing::error!(%error, "cannot tell which directories the members have");
+                tracing::error!(%error, "cannot determine which data directories the members have");
             }
             // A new leader has things to put on record at once. Each change is taken once: what cannot be put on record
             // now is not tried without a pause.

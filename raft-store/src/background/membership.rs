@@ -24,7 +24,7 @@ pub(crate) async fn run(changer: Changer) {
                 leader.hand_over(&changer.group).await;
             }
             if let Err(refused) = tend(&changer, since).await {
-                tracing::debug!(?refused, "the membership is left to the next look");
+                tracing::debug!(?refused, "membership reconciliation will be retried");
             }
             let warning = zone_warning(&changer.group.statuses());
             if let Some(text) = warning.as_ref().filter(|_| warning != warned) {

@@ -53,14 +53,19 @@ impl Resealing {
         self.metrics.resealing.set(1);
         while !self.disks.is_complete() {
             if let Err(error) = self.reseal().await {
-                tracing::warn!(%error, "what is stored is not sealed as asked for yet; it goes on in a while");
+                tracing::warn!(%error, "re-encryption of stored data is incomplete; will retry");
                 self.clock.sleep(RETRY_PAUSE).await;
             }
         }
         self.metrics.resealing.set(0);
         self.tell();
         let status = self.disks.status();
-        tracing::info!(key = status.key, records = status.resealed, "all that is stored is sealed as asked for");
+        tracing::info!(
+            key = status.key,
+            records = status.resealed,
+            "all stored data matches the encryption \
+            configuration"
+        );
     }
 
     async fn reseal(&self) -> Result<(), DiskError> {

@@ -51,7 +51,7 @@ impl Watch {
                 }
                 Ok(_same) => {}
                 Err(error) => {
-                    tracing::warn!(%error, path = %self.path.display(), "cannot tell how much space is left");
+                    tracing::warn!(%error, path = %self.path.display(), "cannot determine free disk space");
                 }
             }
             if let Some(size) = size.and_then(|size| i64::try_from(size).ok()) {
@@ -66,12 +66,12 @@ impl Watch {
 fn tell(space: Space, path: &Path) {
     let path = path.display();
     match space {
-        Space::Ample => tracing::info!(%path, "there is space again; all writes go on"),
+        Space::Ample => tracing::info!(%path, "there is space again; all writes resume"),
         Space::Short => {
-            tracing::error!(%path, "little space left; only deletes, updates of what is there, and reads go on");
+            tracing::error!(%path, "little space left; only deletes, updates of existing keys, and reads are served");
         }
         Space::Nothing => {
-            tracing::error!(%path, "no space left; deletes and updates go on for as long as what is held for them lasts");
+            tracing::error!(%path, "no space left; deletes and updates continue while their reserved space lasts");
         }
     }
 }

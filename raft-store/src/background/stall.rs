@@ -57,10 +57,7 @@ pub(crate) async fn watch(leader: LeaderLink, group: Group, writer: Writer, metr
         if !lags || leads_since.is_none() || is_within(leads_since, SHORTEST_REIGN) {
             continue;
         }
-        tracing::warn!(
-            ?usual,
-            "the disk has not answered for long, or never does in time; another member is asked to lead"
-        );
+        tracing::warn!(?usual, "the disk is stalled or persistently slow; transferring leadership");
         if leader.hand_over_to_a_quick_disk(&group).await {
             metrics.hand_overs.inc();
         }

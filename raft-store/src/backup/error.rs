@@ -12,7 +12,7 @@ use crate::state::encryption::KeyId;
 /// Why a file cannot be used, or a restore was not made. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    #[error("{path} is no {kind} of a store")]
+    #[error("{path} is not a {kind} of a store")]
     Foreign { path: PathBuf, kind: &'static str },
     #[error("{path} has format {found}, this version reads {supported}: use the version that wrote it, or a later one")]
     NewerFormat { path: PathBuf, found: u32, supported: u32 },
@@ -25,7 +25,7 @@ pub enum BackupError {
     CutOff { path: PathBuf },
     #[error("{path} is damaged ({detail}): copy it again, or use another one")]
     Damaged { path: PathBuf, detail: String },
-    #[error("{path} is sealed with key {key}: {why}")]
+    #[error("{path} is encrypted with key {key}: {why}")]
     Sealed { path: PathBuf, key: KeyId, why: String },
     #[error("directory {path} is missing: make it, or mount what should be there")]
     Missing { path: PathBuf },

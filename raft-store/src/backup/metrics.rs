@@ -26,7 +26,7 @@ impl Metrics {
                 "When this member has taken its last scheduled snapshot, in seconds since 1970.",
             ),
             archived: gauge("store_archived_index", "The entry up to which this member has archived the log."),
-            archive_failures: counter("store_archive_failures_total", "Tries to archive the log that have failed."),
+            archive_failures: counter("store_archive_failures_total", "Failed attempts to archive the log."),
             archive_gaps: counter(
                 "store_archive_gaps_total",
                 "How often the log was cut before it was archived: a snapshot from after that is needed.",

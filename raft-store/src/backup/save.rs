@@ -137,7 +137,7 @@ impl Snapshot {
             Pieces::Held(held) => held.pop_front(),
         };
         let Some(Piece { bytes, is_last }) = next else {
-            return Err(ReadError::Unavailable("the snapshot was broken off".to_owned()));
+            return Err(ReadError::Unavailable("the snapshot transfer was interrupted".to_owned()));
         };
         self.is_whole = is_last;
         Ok(Some(bytes))
@@ -189,7 +189,7 @@ pub(super) fn write(
 }
 
 fn gone() -> ReadError {
-    ReadError::Unavailable("nobody reads the snapshot any more".to_owned())
+    ReadError::Unavailable("the snapshot's reader has gone away".to_owned())
 }
 
 fn send_all(mut bytes: Bytes, send: Sink<'_>) -> Result<(), ReadError> {

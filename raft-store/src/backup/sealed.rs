@@ -36,7 +36,7 @@ pub(super) fn open<M: Message + Default>(
     path: &Path,
 ) -> Result<M, BackupError> {
     let damaged = |detail: String| BackupError::Damaged { path: path.to_owned(), detail };
-    let key = encryption::id_of(&block.body).ok_or_else(|| damaged("a sealed block names no key".to_owned()))?;
+    let key = encryption::id_of(&block.body).ok_or_else(|| damaged("an encrypted block names no key".to_owned()))?;
     let sealer =
         find(key, &block.wrapped_key).map_err(|why| BackupError::Sealed { path: path.to_owned(), key, why })?;
     let mut clear = Vec::new();

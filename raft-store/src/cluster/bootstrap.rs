@@ -244,7 +244,7 @@ impl Forming {
         // Several members may do so at once: the first entry is the same for all. One that was reached by the others
         // meanwhile is refused, which is as good.
         if let Err(error) = self.group.raft.initialize(peers).await {
-            tracing::debug!(%error, "the group was born elsewhere");
+            tracing::debug!(%error, "the cluster was bootstrapped by another member");
         }
         self.is_formed().await.map(drop)
     }

@@ -35,7 +35,7 @@ pub enum MemberError {
     AddressTaken,
     #[error("another member has this name")]
     NameTaken,
-    #[error("this member is no learner: it votes, or will as soon as it has caught up")]
+    #[error("this member is not a learner: it votes, or will as soon as it has caught up")]
     NotLearner,
     #[error("this member has not caught up with the leader yet; start it if it does not run, and try again later")]
     NotCaughtUp,

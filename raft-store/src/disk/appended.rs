@@ -48,7 +48,7 @@ pub(super) fn check(directory: &Path) -> Result<(), DiskError> {
             if synced.as_ref().is_some_and(|(synced, length)| *synced == path && whole < *length) {
                 return Err(damaged(&path, whole));
             }
-            tracing::warn!(path = %path.display(), at = whole, "the last write was torn, before anybody was told of it");
+            tracing::warn!(path = %path.display(), at = whole, "the last write was torn, before it was acknowledged");
             let file = OpenOptions::new().write(true).open(&path).map_err(io_error)?;
             file.set_len(whole).and_then(|()| file.sync_all()).map_err(io_error)?;
         }

@@ -308,7 +308,7 @@ impl LogDisk for RocksLog {
     fn recover(&self) -> Result<(), DiskError> {
         // To open it needs room, too; until then it can be read as it is. What is held for its last file it gives back first.
         if space_guard::is_used_up(&self.path, self.memory.get_usage(), ahead::held(&self.path)?)? {
-            return Err(DiskError::Full("what is left is too little for the log".to_owned()));
+            return Err(DiskError::Full("not enough free disk space for the log".to_owned()));
         }
         let mut db = self.db.write();
         // Closed before it is opened again: RocksDB locks its directory.
@@ -324,7 +324,7 @@ impl LogDisk for RocksLog {
                 Err(error) => return Err(error),
             }
         }
-        Err(DiskError::Io("there is no room to open the log".to_owned()))
+        Err(DiskError::Io("not enough disk space to open the log".to_owned()))
     }
 
     fn read(&self, from: u64, to: u64, max_bytes: usize) -> Result<Vec<(u64, Bytes)>, DiskError> {
@@ -376,7 +376,7 @@ impl LogDisk for RocksLog {
 
     fn reclaim(&self) -> Result<(), DiskError> {
         if space_guard::is_used_up(&self.path, self.memory.get_usage(), 0)? {
-            return Err(DiskError::Full("what is left is too little for a flush of the log".to_owned()));
+            return Err(DiskError::Full("not enough free disk space for a flush of the log".to_owned()));
         }
         self.with(|db| {
             db.flush().map_err(disk_error)?;

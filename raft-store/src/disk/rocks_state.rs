@@ -142,7 +142,7 @@ impl RocksState {
     /// but never if it is asked to flush meanwhile.
     fn check_room(&self, db: &Db) -> Result<(), DiskError> {
         if self.cramped.load(Ordering::Acquire) || space_guard::is_used_up(&self.root, db.memory.get_usage(), 0)? {
-            return Err(DiskError::Full("what is left is too little for a flush".to_owned()));
+            return Err(DiskError::Full("not enough free disk space for a flush".to_owned()));
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);

@@ -240,7 +240,7 @@ impl Room {
                 }
                 result => {
                     if self.waits.swap(false, Ordering::AcqRel) {
-                        tracing::info!("there is space for the state again; writes go on");
+                        tracing::info!("there is space for the state again; writes resume");
                     }
                     return result;
                 }

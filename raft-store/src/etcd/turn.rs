@@ -81,7 +81,7 @@ impl Drop for Waiting {
             self.etcd.0.scope.spawn_until_cancelled("etcd-give-up", async move {
                 // Its lease would end it otherwise.
                 if let Err(error) = etcd.give_up(&place.key, place.revision, asker).await {
-                    tracing::debug!(%error, "a place that nobody waits at any more stays until its lease ends");
+                    tracing::debug!(%error, "an abandoned waiter's key remains until its lease expires");
                 }
             });
         }

@@ -200,7 +200,7 @@ pub(crate) async fn run_as_leader(lessor: Arc<Lessor>, committer: Committer) {
         let over = match lessor.look().await {
             Ok(over) => over,
             Err(error) => {
-                tracing::warn!(%error, "cannot look for leases that have run out");
+                tracing::warn!(%error, "cannot look for expired leases");
                 continue;
             }
         };
@@ -209,9 +209,9 @@ pub(crate) async fn run_as_leader(lessor: Arc<Lessor>, committer: Committer) {
             let command =
                 proto::Command { command: Some(command), by_store: true, granted, ..proto::Command::default() };
             match committer.commit_as_leader(&command).await {
-                Ok(()) => tracing::debug!(id, "a lease has run out"),
+                Ok(()) => tracing::debug!(id, "a lease expired"),
                 Err(error) => {
-                    tracing::warn!(id, %error, "a lease that has run out stays until the next look");
+                    tracing::warn!(id, %error, "an expired lease remains until the next check");
                     break;
                 }
             }

@@ -66,7 +66,7 @@ pub trait Sealer: fmt::Debug + Send + Sync + 'static {
 
 /// A value is too long to be sealed, or was not sealed so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a value can be neither sealed nor opened so")]
+#[error("a value cannot be encrypted or decrypted")]
 pub struct SealError;
 
 /// What a member seals, and with what. Without any rule, what is sealed is written clear again.
@@ -113,9 +113,9 @@ impl Sealing {
 /// Why a running store goes on sealing as before.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResealError {
-    #[error("key {0} is still needed: keep it, after the one that is to seal, until all is sealed anew")]
+    #[error("key {0} is still needed: keep it, after the active key, until re-encryption is complete")]
     Needed(KeyId),
-    #[error("the store was opened without any sealing: start it again")]
+    #[error("the store was opened without encryption at rest: restart it")]
     NotSealing,
     #[error("the new keys cannot be put on record: {0}")]
     Disk(String),
@@ -215,7 +215,7 @@ impl Seals {
         let begin = out.len();
         out.extend_from_slice(clear);
         let tag = sealer.seal(nonce, place, &mut out[begin..]);
-        let tag = tag.map_err(|_too_long| DiskError::Io("a value is too long to be sealed".to_owned()))?;
+        let tag = tag.map_err(|_too_long| DiskError::Io("a value is too long to be encrypted".to_owned()))?;
         out.extend_from_slice(&tag);
         Ok(())
     }
@@ -225,13 +225,13 @@ impl Seals {
         let id = id_of(sealed).ok_or_else(damaged)?;
         let sealer = self.now.read().known().find(|sealer| sealer.id() == id).cloned();
         let sealer =
-            sealer.ok_or_else(|| DiskError::Corrupt(format!("a value is sealed with the unknown key {id}")))?;
+            sealer.ok_or_else(|| DiskError::Corrupt(format!("a value is encrypted with the unknown key {id}")))?;
         open(&*sealer, place, sealed, out)
     }
 }
 
 fn damaged() -> DiskError {
-    DiskError::Corrupt("a sealed value is not as it was written".to_owned())
+    DiskError::Corrupt("an encrypted value fails its integrity check".to_owned())
 }
 
 /// Append what `sealer` has sealed for `place`.

@@ -64,7 +64,7 @@ impl Fence {
 
     /// Answer nothing from now on: most members have another state.
     pub(crate) fn diverged(&self, divergence: Divergence) {
-        self.raise(format!("it is not that of most members since a change {divergence}"));
+        self.raise(format!("it differs from the majority's since a change {divergence}"));
     }
 
     /// Answer nothing from now on: what this member has stored has changed by itself.

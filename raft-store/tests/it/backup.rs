@@ -188,7 +188,7 @@ async fn what_is_no_whole_snapshot_is_refused() {
         "FILE has format 2, this version reads 1: use the version that wrote it, or a later one"
     );
     for foreign in [&b""[..], b"SQLite format 3\0", &[0; 4096]] {
-        assert_eq!(refused(foreign), "FILE is no snapshot of a store");
+        assert_eq!(refused(foreign), "FILE is not a snapshot of a store");
     }
     let stranger = Restore { name: "b".to_owned(), ..restoring(&at("good"), "a") };
     let told = restore(&stranger, &Random::from_os()).unwrap_err().to_string();

@@ -30,7 +30,7 @@ async fn group() -> Group {
 }
 
 async fn expect_fenced(store: &Store) {
-    let reason = "it is not that of most members since a change at revision 11";
+    let reason = "it differs from the majority's since a change at revision 11";
     eventually("the fence", async || store.status().fenced.is_some()).await;
     let status = store.status();
     assert_eq!((status.fenced.as_deref(), status.ready), (Some(reason), false));

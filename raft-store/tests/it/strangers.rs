@@ -185,7 +185,7 @@ async fn a_certificate_of_a_foreign_authority_is_told() {
     }
 
     let error = members.authority.identity(&Authority::new().pem).unwrap_err();
-    assert!(error.to_string().contains("not of its own authority"), "{error}");
+    assert!(error.to_string().contains("not signed by its own CA"), "{error}");
 
     let mut stores = formed(&members).await;
     stores.remove("c").unwrap().close().await;

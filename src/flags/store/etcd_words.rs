@@ -50,7 +50,7 @@ pub(crate) fn of_variables(
         if !is_known(&name) {
             found.notes.push(format!("{variable}: there is no flag --{name}"));
         } else if is_named(&name) {
-            found.notes.push(format!("{variable} is not followed: the command line has --{name}"));
+            found.notes.push(format!("{variable} is ignored: the command line has --{name}"));
         } else {
             found.flags.push((name, value));
         }
@@ -94,7 +94,7 @@ fn text_of(name: &str, value: &Value) -> Result<Option<String>, String> {
         Value::String(number) if TIMES.contains(&name) && number.parse::<u64>().is_ok() => {
             format!("{}ms", number.parse::<u64>().unwrap_or_default() / 1_000_000)
         }
-        value => crate::flags::config_file::scalar_text(value).ok_or_else(|| format!("{name}: a value is wanted"))?,
+        value => crate::flags::config_file::scalar_text(value).ok_or_else(|| format!("{name}: expected a value"))?,
     };
     Ok(Some(text).filter(|text| !text.is_empty()))
 }
@@ -120,7 +120,7 @@ mod tests {
         let is_known = |name: &str| ["name", "data-dir", "cors"].contains(&name);
         let found = of_variables(pairs(&variables).into_iter(), is_known, |name| name == "data-dir");
         let notes = [
-            "ETCD_DATA_DIR is not followed: the command line has --data-dir",
+            "ETCD_DATA_DIR is ignored: the command line has --data-dir",
             "ETCD_UNSUPPORTED_ARCH: there is no flag --unsupported-arch",
         ];
         assert_eq!(found, Found { flags: pairs(&[("name", "a")]), notes: notes.map(str::to_owned).to_vec() });

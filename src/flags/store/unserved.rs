@@ -45,7 +45,7 @@ const GROUPS: &[Group] = &[
         "requests that name other hosts would be served; listen with https:// instead",
         &[("host-whitelist", &["*"])],
     ),
-    (Refused, "TLS 1.2 is spoken, too", &[("tls-min-version", &["TLS1.2"])]),
+    (Refused, "TLS 1.2 is also accepted", &[("tls-min-version", &["TLS1.2"])]),
     (
         Refused,
         "members are not looked up; name them with --initial-cluster",
@@ -59,21 +59,21 @@ const GROUPS: &[Group] = &[
     ),
     (
         Unmet,
-        "members show the certificate of --peer-cert-file",
+        "members present the certificate of --peer-cert-file",
         &[("peer-client-cert-file", NEVER), ("peer-client-key-file", NEVER)],
     ),
     (
         Unmet,
-        "suites with forward secrecy and authenticated encryption are spoken, by TLS 1.2 and 1.3",
+        "suites with forward secrecy and authenticated encryption are used, with TLS 1.2 and 1.3",
         &[("cipher-suites", NEVER), ("tls-max-version", &["TLS1.3"])],
     ),
-    (Unmet, "log and state stand together below --data-dir", &[("wal-dir", NEVER)]),
+    (Unmet, "log and state are both stored under --data-dir", &[("wal-dir", NEVER)]),
     (Unmet, "there is no quota: the store may grow until the disk is full", &[("quota-backend-bytes", &["0"])]),
     (Unmet, "every write is on the disk before it is acknowledged", &[("unsafe-no-fsync", SWITCH)]),
-    (Unmet, "a member always asks whether it could win before it calls an election", &[("pre-vote", SWITCH_ON)]),
+    (Unmet, "pre-vote is always enabled", &[("pre-vote", SWITCH_ON)]),
     (Unmet, "there is no API of version 2", &[("enable-v2", SWITCH), ("experimental-enable-v2v3", NEVER)]),
     (Unmet, "the JSON gateway is always served", &[("enable-grpc-gateway", SWITCH_ON)]),
-    (Unmet, "no other origins are told to browsers", &[("cors", NEVER)]),
+    (Unmet, "no CORS headers are sent", &[("cors", NEVER)]),
     (Unmet, "tokens are the store's own, signed with a key that all members share", &[("auth-token", &["simple"])]),
     (
         Unmet,
@@ -87,7 +87,7 @@ const GROUPS: &[Group] = &[
     ),
     (
         Unmet,
-        "there are neither profiles nor traces; metrics tell how long things take",
+        "there are neither profiles nor traces; metrics report latencies",
         &[
             ("enable-pprof", SWITCH),
             ("enable-distributed-tracing", SWITCH),
@@ -138,7 +138,7 @@ const GROUPS: &[Group] = &[
     ),
     (
         Moot,
-        "members always look for damage and compare what they have applied",
+        "members always check for corruption and compare their applied state",
         &[
             ("experimental-initial-corrupt-check", SWITCH_ON),
             ("corrupt-check-time", NEVER),
@@ -150,12 +150,12 @@ const GROUPS: &[Group] = &[
     ),
     (
         Moot,
-        "what such gates open in etcd is as it is here",
+        "the behavior behind these etcd feature gates is fixed here",
         &[("feature-gates", &["InitialCorruptCheck=true", "CompactHashCheck=true"])],
     ),
     (
         Moot,
-        "whoever leads next gives each lease its full time again",
+        "a new leader resets each lease to its full TTL",
         &[("experimental-enable-lease-checkpoint", SWITCH), ("experimental-enable-lease-checkpoint-persist", SWITCH)],
     ),
     (
@@ -171,7 +171,7 @@ const GROUPS: &[Group] = &[
     ),
     (
         Moot,
-        "metrics tell of slow requests, all of them always",
+        "metrics always report all slow requests",
         &[
             ("metrics", &["basic", "extensive"]),
             ("warning-apply-duration", NEVER),
@@ -250,7 +250,7 @@ impl Unserved {
         for (fate, reason, flag) in &self.given {
             match fate {
                 Moot => tracing::info!("{flag} has no effect: {reason}"),
-                Unmet | Refused => tracing::warn!("{flag} is not followed: {reason}"),
+                Unmet | Refused => tracing::warn!("{flag} is ignored: {reason}"),
             }
         }
     }

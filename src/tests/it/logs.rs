@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::process::{Running, free_address, quorate};
 
 const REFUSED: &str = "TLS handshake failed";
-const CHANGED: &str = "what is logged has changed";
+const CHANGED: &str = "log level changed";
 
 /// Something that is logged at debug level only.
 fn speak_plainly(address: &str) {

@@ -15,14 +15,14 @@ fn flags_are_judged_before_anything_is_touched() {
         ("up --zone bad_zone!", "--zone \"bad_zone!\": a valid label must be"),
         ("up --name Bad_Name", "--name \"Bad_Name\": a lowercase RFC 1123 subdomain must"),
         ("up --labels bad!=x", "--labels \"bad!=x\": name part must consist of"),
-        ("up --labels pool", "--labels \"pool\": KEY=VALUE is wanted"),
-        ("up --node-address 0.0.0.0", "--node-address 0.0.0.0: nobody can connect to this address; name one"),
+        ("up --labels pool", "--labels \"pool\": expected KEY=VALUE"),
+        ("up --node-address 0.0.0.0", "--node-address 0.0.0.0: this address is not connectable; use one"),
         ("up --containerd-address /c.sock", "--containerd-address: the simulated runtime uses no containerd, images"),
         ("up --image-archives a.tar", "--image-archives: the simulated runtime uses no containerd, images or cgroups;"),
         ("up --without node --labels a=b", "--labels: --hub, --runtime none and --without node start no node"),
         ("up --kubeconfig /nonex/kc", "--kubeconfig /nonex/kc: there is no directory /nonex; make it, or name another"),
         ("up --tls-san bad_name!", "--tls-san \"bad_name!\": a DNS name such as"),
-        ("up --service-cidr fd00::/48", "--service-cidr \"fd00::/48\": an IPv6 range from /64 to /124 is wanted,"),
+        ("up --service-cidr fd00::/48", "--service-cidr \"fd00::/48\": expected an IPv6 range from /64 to /124,"),
         (
             "up --service-cidr 10.0.0.0/33",
             "--service-cidr \"10.0.0.0/33\": the prefix 33 is not a number from 0 to 32;",
@@ -33,9 +33,9 @@ fn flags_are_judged_before_anything_is_touched() {
         ),
         ("up --cluster-cidr 10.244.0.0/30", "--cluster-cidr 10.244.0.0/30: too small, each node gets a /24 of it"),
         ("server --zone bad!", "--zone \"bad!\": a valid label must be"),
-        ("server --advertise 0.0.0.0:6443", "--advertise 0.0.0.0: nobody can connect to this address; name one"),
+        ("server --advertise 0.0.0.0:6443", "--advertise 0.0.0.0: this address is not connectable; use one"),
         ("server --kubeconfig /nonex/kc", "--kubeconfig /nonex/kc: there is no directory /nonex; make it, or name"),
-        ("server --name a --initial-members a=foo", "--initial-members \"a=foo\": NAME=ADDR:PORT is wanted, such as"),
+        ("server --name a --initial-members a=foo", "--initial-members \"a=foo\": expected NAME=ADDR:PORT, such as"),
         ("server --name a --initial-members a=h:1,b=h:1", "--initial-members: a and b have the same address h:1; each"),
         ("server --name a --initial-members a=h:1,a=h:2", "--initial-members names a twice"),
         ("server --name c --initial-members a=h:1,b=h:2", "--name c is not one of --initial-members (a, b)"),
@@ -45,7 +45,7 @@ fn flags_are_judged_before_anything_is_touched() {
             "--kubeconfig: a witness serves no API; leave --kubeconfig out here, and give it to",
         ),
         ("node --join h:1 --without dns,node", "--without node: nothing would be left of `quorate node`; do not start"),
-        ("node --join foo", "--join \"foo\": ADDR:PORT is wanted, such as"),
+        ("node --join foo", "--join \"foo\": expected ADDR:PORT, such as"),
         ("node --join h:1 --name Bad_Name", "--name \"Bad_Name\": a lowercase RFC 1123 subdomain must"),
         ("node --join h:1 --zone bad!", "--zone \"bad!\": a valid label must be"),
         ("node --join h:1 --token x", "--token (or QUORATE_TOKEN): a join token has the form ID.SECRET.HASH, as"),
@@ -60,7 +60,7 @@ fn flags_are_judged_before_anything_is_touched() {
         assert!(!data.exists(), "{words} made a data directory");
     }
     let said = refusal(quorate("balancer --members foo"));
-    assert!(said.starts_with("--members \"foo\": ADDR:PORT is wanted"), "{said}");
+    assert!(said.starts_with("--members \"foo\": expected ADDR:PORT"), "{said}");
     let said = refusal(quorate("kubeconfig --pki-dir /nonex --out /nonex/x/kc"));
     assert!(said.starts_with("--out /nonex/x/kc: there is no directory /nonex/x; make it"), "{said}");
     let said = refusal(quorate("kubeconfig --pki-dir /nonex"));
@@ -155,8 +155,7 @@ fn a_cluster_keeps_what_it_was_made_with() {
     assert!(create.arg(&pki).output().unwrap().status.success());
     let before = files(&pki);
     let said = refusal(server(&data, ""));
-    let start =
-        format!("{pki_shown}/ca.crt is another authority than the one that this cluster was made with (SHA-256 ");
+    let start = format!("{pki_shown}/ca.crt is not the CA that this cluster was created with (SHA-256 ");
     assert!(said.starts_with(&start) && said.contains("start once with --replace-pki"), "{said}");
     assert_eq!(files(&pki), before);
 

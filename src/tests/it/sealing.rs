@@ -21,7 +21,7 @@ const SEARCHES: usize = 100;
 const KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 const READY: &str = "ready: kubectl";
-const SEALED: &str = "all that is stored is sealed as asked for";
+const SEALED: &str = "all stored data matches the encryption configuration";
 const CONFIGURED: &str = " --encryption-provider-config config";
 const FOLLOWING: &str = " --encryption-provider-config config --encryption-provider-config-automatic-reload";
 
@@ -173,7 +173,7 @@ async fn a_key_service_may_change_its_key_and_die_and_its_backups_outlive_the_me
     running.says(SEALED);
     assert!(place.passes("/healthz/kms-providers").await);
     turn(key_service::DEAD);
-    running.says("this member works on");
+    running.says("this member keeps running");
     let last = place.keep("late").await;
     assert!(place.passes("/readyz").await && !place.passes("/healthz/kms-providers").await);
     turn(2);

@@ -41,14 +41,14 @@ impl Remote {
         let answer = self.clock.timeout(self.limit, self.post(review.into())).await;
         let body = answer.map_err(|_elapsed| "context deadline exceeded")??;
         let mut review: Map<String, Value> =
-            serde_json::from_slice(&body).map_err(|why| format!("the answer is no review: {why}"))?;
+            serde_json::from_slice(&body).map_err(|why| format!("the response is not a valid review: {why}"))?;
         let mut status = review.remove("status").unwrap_or_default();
         drop_nulls(&mut status);
         match status {
             Value::Null => Ok(Value::Object(Map::new())),
             Value::Object(_) => Ok(status),
             // serde would fill a struct from a list, and read `[true]` as a yes.
-            _ => Err("the answer is no review: its status is no object".to_owned()),
+            _ => Err("the response is not a valid review: its status is no object".to_owned()),
         }
     }
 

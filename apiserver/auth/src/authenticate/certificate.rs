@@ -77,7 +77,7 @@ impl Certificates {
         second: i64,
     ) -> Result<(), String> {
         let Some(plain) = first_version(leaf) else {
-            let verifier = self.verifier.as_ref().ok_or("no authority is known")?;
+            let verifier = self.verifier.as_ref().ok_or("no CA is configured")?;
             let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(second).unwrap_or(0)));
             return verifier.verify_client_cert(leaf, intermediates, now).map(drop).map_err(|why| why.to_string());
         };
@@ -95,11 +95,7 @@ impl Certificates {
             })
         };
         let is_signed = CertificateDer::pem_slice_iter(self.pem.as_bytes()).flatten().any(has_signed);
-        if is_signed {
-            Ok(())
-        } else {
-            Err("it has no extensions, and no known authority has signed it itself".to_owned())
-        }
+        if is_signed { Ok(()) } else { Err("it has no extensions, and no trusted CA has signed it itself".to_owned()) }
     }
 
     /// Whom the certificate names, if it leads to the authority, by `intermediates` if need be.

@@ -67,7 +67,7 @@ impl Chain {
                 ("RBAC", _) => Link::Local(Local::Rbac),
                 ("AlwaysAllow", _) => Link::Local(Local::AlwaysAllow),
                 ("AlwaysDeny", _) => Link::Local(Local::AlwaysDeny),
-                _ => return Err(format!("{field}.type: Node, RBAC, Webhook, AlwaysAllow or AlwaysDeny is wanted")),
+                _ => return Err(format!("{field}.type: expected Node, RBAC, Webhook, AlwaysAllow or AlwaysDeny")),
             };
             chain.0.push((name, link));
         }

@@ -7,8 +7,8 @@ use super::rule::{Rule, missing, quoted_list};
 
 /// About 100,000 combinations of verb, group, resource and name. A role of a few kilobytes can name billions.
 const MAX_EXPANDED_BYTES: usize = 12 << 20;
-const TOO_MANY: &str = "the rules name too many permissions to compare with those held: split the role, or have \
-    somebody grant it who may escalate and bind";
+const TOO_MANY: &str = "the rules name too many permissions to compare with those held: split the role, or have it \
+                        granted by a user who may escalate and bind";
 
 /// Whether `identity` holds every one of `wanted` in `namespace` (empty: everywhere); else the refusal's text.
 pub fn confirm(roles: &RoleIndex, identity: &Identity, namespace: &str, wanted: &[&Rule]) -> Result<(), String> {

@@ -136,7 +136,7 @@ impl Stream {
     async fn run(mut self, state: Result<Walk, Status>, starting: Starting) {
         if let Err(Stop::Failed(status)) = async { self.follow(state?, starting).await }.await {
             if let Err(unwritten) = self.framer.push_error(&status, &mut self.out) {
-                tracing::error!(%status, %unwritten, "the end of a watch cannot be told");
+                tracing::error!(%status, %unwritten, "cannot send the final event of a watch");
             }
             if self.flush().await.is_err() {
                 tracing::debug!("the client of a watch went away");
@@ -267,7 +267,7 @@ impl Stream {
     fn stalled(&self) -> Stop {
         let resource = &self.framer.presenter.row.group_resource;
         self.server.metrics().terminated.with_label_values(&[&resource.group, &resource.resource]).inc();
-        tracing::debug!(%resource, "a watch was ended, its client does not read");
+        tracing::debug!(%resource, "closed a watch whose client is not reading");
         Stop::Quiet
     }
 }

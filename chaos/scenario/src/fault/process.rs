@@ -82,7 +82,7 @@ fn shut_down(testbed: &Testbed, machines: &[usize]) -> Result<()> {
             machines.iter().copied().filter(|index| testbed.topology.machines[*index].role == role).collect();
         on_each(&own, |index| {
             let status = testbed.machines[*index].stop()?;
-            ensure!(status.success(), "{} ended with {status} after SIGTERM", testbed.machines[*index].name);
+            ensure!(status.success(), "{} exited with {status} after SIGTERM", testbed.machines[*index].name);
             Ok(())
         })?;
     }

@@ -65,7 +65,7 @@ impl Scene {
         role: &str,
     ) -> Result<Option<String>> {
         let mut ballast = vec![disk.fill("ballast")?];
-        let noticed = await_true("an alarm for want of room", ALARM_DEADLINE, || self.has_alarm(target)).is_ok();
+        let noticed = await_true("an alarm for low disk space", ALARM_DEADLINE, || self.has_alarm(target)).is_ok();
         if self.random.below(2) == 0 {
             // The member has let go of its reserve by now.
             ballast.push(disk.fill("rest")?);
@@ -174,7 +174,7 @@ impl Scene {
         cluster.launch(target)?;
         self.pause(Duration::from_millis(self.one_of(&DAMAGED_MS)?));
         let process = &mut cluster.members[target].process;
-        let how = process.ended()?.map_or("it went on".to_owned(), |status| format!("it ended with {status}"));
+        let how = process.ended()?.map_or("it went on".to_owned(), |status| format!("it exited with {status}"));
         process.kill()?;
         std::fs::remove_dir_all(&state)?;
         self.come_back(cluster, target)?;
@@ -190,10 +190,10 @@ fn refusal(cluster: &mut Cluster, target: usize, expected: &str) -> Result<Strin
     let process = &mut cluster.members[target].process;
     let what = format!("{} to refuse damaged files", process.name);
     let status = await_until(&what, REFUSAL_DEADLINE, || process.ended())?;
-    ensure!(!status.success(), "{} ended well on damaged files", process.name);
+    ensure!(!status.success(), "{} exited successfully on damaged files", process.name);
     let said = String::from_utf8_lossy(&std::fs::read(&log)?[before..]).into_owned();
     let line = said.lines().find(|line| line.contains(expected)).map(str::to_owned);
-    line.with_context(|| format!("{} ended without saying {expected:?}:\n{said}", process.name))
+    line.with_context(|| format!("{} exited without logging {expected:?}:\n{said}", process.name))
 }
 
 /// The longest file in or below `folder` that ends so.

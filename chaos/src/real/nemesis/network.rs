@@ -41,7 +41,7 @@ impl Scene {
             FaultKind::Duplication => bad(Link { jitter: milli(5), doubled: 300, ..Link::default() }),
             FaultKind::LeaderTransfer => Ok(self.hand_over()),
             FaultKind::Compaction => self.compact(),
-            other => bail!("{other} is no fault of the network"),
+            other => bail!("{other} is not a network fault"),
         }
     }
 

@@ -61,7 +61,7 @@ impl Scene {
     pub(super) fn process_fault(&self, kind: FaultKind, cluster: &mut Cluster, disks: &[Disk]) -> Result<Hit> {
         let (target, role) = self.target()?;
         let process = &mut cluster.members[target].process;
-        ensure!(process.is_running(), "{} has ended by itself:\n{}", process.name, process.log_tail());
+        ensure!(process.is_running(), "{} has exited unexpectedly:\n{}", process.name, process.log_tail());
         let evidence = match kind {
             FaultKind::Kill => {
                 process.kill()?;
@@ -82,7 +82,7 @@ impl Scene {
             FaultKind::SlowDisk => self.stall_disk(target, &disks[target], &role)?,
             FaultKind::Corruption => self.corrupt(cluster, target, &role)?,
             FaultKind::MemberChange => self.replace(cluster, target, &role)?,
-            other => bail!("{other} is no fault of a process"),
+            other => bail!("{other} is not a process fault"),
         };
         Ok(Hit { members: vec![target], evidence })
     }

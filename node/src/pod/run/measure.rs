@@ -41,7 +41,7 @@ impl Runner {
                         *usage.containers.entry(name).or_default() += size;
                     }
                 }
-                Err(error) => tracing::debug!(%error, "the runtime does not tell what containers have written"),
+                Err(error) => tracing::debug!(%error, "cannot get containers' disk usage from the runtime"),
             }
         }
         usage

@@ -39,7 +39,7 @@ where
             failure = part.failed() => failure,
         };
         for task in part.close(CLOSE_LIMIT).await {
-            tracing::warn!(task, "did not end in time");
+            tracing::warn!(task, "did not stop in time");
         }
         if env.clock.now() - began >= STEADY {
             backoff.reset();

@@ -59,7 +59,7 @@ pub(crate) async fn serve(
         None => server.serve_with_incoming_shutdown(incoming, stop).await,
     };
     if let Err(error) = served {
-        tracing::error!(error = chain(&error), "the server for the other members ended");
+        tracing::error!(error = chain(&error), "the peer server exited");
     }
 }
 

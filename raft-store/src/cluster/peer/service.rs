@@ -160,7 +160,7 @@ impl PeerService {
     ) -> Result<proto::TransferLeaderResponse, Status> {
         self.admission.check(request.cluster_tag)?;
         if self.fence.is_raised() {
-            return Err(stopped("this member must not lead: its state is wrong"));
+            return Err(stopped("this member must not lead: its state is corrupt"));
         }
         let request = convert::read_transfer(request)?;
         let answer = self.raft.handle_transfer_leader(request).await.map_err(stopped)?;
@@ -208,7 +208,7 @@ impl PeerService {
     ) -> Result<BoxStream<'static, proto::CheckpointPiece>, Status> {
         self.admission.check(request.cluster_tag)?;
         if self.fence.is_raised() {
-            return Err(stopped("this member's own state is wrong"));
+            return Err(stopped("this member's own state is corrupt"));
         }
         let Snapshot { meta, snapshot } = self
             .machine

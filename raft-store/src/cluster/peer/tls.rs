@@ -74,7 +74,7 @@ impl PeerIdentity {
         let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes());
         let key = key.map_err(|error| PeerIdentityError(format!("this member's key is not PEM: {error}")))?;
         let mut roots = RootCertStore::empty();
-        for authority in certificates(ca_pem, "the members' authority")? {
+        for authority in certificates(ca_pem, "the peer CA")? {
             roots.add(authority).map_err(unusable)?;
         }
         check_validity(&chain[0], clock)?;
@@ -85,7 +85,7 @@ impl PeerIdentity {
         let verifier = verifier.map_err(unusable)?;
         verifier.verify_client_cert(&chain[0], &chain[1..], unix(clock)).map_err(|error| {
             PeerIdentityError(format!(
-                "this member's certificate is not of its own authority ({error}); issue it anew from the members' authority"
+                "this member's certificate is not signed by its own CA ({error}); reissue it from the peer CA"
             ))
         })?;
 

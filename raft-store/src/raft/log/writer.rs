@@ -298,7 +298,7 @@ impl WriterShared {
             Ok(()) => {
                 self.metrics.latencies.fsync.observe(took.as_secs_f64());
                 if self.full.swap(false, Ordering::AcqRel) {
-                    tracing::info!("there is space for the log again; writes go on");
+                    tracing::info!("there is space for the log again; writes resume");
                 }
                 Ok(())
             }

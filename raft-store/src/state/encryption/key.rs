@@ -23,7 +23,7 @@ pub struct SealKey {
 
 /// Why a text is no key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("32 random bytes in base64 are wanted, as `head -c 32 /dev/urandom | base64` prints them")]
+#[error("expected 32 random bytes in base64, as `head -c 32 /dev/urandom | base64` prints them")]
 pub struct NoSealKey;
 
 impl SealKey {

@@ -131,7 +131,7 @@ impl KeySet {
     /// A document from a server that the issuer's authority vouches for.
     pub(super) async fn fetch(&self, url: &str, bearer: Option<&str>) -> Result<Bytes, String> {
         if !url.starts_with("https://") {
-            return Err(format!("{url:?} is no https URL"));
+            return Err(format!("{url:?} is not an https URL"));
         }
         let client = self.kit.outbound.url_bearing(url, self.origin.authority.as_bytes(), bearer);
         let client = client.map_err(|why| why.to_string())?.bounded(MAX_DOCUMENT_BYTES);
