@@ -164,3 +164,20 @@ fn aliases_cannot_multiply_without_bound() {
     let text = format!("faults:\n- &a0 x\n{}", levels.collect::<Vec<_>>().join("\n"));
     assert_refused(&text, OWN, "7: more than 50000 values");
 }
+
+#[test]
+fn a_fault_must_have_something_to_act_on() {
+    let drain = "topology: {nodes: 1}\nfaults:\n- {drain: zone/c, for: 1s}";
+    assert_refused(drain, OWN, "3: `drain zone/c for 1s` has no node to drain");
+    let transfer = "topology: {hub: {members: 3}, clusters: [{name: eu}]}\nfaults:\n- moveLeader: member/eu-member-1";
+    assert_refused(transfer, OWN, "3: moveLeader moves the hub's leadership only");
+    checked("topology: {}\nfaults:\n- {delay: all, by: 10ms, for: 1s}", OWN).unwrap();
+}
+
+#[test]
+fn a_kustomization_is_refused() {
+    for (file, text) in [("kustomization.yaml", "resources: [web.yaml]"), ("app.yaml", "kind: Kustomization")] {
+        let error = crate::manifests::parse(Path::new(file), text).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("{file}: kustomize is not applied")), "{error}");
+    }
+}

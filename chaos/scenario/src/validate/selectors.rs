@@ -90,4 +90,13 @@ mod tests {
             check(&scenario, &[&web, &binding]).unwrap();
         }
     }
+
+    #[test]
+    fn a_load_must_name_a_service_of_the_manifests() {
+        let web = json!({"kind": "Service", "metadata": {"name": "web"}});
+        for (host, outcome) in [("web", Ok(())), ("kubernetes", Ok(())), ("wbe", Err(3))] {
+            let scenario = crate::spec::read(&format!("faults: [wait: 1s]\nload:\n- tcp: {host}:80"), "test").unwrap();
+            assert_eq!(check(&scenario, &[&web]).map_err(|at| at.line), outcome, "{host}");
+        }
+    }
 }
