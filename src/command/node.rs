@@ -8,7 +8,7 @@ use quorate_node::join::{self, Joining};
 use crate::command;
 use crate::flags::cli::{Node, Part, RuntimeKind};
 use crate::flags::{self, default_paths};
-use crate::process::{logging, shutdown};
+use crate::process::{logging, memory, shutdown};
 use crate::run::control_plane::report_unfinished;
 use crate::run::node_agent::{self, Place};
 
@@ -27,6 +27,7 @@ pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
         // The agent reaches the API through the balancer for as long as it lives; one fails with the other.
         let node = Scope::root("node");
         let (agent, way) = (node.child("agent"), node.child("way"));
+        memory::keep_returning(&agent, env.clock.clone());
         let failure = start(flags, joining, &env, &agent, &way).await?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,

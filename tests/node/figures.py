@@ -1,5 +1,6 @@
 """The figures of a node: `figures.py SIDE LOG-DIR`. The kubelet has no Service proxy, so it gets only those of pods."""
 
+import contextlib
 import json
 import os
 import socket
@@ -83,9 +84,12 @@ def agent_megabytes():
     """The agent and its helper processes, which share their code: so proportional set sizes are added."""
     total = 0
     for process in Path("/proc").glob("[0-9]*"):
-        words = (process / "cmdline").read_text().split("\0")
-        if "quorate" in Path(words[0]).name and words[1] != "up":
-            total += int((process / "smaps_rollup").read_text().split("Pss:")[1].split()[0])
+        # Short-lived processes, such as nft and runc, exit meanwhile.
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            words = (process / "cmdline").read_text().split("\0")
+            # The DNS standby waits as a shell, with the binary among its arguments.
+            if os.environ["QUORATE_BIN"] in words and "up" not in words:
+                total += int((process / "smaps_rollup").read_text().split("Pss:")[1].split()[0])
     return total * 1024 / 1e6
 
 
