@@ -49,8 +49,9 @@ test: root lint unit cluster-tests zone-loss simulation simulation-control-plane
 
 test-all: test cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
-test-install: root dist ## Install from the package and by `cargo install`, and run the main job (compiles everything again)
+test-install: root dist ## Install from the package, from the tarball and by `cargo install`, and run the main job (compiles everything again)
 	tests/install package $(TARGET)/dist/quorate_*.deb
+	tests/install tarball $(TARGET)/dist/quorate-*-linux-*.tar.gz
 	tests/install cargo
 
 test-upgrade: root programs ## Data directories, a snapshot and three running members of the last release go on with this version
