@@ -1,4 +1,6 @@
 //! Reads and writes kubeconfig files. Entries stay JSON, so that fields unknown here survive a copy.
+//!
+//! A command that only connects leaves loading to its client library, which also resolves paths and credential plugins.
 
 use std::fmt;
 
@@ -99,6 +101,11 @@ impl Kubeconfig {
             return context;
         }
         self.get(section, context[section.keys().1].as_str().unwrap_or_default()).unwrap_or(&Value::Null)
+    }
+
+    pub fn into_json(mut self) -> Value {
+        self.0.extend([("apiVersion", "v1"), ("kind", "Config")].map(|(key, text)| (key.to_owned(), text.into())));
+        Value::Object(self.0)
     }
 
     /// The three sections and the current context. Values are written as JSON, which is YAML too, so that nothing in them

@@ -16,11 +16,11 @@ use quorate_raft_store::{Compare, Consistency, Numbering, Op, Transaction};
 
 use crate::bootstrap::Settings;
 
-/// How a member's flags or files differ from what its cluster was made with, and what to do.
+/// How a member's flags or files differ from what its cluster was created with, and what to do.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum FoundingError {
     #[error(
-        "{flag} {told}: this cluster was made with {recorded}, and its {users} have addresses of it; start with {flag} \
+        "{flag} {told}: this cluster was created with {recorded}, and its {users} have addresses in that range; start with {flag} \
          {recorded}, or with another --data-dir for a new cluster"
     )]
     Range { flag: &'static str, users: &'static str, told: IpNet, recorded: IpNet },
@@ -31,9 +31,9 @@ pub enum FoundingError {
         path.display()
     )]
     Authority { path: PathBuf, told: String, recorded: String },
-    #[error("what the cluster was made with cannot be read: {0}")]
+    #[error("what the cluster was created with cannot be read: {0}")]
     Read(Status),
-    #[error("what the cluster was made with cannot be read: {0}; start a version that can, or put back a backup")]
+    #[error("what the cluster was created with cannot be read: {0}; start a version that can, or put back a backup")]
     Stored(#[from] StoredError),
 }
 
@@ -174,14 +174,15 @@ mod tests {
         let refused = check(&storage, &services, Some(&own)).await.unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "--service-cidr 10.97.0.0/16: this cluster was made with 10.96.0.0/16, and its Services have addresses of it; \
+            "--service-cidr 10.97.0.0/16: this cluster was created with 10.96.0.0/16, and its Services have addresses in that range; \
              start with --service-cidr 10.96.0.0/16, or with another --data-dir for a new cluster"
         );
         let network = PodNetwork { cidr: "10.200.0.0/16".parse().unwrap(), ..PodNetwork::default() };
         let pods = Settings { pod_network: network, ..told.clone() };
         let refused = check(&storage, &pods, Some(&own)).await.unwrap_err().to_string();
         assert!(
-            refused.starts_with("--cluster-cidr 10.200.0.0/16: this cluster was made with 10.244.0.0/16, and its pods"),
+            refused
+                .starts_with("--cluster-cidr 10.200.0.0/16: this cluster was created with 10.244.0.0/16, and its pods"),
             "{refused}"
         );
 

@@ -7,9 +7,11 @@ use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::Uri;
+use quorate_api::kubeconfig::{Kubeconfig, Section};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 const HTTPS_PORT: u16 = 443;
 
@@ -22,22 +24,6 @@ pub struct Target {
     pub tls: Arc<rustls::ClientConfig>,
     /// The value of the `Authorization` header, where the user has a token.
     pub authorization: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-struct Kubeconfig {
-    clusters: Vec<Named<ClusterEntry>>,
-    contexts: Vec<Named<ContextEntry>>,
-    users: Vec<Named<UserEntry>>,
-    current_context: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct Named<T> {
-    name: String,
-    #[serde(alias = "cluster", alias = "context", alias = "user")]
-    value: T,
 }
 
 #[derive(Debug, Deserialize)]
@@ -82,10 +68,10 @@ impl Target {
 
     /// `directory` is where relative file names start.
     fn parse(text: &str, directory: &Path, user: Option<UserEntry>) -> Result<Self> {
-        let config: Kubeconfig = serde_saphyr::from_str(text).context("not a kubeconfig")?;
-        let context = find(config.contexts, &config.current_context, "context")?;
-        let cluster = find(config.clusters, &context.cluster, "cluster")?;
-        let user = user.map_or_else(|| find(config.users, &context.user, "user"), Ok)?;
+        let config = Kubeconfig::parse(text.as_bytes()).context("not a kubeconfig")?;
+        let context: ContextEntry = find(&config, Section::Context, config.current_context(), "context")?;
+        let cluster = find(&config, Section::Cluster, &context.cluster, "cluster")?;
+        let user = user.map_or_else(|| find(&config, Section::User, &context.user, "user"), Ok)?;
         Self::of(&cluster, user, directory)
     }
 
@@ -112,9 +98,9 @@ impl Target {
     }
 }
 
-fn find<T>(entries: Vec<Named<T>>, name: &str, what: &str) -> Result<T> {
-    let found = entries.into_iter().find(|entry| entry.name == name);
-    Ok(found.with_context(|| format!("no {what} {name:?}"))?.value)
+fn find<T: DeserializeOwned>(config: &Kubeconfig, section: Section, name: &str, what: &str) -> Result<T> {
+    let fields = config.get(section, name).with_context(|| format!("no {what} {name:?}"))?;
+    T::deserialize(fields).with_context(|| format!("{what} {name:?}"))
 }
 
 fn tls(cluster: &ClusterEntry, user: &UserEntry, directory: &Path) -> Result<rustls::ClientConfig> {

@@ -37,12 +37,12 @@ pub fn minify(kubeconfig: &str, context: Option<&str>) -> Result<Value, String> 
     };
     let cluster = accepted(entry(Section::Cluster, "cluster", text(context, "/cluster"))?, &CLUSTER_FIELDS)?;
     let user = accepted(entry(Section::User, "user", text(context, "/user"))?, &USER_FIELDS)?;
-    Ok(json!({
-        "apiVersion": "v1", "kind": "Config", "current-context": "member",
-        "clusters": [{"name": "member", "cluster": cluster}],
-        "users": [{"name": "member", "user": user}],
-        "contexts": [{"name": "member", "context": {"cluster": "member", "user": "member"}}],
-    }))
+    let mut kept = Kubeconfig::default();
+    kept.add(Section::Cluster, "member", cluster);
+    kept.add(Section::User, "member", user);
+    kept.add(Section::Context, "member", json!({"cluster": "member", "user": "member"}));
+    kept.use_context("member");
+    Ok(kept.into_json())
 }
 
 fn accepted(entry: &Value, allowed: &[&str]) -> Result<Value, String> {

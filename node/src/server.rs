@@ -162,8 +162,9 @@ pub(crate) fn start_with(node: Node, host: Option<HostParts>, listener: Listener
                 let _permit = permit;
                 tokio::select! {
                     () = connection(stream, peer, acceptor, router, node) => {}
-                    () = guest.dismissed() => tracing::debug!(%peer, "closing an unauthenticated connection to free a \
-                        slot"),
+                    () = guest.dismissed() => {
+                        tracing::debug!(%peer, "closing an unauthenticated connection to free a slot");
+                    }
                 }
             });
         }

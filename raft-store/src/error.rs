@@ -10,7 +10,7 @@ use crate::model::Revision;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     #[error(
-        "a restore into data directory {path} was cut off: make it anew, or remove {aside} to begin with an empty store"
+        "a restore into data directory {path} was interrupted: run it again, or remove {aside} to begin with an empty store"
     )]
     HalfRestored { path: PathBuf, aside: PathBuf },
     #[error("data directory {path} is in use by another process; stop it, or give this member a directory of its own")]
@@ -45,7 +45,7 @@ pub enum OpenError {
     )]
     NotAMember { name: String, address: String, members: String },
     #[error(
-        "member {name} was removed from its cluster and takes no part any more; for it to return, empty {path}, add it anew \
+        "member {name} was removed from its cluster and takes no part any more; for it to return, empty {path}, add it again \
          (`quorate member add {name}`, or etcdctl's `member add`), and start it as that says"
     )]
     Removed { name: String, path: PathBuf },

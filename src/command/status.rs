@@ -245,7 +245,7 @@ fn sealing(member: &Member) -> Option<String> {
     let state = if !member.alive {
         "last known state; keep all keys until it is back".to_owned()
     } else if sealing.complete {
-        "applies to all stored data, other keys are no longer needed".to_owned()
+        "rewrite complete, other keys are no longer needed".to_owned()
     } else {
         format!("rewrite in progress, {} records so far; keep the other keys", sealing.resealed)
     };
@@ -421,7 +421,7 @@ mod tests {
                       b serves no requests because its state is corrupt: it is damaged: file 7; \
                       its log says how to repair it\n\n\
                       a: encrypted with key 01ab: rewrite in progress, 7 records so far; keep the other keys\n\
-                      b: encrypted with key 01ab: applies to all stored data, other keys are no longer needed\n";
+                      b: encrypted with key 01ab: rewrite complete, other keys are no longer needed\n";
         assert!(text.ends_with(wanted), "{text}");
     }
 

@@ -93,8 +93,7 @@ async fn live(store: &Store, flags: &Flags) {
         if flags.witness {
             tracing::info!(
                 name = flags.name,
-                "ready: a witness, which reports its status at --listen-metrics-urls \
-                only"
+                "ready: a witness, which reports its status at --listen-metrics-urls only"
             );
         } else {
             tracing::info!(name = flags.name, clients = ?flags.listen_client_urls, "ready");

@@ -14,7 +14,7 @@
     - {at: '^cause repeated$', ours: '^\(nothing\)$'}
 
 - what: Messages do not name Go source lines, Go values or etcd keys.
-  why: They tell of kube-apiserver's insides. Code and reason are the same, and so is the rest of the message.
+  why: These are internals of kube-apiserver. Code and reason are the same, and so is the rest of the message.
   where:
     - {at: '^/body/message$', except: ' in scheme "[^"]*"|StorageError: invalid object, Code: 4, .*AdditionalErrorMsg: '}
     - {at: '^/body/message$', theirs: '^requested &user.DefaultInfo|^no kind "ListOptions"'}
@@ -25,8 +25,8 @@
   where:
     - {at: '^cause$', except: '^patch: Invalid value: "\{.*\}": '}
 
-- what: An empty list or map is the same as none. Sending one makes nobody its owner, and `null` may stand for `[]` in an error or an empty Table.
-  why: kube-apiserver tells the two apart only until the object is stored. What is stored and read back is the same.
+- what: An empty list or map is the same as none. Sending one gives it no field manager, and `null` may stand for `[]` in an error or an empty Table.
+  why: kube-apiserver distinguishes the two only until the object is stored. What is stored and read back is the same.
   where:
     - {case: '\[\]', at: '/managedFields(/[^/]*(/fieldsV1/.*)?)?$', ours: '^\(nothing\)$'}
     - {at: '^cause$', except: 'null|\[\]', case: '\[\]'}

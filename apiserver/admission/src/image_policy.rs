@@ -100,12 +100,8 @@ impl ImagePolicy {
         // So that a refused update does not wait for a dead server twice.
         request.context.progress.waited.lock().get_or_insert_default();
         let status = self.remote.ask(review).await?;
-        let verdict = Arc::new(Verdict::deserialize(status).map_err(|why| {
-            format!(
-                "the response is not a valid \
-            review: {why}"
-            )
-        })?);
+        let verdict =
+            Arc::new(Verdict::deserialize(status).map_err(|why| format!("the response is not a valid review: {why}"))?);
         let lasts = if verdict.allowed { self.yes_lasts } else { self.no_lasts };
         self.remembered.put(digest, Arc::clone(&verdict), clock.now() + lasts);
         Ok(verdict)

@@ -18,25 +18,24 @@ static SPEC_AND_OWNERS: Fields =
 static SPEC_AND_CONDITIONS: Fields = LazyLock::new(|| FieldSet::of_fields(["spec", "status.conditions"]));
 static SPEC_AND_CERTIFICATE: Fields = LazyLock::new(|| FieldSet::of_fields(["spec", "status.certificate"]));
 
-/// The younger kinds, whose status has nothing of metadata.
-const STATUS_WITHOUT_METADATA: [(&str, &str); 17] = [
-    ("admissionregistration.k8s.io", "validatingadmissionpolicies"),
-    ("apiregistration.k8s.io", "apiservices"),
-    ("certificates.k8s.io", "podcertificaterequests"),
-    ("flowcontrol.apiserver.k8s.io", "flowschemas"),
-    ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations"),
-    ("internal.apiserver.k8s.io", "storageversions"),
-    ("lifecycle.k8s.io", "evictionrequests"),
-    ("lifecycle.k8s.io", "evictions"),
-    ("networking.k8s.io", "servicecidrs"),
-    ("resource.k8s.io", "devicetaintrules"),
-    ("resource.k8s.io", "resourceclaims"),
-    ("resource.k8s.io", "resourcepoolstatusrequests"),
-    ("scheduling.k8s.io", "compositepodgroups"),
-    ("scheduling.k8s.io", "podgroups"),
-    ("storage.k8s.io", "csinodes"),
-    ("storage.k8s.io", "volumeattachments"),
-    ("storagemigration.k8s.io", "storageversionmigrations"),
+/// The oldest kinds, whose status subresource can own metadata. No newer kind does, so the list is closed.
+const STATUS_WITH_METADATA: [(&str, &str); 16] = [
+    ("", "namespaces"),
+    ("", "nodes"),
+    ("", "persistentvolumeclaims"),
+    ("", "persistentvolumes"),
+    ("", "replicationcontrollers"),
+    ("", "resourcequotas"),
+    ("", "services"),
+    ("apiextensions.k8s.io", "customresourcedefinitions"),
+    ("apps", "daemonsets"),
+    ("apps", "replicasets"),
+    ("apps", "statefulsets"),
+    ("autoscaling", "horizontalpodautoscalers"),
+    ("batch", "cronjobs"),
+    ("batch", "jobs"),
+    ("networking.k8s.io", "ingresses"),
+    ("policy", "poddisruptionbudgets"),
 ];
 
 /// `subresource` is empty for the object itself.
@@ -50,9 +49,10 @@ pub fn door(row: &Row, subresource: &str) -> Filter<'static> {
 
         ("", "pods", "status") => Filter::AllBut(&SPEC_AND_OWNERS),
         ("apps", "deployments", "status") => Filter::AllBut(&SPEC_AND_LABELS),
-        (_, _, "status") if STATUS_WITHOUT_METADATA.contains(&(group, plural)) => Filter::AllBut(&SPEC_AND_METADATA),
-        (_, _, "status") if row.custom.is_some() => Filter::AllBut(&SPEC_AND_METADATA),
-        (_, _, "status") => Filter::AllBut(&SPEC),
+        (_, _, "status") if row.custom.is_none() && STATUS_WITH_METADATA.contains(&(group, plural)) => {
+            Filter::AllBut(&SPEC)
+        }
+        (_, _, "status") => Filter::AllBut(&SPEC_AND_METADATA),
         (_, _, "") if row.has_status() => Filter::AllBut(&STATUS),
         _ => Filter::All,
     }

@@ -124,7 +124,7 @@ impl Server {
         let all = self.config().max_connections;
         let ended = self.env().clock.timeout(CLOSE_DEADLINE, slots.acquire_many(all)).await;
         if ended.is_err() {
-            tracing::warn!("connections did not stop in time, closing them");
+            tracing::warn!("connections did not finish in time, closing them");
         }
         // What is left is dropped at its next await point, whatever its client does.
         scope.cancel();
@@ -185,10 +185,12 @@ impl Connection {
         tokio::select! {
             () = write_timeout::until_due(clock.clone(), self.speak(stream, &seen, open).boxed()) => {}
             true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
-            true = unknown => tracing::debug!(address = %self.address, "closing an unauthenticated connection to free \
-                a slot"),
-            () = seen.too_much.notified() => tracing::debug!(address = %self.address, "an unauthenticated client \
-                exceeded its limit"),
+            true = unknown => {
+                tracing::debug!(address = %self.address, "closing an unauthenticated connection to free a slot");
+            }
+            () = seen.too_much.notified() => {
+                tracing::debug!(address = %self.address, "an unauthenticated client exceeded its limit");
+            }
         }
         // One that was upgraded lives on in another task, and keeps its place: else such could take all open files.
         self.server.closing().run_until_cancelled(closed.cancelled()).await;

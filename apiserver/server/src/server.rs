@@ -64,7 +64,7 @@ pub struct Config {
     /// The cluster's roots of trust. Without them nobody can prove an identity: whoever comes by the network is
     /// anonymous, and no tokens are issued.
     pub pki: Option<Arc<Pki>>,
-    /// Whether the authority of `pki` takes the place of the one that the cluster was made with.
+    /// Whether the authority of `pki` takes the place of the one that the cluster was created with.
     pub replace_authority: bool,
     /// What the serving certificate is for, beside the well-known names.
     pub served_names: Vec<String>,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_api::kubeconfig::{Kubeconfig, Section};
 use quorate_api::status::Status;
 use quorate_apiserver_server::loopback::{Client, Place};
 use quorate_apiserver_server::server::Server;
@@ -33,13 +34,15 @@ async fn ensure(client: &Client, wanted: &Value) -> Result<(), Status> {
         let before = &found["data"][key];
         // Of a kubeconfig only the roots: somebody may have named a balancer as its server.
         mended["data"][key] = match roots_in(before).zip(roots_in(text)) {
-            Some((old, new)) => before.as_str().unwrap_or_default().replace(old, new).into(),
+            Some((old, new)) => before.as_str().unwrap_or_default().replace(&old, &new).into(),
             None => text.clone(),
         };
     }
     if mended == found { Ok(()) } else { client.update(&place, &mended).await }
 }
 
-fn roots_in(kubeconfig: &Value) -> Option<&str> {
-    kubeconfig.as_str()?.split_once("certificate-authority-data:")?.1.split_whitespace().next()
+fn roots_in(kubeconfig: &Value) -> Option<String> {
+    let file = Kubeconfig::parse(kubeconfig.as_str()?.as_bytes()).ok()?;
+    let (_name, cluster) = file.entries(Section::Cluster).next()?;
+    cluster["certificate-authority-data"].as_str().filter(|roots| !roots.is_empty()).map(str::to_owned)
 }

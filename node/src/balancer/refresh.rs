@@ -44,8 +44,8 @@ pub fn start(handle: Handle, client: Client, env: Env, scope: &Scope) {
                 Ok(Ok(None)) => {
                     tracing::info!("a member without a quorum was asked for the members: its list is not used");
                 }
-                Ok(Err(error)) => tracing::debug!(%error, "the members are not known anew"),
-                Err(error) => tracing::debug!(%error, "the members are not known anew"),
+                Ok(Err(error)) => tracing::debug!(%error, "cannot refresh the list of members"),
+                Err(error) => tracing::debug!(%error, "cannot refresh the list of members"),
             }
         }
     });

@@ -27,7 +27,10 @@ pub(super) async fn run(membership: Membership, env: Env) {
             let rest = rest.unwrap_or_default() + Duration::from_secs(1);
             env.clock.sleep(rest.min(env.random.jitter(LOOK_PERIOD, LOOK_JITTER))).await;
             let outdated = has_other_roots(&membership, &env).await;
-            if !outdated.inspect_err(|error| tracing::debug!(%error, "the roots are not known anew")).unwrap_or(false) {
+            if !outdated
+                .inspect_err(|error| tracing::debug!(%error, "cannot refresh the CA certificates"))
+                .unwrap_or(false)
+            {
                 continue;
             }
         }

@@ -289,7 +289,7 @@ impl Owner {
         let departing = self.model.departing();
         let delta = self.model.take_delta();
         if let Err(error) = self.write(&delta).await {
-            tracing::error!(%error, "the service rules could not be written; they will be loaded anew");
+            tracing::error!(%error, "the service rules could not be written; they will be reloaded");
             self.health.set_proxy_healthy(false);
             // The kernel may differ from the shadow now: the next attempt loads everything.
             self.loaded = false;

@@ -501,7 +501,7 @@ fn whole_or<T>(
 ) -> Result<Option<T>, RuntimeError> {
     match look {
         Err(error) if !only_one => {
-            tracing::debug!(uid, %error, "the runtime does not tell all of a pod");
+            tracing::debug!(uid, %error, "cannot read all of a pod from the runtime");
             broken.insert(uid);
             Ok(None)
         }

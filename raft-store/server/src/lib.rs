@@ -11,7 +11,7 @@
 
 mod authority_header;
 mod calls;
-mod front;
+mod dispatch;
 mod gateway;
 mod health;
 mod listener;
@@ -19,7 +19,7 @@ mod routes;
 pub mod tls_files;
 mod url;
 
-pub use front::Front;
+pub use dispatch::Front;
 pub use listener::{ClientTls, Listening, serve};
 pub use routes::{StatusRoute, full_front, plain_front};
 pub use url::Url;

@@ -159,7 +159,7 @@ impl Archiver {
     fn tell_gap(&self, progress: &Progress, first: u64) {
         self.metrics.archive_gaps.inc();
         let folder = progress.folder.display();
-        tracing::error!(%folder, from = progress.next, to = first, "the archived log has a gap; take a snapshot to begin anew");
+        tracing::error!(%folder, from = progress.next, to = first, "the archived log has a gap; take a new snapshot");
     }
 
     fn wall_ms(&self) -> u64 {

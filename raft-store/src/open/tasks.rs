@@ -12,9 +12,9 @@ use crate::background::comparison::Comparison;
 use crate::background::fenced::Fenced;
 use crate::background::handshake::Meeting;
 use crate::background::reclaim::Reclaim;
-use crate::background::resealing::Resealing;
+use crate::background::reencryption::Resealing;
 use crate::background::scrub::Scrub;
-use crate::background::{compaction, expiry, figures, leadership, membership, placement, stall};
+use crate::background::{compaction, expiry, leadership, member_stats, membership, placement, stall};
 use crate::backup::{Archive, Archiver};
 use crate::cluster::bootstrap::{Formed, Forming};
 use crate::cluster::peer::checkpoint::arrival::Arrivals;
@@ -133,7 +133,7 @@ impl Parts {
         let (members, metrics) = (self.members.clone(), self.metrics.clone());
         let stall = stall::watch(leader.clone(), self.group.clone(), self.writer.clone(), metrics.clone());
         spawn("disk-stall", Box::pin(stall));
-        spawn("figures", Box::pin(figures::run(members, metrics, clock.clone())));
+        spawn("figures", Box::pin(member_stats::run(members, metrics, clock.clone())));
         spawn("cluster", Box::pin(self.admission.clone().follow(scalars(), self.members.clone())));
         let checkpoints = Checkpoints {
             raft: self.raft.clone(),

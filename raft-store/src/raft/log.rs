@@ -1,7 +1,7 @@
 //! The raft log: recent entries in memory, all of them on disk, written by one writer in groups.
 
-mod pace;
 pub(crate) mod record;
+mod sync_latency;
 mod writer;
 
 use std::fmt::Debug;

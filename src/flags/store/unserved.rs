@@ -45,13 +45,13 @@ const GROUPS: &[Group] = &[
         "requests that name other hosts would be served; listen with https:// instead",
         &[("host-whitelist", &["*"])],
     ),
-    (Refused, "TLS 1.2 is also accepted", &[("tls-min-version", &["TLS1.2"])]),
+    (Refused, "TLS 1.2 cannot be disabled", &[("tls-min-version", &["TLS1.2"])]),
     (
         Refused,
         "members are not looked up; name them with --initial-cluster",
         &[("discovery", NEVER), ("discovery-srv", NEVER), ("discovery-endpoints", NEVER), ("discovery-token", NEVER)],
     ),
-    (Refused, "a member is no proxy; `quorate balancer` is one", &[("proxy", &["off"])]),
+    (Refused, "a member is not a proxy; use `quorate balancer`", &[("proxy", &["off"])]),
     (
         Unmet,
         "certificates are not made here; give their files",
@@ -171,7 +171,7 @@ const GROUPS: &[Group] = &[
     ),
     (
         Moot,
-        "metrics always report all slow requests",
+        "all metrics are always on, and they cover slow requests",
         &[
             ("metrics", &["basic", "extensive"]),
             ("warning-apply-duration", NEVER),

@@ -132,11 +132,13 @@ fn a_cluster_keeps_what_it_was_made_with() {
     let said = refusal(server(&data, "--service-cidr 10.97.0.0/16"));
     assert_eq!(
         said,
-        "--service-cidr 10.97.0.0/16: this cluster was made with 10.96.0.0/16, and its Services have addresses of it; start \
+        "--service-cidr 10.97.0.0/16: this cluster was created with 10.96.0.0/16, and its Services have addresses in that range; start \
          with --service-cidr 10.96.0.0/16, or with another --data-dir for a new cluster"
     );
     let said = refusal(server(&data, "--cluster-cidr 10.200.0.0/16"));
-    assert!(said.starts_with("--cluster-cidr 10.200.0.0/16: this cluster was made with 10.244.0.0/16, and its pods"));
+    assert!(
+        said.starts_with("--cluster-cidr 10.200.0.0/16: this cluster was created with 10.244.0.0/16, and its pods")
+    );
     let longer = "--initial-members x=127.0.0.1:1,y=127.0.0.1:2,z=127.0.0.1:3 --listen-peer 127.0.0.1:0";
     let said = Running::start(server(&data, longer)).says("not members of this cluster");
     assert!(said.contains("y, z (its members are x); a cluster that exists grows by `member add`"), "{said}");

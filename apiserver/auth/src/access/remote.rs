@@ -48,7 +48,7 @@ impl Remote {
             Value::Null => Ok(Value::Object(Map::new())),
             Value::Object(_) => Ok(status),
             // serde would fill a struct from a list, and read `[true]` as a yes.
-            _ => Err("the response is not a valid review: its status is no object".to_owned()),
+            _ => Err("the response is not a valid review: its status is not an object".to_owned()),
         }
     }
 

@@ -134,7 +134,7 @@ impl Issuer {
 fn time(token: &Jws<'_>, claim: &str) -> Result<Option<f64>, String> {
     let Some(written) = token.claims.get(claim).filter(|written| !written.is_null()) else { return Ok(None) };
     let seconds = written.as_f64().or_else(|| serde_json::from_str(written.as_str()?).ok());
-    seconds.map(Some).ok_or_else(|| format!("oidc: failed to unmarshal claims: {claim} is no number"))
+    seconds.map(Some).ok_or_else(|| format!("oidc: failed to unmarshal claims: {claim} is not a number"))
 }
 
 fn plain_https(url: &str, field: &str) -> Result<(), String> {

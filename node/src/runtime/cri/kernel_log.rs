@@ -12,7 +12,11 @@ const RECORDS_MAX: usize = 1 << 18;
 
 /// Whether the log still holds an OOM kill of a process in this container. Blocks.
 pub(super) fn has_oom_kill(container_id: &str) -> io::Result<bool> {
-    let mut log = OpenOptions::new().read(true).custom_flags(nix::libc::O_NONBLOCK).open("/dev/kmsg")?;
+    search(OpenOptions::new().read(true).custom_flags(nix::libc::O_NONBLOCK).open("/dev/kmsg")?, container_id)
+}
+
+/// Each read returns one record.
+fn search(mut log: impl Read, container_id: &str) -> io::Result<bool> {
     let mut record = [0; RECORD_MAX_BYTES];
     for _ in 0..RECORDS_MAX {
         match log.read(&mut record) {
@@ -20,19 +24,19 @@ pub(super) fn has_oom_kill(container_id: &str) -> io::Result<bool> {
             Ok(length) if is_oom_kill(&String::from_utf8_lossy(&record[..length]), container_id) => return Ok(true),
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-            // Records were overwritten; the next read starts at the oldest one left.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
+            // A broken pipe means that records were overwritten; the next read starts at the oldest one left.
+            Err(error) if matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::Interrupted) => {}
             Err(error) => return Err(error),
         }
     }
     Ok(false)
 }
 
-/// `task_memcg` is the victim's cgroup; `cpuset` and `oom_memcg` belong to the process that asked for memory.
+/// `task_memcg` is the victim's cgroup; `cpuset` and `oom_memcg` belong to the process that asked for memory. The line
+/// starts with `oom-kill:`, but another message can split it into two records.
 fn is_oom_kill(record: &str, container_id: &str) -> bool {
-    let fields = record.split_once(';').and_then(|(_header, message)| message.strip_prefix("oom-kill:"));
-    let victim = fields.and_then(|fields| fields.split(',').find_map(|field| field.strip_prefix("task_memcg=")));
-    victim.is_some_and(|cgroup| cgroup.contains(container_id))
+    let victim = record.split(',').find_map(|field| field.strip_prefix("task_memcg="));
+    !container_id.is_empty() && victim.is_some_and(|cgroup| cgroup.contains(container_id))
 }
 
 #[cfg(test)]
@@ -46,9 +50,9 @@ mod tests {
                 "6,812,26959854910,-;oom-kill:constraint=CONSTRAINT_MEMCG,nodemask=(null),cpuset=ffdd,mems_allowed=0,\
                  oom_memcg=/kubepods/pod1,task_memcg={cgroup},task=probe,pid=14976,uid=0\n"
             );
-            assert!(is_oom_kill(&record, "4ad7"));
-            assert!(!is_oom_kill(&record, "ffdd"));
+            let earlier = "6,811,26959854909,-;Memory cgroup stats for /kubepods/pod1/ffdd:\n";
+            let found = ["4ad7", "ffdd", ""].map(|id| search(earlier.as_bytes().chain(record.as_bytes()), id).unwrap());
+            assert_eq!(found, [true, false, false], "{cgroup}");
         }
-        assert!(!is_oom_kill("6,813,26959854911,-;Memory cgroup stats for /kubepods/pod1/4ad7:\n", "4ad7"));
     }
 }

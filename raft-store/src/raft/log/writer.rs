@@ -12,8 +12,8 @@ use quorate_env::Clock;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::pace::Pace;
 use super::record;
+use super::sync_latency::Pace;
 use crate::disk::DiskError;
 use crate::disk::log::{LogDisk, LogOp};
 use crate::disk::space_guard::RETRY_FULL;

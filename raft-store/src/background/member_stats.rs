@@ -1,4 +1,4 @@
-//! What members tell each other of how they fare.
+//! The statistics that members exchange about themselves.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! After keys or what is to be sealed have changed, everything stored is sealed anew, at a bounded pace, while the member
-//! works. Only then the keys of before can be let go.
+//! After the keys or the encrypted prefixes have changed, all stored data is rewritten at a bounded rate while the member
+//! serves. Only then can the previous keys be removed.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -63,8 +63,7 @@ impl Resealing {
         tracing::info!(
             key = status.key,
             records = status.resealed,
-            "all stored data matches the encryption \
-            configuration"
+            "all stored data matches the encryption configuration"
         );
     }
 
