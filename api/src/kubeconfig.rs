@@ -135,6 +135,12 @@ impl Kubeconfig {
     }
 }
 
+/// Why a client library refused this text, without quoting any of it.
+pub fn problem(text: &str) -> String {
+    let wrong_type = || "a field has the wrong type; `kubectl config view` names it".to_owned();
+    crate::config_file::document(text).err().unwrap_or_else(wrong_type)
+}
+
 fn fields_yaml(fields: &Value) -> String {
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=-".contains(&byte));
     let Some(all) = fields.as_object().filter(|all| !all.is_empty() && all.keys().all(|key| is_plain(key))) else {

@@ -52,7 +52,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
         let hub = Rest::new(config.client.clone(), env.clone());
         let known = Members::start_with(&hub, Arc::clone(&config.connect), &scope);
         let Some(members) = scope.token().run_until_cancelled(known).await else { return };
-        tracing::info!(members = members.snapshot().len(), "the federation's members are known");
+        tracing::info!(members = members.snapshot().len(), "member clusters loaded");
         crate::propagate::start(hub.clone(), members.clone(), &scope);
         crate::enrollment::serve(&config, &hub, &members, &scope);
         crate::view::serve(&config.routes, &hub, &members, &scope);

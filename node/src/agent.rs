@@ -69,7 +69,7 @@ pub enum AgentError {
         #[source]
         source: std::io::Error,
     },
-    #[error("the node's directory {path} is in use by another agent; stop it, or give this one a directory of its own")]
+    #[error("the node's directory {path} is in use by another agent; stop it, or choose another with --data-dir")]
     InUse { path: String },
     #[error(
         "another node runs on this machine: its rules, routes and DNS address are those of the whole machine; stop it, or give \

@@ -81,7 +81,7 @@ async fn serve(
     let failed = |source| DnsError::Listen { address, source };
     let upstreams =
         if config.upstreams.is_empty() { upstream::of_machine(config.address).await } else { config.upstreams.clone() };
-    tracing::info!(%address, domain = config.domain, ?upstreams, "serving names");
+    tracing::info!(%address, domain = config.domain, ?upstreams, "serving DNS");
     let upstream = Upstream::new(upstreams, env.clone());
     if config.upstreams.is_empty() {
         scope.spawn_until_cancelled("resolvers", upstream.follow_machine(config.address));

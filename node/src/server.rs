@@ -67,7 +67,7 @@ impl std::fmt::Debug for Node {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    #[error("cannot listen on {address}; is another node running here?")]
+    #[error("cannot listen on {address}; is another node running here? (--node-port chooses another)")]
     Listen {
         address: SocketAddr,
         #[source]

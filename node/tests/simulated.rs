@@ -194,7 +194,10 @@ async fn its_server_says_that_it_is_simulated() {
     let (api, scope) = (Api::new(), Scope::root("test"));
     let strict = Config { server: listening(false), ..config(root.path()) };
     let refused = quorate_node::run(strict, Env::real(), scope.child("strict"), api.client()).await.unwrap_err();
-    let told = format!("cannot listen on {}; is another node running here?", taken.local_addr().unwrap());
+    let told = format!(
+        "cannot listen on {}; is another node running here? (--node-port chooses another)",
+        taken.local_addr().unwrap()
+    );
     assert_eq!(std::error::Error::source(&refused).unwrap().to_string(), told);
 
     let config = Config { server: listening(true), ..config(root.path()) };

@@ -13,7 +13,7 @@ pub enum OpenError {
         "a restore into data directory {path} was interrupted: run it again, or remove {aside} to begin with an empty store"
     )]
     HalfRestored { path: PathBuf, aside: PathBuf },
-    #[error("data directory {path} is in use by another process; stop it, or give this member a directory of its own")]
+    #[error("data directory {path} is in use by another process; stop it, or choose another with --data-dir")]
     InUse { path: PathBuf },
     #[error(
         "data directory {path} was written in format {found}, this version reads up to {supported}; \

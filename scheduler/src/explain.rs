@@ -105,7 +105,13 @@ fn remedy(pod: &PodInfo, state: &NodeState, rule: Rule) -> String {
             let repelling = state.node.taints.iter().filter(|taint| taint.repels());
             let untolerated = repelling.filter(|taint| !taint.is_tolerated(pod.list(&["tolerations"])));
             let taints: Vec<String> = untolerated.map(|taint| format!("{}:{}", taint.key, taint.effect)).collect();
-            format!("tolerate {}, or remove that from node {node}", taints.join(" and "))
+            let is_condition = |taint: &String| taint.starts_with("node.kubernetes.io/");
+            let taints_text = taints.join(" and ");
+            if taints.iter().any(is_condition) {
+                format!("node {node} has {taints_text}; `kubectl describe node {node}` shows the cause")
+            } else {
+                format!("tolerate {taints_text}, or remove that from node {node}")
+            }
         }
         Rule::NodeName | Rule::NodeAffinity => {
             format!("label node {node} to match the pod's nodeSelector and node affinity, or relax those")

@@ -1,4 +1,4 @@
-//! `quorate doctor`: checks this machine, before and after the start, and prints the cure for each failure.
+//! `quorate doctor`: checks this machine, before and after the start, and prints the fix for each failure.
 
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpListener};
@@ -22,6 +22,8 @@ const PORTS: [(u16, &str); 3] = [(6443, "--listen"), (2380, "--listen-peer"), (1
 const SYNCS: usize = 20;
 /// Every write waits for at least one.
 const SLOW_SYNC: Duration = Duration::from_millis(25);
+/// The default eviction threshold of the disk with the images.
+const FREE_PERCENT_MIN: u64 = 15;
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// Certificates and tokens are valid from a little before they were issued.
 const MAX_SKEW: SignedDuration = SignedDuration::from_secs(30);
@@ -58,7 +60,7 @@ pub(crate) fn run(flags: &Doctor) -> anyhow::Result<()> {
         findings.extend(doctor::fatal(&env).await);
         let ranges = [flags.cluster_cidr, flags.service_cidr];
         findings.extend(doctor::further(&ranges, flags.containerd_address.as_deref(), &env, &scope).await);
-        findings.extend([ports(), disk(&data_dir, &env.clock)]);
+        findings.extend([ports(), disk(&data_dir, &env.clock), free_space(&data_dir)]);
         for member in &members {
             findings.push(reach(member, &env.clock).await);
         }
@@ -156,6 +158,23 @@ fn disk(data_dir: &Path, clock: &Clock) -> Finding {
     }
 }
 
+fn free_space(data_dir: &Path) -> Finding {
+    let found = data_dir.ancestors().find_map(|folder| nix::sys::statvfs::statvfs(folder).ok());
+    space_finding(found.and_then(|disk| (disk.blocks_available() * 100).checked_div(disk.blocks())))
+}
+
+fn space_finding(percent: Option<u64>) -> Finding {
+    let Some(percent) = percent else { return Finding::good("space", "the file system reports no size") };
+    let seen = format!("{percent} % of the disk is free");
+    if percent >= FREE_PERCENT_MIN {
+        return Finding::good("space", seen);
+    }
+    let cure = format!(
+        "below {FREE_PERCENT_MIN} % a node has DiskPressure and runs no pods: free space, or lower --eviction-hard"
+    );
+    Finding::warning("space", seen, cure)
+}
+
 async fn reach(member: &str, clock: &Clock) -> Finding {
     let began = clock.now();
     let connected = clock.timeout(ANSWER_LIMIT, tokio::net::TcpStream::connect(member)).await;
@@ -208,4 +227,14 @@ async fn cluster(kubeconfig: PathBuf, clock: &Clock) -> anyhow::Result<Vec<Findi
         findings.push(Finding::good("nodes", format!("all {} are ready", nodes.len())));
     }
     Ok(findings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_below_the_eviction_threshold_is_a_warning() {
+        assert_eq!([Some(14), Some(15), None].map(|free| space_finding(free).cure.is_some()), [true, false, false]);
+    }
 }

@@ -266,7 +266,7 @@ pub(crate) fn members(status: &Status) -> String {
         ]
     });
     let mut text = String::new();
-    super::table(&mut text, ["MEMBER", "ZONE", "STATE", "HEARD OF", "API", "PEER"], members.collect());
+    super::table(&mut text, ["MEMBER", "ZONE", "STATE", "LAST SEEN", "API", "PEER"], members.collect());
     text
 }
 
@@ -311,7 +311,7 @@ fn render_figures(text: &mut String, members: &[Member]) {
     };
     let rows: Vec<_> = members.iter().filter_map(row).collect();
     if !rows.is_empty() {
-        super::table(text, ["P99 LATELY", "PROPOSE", "FSYNC", "APPLY", "READ INDEX", "WATCH LAG", "DATA"], rows);
+        super::table(text, ["RECENT P99", "PROPOSE", "FSYNC", "APPLY", "READ INDEX", "WATCH LAG", "DATA"], rows);
         text.push('\n');
     }
 }
@@ -375,7 +375,7 @@ mod tests {
     fn tables_read_well() {
         let status = status(Some("a"), vec![member("a", Some(0)), member("b", Some(2_345)), member("c", Some(61_000))]);
         let expected = "leader a, term 3, applied index 41, revision 40 (as a sees it)\n\n\
-                        MEMBER   ZONE   STATE      HEARD OF    API             PEER\n\
+                        MEMBER   ZONE   STATE      LAST SEEN   API             PEER\n\
                         a        z      leader     now         10.0.0.1:6443   10.0.0.1:2380\n\
                         b        z      follower   2.3 s ago   10.0.0.1:6443   10.0.0.1:2380\n\
                         c        z      dead       1 min ago   10.0.0.1:6443   10.0.0.1:2380\n\n\
@@ -446,7 +446,7 @@ mod tests {
         let told = Member { figures: Some(figures), ..member("a", Some(0)) };
         let mut text = String::new();
         render_figures(&mut text, &[told, member("b", Some(0))]);
-        let expected = "P99 LATELY   PROPOSE   FSYNC    APPLY   READ INDEX   WATCH LAG   DATA\n\
+        let expected = "RECENT P99   PROPOSE   FSYNC    APPLY   READ INDEX   WATCH LAG   DATA\n\
                         a            1.6 ms    0.4 ms   -       12.8 ms      0.2 ms      7 MB\n\n";
         assert_eq!(text, expected);
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, ListParams, PostParams};
-use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::config::KubeConfigOptions;
 use quorate_apiserver::authenticate::bootstrap_token;
 use quorate_apiserver::bootstrap::token::Token;
 use quorate_apiserver::pki;
@@ -154,9 +154,7 @@ pub(crate) async fn connect(flags: &Client) -> anyhow::Result<(kube::Client, Str
 /// The settings of a client, from the current context of a kubeconfig.
 pub(crate) async fn configure(path: &Path) -> anyhow::Result<kube::Config> {
     let hint = || format!("{}: name the cluster's kubeconfig with --kubeconfig", path.display());
-    // What is read next names the file a second time if it is not there.
-    std::fs::File::open(path).with_context(hint)?;
-    let file = Kubeconfig::read_from(path).with_context(hint)?;
+    let file = crate::client::kubeconfig::load(path).with_context(hint)?;
     let names_proxy =
         file.clusters.iter().filter_map(|named| named.cluster.as_ref()).any(|own| own.proxy_url.is_some());
     let mut config =

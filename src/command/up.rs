@@ -104,7 +104,7 @@ fn has_node(flags: &Up) -> bool {
 /// Waits for readiness, starts the node, and ends only when the node fails.
 async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env, scope: &Scope) -> anyhow::Result<()> {
     control_plane.ready().await?;
-    tell_ready(&place.kubeconfig);
+    announce_ready(&place.kubeconfig, flags.api.hub);
     if !has_node(flags) {
         control_plane.route_to_pods(&flags.api)?;
         return std::future::pending().await;
@@ -142,7 +142,13 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     Err(node_agent::start(config, node_agent::options(&flags.node)?, client, env, scope).await)
 }
 
-fn tell_ready(kubeconfig: &Path) {
-    tracing::info!(kubeconfig = %kubeconfig.display(), "ready: kubectl --kubeconfig {} get nodes", kubeconfig.display());
+fn announce_ready(kubeconfig: &Path, is_hub: bool) {
+    let kubeconfig = kubeconfig.display();
+    let next = if is_hub {
+        format!("quorate federation join NAME --member-kubeconfig FILE --kubeconfig {kubeconfig}")
+    } else {
+        format!("kubectl --kubeconfig {kubeconfig} get nodes")
+    };
+    tracing::info!(%kubeconfig, "ready: {next}");
     shutdown::notify_service_manager("READY=1");
 }

@@ -64,7 +64,7 @@ pub(crate) struct AccessFlags {
     #[arg(default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
     authentication_token_webhook_version: String,
     /// How long the token webhook's answers are cached.
-    #[arg(long, help_heading = HEADING, value_name = "TIME", default_value = "2m", value_parser = duration)]
+    #[arg(long, help_heading = HEADING, value_name = "DURATION", default_value = "2m", value_parser = duration)]
     authentication_token_webhook_cache_ttl: Duration,
     /// CAs of authenticating proxies, in addition to the PKI directory's front-proxy-ca. Never use a CA that also signs
     /// client certificates.
@@ -101,7 +101,7 @@ pub(crate) struct AccessFlags {
     #[arg(long, help_heading = HEADING, value_name = "URL")]
     service_account_jwks_uri: Option<String>,
     /// The longest lifetime of a service account token; at least 1h.
-    #[arg(long, help_heading = HEADING, value_name = "TIME", value_parser = lifetime)]
+    #[arg(long, help_heading = HEADING, value_name = "DURATION", value_parser = lifetime)]
     service_account_max_token_expiration: Option<Duration>,
     /// Extend a pod's default token to a year, for programs that read it once.
     #[arg(long, help_heading = HEADING, value_name = "BOOL")]
@@ -123,10 +123,10 @@ pub(crate) struct AccessFlags {
     #[arg(default_value = "v1beta1", value_parser = ["v1", "v1beta1"])]
     authorization_webhook_version: String,
     /// How long the webhook's allow decisions are cached.
-    #[arg(long, help_heading = HEADING, value_name = "TIME", default_value = "5m", value_parser = duration)]
+    #[arg(long, help_heading = HEADING, value_name = "DURATION", default_value = "5m", value_parser = duration)]
     authorization_webhook_cache_authorized_ttl: Duration,
     /// How long the webhook's other decisions are cached.
-    #[arg(long, help_heading = HEADING, value_name = "TIME", default_value = "30s", value_parser = duration)]
+    #[arg(long, help_heading = HEADING, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     authorization_webhook_cache_unauthorized_ttl: Duration,
 }
 

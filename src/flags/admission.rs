@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use quorate_api::config_file;
 use quorate_apiserver::admission::Plugins;
 use serde::Deserialize;
 use serde_json::Value;
@@ -46,31 +47,41 @@ impl AdmissionFlags {
     pub(crate) fn plugins(&self) -> anyhow::Result<Plugins> {
         let mut plugins = Plugins::choose(&self.enable_admission_plugins, &self.disable_admission_plugins)?;
         if let Some(path) = &self.admission_control_config_file {
-            configure(&mut plugins, path)
+            load(&mut plugins, path, |plugins, document| configure(plugins, path, document))
                 .with_context(|| format!("--admission-control-config-file {}", path.display()))?;
         }
         Ok(plugins)
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<Value> {
-    Ok(quorate_api::config_file::document(&std::fs::read_to_string(path)?)?)
+/// Applies the file's document to a copy, because a failed attempt is repeated.
+fn load(
+    plugins: &mut Plugins,
+    path: &Path,
+    apply: impl Fn(&mut Plugins, Value) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let applied = config_file::load(&std::fs::read_to_string(path)?, |text| {
+        let mut copy = plugins.clone();
+        apply(&mut copy, config_file::document(text).map_err(anyhow::Error::msg)?).map(|()| copy)
+    });
+    *plugins = applied.map_err(anyhow::Error::msg)?;
+    Ok(())
 }
 
-fn configure(plugins: &mut Plugins, file: &Path) -> anyhow::Result<()> {
-    let Configuration { api_version, kind, plugins: entries } = serde_json::from_value(read(file)?)?;
+fn configure(plugins: &mut Plugins, file: &Path, document: Value) -> anyhow::Result<()> {
+    let Configuration { api_version, kind, plugins: entries } = serde_json::from_value(document)?;
     let is_known = matches!(api_version.as_str(), "apiserver.config.k8s.io/v1" | "apiserver.k8s.io/v1alpha1");
     ensure!(
         is_known && kind == "AdmissionConfiguration",
         "expected an AdmissionConfiguration of apiserver.config.k8s.io/v1"
     );
     for Entry { name, path, configuration } in entries {
-        let configuration = match (configuration, path.map(|path| file.with_file_name(path))) {
-            (Some(given), _) => given,
-            (None, Some(path)) => read(&path).with_context(|| path.display().to_string())?,
-            (None, None) => continue,
-        };
-        plugins.configure(&name, configuration).context(name)?;
+        let apply = |plugins: &mut Plugins, given| plugins.configure(&name, given).with_context(|| name.clone());
+        match (configuration, path.map(|path| file.with_file_name(path))) {
+            (Some(given), _) => apply(plugins, given)?,
+            (None, Some(path)) => load(plugins, &path, apply).with_context(|| path.display().to_string())?,
+            (None, None) => {}
+        }
     }
     Ok(())
 }

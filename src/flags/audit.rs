@@ -44,7 +44,7 @@ pub(crate) struct AuditFlags {
     #[arg(long, help_heading = HEADING, value_name = "FILE")]
     audit_webhook_config_file: Option<PathBuf>,
     /// The delay before the first retry of a failed post.
-    #[arg(long, help_heading = HEADING, value_name = "TIME", default_value = "10s", value_parser = flags::duration,
+    #[arg(long, help_heading = HEADING, value_name = "DURATION", default_value = "10s", value_parser = flags::duration,
         alias = "audit-webhook-batch-initial-backoff")]
     audit_webhook_initial_backoff: Duration,
     #[command(flatten)]
@@ -69,7 +69,7 @@ macro_rules! delivery_flags {
             /// Events that are delivered at once.
             batch: NonZeroUsize, "batch-max-size", "N", "400", ();
             /// How long an event waits for its batch to fill.
-            wait: Duration, "batch-max-wait", "TIME", $wait, (value_parser = flags::duration);
+            wait: Duration, "batch-max-wait", "DURATION", $wait, (value_parser = flags::duration);
             /// Limit the rate of batches.
             throttle: bool, "batch-throttle-enable", "BOOL", $throttle, (num_args = 0..=1, default_missing_value = "true");
             /// Batches a second, on average.
@@ -141,8 +141,10 @@ impl AuditFlags {
             (Some(file), true) => file,
         };
         let what = || format!("--audit-policy-file {}", file.display());
+        let text = std::fs::read_to_string(file).with_context(what)?;
+        let policy = quorate_api::config_file::load(&text, |text| Policy::parse(text.as_bytes()));
         Ok(Some(audit::Config {
-            policy: Policy::parse(&std::fs::read(file).with_context(what)?).with_context(what)?,
+            policy: policy.map_err(anyhow::Error::msg).with_context(what)?,
             log: log.zip(Some(self.log.delivery()?)),
             webhook: webhook.zip(Some(self.webhook.delivery()?)),
         }))

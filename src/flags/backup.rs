@@ -22,6 +22,7 @@ pub(crate) struct Backup {
     /// Take a snapshot of the store into this directory, which must exist, every --snapshot-interval.
     #[arg(long, value_name = "DIR")]
     pub snapshot_dir: Option<PathBuf>,
+    /// The time between snapshots.
     #[arg(long, value_name = "DURATION", default_value = "1h", requires = "snapshot_dir", value_parser = flags::duration)]
     pub snapshot_interval: Duration,
     /// How many of the latest snapshots are kept.
@@ -63,6 +64,7 @@ pub(crate) enum Snapshot {
     Save(Box<Save>),
     /// Verify a snapshot and describe its contents.
     Status {
+        /// The snapshot.
         #[arg(value_name = "FILE")]
         file: PathBuf,
         #[arg(long, short, value_enum, default_value_t = Output::Text)]
@@ -77,6 +79,7 @@ pub(crate) enum Snapshot {
 #[derive(Debug, Args)]
 #[command(mut_arg("endpoints", |arg| arg.required(true).conflicts_with(clap::builder::Resettable::Reset).help("The etcd to write to")))]
 pub(crate) struct Export {
+    /// The snapshot.
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]
@@ -111,6 +114,7 @@ pub(crate) struct FromEtcd {
 
 #[derive(Debug, Args)]
 pub(crate) struct Save {
+    /// The snapshot.
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// The cluster whose store is saved; an administrator's rights are needed [default: $KUBECONFIG, else
@@ -140,6 +144,7 @@ const MAX_BUMP_REVISION: u64 = 1_000_000_000_000_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
+    /// The snapshot.
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// Where the member is to keep its data: the --data-dir that it will be started with.

@@ -32,7 +32,7 @@ pub(crate) enum Command {
     Recover(crate::command::recover::Recover),
     /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.
     Node(Box<Node>),
-    /// Check this machine for what a node needs, and print the cure for each failure.
+    /// Check this machine for what a node needs, and print the fix for each failure.
     Doctor(crate::command::doctor::Doctor),
     /// Remove what a stopped node has left on this machine; volumes stay unless asked.
     Reset(crate::command::reset::Reset),
@@ -193,15 +193,15 @@ pub(crate) struct ApiFlags {
     #[arg(long, value_name = "N", default_value_t = 200)]
     pub max_mutating_requests_inflight: u16,
     /// The deadline of each request that is not a watch or a stream; its answer must be read within as long.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = crate::flags::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = crate::flags::duration)]
     pub request_timeout: std::time::Duration,
     /// The time budget of a request for all its admission webhooks; beyond it each gets a short timeout.
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::flags::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = crate::flags::duration)]
     pub admission_webhook_budget: std::time::Duration,
     #[command(flatten)]
     pub audit: crate::flags::audit::AuditFlags,
     /// How long requests are still served after SIGTERM while `/readyz` fails, so that load balancers notice.
-    #[arg(long, value_name = "TIME", default_value = "100ms", value_parser = crate::flags::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "100ms", value_parser = crate::flags::duration)]
     pub shutdown_delay_duration: std::time::Duration,
     #[command(flatten)]
     pub admission: crate::flags::admission::AdmissionFlags,
@@ -262,7 +262,7 @@ pub(crate) struct Server {
     #[arg(long, requires = "initial_members")]
     pub witness: bool,
     /// Replace a member that has been dead this long by a learner that has caught up; the same on all members.
-    #[arg(long, value_name = "TIME", value_parser = crate::flags::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::flags::duration)]
     pub replace_dead_after: Option<std::time::Duration>,
     #[command(flatten)]
     pub pace: crate::flags::raft_timers::Pace,
@@ -293,7 +293,7 @@ pub(crate) struct NodeFlags {
     pub node_port: Option<u16>,
     /// The grace period, hooks included, of pods in the node's own containerd at shutdown. The last third is for
     /// critical pods; 0 kills them.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = crate::flags::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = crate::flags::duration)]
     pub shutdown_grace_period: std::time::Duration,
     /// Thresholds of free resources below which the node accepts no pods and evicts running ones. They replace all of
     /// the defaults; an empty value turns hard eviction off.
@@ -382,7 +382,7 @@ pub(crate) struct Kubeconfig {
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "user")]
     pub group: Vec<String>,
     /// How long the certificate is valid; it cannot be revoked.
-    #[arg(long, value_name = "TIME", default_value = "8760h", value_parser = crate::flags::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = crate::flags::duration)]
     pub ttl: std::time::Duration,
     /// The API server to point at.
     #[arg(long, value_name = "URL", default_value = "https://127.0.0.1:6443")]
@@ -419,13 +419,16 @@ pub(crate) enum Member {
     Promote {
         #[command(flatten)]
         client: Client,
+        /// The member's --name.
         name: String,
     },
     /// Change a member's peer address.
     Update {
         #[command(flatten)]
         client: Client,
+        /// The member's --name.
         name: String,
+        /// Its new address for Raft traffic.
         #[arg(long, value_name = "ADDR:PORT")]
         peer: String,
     },
@@ -433,6 +436,7 @@ pub(crate) enum Member {
     Remove {
         #[command(flatten)]
         client: Client,
+        /// The member's --name.
         name: String,
         /// Even if the remaining live members would not form a quorum.
         #[arg(long)]
@@ -442,6 +446,7 @@ pub(crate) enum Member {
     Replace {
         #[command(flatten)]
         client: Client,
+        /// The member's --name.
         name: String,
         /// The learner that takes its place [default: the member returns with an empty data directory].
         #[arg(long, value_name = "NAME")]
@@ -478,6 +483,7 @@ pub(crate) enum Token {
 pub(crate) enum PkiCommand {
     /// Create new CAs and keys; copy the directory to every member.
     Create {
+        /// The directory of the CAs and keys.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
@@ -486,6 +492,7 @@ pub(crate) enum PkiCommand {
     /// After each step copy the directory to every member, and restart the members one by one. Nodes follow by themselves.
     Rotate {
         step: RotationStep,
+        /// The directory of the CAs and keys.
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
@@ -503,16 +510,19 @@ pub(crate) enum RotationStep {
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Balancer {
+    /// The API addresses of the members.
     #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', required = true)]
     pub members: Vec<String>,
+    /// Where clients connect.
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443")]
     pub listen: SocketAddr,
     /// Exit after this long without a connection [default: never].
-    #[arg(long, value_name = "TIME", value_parser = crate::flags::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::flags::duration)]
     pub idle_exit: Option<std::time::Duration>,
     /// Act as the exec plugin of `quorate kubeconfig --failover`: start the balancer in the background.
     #[arg(long, conflicts_with = "idle_exit")]
     pub exec_plugin: bool,
+    /// A log level, or `target=level` pairs.
     #[arg(long, value_name = "FILTER", default_value = "info")]
     pub log_level: String,
 }

@@ -67,6 +67,9 @@ pub(crate) fn kubeconfig(flag: Option<&Path>) -> anyhow::Result<PathBuf> {
         return Ok(path.to_owned());
     }
     match std::env::var_os("KUBECONFIG") {
+        Some(path) if std::env::split_paths(&path).count() > 1 && !Path::new(&path).exists() => {
+            bail!("KUBECONFIG lists several files, which only kubectl merges; name one with --kubeconfig")
+        }
         Some(path) if !path.is_empty() => Ok(PathBuf::from(path)),
         _ => Ok(data_dir(None)?.join("kubeconfig")),
     }

@@ -27,6 +27,7 @@ pub(crate) struct Endpoints {
     /// This client's certificate for --endpoints.
     #[arg(long, value_name = "FILE", requires_all = ["endpoints", "key"])]
     pub cert: Option<PathBuf>,
+    /// The key of --cert.
     #[arg(long, value_name = "FILE", requires = "cert")]
     pub key: Option<PathBuf>,
 }

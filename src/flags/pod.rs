@@ -18,7 +18,7 @@ pub(crate) struct PodFlags {
     #[arg(long, value_name = "THRESHOLDS")]
     eviction_soft: Option<Thresholds>,
     /// The grace period of each soft threshold, such as memory.available=1m30s.
-    #[arg(long, value_name = "SIGNAL=TIME", value_delimiter = ',', value_parser = grace_period)]
+    #[arg(long, value_name = "SIGNAL=DURATION", value_delimiter = ',', value_parser = grace_period)]
     eviction_soft_grace_period: Vec<(Signal, Duration)>,
     /// The longest termination grace period of a pod that is evicted for a soft threshold [default: 0, which is 1 second].
     #[arg(long, value_name = "SECONDS")]
@@ -27,7 +27,7 @@ pub(crate) struct PodFlags {
     #[arg(long, value_name = "SIGNAL=AMOUNT", value_parser = minimum_reclaim)]
     eviction_minimum_reclaim: Option<Thresholds>,
     /// How long a pressure condition stays true after its threshold was last crossed [default: 5m].
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     eviction_pressure_transition_period: Option<Duration>,
     /// Unused images are removed once their file system is this full; 100 turns that off [default: 85].
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..=100))]
@@ -36,11 +36,11 @@ pub(crate) struct PodFlags {
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(..=100))]
     image_gc_low_threshold: Option<u8>,
     /// How long an unused image is kept at least, unless the node is under disk pressure [default: 2m].
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     minimum_image_ttl_duration: Option<Duration>,
     /// How long SIGTERM waits when a ready endpoint of a Service is deleted and has no preStop hook, so that no request
     /// reaches a stopped server; 0 does not wait [default: 1s].
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
     endpoint_drain_delay: Option<Duration>,
     /// RuntimeClass handlers of the node's own containerd beside runc: a shim (kata=io.containerd.kata.v2) or a program
     /// with runc's command line (crun=/usr/bin/crun).
@@ -49,7 +49,7 @@ pub(crate) struct PodFlags {
 }
 
 fn grace_period(text: &str) -> Result<(Signal, Duration), String> {
-    let (signal, time) = text.split_once('=').ok_or("expected SIGNAL=TIME, such as memory.available=1m30s")?;
+    let (signal, time) = text.split_once('=').ok_or("expected SIGNAL=DURATION, such as memory.available=1m30s")?;
     Ok((signal.parse::<Signal>().map_err(|error| error.to_string())?, duration(time)?))
 }
 

@@ -26,6 +26,9 @@ pub(crate) fn profiles(flags: &ApiFlags) -> anyhow::Result<Vec<Profile>> {
     if !has_scheduler {
         bail!("--scheduler-config: --hub and --without scheduler run no scheduler; leave out either");
     }
-    let read = || -> anyhow::Result<_> { Ok(profile::read(&config_file::document(&std::fs::read_to_string(path)?)?)?) };
-    read().with_context(|| format!("--scheduler-config {}", path.display()))
+    let place = || format!("--scheduler-config {}", path.display());
+    let read = |text: &str| profile::read(&config_file::document(text)?).map_err(|error| error.to_string());
+    config_file::load(&std::fs::read_to_string(path).with_context(place)?, read)
+        .map_err(anyhow::Error::msg)
+        .with_context(place)
 }

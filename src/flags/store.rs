@@ -151,6 +151,7 @@ pub(crate) struct ClientTlsFlags {
     /// The serving certificate. TLS files are reloaded for each connection.
     #[arg(long, value_name = "FILE", requires = "key_file")]
     pub cert_file: Option<PathBuf>,
+    /// The key of --cert-file.
     #[arg(long, value_name = "FILE", requires = "cert_file")]
     pub key_file: Option<PathBuf>,
     /// The CAs for clients; a client certificate is then required.
@@ -175,6 +176,7 @@ pub(crate) struct PeerTlsFlags {
     /// This member's certificate, for peer connections in both directions.
     #[arg(long, value_name = "FILE", requires_all = ["peer_key_file", "peer_trusted_ca_file"])]
     pub peer_cert_file: Option<PathBuf>,
+    /// The key of --peer-cert-file.
     #[arg(long, value_name = "FILE", requires = "peer_cert_file")]
     pub peer_key_file: Option<PathBuf>,
     /// The CAs for members.

@@ -27,10 +27,9 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 impl Keys {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let place = || format!("{CONFIG_FLAG} {}", path.display());
-        // The parser's error would quote a key.
         let file: Value = quorate_api::config_file::document(&std::fs::read_to_string(path).with_context(place)?)
-            .ok()
-            .with_context(|| place() + ": invalid YAML")?;
+            .map_err(anyhow::Error::msg)
+            .with_context(place)?;
         let providers = items(&file["resources"]).flat_map(|group| items(&group["providers"]));
         let mut keys = Vec::new();
         for (provider, settings) in providers.filter_map(Value::as_object).flatten() {

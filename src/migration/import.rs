@@ -12,7 +12,7 @@ use quorate_apiserver::founding;
 use quorate_apiserver::registry::guard::GuardRequest;
 use quorate_apiserver::registry::{Registry, Row};
 use quorate_apiserver::storage::{Storage, key};
-use quorate_apiserver_encryption::{Keyring, Settings};
+use quorate_apiserver_encryption::{self as encryption, Keyring};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::backup::{self, Import};
 use quorate_raft_store::etcd::proto::mvccpb;
@@ -99,7 +99,7 @@ fn for_server(
     let config = flags.encryption_provider_config.clone();
     let keys = config.as_deref().map(Keys::read).transpose()?.unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let settings = Settings { provider_config: config, ..Settings::default() };
+    let settings = encryption::Settings { provider_config: config, ..encryption::Settings::default() };
     let sealing = runtime.block_on(Keyring::open(settings, &flags.data_dir, env))?.sealing;
     let empty = runtime
         .block_on(async { Store::open(Config::in_memory("import"), env.clone(), Scope::root("import")).await })?;

@@ -1,6 +1,8 @@
 //! Logs: text or JSON on standard error, filtered by level, changeable at run time.
 
+use anyhow::{Context, anyhow, ensure};
 use tokio::signal::unix::{SignalKind, signal};
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
@@ -22,16 +24,27 @@ const QUIET: [(&str, &str); 5] = [
     ("hickory_server", "warn"),
 ];
 
-fn quieted(filter: &str) -> String {
+/// Targets that are one word. The others have `_` or `::` in them.
+const CRATES: [&str; 10] = ["quorate", "openraft", "kube", "hyper", "h2", "tonic", "tower", "axum", "rustls", "tokio"];
+
+fn parse(filter: &str) -> anyhow::Result<EnvFilter> {
     let unnamed = QUIET.iter().filter(|(target, _)| !filter.contains(target));
-    let mut filters: Vec<String> = unnamed.map(|(target, level)| format!("{target}={level}")).collect();
-    filters.push(filter.to_owned());
-    filters.join(",")
+    let mut directives: Vec<String> = unnamed.map(|(target, level)| format!("{target}={level}")).collect();
+    for directive in filter.split(',') {
+        let directive = if directive.eq_ignore_ascii_case("warning") { "warn" } else { directive };
+        // The library takes any other word for a target, and then logs nothing else.
+        let is_word = directive.chars().all(char::is_alphanumeric);
+        ensure!(
+            !is_word || directive.parse::<LevelFilter>().is_ok() || CRATES.contains(&directive),
+            "unknown level {directive:?}; use error, warn, info, debug, trace or off"
+        );
+        directives.push(directive.to_owned());
+    }
+    EnvFilter::try_new(directives.join(",")).map_err(|error| anyhow!("{error}"))
 }
 
 pub(crate) fn start(filter: &str, format: LogFormat) -> anyhow::Result<LevelHandle> {
-    let filter =
-        EnvFilter::try_new(quieted(filter)).map_err(|error| anyhow::anyhow!("--log-level {filter:?}: {error}"))?;
+    let filter = parse(filter).with_context(|| format!("--log-level {filter:?}"))?;
     let (filter, handle) = reload::Layer::new(filter);
     let registry = tracing_subscriber::registry().with(filter);
     match format {
@@ -59,12 +72,23 @@ pub(crate) fn follow_signals(handle: LevelHandle, initial: &str) -> anyhow::Resu
                 Some(()) = quieter.recv() => initial.as_str(),
                 else => return,
             };
-            let changed = EnvFilter::try_new(quieted(wanted)).map_err(anyhow::Error::new);
-            match changed.and_then(|filter| Ok(handle.reload(filter)?)) {
+            match parse(wanted).and_then(|filter| Ok(handle.reload(filter)?)) {
                 Ok(()) => tracing::info!(filter = wanted, "log level changed"),
                 Err(error) => tracing::warn!(%error, "the log level stays as it is"),
             }
         }
     });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_misspelt_level_does_not_turn_the_log_off() {
+        assert_eq!(parse("warning").unwrap().to_string(), parse("warn").unwrap().to_string());
+        let filters = ["verbose", "info,degub", "INFO", "quorate", "quorate_node", "info,openraft=debug"];
+        assert_eq!(filters.map(|filter| parse(filter).is_ok()), [false, false, true, true, true, true]);
+    }
 }

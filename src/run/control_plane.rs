@@ -319,9 +319,7 @@ async fn bind(addresses: &[SocketAddr]) -> anyhow::Result<Vec<TcpListener>> {
     for address in addresses {
         let listener = TcpListener::bind(address).await;
         listeners.push(listener.with_context(|| {
-            format!(
-                "{address} cannot be listened on; is another member or API server running? (--listen chooses another)"
-            )
+            format!("cannot listen on {address}; is another member or API server running? (--listen chooses another)")
         })?);
     }
     Ok(listeners)

@@ -28,6 +28,7 @@ pub(crate) struct EtcdFlags {
     /// The serving certificate of etcd's API. TLS files are reloaded for each connection.
     #[arg(long, value_name = "FILE", requires = "etcd_key_file")]
     pub etcd_cert_file: Option<PathBuf>,
+    /// The key of --etcd-cert-file.
     #[arg(long, value_name = "FILE", requires = "etcd_cert_file")]
     pub etcd_key_file: Option<PathBuf>,
     /// The CAs for clients of etcd's API; a client certificate is then required.
@@ -125,8 +126,8 @@ mod tests {
         serving.spawn_lasting("listener", serve);
         let endpoints = Endpoints { named: vec![endpoint], ..Endpoints::default() };
         let answer = endpoints.first(async |url| status::ask_member(&endpoints.client(url)?, &clock).await).await;
-        let expected = "MEMBER   ZONE   STATE    HEARD OF   API          PEER\n\
-                        a               leader   now        http://a:1\n";
+        let expected = "MEMBER   ZONE   STATE    LAST SEEN   API          PEER\n\
+                        a               leader   now         http://a:1\n";
         assert_eq!(status::members(&answer.unwrap()), expected);
         serving.close(Duration::from_secs(5)).await;
         store.close().await;

@@ -130,7 +130,7 @@ async fn lead(parts: &Parts, term: u64, scope: &Scope) {
     while !parts.server.ready() {
         parts.env.clock.sleep(RETRY_FIRST).await;
     }
-    tracing::info!(term, "leading");
+    tracing::info!(term, "started leading");
     keep_running(scope, &parts.env, |scope| parts.start(&fence, scope)).await;
 }
 

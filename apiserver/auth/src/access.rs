@@ -12,9 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_api::codec::{FieldValidation, yaml};
+use quorate_api::config_file;
 use quorate_apiserver_outbound::Outbound;
 use quorate_cel::{Environment, Program, Type};
 use quorate_env::{Env, Scope};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub const DEFAULT_ISSUER: &str = "https://kubernetes.default.svc.cluster.local";
@@ -145,7 +147,11 @@ pub struct Kit {
 }
 
 /// The fields of a configuration of `kind`, in any of its versions: they are all alike.
-pub(crate) fn fields_of(text: &str, kind: &str) -> Result<Value, String> {
+pub(crate) fn fields_of<T: DeserializeOwned>(text: &str, kind: &str) -> Result<T, String> {
+    config_file::load(text, |text| serde_json::from_value(untyped_fields(text, kind)?).map_err(|why| why.to_string()))
+}
+
+fn untyped_fields(text: &str, kind: &str) -> Result<Value, String> {
     let mut value = yaml::decode(text.as_bytes(), None, FieldValidation::Strict).map_err(|why| why.to_string())?.value;
     let mut take = |field| value.as_object_mut().and_then(|all| all.remove(field)).unwrap_or_default();
     let (api_version, found) = (take("apiVersion"), take("kind"));

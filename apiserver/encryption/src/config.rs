@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_api::config_file;
 use quorate_raft_store::SealKey;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::kms::Service;
 
@@ -63,11 +63,10 @@ struct WrittenKey {
 }
 
 pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Group>> {
-    // Both parsers quote what they stumble over, which may be a key.
-    let tree: Value = quorate_api::config_file::document(text)
-        .map_err(|error| anyhow!("invalid YAML, at line {}", error.location().map_or(0, |at| at.line())))?;
-    let file = File::deserialize(tree)
-        .map_err(|error| anyhow!(error.to_string().split('"').step_by(2).collect::<Vec<_>>().join("…")))?;
+    // The error of serde quotes the value, which may be a key.
+    let masked = |error: serde_json::Error| error.to_string().split('"').step_by(2).collect::<Vec<_>>().join("…");
+    let file = config_file::load(text, |text| File::deserialize(config_file::document(text)?).map_err(masked));
+    let file = file.map_err(anyhow::Error::msg)?;
     let is_known = file.api_version == "apiserver.config.k8s.io/v1" && file.kind == "EncryptionConfiguration";
     ensure!(is_known, "expected an EncryptionConfiguration of apiserver.config.k8s.io/v1");
     ensure!(!file.resources.is_empty(), "it names no resources");
@@ -179,7 +178,7 @@ mod tests {
             ("", "resources and providers are required"),
             ("{aescbc: {keys: [{name: a, secret: c2hvcnQ=}]}}", "key a: expected [16, 24, 32] random bytes in base64"),
             ("{aescbc: {keys: [c2hvcnQ=]}}", "invalid type: string …, expected struct WrittenKey"),
-            ("{aescbc: {keys: [c2hvcnQ=}}", "invalid YAML, at line 3"),
+            ("{aescbc: {keys: [c2hvcnQ=}}", "invalid YAML at line 3"),
             ("{kms: {name: a, endpoint: 'unix:///a'}}", "kms provider a: only apiVersion v2 is supported"),
         ] {
             assert_eq!(told(&[("secrets", provider)]), refusal);

@@ -25,6 +25,7 @@ const WRAPPED_KEYS: &str = "wrapped.keys";
 const START_ATTEMPTS: u32 = 120;
 const START_PAUSE: Duration = Duration::from_millis(500);
 
+#[expect(missing_debug_implementations, reason = "it holds keys")]
 pub struct Keyring {
     pub(crate) settings: Settings,
     pub(crate) env: Env,

@@ -92,7 +92,7 @@ impl Parts {
                 Ok(_) | Err(_) => env.clock.sleep(RETRY).await,
             }
         };
-        tracing::info!(member = self.host, term, "leading");
+        tracing::info!(member = self.host, term, "started leading");
         let term = Term { parts: self, fence, scope, env };
         match term.parts.connect.clone() {
             Some(connect) => term.start_hub(connect),

@@ -95,7 +95,9 @@ pub(crate) struct Api {
 
 pub(crate) fn config(kubeconfig: &Path, context: Option<&str>, handle: &Handle) -> Result<kube::Config> {
     let unusable = || format!("cannot use the kubeconfig {}", kubeconfig.display());
-    let file = Kubeconfig::read_from(kubeconfig).with_context(unusable)?;
+    let text = std::fs::read_to_string(kubeconfig).with_context(unusable)?;
+    let problem = |_quoting| anyhow::anyhow!(quorate_api::kubeconfig::problem(&text));
+    let file = Kubeconfig::read_from(kubeconfig).map_err(problem).with_context(unusable)?;
     let options = KubeConfigOptions { context: context.map(str::to_owned), ..KubeConfigOptions::default() };
     handle.block_on(kube::Config::from_custom_kubeconfig(file, &options)).with_context(unusable)
 }

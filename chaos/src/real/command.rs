@@ -18,7 +18,7 @@ use super::run::{self, Plan};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Inject faults into real members, one after another in each of two lanes. As root.
+    /// Inject faults into real members, up to two at a time. As root.
     Run(RunFlags),
     /// Measure how long writes are unavailable when the leader of real members fails. As root.
     Failover(FailoverFlags),

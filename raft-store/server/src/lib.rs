@@ -9,6 +9,8 @@
 //!
 //! Bounds: `listener::MAX_CONNECTIONS`, `listener::MAX_STREAMS`, `listener::HANDSHAKE_TIMEOUT`.
 
+#![expect(missing_debug_implementations, reason = "its types hold closures and TLS keys")]
+
 mod authority_header;
 mod calls;
 mod dispatch;

@@ -84,7 +84,7 @@ impl Listening {
             );
         }
         let listener = TcpListener::bind(address).await;
-        let listener = listener.with_context(|| format!("{flag}: {address} cannot be listened on"))?;
+        let listener = listener.with_context(|| format!("{flag}: cannot listen on {address}"))?;
         Ok(Self { listener, tls: secured })
     }
 

@@ -32,7 +32,7 @@ pub(crate) async fn follow(raft: Raft, leader: LeaderLink, metrics: Arc<Metrics>
             return;
         }
         if leader.now().leader != now.leader && now.leader.is_some() {
-            tracing::info!(term = now.term, leader = now.leader, is_self = now.is_self, "the leader is known");
+            tracing::info!(term = now.term, leader = now.leader, is_self = now.is_self, "leader elected");
             metrics.leader_changes.inc();
         }
         leader.update(now);

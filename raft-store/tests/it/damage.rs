@@ -114,7 +114,7 @@ async fn a_directory_serves_one_process_and_its_own_member() {
     let store = open(Config::single("a", directory.path())).await;
     let error = refused(Config::single("a", directory.path())).await;
     assert!(matches!(error, OpenError::InUse { .. }), "{error}");
-    assert!(error.to_string().contains("stop it, or give this member a directory of its own"), "{error}");
+    assert!(error.to_string().contains("stop it, or choose another with --data-dir"), "{error}");
     store.close().await;
     let error = refused(Config::single("b", directory.path())).await;
     assert!(error.to_string().contains("belongs to member a"), "{error}");

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
-use kube::config::Kubeconfig;
 use quorate_env::{Env, Scope};
 use quorate_federation::rest::Rest;
 use quorate_federation::token::Token;
@@ -91,5 +90,5 @@ pub(super) fn member(kubeconfig: Option<&Path>) -> anyhow::Result<kube::Config> 
     }
     let path = default_paths::kubeconfig(kubeconfig)?;
     let hint = || format!("{}: name the member's kubeconfig with --kubeconfig", path.display());
-    kube::Config::try_from(Kubeconfig::read_from(&path).with_context(hint)?).with_context(hint)
+    kube::Config::try_from(crate::client::kubeconfig::load(&path).with_context(hint)?).with_context(hint)
 }

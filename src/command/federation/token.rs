@@ -6,7 +6,6 @@ use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use kube::config::Kubeconfig;
 use quorate_federation::cluster::{self, CLUSTERS};
 use quorate_federation::rest::{Rest, items, text};
 use quorate_federation::token::{self, HubAddress};
@@ -59,7 +58,7 @@ async fn issue(flags: &Token) -> anyhow::Result<()> {
 
 async fn address(flags: &Token, hub: &Rest) -> anyhow::Result<HubAddress> {
     let path = default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?;
-    let config = kube::Config::try_from(Kubeconfig::read_from(&path)?)?;
+    let config = kube::Config::try_from(crate::client::kubeconfig::load(&path)?)?;
     let mut urls = flags.hub_url.clone();
     if urls.is_empty() {
         let own = hub_url(&config.cluster_url.to_string()).map_err(anyhow::Error::msg).context("the hub's server")?;

@@ -110,7 +110,7 @@ fn an_address_that_is_taken_is_told_before_there_is_a_cluster() {
         assert_eq!(
             refusal(command),
             format!(
-                "{address} cannot be listened on; is another member or API server running? (--listen chooses another): \
+                "cannot listen on {address}; is another member or API server running? (--listen chooses another): \
                  Address already in use (os error 98)"
             )
         );

@@ -20,7 +20,7 @@ pub fn stop_leader(cluster: &mut Cluster) -> Result<()> {
     // It was there to see its successor: nobody had to wait for its absence to be noticed.
     let log = std::fs::read_to_string(&cluster.members[leader].process.log)?;
     let ending = log.rsplit_once("shutting down").map_or("", |(_, ending)| ending);
-    let successor = ending.lines().find(|line| line.contains("the leader is known") && line.contains("is_self=false"));
+    let successor = ending.lines().find(|line| line.contains("leader elected") && line.contains("is_self=false"));
     ensure!(successor.is_some(), "leadership was not handed over:\n{ending}");
     ensure!(cluster.members[cluster.leader()?].name != name, "{name} still leads");
     cluster.kubectl.run(&["delete", "configmaps", "-l", "history=ending", "--wait=false"])?;

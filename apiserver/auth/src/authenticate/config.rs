@@ -52,8 +52,7 @@ fn by_flag(access: &Access) -> Anonymous {
 }
 
 fn read(text: &str, old: Option<&Configuration>, access: &Access, kit: &Kit) -> Result<Configuration, String> {
-    let Written { jwt, anonymous } =
-        serde_json::from_value(fields_of(text, "AuthenticationConfiguration")?).map_err(|why| why.to_string())?;
+    let Written { jwt, anonymous } = fields_of(text, "AuthenticationConfiguration")?;
     require(anonymous.is_none() || access.anonymous.is_none(), "anonymous", "may not be set with --anonymous-auth")?;
     let anonymous = anonymous.unwrap_or_else(|| by_flag(access));
     require(anonymous.enabled || anonymous.conditions.is_empty(), "anonymous.conditions", "need `enabled: true`")?;

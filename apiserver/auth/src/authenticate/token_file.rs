@@ -15,12 +15,13 @@ pub(super) struct TokenFile(BTreeMap<Key, Identity>);
 impl TokenFile {
     pub(super) fn read(file: &Path) -> Result<Self, AccessError> {
         let text = std::fs::read_to_string(file).map_err(|why| AccessError::in_file(file, why))?;
-        Self::parse(&text)
+        Self::parse(&text, |line, why| tracing::warn!(file = %file.display(), line, "{why}"))
             .map_err(|line| AccessError::in_file(file, format!(r#"line {line} is not TOKEN,USER,UID[,"GROUP,…"]"#)))
     }
 
-    /// Of a faulty line only the number is told, for it holds a secret.
-    fn parse(text: &str) -> Result<Self, usize> {
+    /// Only the number of a faulty line is reported, for it holds a secret. Lines that kube-apiserver accepts but that
+    /// are likely mistakes go to `warn`.
+    fn parse(text: &str, mut warn: impl FnMut(usize, &'static str)) -> Result<Self, usize> {
         let mut users = BTreeMap::new();
         // A byte order mark would become part of the first token.
         let text = quorate_api::config_file::without_bom(text);
@@ -28,9 +29,16 @@ impl TokenFile {
             let cells = cells(line).ok_or(number)?;
             let [token, user, uid, more @ ..] = &cells[..] else { return Err(number) };
             let groups: Vec<&str> = more.iter().take(1).flat_map(|groups| groups.split(',')).collect();
-            if !token.is_empty() {
-                users.insert(key(token), Identity { uid: uid.clone(), ..Identity::new(user, &groups) });
-            }
+            let identity = Identity { uid: uid.clone(), ..Identity::new(user, &groups) };
+            let is_repeated = !token.is_empty() && users.insert(key(token), identity).is_some();
+            let doubts = [
+                (token.is_empty(), "the line has no token and is skipped"),
+                (is_repeated, "the token is also on an earlier line, which this one replaces"),
+                (token.starts_with('#'), "token files have no comments, so this token is valid; delete the line"),
+                (more.iter().skip(1).any(|cell| !cell.is_empty()), "only the fourth column has groups; quote them all"),
+                (cells.iter().any(|cell| cell.trim() != cell), "spaces around a value are part of it; remove them"),
+            ];
+            doubts.into_iter().filter(|(applies, _)| *applies).for_each(|(_, why)| warn(number, why));
         }
         Ok(Self(users))
     }
@@ -60,14 +68,23 @@ mod tests {
 
     #[test]
     fn a_file_saved_on_windows_has_the_same_tokens() {
-        let file = TokenFile::parse("\u{feff}first,ann,1,dev\r\n").unwrap();
+        let file = TokenFile::parse("\u{feff}first,ann,1,dev\r\n", |_, why| panic!("{why}")).unwrap();
         assert_eq!(file.identify("first").unwrap().groups, ["dev"]);
+    }
+
+    #[test]
+    fn a_likely_mistake_is_logged_with_its_line() {
+        for line in ["t,b,2", "u,b,2,dev,ops", "u ,b,2", "#u,b,2", ",b,2"] {
+            let mut warned = Vec::new();
+            TokenFile::parse(&format!("t,a,1,\"dev,ops\"\n{line}"), |number, _| warned.push(number)).unwrap();
+            assert_eq!(warned, [2], "{line}");
+        }
     }
 
     #[test]
     fn a_faulty_line_is_told_by_its_number() {
         for line in ["t,u", r#"t,u,1,"a,b"#, r#"t,u,1,a"b"#, r#"t,u,1,"a"b"c""#] {
-            assert_eq!(TokenFile::parse(&format!("t,u,1\r\n\n{line}")).unwrap_err(), 3, "{line}");
+            assert_eq!(TokenFile::parse(&format!("t,u,1\r\n\n{line}"), |_, _| ()).unwrap_err(), 3, "{line}");
         }
     }
 }

@@ -50,8 +50,7 @@ impl Default for Chain {
 
 impl Chain {
     pub(super) fn read(text: &str, old: Option<&Self>, kit: &Kit) -> Result<Self, String> {
-        let Written { authorizers } =
-            serde_json::from_value(fields_of(text, "AuthorizationConfiguration")?).map_err(|why| why.to_string())?;
+        let Written { authorizers } = fields_of(text, "AuthorizationConfiguration")?;
         require(!authorizers.is_empty(), "authorizers", "at least one authorization mode must be defined")?;
         let (mut chain, mut names) = (Self(Vec::new()), BTreeSet::new());
         for (index, WrittenLink { kind, name, webhook }) in authorizers.into_iter().enumerate() {
