@@ -144,6 +144,6 @@ mod tests {
     fn nothing_is_dropped_silently() {
         assert_eq!(flags("a: 1\na: 2").unwrap_err(), "line 2: a is given twice; remove one");
         assert_eq!(flags("a: 1\n---\nb: 2").unwrap_err(), format!("line 3: {SECOND_DOCUMENT}"));
-        assert!(document("a: 1\n---\nb: 2").unwrap_err().to_string().contains(SECOND_DOCUMENT));
+        assert!(document("a: 1\n---\nb: 2").unwrap_err().contains(SECOND_DOCUMENT));
     }
 }
