@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_env::{Env, Scope};
@@ -132,10 +132,20 @@ fn on_disks(directory: &Path) -> Vec<Config> {
     names.iter().zip(&addresses).map(config).collect()
 }
 
+const VALUE: &str = "stored-value";
+
+/// The largest table with values. The largest of all can hold the forwarded requests, which are read at the start.
+fn table_of_values(state: &Path) -> PathBuf {
+    let files = std::fs::read_dir(state).unwrap().map(|entry| entry.unwrap().path());
+    let has_values = |path: &PathBuf| String::from_utf8_lossy(&std::fs::read(path).unwrap()).contains(VALUE);
+    let tables = files.filter(|path| path.extension().is_some_and(|own| own == "sst")).filter(has_values);
+    tables.max_by_key(|path| path.metadata().unwrap().len()).unwrap()
+}
+
 /// More entries than are kept in the log.
 async fn write_much(store: &Store) {
     for step in 0..60 {
-        let writes = (0..100).map(|number| store.commit(then(vec![put(&format!("{step}/{number}"), "x")])));
+        let writes = (0..100).map(|number| store.commit(then(vec![put(&format!("{step}/{number}"), VALUE)])));
         for outcome in futures::future::join_all(writes).await {
             outcome.unwrap();
         }
@@ -151,7 +161,7 @@ async fn damage_that_nobody_asks_for_is_found_and_the_state_comes_back_from_the_
     stores[2].wait_for_revision(stores[0].head(), PATIENCE).await.unwrap();
     stores.pop().unwrap().close().await;
     let state = file_like(&directory.path().join("c/state"), "state-");
-    flip_in_the_middle(&file_like(&state, ".sst"));
+    flip_in_the_middle(&table_of_values(&state));
     let timers = Timers { scrub_every: Duration::from_millis(100), ..Timers::default() };
     let damaged = open(Config { timers, ..configs[2].clone() }).await;
     eventually("the fence", async || damaged.status().fenced.is_some()).await;
