@@ -417,7 +417,7 @@ mod tests {
         let fence = Some("it is damaged: file 7".to_owned());
         let members = vec![sealed("a", false), Member { fenced: true, fence, ..sealed("b", true) }];
         let text = render(&Status { nodes: None, ..status(Some("a"), members) });
-        let wanted = "b        z      fenced   now        10.0.0.1:6443   10.0.0.1:2380\n\n\
+        let wanted = "b        z      fenced   now         10.0.0.1:6443   10.0.0.1:2380\n\n\
                       b serves no requests because its state is corrupt: it is damaged: file 7; \
                       its log says how to repair it\n\n\
                       a: encrypted with key 01ab: rewrite in progress, 7 records so far; keep the other keys\n\

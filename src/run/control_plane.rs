@@ -186,8 +186,7 @@ impl ControlPlane {
             max_connections: open_files::connections(listeners.len())?,
         };
         let server = Server::open_with(config, server_options(flags)?, store.clone(), env.clone(), api.clone())?;
-        let reporting = server.clone();
-        keyring.follow(store.clone(), move |health| reporting.set_key_services(health), metrics, &api)?;
+        keyring.follow(store.clone(), report_key_services(server.clone()), metrics, &api)?;
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
         crate::process::memory::keep_returning(&api, env.clock.clone());
@@ -294,6 +293,10 @@ fn start_optional_parts(server: &Server, flags: &ApiFlags, scope: &Scope) {
     if with(Part::Scheduler) {
         server.warn_of_unsupported();
     }
+}
+
+fn report_key_services(server: Server) -> impl Fn(Option<Result<(), String>>) {
+    move |health| server.set_key_services(health)
 }
 
 pub(crate) fn part_failed(failure: &str) -> anyhow::Error {

@@ -178,7 +178,7 @@ mod tests {
             ("", "resources and providers are required"),
             ("{aescbc: {keys: [{name: a, secret: c2hvcnQ=}]}}", "key a: expected [16, 24, 32] random bytes in base64"),
             ("{aescbc: {keys: [c2hvcnQ=]}}", "invalid type: string …, expected struct WrittenKey"),
-            ("{aescbc: {keys: [c2hvcnQ=}}", "invalid YAML at line 3"),
+            ("{aescbc: {keys: [c2hvcnQ=}}", "invalid YAML at line 3, column 64"),
             ("{kms: {name: a, endpoint: 'unix:///a'}}", "kms provider a: only apiVersion v2 is supported"),
         ] {
             assert_eq!(told(&[("secrets", provider)]), refusal);

@@ -21,7 +21,7 @@ fn flags_are_judged_before_anything_is_touched() {
         ("up --image-archives a.tar", "--image-archives: the simulated runtime uses no containerd, images or cgroups;"),
         ("up --without node --labels a=b", "--labels: --hub, --runtime none and --without node start no node"),
         ("up --kubeconfig /nonex/kc", "--kubeconfig /nonex/kc: there is no directory /nonex; make it, or name another"),
-        ("up --tls-san bad_name!", "--tls-san \"bad_name!\": a DNS name such as"),
+        ("up --tls-san bad_name!", "--tls-san \"bad_name!\": expected a DNS name such as"),
         ("up --service-cidr fd00::/48", "--service-cidr \"fd00::/48\": expected an IPv6 range from /64 to /124,"),
         (
             "up --service-cidr 10.0.0.0/33",

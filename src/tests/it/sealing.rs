@@ -143,7 +143,7 @@ async fn a_configuration_is_followed_unless_it_is_broken() {
     place.configure(&keyed);
     running.says(SEALED);
     place.configure("{rot13: {}}");
-    running.says("the keys of before stay in force");
+    running.says("the previous keys stay in use");
     place.keep("t").await;
     assert!(!is_readable(&place.at("data")));
     place.configure(&format!("{{identity: {{}}}}, {keyed}"));
