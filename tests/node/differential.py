@@ -42,6 +42,12 @@ def events(rig, name):
     return {f"event {item['type']} {item['reason']} {item['message']!r}" for item in items}
 
 
+def sorted_options(line):
+    """The kubelet writes the options of resolv.conf in random order."""
+    first, *rest = line.split(" ")
+    return " ".join([first, *sorted(rest)]) if first == "options" else line
+
+
 def observe(rig, name):
     """The annotations say what to wait for: `until` for kubectl wait, `event` for a reason, and `delete` for the pod's end."""
     notes = rig.ask("GET", f"{PODS}/{name}")["metadata"]["annotations"]
@@ -57,7 +63,7 @@ def observe(rig, name):
     if "delete" in notes:
         sh("kubectl", "delete", "pod", name)
     if (TRACE / name).exists():
-        lines = (TRACE / name).read_text().splitlines()
+        lines = [sorted_options(line) for line in (TRACE / name).read_text().splitlines()]
         # Probes repeat, and the order of their headers means nothing.
         lines = sorted(set(lines)) if "unordered" in notes else [f"{number:02} {line}" for number, line in enumerate(lines)]
         facts += [f"trace {line}" for line in lines]
