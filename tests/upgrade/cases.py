@@ -12,7 +12,8 @@ import time
 OLD, NEW = sys.argv[1:]
 DEADLINE = 120
 KINDS = "configmaps,secrets,services,deployments,customresourcedefinitions,widgets"
-OBJECTS = """
+# kubectl takes a text that starts with a brace for JSON.
+OBJECTS = """---
 {apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {password: kept}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: NodePort, selector: {app: web}, ports: [{port: 80}]}}
@@ -78,7 +79,7 @@ class Member:
 def fill():
     until("the namespace", lambda: run("kubectl", "get", "configmap", "kube-root-ca.crt").returncode == 0)
     sh("kubectl", "apply", "-f-", text=OBJECTS)
-    widget = "{apiVersion: example.com/v1, kind: Widget, metadata: {name: w}, size: 3}"
+    widget = "---\n{apiVersion: example.com/v1, kind: Widget, metadata: {name: w}, size: 3}"
     until("the CRD", lambda: run("kubectl", "apply", "-f-", text=widget).returncode == 0)
     until("the Deployment's pod", lambda: sh("kubectl", "get", "pods", "-o", "name"))
 
