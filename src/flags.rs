@@ -14,6 +14,7 @@ pub(crate) mod encryption;
 pub(crate) mod endpoints;
 pub(crate) mod flagz;
 mod help;
+pub(crate) mod origins;
 mod pod;
 mod raft_timers;
 pub(crate) mod scheduler;

@@ -17,6 +17,7 @@ use quorate_env::answer;
 use flags::cli::Command;
 use flags::config_file::{self, Expanded};
 use flags::flagz;
+use flags::origins::Origins;
 use process::open_files;
 
 #[global_allocator]
@@ -46,15 +47,15 @@ fn main() -> ExitCode {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     match config_file::expand(std::env::args_os().collect(), variables) {
-        Ok(Expanded { arguments, notes }) => finish(run(flagz::parse(arguments).command, &notes)),
-        Err(error) => finish(Err(error.into())),
+        Ok(Expanded { arguments, notes, origins }) => finish(run(flagz::parse(arguments).command, &notes), &origins),
+        Err(error) => finish(Err(error.into()), &Origins::default()),
     }
 }
 
-fn finish(outcome: anyhow::Result<()>) -> ExitCode {
+fn finish(outcome: anyhow::Result<()>, origins: &Origins) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => answer::failure(error.as_ref(), &format!("quorate: {}", causes(&error))),
+        Err(error) => answer::failure(error.as_ref(), &format!("quorate: {}", origins.annotate(&causes(&error)))),
     }
 }
 
@@ -66,7 +67,8 @@ fn causes(error: &anyhow::Error) -> String {
             text = text + ": " + &cause;
         }
     }
-    text
+    // The standard library's words for any file in another encoding, such as UTF-16.
+    text.replace("stream did not contain valid UTF-8", "the text is not UTF-8; save the file as UTF-8")
 }
 
 /// `notes` are about where flags were found.

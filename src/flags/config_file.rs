@@ -9,6 +9,7 @@ use clap::{Arg, CommandFactory};
 use serde_json::Value;
 
 use crate::flags::cli::Cli;
+use crate::flags::origins::Origins;
 use crate::flags::store::etcd_words::{self, Found};
 use crate::flags::yaml_file;
 
@@ -26,6 +27,8 @@ pub(crate) enum ConfigError {
     Key { path: PathBuf, line: usize, detail: String },
     #[error("--config-file {path}: {detail}")]
     EtcdFile { path: PathBuf, detail: String },
+    #[error("{place}: {detail}")]
+    EtcdValue { place: String, detail: String },
 }
 
 /// A command line with all its flags, and what is to be told about where they were found.
@@ -33,6 +36,7 @@ pub(crate) enum ConfigError {
 pub(crate) struct Expanded {
     pub(crate) arguments: Vec<OsString>,
     pub(crate) notes: Vec<String>,
+    pub(crate) origins: Origins,
 }
 
 /// The arguments with those of files and variables put after the sub-command.
@@ -41,22 +45,29 @@ pub(crate) fn expand(
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<Expanded, ConfigError> {
     let Some(command) = arguments.get(1).and_then(|word| word.to_str()).map(str::to_owned) else {
-        return Ok(Expanded { arguments, notes: Vec::new() });
+        return Ok(Expanded { arguments, notes: Vec::new(), origins: Origins::default() });
     };
     let (program, mut line) = (arguments[..2].to_vec(), arguments[2..].to_vec());
-    let mut flags = match path_of("config", &line) {
+    let (mut flags, mut origins) = match path_of("config", &line) {
         Some(path) => flags_of(&path, &command, &read(&path)?, &named(&line))?,
-        None => Vec::new(),
+        None => (Vec::new(), Origins::default()),
     };
     let mut notes = Vec::new();
     if command == STORE {
         let known = Known::of(&command);
         let found = as_etcd_finds_them(&known, &mut line, &flags, variables)?;
+        for (name, text) in &found.flags {
+            let text = if known.find(name).is_some_and(is_boolean) { etcd_words::boolean(text) } else { text };
+            let place = found.origins.of(name).unwrap_or_default().to_owned();
+            let refuse = |why: String| ConfigError::EtcdValue { place, detail: format!("{name}: {why}") };
+            known.check(name, text).map_err(refuse)?;
+            flags.extend(known.flag(name, text));
+        }
         notes = found.notes;
-        flags.extend(found.flags.iter().filter_map(|(name, text)| known.flag(name, text)));
+        origins.extend(found.origins);
     }
     let arguments = program.into_iter().chain(flags.into_iter().map(OsString::from)).chain(line).collect();
-    Ok(Expanded { arguments, notes })
+    Ok(Expanded { arguments, notes, origins })
 }
 
 /// As for etcd, the file wins over the command line, and the command line over variables, which count only without a file.
@@ -169,10 +180,10 @@ fn is_boolean(arg: &Arg) -> bool {
     !arg.get_action().takes_values() || arg.get_value_parser().type_id() == std::any::TypeId::of::<bool>()
 }
 
-fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<Vec<String>, ConfigError> {
+fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<(Vec<String>, Origins), ConfigError> {
     let file = yaml_file::flags(text).map_err(|detail| ConfigError::Syntax { path: path.to_owned(), detail })?;
     let known = Known::of(command);
-    let mut flags = Vec::new();
+    let (mut flags, mut origins) = (Vec::new(), Origins::default());
     for (key, value) in &file.values {
         let refuse = |detail: String| ConfigError::Key { path: path.to_owned(), line: file.lines[key], detail };
         if key == "config" || known.find(key).is_none() {
@@ -187,9 +198,10 @@ fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<Ve
         known.check(key, &text).map_err(|why| refuse(format!("{key}: {why}")))?;
         if !named.contains(&key.as_str()) {
             flags.extend(known.flag(key, &text));
+            origins.insert(key, format!("{}, line {}", path.display(), file.lines[key]));
         }
     }
-    Ok(flags)
+    Ok((flags, origins))
 }
 
 pub(crate) fn scalar_text(value: &Value) -> Option<String> {
@@ -207,7 +219,7 @@ mod tests {
     use super::*;
 
     fn flags(text: &str) -> Result<Vec<String>, String> {
-        flags_of(Path::new("q.yaml"), "server", text, &[]).map_err(|error| error.to_string())
+        flags_of(Path::new("q.yaml"), "server", text, &[]).map(|(flags, _)| flags).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -296,7 +308,7 @@ mod tests {
             words.extend([OsString::from("--config-file"), path.clone().into()]);
         }
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let Expanded { arguments, notes } = expand(words, variables).unwrap();
+        let Expanded { arguments, notes, .. } = expand(words, variables).unwrap();
         let crate::flags::cli::Command::Store(store) = Cli::try_parse_from(arguments).unwrap().command else {
             panic!("store expected")
         };
@@ -310,6 +322,13 @@ mod tests {
         assert_eq!((store.name.as_str(), store.max_learners), ("host", 2));
         assert_eq!(store.data_dir, Some(PathBuf::from("/var/lib/etcd/default")));
         assert_eq!(notes, ["ETCD_MAX_LEARNERS is ignored: the command line has --max-learners"]);
+    }
+
+    #[test]
+    fn variables_take_gos_spellings_of_booleans() {
+        let variables = [("ETCD_WITNESS", "1"), ("ETCD_CLIENT_CERT_AUTH", "T"), ("ETCD_STRICT_RECONFIG_CHECK", "0")];
+        let (store, _) = store(None, &variables, &[]);
+        assert!(store.witness && store.client_tls.client_cert_auth && !store.strict_reconfig_check);
     }
 
     #[test]

@@ -14,7 +14,7 @@ const MAX_DEPTH: usize = 4;
 pub(crate) struct Flags {
     /// Every scalar is the string that was typed: `007`, `1.10` and `no` are names here, not numbers and booleans.
     pub(crate) values: Map<String, Value>,
-    /// The line of each top-level key.
+    /// The line of each key; one within a section is named `section.key`.
     pub(crate) lines: BTreeMap<String, usize>,
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn flags(text: &str) -> Result<Flags, String> {
             event => event,
         };
         let line = reader.line;
-        match reader.node(event, 0)? {
+        match reader.node(event, "", 0)? {
             Value::Null => {}
             Value::Object(mapping) if found.is_none() => found = Some(mapping),
             Value::Object(_) => return Err(format!("line {line}: {SECOND_DOCUMENT}")),
@@ -67,15 +67,15 @@ impl<'a> Reader<'a> {
         Ok(Event::StreamEnd)
     }
 
-    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Value, String> {
+    fn node(&mut self, event: Event<'a>, path: &str, depth: usize) -> Result<Value, String> {
         let anchor = event.anchor_id();
         let value = match event {
             Event::Scalar(text, ScalarStyle::Plain, ..) if matches!(&*text, "" | "~" | "null" | "Null" | "NULL") => {
                 Value::Null
             }
             Event::Scalar(text, ..) => Value::String(text.into_owned()),
-            Event::SequenceStart(..) if depth < MAX_DEPTH => self.sequence(depth)?,
-            Event::MappingStart(..) if depth < MAX_DEPTH => self.mapping(depth)?,
+            Event::SequenceStart(..) if depth < MAX_DEPTH => self.sequence(path, depth)?,
+            Event::MappingStart(..) if depth < MAX_DEPTH => self.mapping(path, depth)?,
             // An alias is not anchored again, so copies cannot multiply.
             Event::Alias(anchor) if self.anchors.contains_key(&anchor) => return Ok(self.anchors[&anchor].clone()),
             _ => return Err(format!("line {}: expected a value or a list of values", self.line)),
@@ -87,17 +87,17 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    fn sequence(&mut self, depth: usize) -> Result<Value, String> {
+    fn sequence(&mut self, path: &str, depth: usize) -> Result<Value, String> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
                 Event::SequenceEnd => return Ok(Value::Array(items)),
-                event => items.push(self.node(event, depth + 1)?),
+                event => items.push(self.node(event, path, depth + 1)?),
             }
         }
     }
 
-    fn mapping(&mut self, depth: usize) -> Result<Value, String> {
+    fn mapping(&mut self, path: &str, depth: usize) -> Result<Value, String> {
         let mut entries = Map::new();
         loop {
             let key = match self.next()? {
@@ -108,11 +108,10 @@ impl<'a> Reader<'a> {
             if entries.contains_key(&key) {
                 return Err(format!("line {}: {key} is given twice; remove one", self.line));
             }
-            if depth == 0 {
-                self.lines.insert(key.clone(), self.line);
-            }
+            let path = if depth == 0 { key.clone() } else { format!("{path}.{key}") };
+            self.lines.insert(path.clone(), self.line);
             let event = self.next()?;
-            let value = self.node(event, depth + 1)?;
+            let value = self.node(event, &path, depth + 1)?;
             entries.insert(key, value);
         }
     }

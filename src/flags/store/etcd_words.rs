@@ -5,6 +5,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
+use crate::flags::origins::Origins;
+
 /// The file's sections, and where their keys are flags by another name.
 const SECTIONS: [(&str, &[(&str, &str)]); 4] = [
     ("client-transport-security", &[("allowed-hostname", "client-cert-allowed-hostname")]),
@@ -35,6 +37,7 @@ const PREFIX: &str = "ETCD_";
 pub(crate) struct Found {
     pub(crate) flags: Vec<(String, String)>,
     pub(crate) notes: Vec<String>,
+    pub(crate) origins: Origins,
 }
 
 /// From variables of the process. `is_known` says which flags there are, `is_named` which the command line has.
@@ -52,6 +55,7 @@ pub(crate) fn of_variables(
         } else if is_named(&name) {
             found.notes.push(format!("{variable} is ignored: the command line has --{name}"));
         } else {
+            found.origins.insert(&name, variable);
             found.flags.push((name, value));
         }
     }
@@ -62,21 +66,23 @@ pub(crate) fn of_variables(
 
 /// From a file for `--config-file`. Keys that there are not are passed over there, and told here.
 pub(crate) fn of_file(path: &Path, text: &str, is_known: impl Fn(&str) -> bool) -> Result<Found, String> {
-    let mapping = crate::flags::yaml_file::flags(text)?.values;
+    let file = crate::flags::yaml_file::flags(text)?;
     let mut found = Found::default();
-    for (key, value) in mapping {
+    for (key, value) in file.values {
         let section = SECTIONS.iter().find(|(section, _)| *section == key);
         let entries = match (section, value) {
             (Some((_, names)), Value::Object(entries)) => {
                 let named = |key: String| names.iter().find(|(own, _)| *own == key).map(|(_, flag)| (*flag).to_owned());
-                entries.into_iter().map(|(key, value)| (named(key.clone()).unwrap_or(key), value)).collect()
+                let line = |inner: &str| file.lines[&format!("{key}.{inner}")];
+                entries.into_iter().map(|(key, value)| (line(&key), named(key.clone()).unwrap_or(key), value)).collect()
             }
             (Some(_), Value::Null) => Vec::new(),
-            (_, value) => vec![(key, value)],
+            (_, value) => vec![(file.lines[&key], key, value)],
         };
-        for (name, value) in entries {
-            let Some(text) = text_of(&name, &value)? else { continue };
+        for (line, name, value) in entries {
+            let Some(text) = text_of(&name, &value).map_err(|why| format!("line {line}: {why}"))? else { continue };
             if is_known(&name) {
+                found.origins.insert(&name, format!("{}, line {line}", path.display()));
                 found.flags.push((name, text));
             } else {
                 found.notes.push(format!("{}: there is no flag for {name}", path.display()));
@@ -84,6 +90,15 @@ pub(crate) fn of_file(path: &Path, text: &str, is_known: impl Fn(&str) -> bool) 
         }
     }
     Ok(found)
+}
+
+/// Go's short spellings of a boolean, in full.
+pub(crate) fn boolean(text: &str) -> &str {
+    match text {
+        "1" | "t" | "T" => "true",
+        "0" | "f" | "F" => "false",
+        other => other,
+    }
 }
 
 /// Nothing for what is left empty.
@@ -123,7 +138,7 @@ mod tests {
             "ETCD_DATA_DIR is ignored: the command line has --data-dir",
             "ETCD_UNSUPPORTED_ARCH: there is no flag --unsupported-arch",
         ];
-        assert_eq!(found, Found { flags: pairs(&[("name", "a")]), notes: notes.map(str::to_owned).to_vec() });
+        assert_eq!((found.flags, found.notes), (pairs(&[("name", "a")]), notes.map(str::to_owned).to_vec()));
     }
 
     #[test]
@@ -140,7 +155,8 @@ mod tests {
             ("peer-cert-file", "p"),
             ("watch-progress-notify-interval", "5000ms"),
         ];
-        assert_eq!(found, Found { flags: pairs(&flags), notes: vec!["f: there is no flag for nonsense".to_owned()] });
+        assert_eq!(found.origins.of("peer-cert-file"), Some("f, line 11"));
+        assert_eq!((found.flags, found.notes), (pairs(&flags), vec!["f: there is no flag for nonsense".to_owned()]));
         assert!(of_file(Path::new("f"), "name: {a: 1}", |_| true).is_err());
     }
 }
