@@ -149,6 +149,22 @@ fn a_nomination_holds_room_against_all_but_higher_priorities() {
 }
 
 #[test]
+fn an_explanation_does_not_advise_tolerating_a_node_condition() {
+    let advice = |key: &str| {
+        let spec = json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
+        let taints = NodeInfo::from_json(&json!({"metadata": {"name": "n0"}, "spec": spec})).unwrap().taints;
+        let mut view = View::default();
+        view.put_node(NodeInfo { taints, ..node("n0", "z0") });
+        explain(&view, &ranked("p", "", 1, 0)).lines().last().unwrap().to_owned()
+    };
+    assert_eq!(advice("gpu"), "  - tolerate gpu:NoSchedule, or remove that from node n0");
+    assert_eq!(
+        advice("node.kubernetes.io/disk-pressure"),
+        "  - node n0 has node.kubernetes.io/disk-pressure:NoSchedule; `kubectl describe node n0` shows the cause"
+    );
+}
+
+#[test]
 fn an_explanation_names_the_closest_node() {
     let mut view = cluster(3, vec![ranked("a", "n0", 4, 0), ranked("b", "n1", 2, 0)]);
     view.put_node(NodeInfo { unschedulable: true, ..node("n2", "z2") });
