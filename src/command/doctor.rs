@@ -83,7 +83,7 @@ fn line(Finding { subject, seen, cure, is_warning, .. }: &Finding) -> String {
     match cure {
         None => format!("ok    {subject:<11}{seen}\n"),
         Some(cure) => {
-            format!("{}  {subject:<11}{seen}\n      {:<11}{cure}\n", if *is_warning { "warn" } else { "FAIL" }, "cure:")
+            format!("{}  {subject:<11}{seen}\n      {:<11}{cure}\n", if *is_warning { "warn" } else { "FAIL" }, "fix:")
         }
     }
 }
