@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use quorate_lab::process::run;
 use quorate_lab::programs::cache_dir;
 use serde_json::Value;
@@ -45,13 +45,7 @@ pub(crate) fn check(manifests: &[Manifest], available: &BTreeSet<String>) -> Res
             let image = text(container, "/image");
             let (name, place) = (normalize(image), manifest.place(image));
             if name == EXAMPLE_IMAGE && !available.contains(&name) {
-                let folder = cache_dir()?.join("images");
-                let archive = example.insert(folder.join("probe.tar"));
-                ensure!(
-                    archive.is_file(),
-                    "{place}: image {image} is missing; run `images/build {}`",
-                    folder.display()
-                );
+                example = Some(example_archive().with_context(|| format!("{place}: image {image} is missing"))?);
             } else if !available.contains(&name) {
                 bail!(
                     "{place}: image {image} is in no archive, and the nodes reach no registry; \
@@ -67,6 +61,19 @@ pub(crate) fn check(manifests: &[Manifest], available: &BTreeSet<String>) -> Res
         }
     }
     Ok(example)
+}
+
+/// The package's copy, else the one built in a clone.
+fn example_archive() -> Result<PathBuf> {
+    let program = std::env::current_exe()?;
+    let packaged = program.ancestors().nth(2).map(|prefix| prefix.join("share/quorate/images/probe.tar"));
+    if let Some(archive) = packaged.filter(|archive| archive.is_file()) {
+        return Ok(archive);
+    }
+    let folder = cache_dir()?.join("images");
+    let archive = folder.join("probe.tar");
+    ensure!(archive.is_file(), "run `images/build {}`", folder.display());
+    Ok(archive)
 }
 
 /// The containers of every pod template in an object, whatever its kind.
