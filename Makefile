@@ -45,7 +45,7 @@ demo: programs ## Bring up a cluster, run the main job end to end, clean up
 demo-federation: programs ## The demo's second act alone: a hub, three clusters, and one of them killed under load
 	$(QUICK)/quorate-demo federation
 
-test: root lint unit cluster-tests zone-loss simulation simulation-control-plane chaos-short scenarios-short ## What must pass before a change lands
+test: root lint-and-unit cluster-tests zone-loss simulation simulation-control-plane chaos-short scenarios-short ## What must pass before a change lands
 
 test-all: test cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
 
@@ -76,9 +76,15 @@ format: setup ## Check the formatting
 	$(CARGO) fmt --all --check
 	$(CARGO) fmt --manifest-path tests/fuzz/Cargo.toml --check
 
-lint: format ## Clippy; shellcheck, go vet, ruff and mypy
+clippy: format
 	$(call quick,clippy) --workspace --all-targets --quiet -- -D warnings
+
+lint: clippy ## Clippy; shellcheck, go vet, ruff and mypy
 	tests/lint/run
+
+# The first `go vet` takes minutes, and the unit tests leave the CPU mostly idle. The pipe runs both at once and awaits both.
+lint-and-unit: clippy
+	set -o pipefail; chrt --idle 0 tests/lint/run >&2 | $(MAKE) --no-print-directory unit
 
 unit: setup ## Unit, property, contract and architecture tests
 	$(TEST) --lib --bins --test it --test simulated --test containerd --test architecture
