@@ -57,11 +57,9 @@ pub(crate) fn expand(
         let known = Known::of(&command);
         let found = as_etcd_finds_them(&known, &mut line, &flags, variables)?;
         for (name, text) in &found.flags {
-            let text = if known.find(name).is_some_and(is_boolean) { etcd_words::boolean(text) } else { text };
             let place = found.origins.of(name).unwrap_or_default().to_owned();
             let refuse = |why: String| ConfigError::EtcdValue { place, detail: format!("{name}: {why}") };
-            known.check(name, text).map_err(refuse)?;
-            flags.extend(known.flag(name, text));
+            flags.extend(known.flag(name, &known.accepted(name, text).map_err(refuse)?));
         }
         notes = found.notes;
         origins.extend(found.origins);
@@ -78,7 +76,7 @@ fn as_etcd_finds_them(
     variables: impl Iterator<Item = (String, String)>,
 ) -> Result<Found, ConfigError> {
     let variables: Vec<(String, String)> = variables.collect();
-    let of_variable = variables.iter().find(|(name, value)| name == "ETCD_CONFIG_FILE" && !value.is_empty());
+    let of_variable = variables.iter().find(|(name, value)| name == etcd_words::FILE_VARIABLE && !value.is_empty());
     let path = path_of(ETCD_FILE, line).or_else(|| of_variable.map(|(_, path)| PathBuf::from(path)));
     let Some(path) = path else {
         let named = named(line);
@@ -87,6 +85,7 @@ fn as_etcd_finds_them(
     };
     let found = etcd_words::of_file(&path, &read(&path)?, |name| known.find(name).is_some());
     let mut found = found.map_err(|detail| ConfigError::EtcdFile { path: path.clone(), detail })?;
+    found.notes.extend(etcd_words::ignored_beside(&path, &variables));
     for (name, _) in &found.flags {
         if named(line).contains(&name.as_str()) {
             *line = known.without(name, line);
@@ -139,6 +138,12 @@ impl Known {
             return Some(boolean.map_or_else(|| format!("--{name}={text}"), |value| format!("--{name}={value}")));
         }
         (boolean == Some(true)).then(|| format!("--{name}"))
+    }
+
+    /// The value as typed if the flag takes that, else as a YAML integer.
+    fn accepted(&self, name: &str, text: &str) -> Result<String, String> {
+        let integer = || yaml_file::integer(text).filter(|digits| self.check(name, digits).is_ok());
+        self.check(name, text).map(|()| text.to_owned()).or_else(|why| integer().ok_or(why))
     }
 
     /// Parses a value by itself, so that an error can name the line of the file.
@@ -195,10 +200,10 @@ fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<(V
             continue;
         }
         let text = scalar_text(value).ok_or_else(|| refuse(format!("{key}: expected a value or a list of values")))?;
-        known.check(key, &text).map_err(|why| refuse(format!("{key}: {why}")))?;
+        let text = known.accepted(key, &text).map_err(|why| refuse(format!("{key}: {why}")))?;
         if !named.contains(&key.as_str()) {
             flags.extend(known.flag(key, &text));
-            origins.insert(key, format!("{}, line {}", path.display(), file.lines[key]));
+            origins.insert(key, &text, format!("{}, line {}", path.display(), file.lines[key]));
         }
     }
     Ok((flags, origins))
@@ -262,6 +267,14 @@ mod tests {
         ] {
             assert_eq!(flags(&format!("name: a\n{line}")).unwrap_err(), format!("--config q.yaml: line 2: {refusal}"));
         }
+    }
+
+    #[test]
+    fn numbers_and_switches_take_yamls_spellings() {
+        let expected = ["--name=0x10", "--snapshot-keep=16"];
+        assert_eq!(flags("name: 0x10\nsnapshot-keep: 0x10\nwitness: 0").unwrap(), expected);
+        assert_eq!(flags("snapshot-keep: 1_000").unwrap(), ["--snapshot-keep=1000"]);
+        assert!(flags("snapshot-keep: 0x0").unwrap_err().contains("line 1: snapshot-keep: invalid value \"0x0\""));
     }
 
     /// What `quorate server` is told by a file and a command line together.
@@ -341,6 +354,7 @@ mod tests {
         assert_eq!(
             notes,
             [
+                "ETCD_NAME is ignored: flags are read from FILE",
                 "--name is ignored: it is set in FILE, which takes precedence",
                 "--strict-reconfig-check is ignored: it is set in FILE, which takes precedence"
             ]

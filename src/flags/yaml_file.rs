@@ -8,6 +8,7 @@ use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput};
 
 /// Flags are a mapping of lists, in etcd's file within sections; more is a mistake.
 const MAX_DEPTH: usize = 4;
+const MERGE_KEY: &str = "<<";
 
 /// A file of flags.
 #[derive(Debug, Default)]
@@ -38,13 +39,24 @@ pub(crate) fn flags(text: &str) -> Result<Flags, String> {
     }
 }
 
-/// YAML 1.1's spellings of true and false.
+/// YAML 1.1's and Go's spellings of true and false.
 pub(crate) fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "y" | "on" => Some(true),
-        "false" | "no" | "n" | "off" => Some(false),
+        "true" | "yes" | "y" | "on" | "t" | "1" => Some(true),
+        "false" | "no" | "n" | "off" | "f" | "0" => Some(false),
         _ => None,
     }
+}
+
+/// The decimal digits of a YAML integer, such as `1_000` or `0x10`.
+pub(crate) fn integer(text: &str) -> Option<String> {
+    let number: Value = serde_saphyr::from_str(text).ok()?;
+    let is_bare = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-_".contains(letter));
+    (is_bare && (number.is_i64() || number.is_u64())).then(|| number.to_string())
+}
+
+fn is_flat(value: &Value) -> bool {
+    value.as_array().is_none_or(|items| items.iter().all(Value::is_string)) && !value.is_object()
 }
 
 struct Reader<'a> {
@@ -76,12 +88,12 @@ impl<'a> Reader<'a> {
             Event::Scalar(text, ..) => Value::String(text.into_owned()),
             Event::SequenceStart(..) if depth < MAX_DEPTH => self.sequence(path, depth)?,
             Event::MappingStart(..) if depth < MAX_DEPTH => self.mapping(path, depth)?,
-            // An alias is not anchored again, so copies cannot multiply.
-            Event::Alias(anchor) if self.anchors.contains_key(&anchor) => return Ok(self.anchors[&anchor].clone()),
+            Event::Alias(anchor) if self.anchors.contains_key(&anchor) => self.anchors[&anchor].clone(),
             _ => return Err(format!("line {}: expected a value or a list of values", self.line)),
         };
-        let is_flat = value.as_array().is_none_or(|items| items.iter().all(Value::is_string)) && !value.is_object();
-        if let Some(anchor) = anchor.filter(|_| is_flat) {
+        // Nothing deeper than a section is anchored, so copies cannot multiply.
+        let is_shallow = is_flat(&value) || value.as_object().is_some_and(|section| section.values().all(is_flat));
+        if let Some(anchor) = anchor.filter(|_| is_shallow) {
             self.anchors.insert(anchor, value.clone());
         }
         Ok(value)
@@ -101,20 +113,44 @@ impl<'a> Reader<'a> {
         let mut entries = Map::new();
         loop {
             let key = match self.next()? {
-                Event::MappingEnd => return Ok(Value::Object(entries)),
+                Event::MappingEnd => return self.merged(entries, path),
                 Event::Scalar(key, ..) => key.into_owned(),
                 _ => return Err(format!("line {}: expected a flag name", self.line)),
             };
             if entries.contains_key(&key) {
                 return Err(format!("line {}: {key} is given twice; remove one", self.line));
             }
-            let path = if depth == 0 { key.clone() } else { format!("{path}.{key}") };
+            let path = joined(path, &key);
             self.lines.insert(path.clone(), self.line);
             let event = self.next()?;
             let value = self.node(event, &path, depth + 1)?;
+            for inner in value.as_object().into_iter().flat_map(Map::keys) {
+                // The keys of an alias have no line of their own.
+                self.lines.entry(joined(&path, inner)).or_insert(self.line);
+            }
             entries.insert(key, value);
         }
     }
+
+    /// A mapping's own keys win over those of `<<`, and earlier mappings there over later ones.
+    fn merged(&mut self, mut entries: Map<String, Value>, path: &str) -> Result<Value, String> {
+        let Some(sources) = entries.remove(MERGE_KEY) else { return Ok(Value::Object(entries)) };
+        let line = self.lines[&joined(path, MERGE_KEY)];
+        for source in sources.as_array().map_or(std::slice::from_ref(&sources), Vec::as_slice) {
+            let source = source.as_object().filter(|source| source.values().all(is_flat));
+            for (key, value) in
+                source.ok_or_else(|| format!("line {line}: {MERGE_KEY}: expected a mapping of flags"))?
+            {
+                self.lines.entry(joined(path, key)).or_insert(line);
+                entries.entry(key).or_insert_with(|| value.clone());
+            }
+        }
+        Ok(Value::Object(entries))
+    }
+}
+
+fn joined(path: &str, key: &str) -> String {
+    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
 }
 
 #[cfg(test)]
@@ -129,6 +165,19 @@ mod tests {
         let read = flags("# flags\nname: 007\nzone: &z 1.10\nlabels: [no, 0x1F, 1e3, *z]\nempty:\n").unwrap();
         let expected = json!({"name": "007", "zone": "1.10", "labels": ["no", "0x1F", "1e3", "1.10"], "empty": null});
         assert_eq!((Value::Object(read.values), read.lines["labels"]), (expected, 4));
+    }
+
+    #[test]
+    fn sections_can_be_aliased_and_merged() {
+        let read =
+            flags("a: &a {x: 1, y: [2]}\nb: *a\nc:\n  x: 3\n  <<: [*a, {y: 4, z: 5}]\n<<: {d: 6, b: 7}\n").unwrap();
+        let a = json!({"x": "1", "y": ["2"]});
+        assert_eq!(["b.x", "c.x", "c.z", "d"].map(|key| read.lines[key]), [2, 4, 5, 6]);
+        assert_eq!(
+            Value::Object(read.values),
+            json!({"a": a, "b": a, "c": {"x": "3", "y": ["2"], "z": "5"}, "d": "6"})
+        );
+        assert_eq!(flags("a: 1\n<<: b").unwrap_err(), "line 2: <<: expected a mapping of flags");
     }
 
     #[test]

@@ -321,9 +321,13 @@ async fn bind(addresses: &[SocketAddr]) -> anyhow::Result<Vec<TcpListener>> {
     let mut listeners = Vec::new();
     for address in addresses {
         let listener = TcpListener::bind(address).await;
-        listeners.push(listener.with_context(|| {
-            format!("cannot listen on {address}; is another member or API server running? (--listen chooses another)")
-        })?);
+        let hint = match listener.as_ref().map_err(std::io::Error::kind) {
+            Err(std::io::ErrorKind::AddrNotAvailable) => "this machine does not have that address",
+            Err(std::io::ErrorKind::PermissionDenied) => "ports below 1024 need root",
+            _ => "is another member or API server running?",
+        };
+        listeners
+            .push(listener.with_context(|| format!("cannot listen on {address}; {hint} (--listen chooses another)"))?);
     }
     Ok(listeners)
 }

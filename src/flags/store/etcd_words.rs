@@ -31,6 +31,7 @@ const SECTIONS: [(&str, &[(&str, &str)]); 4] = [
 /// A number that is one of these is one of nanoseconds there.
 const TIMES: [&str; 2] = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
 const PREFIX: &str = "ETCD_";
+pub(crate) const FILE_VARIABLE: &str = "ETCD_CONFIG_FILE";
 
 /// Names and values of flags, and what was found beside them.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -50,18 +51,27 @@ pub(crate) fn of_variables(
     for (variable, value) in variables.filter(|(_, value)| !value.is_empty()) {
         let Some(name) = variable.strip_prefix(PREFIX) else { continue };
         let name = name.to_lowercase().replace('_', "-");
-        if !is_known(&name) {
+        if name == "config" {
+            found.notes.push(format!("{variable} is ignored: name the file with --config or {FILE_VARIABLE}"));
+        } else if !is_known(&name) {
             found.notes.push(format!("{variable}: there is no flag --{name}"));
         } else if is_named(&name) {
             found.notes.push(format!("{variable} is ignored: the command line has --{name}"));
         } else {
-            found.origins.insert(&name, variable);
+            found.origins.insert(&name, &value, variable);
             found.flags.push((name, value));
         }
     }
     found.flags.sort();
     found.notes.sort();
     found
+}
+
+/// As for etcd, variables count only without a file.
+pub(crate) fn ignored_beside(path: &Path, variables: &[(String, String)]) -> Vec<String> {
+    let given = variables.iter().filter(|(name, value)| name.starts_with(PREFIX) && !value.is_empty());
+    let ignored = given.filter(|(name, _)| name != FILE_VARIABLE);
+    ignored.map(|(name, _)| format!("{name} is ignored: flags are read from {}", path.display())).collect()
 }
 
 /// From a file for `--config-file`. Keys that there are not are passed over there, and told here.
@@ -81,8 +91,8 @@ pub(crate) fn of_file(path: &Path, text: &str, is_known: impl Fn(&str) -> bool) 
         };
         for (line, name, value) in entries {
             let Some(text) = text_of(&name, &value).map_err(|why| format!("line {line}: {why}"))? else { continue };
-            if is_known(&name) {
-                found.origins.insert(&name, format!("{}, line {line}", path.display()));
+            if is_known(&name) && name != "config" {
+                found.origins.insert(&name, &text, format!("{}, line {line}", path.display()));
                 found.flags.push((name, text));
             } else {
                 found.notes.push(format!("{}: there is no flag for {name}", path.display()));
@@ -90,15 +100,6 @@ pub(crate) fn of_file(path: &Path, text: &str, is_known: impl Fn(&str) -> bool) 
         }
     }
     Ok(found)
-}
-
-/// Go's short spellings of a boolean, in full.
-pub(crate) fn boolean(text: &str) -> &str {
-    match text {
-        "1" | "t" | "T" => "true",
-        "0" | "f" | "F" => "false",
-        other => other,
-    }
 }
 
 /// Nothing for what is left empty.

@@ -4,6 +4,8 @@
 use anyhow::bail;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
+use crate::flags::yaml_file::boolean;
+
 /// What becomes of a wish.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
@@ -280,7 +282,11 @@ impl clap::FromArgMatches for Unserved {
         for (fate, reason, rows) in GROUPS {
             for (name, met) in *rows {
                 let value = matches.get_one::<String>(name).filter(|value| !value.is_empty());
-                if let Some(value) = value.filter(|value| !met.contains(&value.as_str())) {
+                let is_met = |value: &str| {
+                    met.contains(&value)
+                        || boolean(value).is_some_and(|is_on| met.contains(&is_on.to_string().as_str()))
+                };
+                if let Some(value) = value.filter(|value| !is_met(value)) {
                     given.push((*fate, *reason, format!("--{name}={value}")));
                 }
             }
@@ -313,6 +319,7 @@ mod tests {
     fn only_wishes_that_are_not_met_are_told() {
         let met = ["--pre-vote", "--logger=zap", "--auth-token", "simple", "--auto-tls=false", "--discovery="];
         assert_eq!(told(&met), []);
+        assert_eq!(told(&["--auto-tls=0", "--pre-vote=True"]), []);
         let unmet = ["--pre-vote=false", "--snapshot-count", "10000", "--quota-backend-bytes", "-1"];
         let flag = |fate, text: &str| (fate, text.to_owned());
         assert_eq!(

@@ -1,6 +1,6 @@
 //! A value from a file or a variable is refused with the place where it was set.
 
-use crate::process::{quorate, refusal};
+use crate::process::{free_address, quorate, refusal};
 
 /// The refusal of a command in a folder that holds `q.yaml`.
 fn refused(words: &str, file: impl AsRef<[u8]>, variables: &[(&str, &str)]) -> String {
@@ -22,6 +22,13 @@ fn a_refused_value_is_reported_with_its_line() {
         let said = refused("server --config q.yaml", format!("# east\nname: a\n{line}\n"), &[]);
         assert!(said.starts_with(flag) && said.ends_with(&format!(" ({flag} is set in q.yaml, line 3)")), "{said}");
     }
+}
+
+#[test]
+fn a_missing_file_is_reported_with_the_line_that_names_it() {
+    let words = format!("server --config q.yaml --listen {} --listen-peer {}", free_address(), free_address());
+    let said = refused(&words, "name: a\ntoken-auth-file: tokens.csv\n", &[]);
+    assert!(said.ends_with(" (--token-auth-file is set in q.yaml, line 2)"), "{said}");
 }
 
 #[test]
