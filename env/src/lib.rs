@@ -17,6 +17,7 @@
 //! - the same seed gives the same values (`random::tests::same_seed_same_values`);
 //! - a simulated clock moves only with tokio's paused time (`clock::tests::simulated_wall_follows_paused_time`);
 //! - what a stopped simulated process has spawned stops with it (`pause::tests`);
+//! - a stall does not count towards a grace period (`grace::tests`);
 //! - closing a scope cancels and joins all its tasks (`scope::tests::close_joins_children`);
 //! - a panic ends its task alone, is logged and counted, and told to the owner of its part
 //!   (`scope::tests::{a_panic_ends_its_task_alone_and_is_counted, a_failure_is_told_to_the_whole_part_and_not_beyond}`).
@@ -28,6 +29,7 @@ pub mod backoff;
 pub mod blocking;
 pub mod bugs;
 pub mod clock;
+pub mod grace;
 pub mod pause;
 pub mod random;
 pub mod scope;
@@ -35,6 +37,7 @@ pub mod scope;
 pub use backoff::Backoff;
 pub use blocking::blocking;
 pub use clock::Clock;
+pub use grace::GraceClock;
 pub use pause::Pause;
 pub use random::Random;
 pub use scope::Scope;
