@@ -3,6 +3,8 @@
 //!
 //! No lease ends early: a renewal counts from when it arrived, and is acknowledged only after a quorum has confirmed, later
 //! still, that this member leads. Whoever leads afterwards begins to count after that.
+//!
+//! Time in which the leader stood still, or could not have confirmed a renewal, is added to every lease.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +27,8 @@ use crate::state::read::Reader;
 
 /// Between two looks at what has run out.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Two looks that are further apart had a stall between them.
+const STALL: Duration = Duration::from_secs(1);
 /// One look revokes at most so many leases, so that writes have their turn.
 const REVOKE_AT_ONCE: usize = 500;
 /// A renewal that is not confirmed by then has failed.
@@ -47,13 +51,25 @@ pub(crate) struct Lessor {
 struct Times {
     term: u64,
     by_id: BTreeMap<i64, Time>,
+    last_look: Option<Instant>,
 }
 
 impl Times {
     /// What was known in an earlier term says nothing any more.
     fn begin(&mut self, term: u64) {
         if self.term != term {
-            *self = Self { term, by_id: BTreeMap::new() };
+            *self = Self { term, ..Self::default() };
+        }
+    }
+
+    /// Notes a look, and returns the time since the last one in which no renewal could have been served.
+    fn lost_time(&mut self, now: Instant, was_serving: bool) -> Duration {
+        let gap = self.last_look.replace(now).map_or(Duration::ZERO, |last| now.saturating_duration_since(last));
+        match (was_serving, gap > STALL) {
+            (false, _) => gap,
+            // One period still counts, so that leases also expire on a leader that is always late.
+            (true, true) => gap.saturating_sub(LOOK_EVERY),
+            (true, false) => Duration::ZERO,
         }
     }
 }
@@ -169,14 +185,20 @@ impl Lessor {
             return Ok(Vec::new());
         }
         let leases = self.reader.view(|view| Ok(records::leases(view)?)).await?;
+        let was_serving = leases.is_empty() || self.is_confirmed().await;
         let at = self.clock.now();
         let mut times = self.times.lock();
+        if times.term > now.term {
+            return Ok(Vec::new());
+        }
         times.begin(now.term);
+        let lost = times.lost_time(at, was_serving);
         let mut by_id = BTreeMap::new();
         for (id, Lease { seconds: granted_seconds, granted }) in leases {
             let new = Time { granted, until: at + seconds(granted_seconds), ends: false };
             let known = times.by_id.get(&id).filter(|time| time.granted == granted);
-            by_id.insert(id, known.copied().unwrap_or(new));
+            let extended = |time: &Time| Time { until: (time.until + lost).min(new.until), ..*time };
+            by_id.insert(id, known.map_or(new, extended));
         }
         #[cfg(feature = "seeded-bugs")]
         by_id
@@ -216,5 +238,18 @@ pub(crate) async fn run_as_leader(lessor: Arc<Lessor>, committer: Committer) {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stalls_and_time_without_a_quorum_are_given_back() {
+        let (mut times, start) = (Times::default(), Clock::real().now());
+        let looks = [(0, true), (600, true), (60_600, true), (61_100, false), (61_600, true)];
+        let lost = looks.map(|(at, was_serving)| times.lost_time(start + Duration::from_millis(at), was_serving));
+        assert_eq!(lost, [0, 0, 59_500, 500, 0].map(Duration::from_millis));
     }
 }
