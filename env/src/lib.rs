@@ -33,6 +33,7 @@ pub mod grace;
 pub mod pause;
 pub mod random;
 pub mod scope;
+pub mod unauthenticated;
 
 pub use backoff::Backoff;
 pub use blocking::blocking;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use quorate_env::unauthenticated::{CONNECTION_BYTES, Ticket, Unauthenticated};
 use quorate_env::{Clock, blocking};
 use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
@@ -22,7 +23,7 @@ use super::link::host_of;
 const HTTP_2: &[u8] = b"h2";
 /// Whoever takes longer is dropped, and dials again.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Strangers can begin as many; further connections wait to be accepted.
+/// Anybody can begin a handshake. Beyond so many the oldest is closed, so that a member still gets in.
 const MAX_HANDSHAKES: usize = 256;
 
 /// The key material of a member cannot be used.
@@ -164,15 +165,26 @@ pub(super) fn accepted(
     tls: PeerTls,
     clock: Clock,
 ) -> impl Stream<Item = io::Result<server::TlsStream<TcpStream>>> {
+    let handshakes = Unauthenticated::new(MAX_HANDSHAKES * CONNECTION_BYTES, clock.clone());
+    let admit = move |stream: io::Result<TcpStream>| {
+        let handshakes = handshakes.clone();
+        async move {
+            handshakes.ready().await;
+            (stream, handshakes.admit(0))
+        }
+    };
     incoming
-        .map(move |stream| accept(stream, tls.clone(), clock.clone()))
-        .buffer_unordered(MAX_HANDSHAKES)
+        .then(admit)
+        .map(move |(stream, ticket)| accept(stream, ticket, tls.clone(), clock.clone()))
+        // The evicted ones count here until they are polled.
+        .buffer_unordered(2 * MAX_HANDSHAKES)
         .filter_map(std::future::ready)
 }
 
 /// `None` for a handshake that failed, which is the other side's affair.
 async fn accept(
     stream: io::Result<TcpStream>,
+    ticket: Ticket,
     tls: PeerTls,
     clock: Clock,
 ) -> Option<io::Result<server::TlsStream<TcpStream>>> {
@@ -181,7 +193,7 @@ async fn accept(
         Err(error) => return Some(Err(error)),
     };
     let shaken = async { TlsAcceptor::from(tls.current().await.accepting.clone()).accept(stream).await };
-    match clock.timeout(HANDSHAKE_TIMEOUT, shaken).await {
+    match ticket.evicted().run_until_cancelled(clock.timeout(HANDSHAKE_TIMEOUT, shaken)).await? {
         Ok(Ok(stream)) => Some(Ok(stream)),
         Ok(Err(error)) => {
             tracing::debug!(%error, "a member's TLS handshake failed");
