@@ -9,7 +9,8 @@
 //!   it has been read again.
 //! - A restored store is another cluster, later than all that anybody has seen of the old one: every revision has moved on,
 //!   and what was before is compacted (`tests/it/backup.rs`).
-//! - What fails here is logged, counted and tried again; the store does not wait for it.
+//! - Backups are ordered by the log, so a wrong clock removes none (`retention`) and misleads no restore (`moment`).
+//! - What fails here is logged, counted, reported to the other members and tried again; the store does not wait for it.
 
 mod archiver;
 mod error;
@@ -18,8 +19,10 @@ mod file;
 mod frame;
 mod landing;
 mod metrics;
+mod moment;
 mod replay;
 mod restore;
+mod retention;
 mod save;
 mod schedule;
 mod sealed;
@@ -93,6 +96,11 @@ pub fn inspect(path: &Path) -> Result<Summary, BackupError> {
         taken_at: time_of(header.taken_at_ms),
         etcd_only: header.etcd_only,
     })
+}
+
+/// Backups create no directory: where one is missing, so is the share that should be mounted there.
+fn check_directory(directory: &Path) -> Result<(), BackupError> {
+    std::fs::read_dir(directory).map(drop).map_err(BackupError::directory(directory))
 }
 
 /// Milliseconds since 1970 as a time.

@@ -222,6 +222,17 @@ impl Store {
         members.filter_map(|member| Some((member.id, MemberTiming::of(&member)?))).collect()
     }
 
+    /// One line for each backup that a live member is configured to make and cannot.
+    pub fn backup_warnings(&self) -> Vec<String> {
+        let members = [self.0.members.own()].into_iter().chain(self.0.members.alive());
+        let warnings = members.flat_map(|member| {
+            let problems = [("take snapshots", member.snapshot_problem), ("archive the log", member.archive_problem)];
+            let problems = problems.into_iter().filter(|(_, problem)| !problem.is_empty());
+            problems.map(move |(what, problem)| format!("member {} cannot {what}: {problem}", member.name))
+        });
+        warnings.collect()
+    }
+
     /// Seal so from now on; what is stored follows in the background, as [`StoreStatus::sealing`] tells.
     pub fn reseal(&self, sealing: Sealing) -> BoxFuture<'_, Result<(), ResealError>> {
         Box::pin(async move {

@@ -176,6 +176,7 @@ pub(crate) fn status(call: &Call) -> Result<Response<Body>, Status> {
 pub fn store_answer(store: &Store) -> Value {
     let (status, timings) = (store.status(), store.timings());
     let mut answer = status_answer(&status);
+    answer["warnings"] = zone_warning(&status.members).into_iter().chain(store.backup_warnings()).collect();
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     for (place, member) in status.members.iter().enumerate() {
         let Some(timing) = timings.get(&member.id) else { continue };

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_env::{Backoff, Clock, Random, blocking};
 
-use super::error::BackupError;
+use super::error::{BackupError, with_causes};
 use super::metrics::Metrics;
 use super::proto::{ArchivedEntry, LogPosition, SegmentHeader};
 use super::segment::{self, Writer};
@@ -25,6 +25,8 @@ use crate::state::encryption::Seals;
 const ARCHIVE_EVERY: Duration = Duration::from_millis(500);
 /// A segment ends when it has so many bytes.
 const SEGMENT_BYTES: u64 = 64 << 20;
+/// How often a follower checks that the directory is there.
+const CHECK_EVERY: Duration = Duration::from_secs(30);
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
@@ -76,14 +78,26 @@ impl Archiver {
     pub(crate) async fn run_as_leader(self) {
         let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, self.random.clone());
         let mut leadership = self.leader.subscribe();
-        while leadership.wait_for(|now| now.is_self).await.is_ok() {
-            match self.lead(&mut backoff).await {
-                Ok(()) => {}
+        loop {
+            let directory = self.archive.directory.clone();
+            let outcome = match blocking(move || super::check_directory(&directory)).await {
+                Ok(()) if self.leader.is_self() => self.lead(&mut backoff).await,
+                outcome => outcome.map_err(Interrupted::from),
+            };
+            match outcome {
+                Ok(()) => {
+                    self.members.update_own(|own| own.archive_problem.clear());
+                    let leads = async { leadership.wait_for(|now| now.is_self).await.is_ok() };
+                    if self.clock.timeout(CHECK_EVERY, leads).await == Ok(false) {
+                        return;
+                    }
+                }
                 Err(Interrupted::Closing) => return,
                 Err(error) => {
                     self.metrics.archive_failures.inc();
-                    let directory = self.archive.directory.display();
-                    tracing::error!(%directory, error = &error as &dyn std::error::Error, "the log is not archived; trying again");
+                    let (directory, problem) = (self.archive.directory.display(), with_causes(&error));
+                    tracing::error!(%directory, error = problem, "the log is not archived; trying again");
+                    self.members.update_own(|own| own.archive_problem = problem);
                     self.clock.sleep(backoff.next_delay()).await;
                 }
             }
@@ -96,7 +110,7 @@ impl Archiver {
         while self.leader.now().is_self && self.leader.now().term == progress.term {
             progress = self.catch_up(progress).await?;
             backoff.reset();
-            self.members.update_own(|own| own.archived = progress.next);
+            self.members.update_own(|own| (own.archived, own.archive_problem) = (progress.next, String::new()));
             self.metrics.archived.set(i64::try_from(progress.next.saturating_sub(1)).unwrap_or(i64::MAX));
             self.clock.sleep(ARCHIVE_EVERY).await;
         }
@@ -148,8 +162,8 @@ impl Archiver {
             }
             progress.next = last + 1;
             let header = SegmentHeader { cluster_id: progress.cluster.clone(), begun_at_ms: self.wall_ms() };
-            let oldest_ms = self.oldest_ms();
-            progress = blocking(move || write(progress, header, first, entries, oldest_ms)).await?;
+            let retention = self.archive.retention;
+            progress = blocking(move || write(progress, header, first, entries, retention)).await?;
         }
         blocking(move || progress.segment.as_ref().map_or(Ok(()), Writer::sync).map(|()| progress))
             .await
@@ -165,11 +179,6 @@ impl Archiver {
     fn wall_ms(&self) -> u64 {
         u64::try_from(self.clock.wall().as_millisecond()).unwrap_or_default()
     }
-
-    fn oldest_ms(&self) -> Option<u64> {
-        let retention = u64::try_from(self.archive.retention.as_millis()).unwrap_or(u64::MAX);
-        (retention > 0).then(|| self.wall_ms().saturating_sub(retention))
-    }
 }
 
 fn write(
@@ -177,11 +186,11 @@ fn write(
     header: SegmentHeader,
     first: u64,
     entries: Vec<Entry>,
-    oldest_ms: Option<u64>,
+    retention: Duration,
 ) -> Result<Progress, BackupError> {
     let mut segment = match progress.segment.take().filter(|segment| segment.bytes < SEGMENT_BYTES) {
         Some(segment) => segment,
-        None => begin_segment(&progress.folder, (first, progress.term), header, oldest_ms)?,
+        None => begin_segment(&progress.folder, (first, progress.term), header, retention)?,
     };
     segment.append(entries.into_iter().map(archived).collect(), progress.seals.as_deref())?;
     progress.segment = Some(segment);
@@ -192,11 +201,11 @@ fn begin_segment(
     folder: &Path,
     place: (u64, u64),
     header: SegmentHeader,
-    oldest_ms: Option<u64>,
+    retention: Duration,
 ) -> Result<Writer, BackupError> {
     let segment = Writer::begin(folder, place, header)?;
-    if let Some(oldest_ms) = oldest_ms {
-        segment::prune(folder, oldest_ms)?;
+    if !retention.is_zero() {
+        segment::prune(folder, u64::try_from(retention.as_millis()).unwrap_or(u64::MAX))?;
     }
     Ok(segment)
 }

@@ -84,6 +84,12 @@ impl BackupError {
     }
 }
 
+/// An error and its causes in one line.
+pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(error.source(), |cause| cause.source());
+    causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
+
 /// A revision as a point in a store's history.
 pub(super) fn at_revision(revision: Revision) -> String {
     format!("revision {revision}")

@@ -1,10 +1,11 @@
 //! The archived log, applied behind a snapshot by the code that applied it first.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 
 use super::error::{BackupError, at_revision};
+use super::moment::Search;
 use super::proto::{ArchivedEntry, SnapshotHeader};
 use super::{FindKey, segment, time_of};
 use crate::background::compaction;
@@ -51,9 +52,17 @@ pub(super) fn run(
     }
     let disk = BackupError::disk(&replay.directory);
     let applied = machine::load_applied(state).map_err(&disk)?;
-    let mut replaying = Replaying { machine: engine::load(state).map_err(&disk)?, applied, state, until: replay.until };
+    let (machine, next) = (engine::load(state).map_err(&disk)?, applied.log_id.map_or(0, |id| id.index + 1));
+    let entries_left = match replay.until {
+        Until::Time(wanted) => {
+            // The state's clock never goes back, so it stays ahead after a wrong clock was corrected.
+            let begin_ms = machine.scalars.clock.min(header.taken_at_ms);
+            entries_before(wanted, begin_ms, &folder, next, find)?
+        }
+        Until::End | Until::Revision(_) => u64::MAX,
+    };
+    let mut replaying = Replaying { machine, applied, state, until: replay.until, entries_left };
     replaying.check_begin()?;
-    let next = replaying.applied.log_id.map_or(0, |id| id.index + 1);
     let mut log = segment::Log::open(&folder, next)?;
     while let Some(entries) = log.next(find)? {
         if replaying.take(entries).map_err(&disk)? {
@@ -61,6 +70,37 @@ pub(super) fn run(
         }
     }
     replaying.check_end()
+}
+
+/// How many of the entries from the index `next` on were written up to a time.
+fn entries_before(
+    wanted: Timestamp,
+    begin_ms: u64,
+    folder: &Path,
+    next: u64,
+    find: FindKey<'_>,
+) -> Result<u64, BackupError> {
+    let mut search = Search::new(u64::try_from(wanted.as_millisecond()).unwrap_or_default(), begin_ms);
+    let mut log = segment::Log::open(folder, next)?;
+    while !search.is_certain() {
+        match log.next(find) {
+            Ok(Some(entries)) => {
+                for entry in apart(entries).map_err(BackupError::disk(folder))? {
+                    search.visit(weigh(&entry).map_err(BackupError::disk(folder))?.0);
+                }
+            }
+            Ok(None) => {
+                search.end();
+                break;
+            }
+            // What lies behind the time need not be whole.
+            Err(_broken) if search.entries().is_some() => break,
+            Err(error) => return Err(error),
+        }
+    }
+    search
+        .entries()
+        .ok_or_else(|| BackupError::Later { wanted: wanted.to_string(), taken: time_of(begin_ms).to_string() })
 }
 
 fn not_archived(replay: &Replay, header: &SnapshotHeader) -> BackupError {
@@ -75,21 +115,19 @@ struct Replaying<'a> {
     machine: Machine,
     applied: Applied,
     until: Until,
+    /// Before the wanted time.
+    entries_left: u64,
 }
 
 impl Replaying<'_> {
     fn check_begin(&self) -> Result<(), BackupError> {
-        let scalars = &self.machine.scalars;
-        let (wanted, taken) = match self.until {
-            Until::Revision(wanted) if wanted.0 < scalars.revision => {
-                (at_revision(wanted), at_revision(Revision(scalars.revision)))
+        let taken = Revision(self.machine.scalars.revision);
+        match self.until {
+            Until::Revision(wanted) if wanted < taken => {
+                Err(BackupError::Later { wanted: at_revision(wanted), taken: at_revision(taken) })
             }
-            Until::Time(wanted) if wanted < time_of(scalars.clock) => {
-                (wanted.to_string(), time_of(scalars.clock).to_string())
-            }
-            Until::End | Until::Revision(_) | Until::Time(_) => return Ok(()),
-        };
-        Err(BackupError::Later { wanted, taken })
+            Until::End | Until::Revision(_) | Until::Time(_) => Ok(()),
+        }
     }
 
     /// Nothing was written after the archive's end, as far as is known: any later time has the same state.
@@ -108,11 +146,12 @@ impl Replaying<'_> {
         let mut group = Vec::new();
         let mut at_most = self.machine.scalars.revision;
         for entry in apart(entries)? {
-            let (at_ms, revisions) = weigh(&entry)?;
-            if matches!(self.until, Until::Time(until) if time_of(at_ms) > until) {
+            let (_at_ms, revisions) = weigh(&entry)?;
+            if self.entries_left == 0 {
                 self.apply(group)?;
                 return Ok(true);
             }
+            self.entries_left -= 1;
             at_most += revisions;
             let may_pass = matches!(self.until, Until::Revision(until) if at_most > until.0);
             if may_pass || group.len() == APPLY_ENTRIES {
@@ -170,10 +209,19 @@ fn apart(entries: Vec<ArchivedEntry>) -> Result<Vec<ArchivedEntry>, DiskError> {
 }
 
 /// When an entry was proposed, and how many revisions it takes at most.
-fn weigh(entry: &ArchivedEntry) -> Result<(u64, u64), DiskError> {
-    let Some(body) = &entry.body else { return Ok((0, 0)) };
+fn weigh(entry: &ArchivedEntry) -> Result<(Option<u64>, u64), DiskError> {
+    let Some(body) = &entry.body else { return Ok((None, 0)) };
     let entry = entry::decode(body)?;
-    Ok((entry.at_ms, revisions(&entry.command)))
+    Ok((Some(entry.at_ms).filter(|_| !is_expiry(&entry.command)), revisions(&entry.command)))
+}
+
+/// Expiries carry the state's clock where that is ahead of the wall clock.
+fn is_expiry(command: &Command) -> bool {
+    match command {
+        Command::Several { entries } => entries.iter().all(|entry| is_expiry(&entry.command)),
+        Command::Frugal { entry } => is_expiry(&entry.command),
+        other => matches!(other, Command::Expire { .. }),
+    }
 }
 
 fn revisions(command: &Command) -> u64 {

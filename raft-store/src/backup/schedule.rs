@@ -1,15 +1,19 @@
-//! Snapshots by the clock, taken by the member that leads.
+//! Scheduled snapshots, taken by the member that leads. Every member watches the directory, so that it reports a missing
+//! one before it has to lead.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_env::blocking;
+use quorate_env::clock::Instant;
 
-use super::error::BackupError;
+use super::error::{BackupError, with_causes};
+use super::file::Reader;
 use super::landing::PART;
 use super::metrics::Metrics;
-use super::{Contents, Landing, Snapshot, Summary};
+use super::{Contents, Landing, Snapshot, Summary, retention, time_of};
 use crate::background::handshake::cluster_id;
 use crate::error::ReadError;
 use crate::store::Store;
@@ -39,6 +43,15 @@ enum Failure {
     Read(#[from] ReadError),
 }
 
+/// What a snapshot's header says about it.
+#[derive(Clone, Copy, Debug)]
+struct Taken {
+    applied: u64,
+    at: Timestamp,
+}
+
+type Snapshots = BTreeMap<PathBuf, Taken>;
+
 /// The file of a snapshot taken at a time.
 fn name(cluster: &str, at: Timestamp) -> String {
     let digits = cluster.get(..CLUSTER_DIGITS).unwrap_or(cluster);
@@ -52,25 +65,45 @@ fn taken_at(cluster: &str, name: &str) -> Option<Timestamp> {
     rest.strip_suffix(SUFFIX)?.parse().ok()
 }
 
-/// This cluster's snapshots, the latest one last.
-fn list(directory: &Path, cluster: &str) -> Result<Vec<(Timestamp, PathBuf)>, BackupError> {
-    let mut found = Vec::new();
+/// This cluster's scheduled snapshots. A file without a readable header is not one: it neither counts nor is removed.
+fn list(directory: &Path, cluster: &str, known: &Snapshots) -> Result<Snapshots, BackupError> {
+    let read = |path: &Path| {
+        let header = Reader::open(path).ok()?.header;
+        let applied = header.applied.map_or(0, |position| position.index);
+        (header.cluster_id == cluster).then(|| Taken { applied, at: time_of(header.taken_at_ms) })
+    };
+    let mut found = Snapshots::new();
     for entry in std::fs::read_dir(directory).map_err(BackupError::directory(directory))? {
         let entry = entry.map_err(BackupError::io(directory))?;
-        let at = entry.file_name().to_str().and_then(|name| taken_at(cluster, name));
-        found.extend(at.map(|at| (at, entry.path())));
+        if entry.file_name().to_str().is_some_and(|name| taken_at(cluster, name).is_some()) {
+            let path = entry.path();
+            let taken = known.get(&path).copied().or_else(|| read(&path));
+            found.extend(taken.map(|taken| (path, taken)));
+        }
     }
-    found.sort();
     Ok(found)
 }
 
+/// One member's view of the directory.
+struct Scheduler {
+    store: Store,
+    schedule: Schedule,
+    known: Snapshots,
+    /// When the directory was last read.
+    listed_at: Option<Instant>,
+    /// The latest snapshot, and when the next one is due.
+    latest: Option<(PathBuf, Instant)>,
+}
+
 pub(crate) async fn run_as_leader(store: Store, schedule: Schedule, metrics: Metrics) {
-    let clock = store.0.clock.clone();
+    let (clock, members, period) = (store.0.clock.clone(), store.0.members.clone(), schedule.every.min(LOOK_EVERY));
+    let directory = schedule.directory.display().to_string();
+    let mut scheduler = Scheduler { store, schedule, known: Snapshots::new(), listed_at: None, latest: None };
+    // The first pass takes none, so that a member in a crash loop does not rotate the directory.
+    let mut may_take = false;
     loop {
-        clock.sleep(schedule.every.min(LOOK_EVERY)).await;
-        let cluster = store.0.machine.scalars().cluster.map(cluster_id);
-        let Some(cluster) = cluster.filter(|_| store.0.leader.is_self()) else { continue };
-        match take_if_due(&store, &schedule, &cluster).await {
+        let mut problem = String::new();
+        match scheduler.pass(may_take).await {
             Ok(None) => {}
             Ok(Some(Summary { revision, keys, bytes, taken_at, .. })) => {
                 metrics.snapshots.inc();
@@ -79,33 +112,70 @@ pub(crate) async fn run_as_leader(store: Store, schedule: Schedule, metrics: Met
             }
             Err(error) => {
                 metrics.snapshot_failures.inc();
-                let directory = schedule.directory.display();
-                tracing::error!(%directory, error = &error as &dyn std::error::Error, "no snapshot was taken; trying again");
+                problem = with_causes(&error);
+                tracing::error!(%directory, error = problem, "no snapshot can be taken into --snapshot-dir; trying again");
             }
         }
+        members.update_own(|own| own.snapshot_problem = problem);
+        clock.sleep(period).await;
+        may_take = true;
     }
 }
 
-async fn take_if_due(store: &Store, schedule: &Schedule, cluster: &str) -> Result<Option<Summary>, Failure> {
-    let now = store.0.clock.wall();
-    let (directory, own) = (schedule.directory.clone(), cluster.to_owned());
-    let latest = blocking(move || list(&directory, &own)).await?.pop();
-    let is_due = latest.is_none_or(|(at, _path)| now.duration_since(at).unsigned_abs() >= schedule.every);
-    if !is_due {
-        return Ok(None);
+impl Scheduler {
+    async fn pass(&mut self, may_take: bool) -> Result<Option<Summary>, Failure> {
+        let Some(cluster) = self.store.0.machine.scalars().cluster.map(cluster_id) else {
+            let directory = self.schedule.directory.clone();
+            blocking(move || super::check_directory(&directory)).await?;
+            return Ok(None);
+        };
+        self.refresh(&cluster).await?;
+        let is_due = self.latest.as_ref().is_none_or(|(_, due)| *due <= self.store.0.clock.now());
+        if !(may_take && is_due && self.store.0.leader.is_self()) {
+            return Ok(None);
+        }
+        let started = self.store.0.clock.now();
+        let path = self.schedule.directory.join(name(&cluster, self.store.0.clock.wall()));
+        let summary = self.take(&cluster, path.clone()).await?;
+        self.latest = Some((path.clone(), started + self.schedule.every));
+        let (directory, known, keep) = (self.schedule.directory.clone(), self.known.clone(), self.schedule.keep);
+        blocking(move || prune(list(&directory, &cluster, &known)?, &path, keep)).await?;
+        Ok(Some(summary))
     }
-    let path = schedule.directory.join(name(cluster, now));
-    let (directory, own) = (schedule.directory.clone(), cluster.to_owned());
-    let begun = move || remove_unfinished(&directory, &own).and_then(|()| Landing::begin(&path));
-    let mut landing = blocking(begun).await?;
-    let mut snapshot = Snapshot::begin(store, Contents::All).await?;
-    while let Some(piece) = snapshot.next().await? {
-        landing = blocking(move || landing.write(&piece).map(|()| landing)).await?;
+
+    /// Reads the directory. The wall clock dates only a snapshot that appeared while this member was not watching.
+    async fn refresh(&mut self, cluster: &str) -> Result<(), BackupError> {
+        let (directory, cluster, known) = (self.schedule.directory.clone(), cluster.to_owned(), self.known.clone());
+        self.known = blocking(move || list(&directory, &cluster, &known)).await?;
+        let (clock, every) = (&self.store.0.clock, self.schedule.every);
+        let (now, applied) = (clock.now(), self.store.0.machine.applied_index());
+        let watched = self.listed_at.replace(now).map(|last| now.saturating_duration_since(last));
+        let age = |taken: &Taken| clock.wall().duration_since(taken.at).unsigned_abs();
+        let is_current = |path: &PathBuf| self.latest.as_ref().is_some_and(|(latest, _)| latest == path);
+        let own_history = self.known.iter().filter(|(_, taken)| taken.applied <= applied);
+        let latest =
+            own_history.max_by_key(|(path, taken)| (taken.applied, is_current(path), std::cmp::Reverse(age(taken))));
+        if latest.is_some_and(|(path, _)| is_current(path)) {
+            return Ok(());
+        }
+        let follows_the_known_one = self.latest.as_ref().is_some_and(|(path, _)| self.known.contains_key(path));
+        self.latest = latest.map(|(path, taken)| {
+            let age = watched.filter(|_| follows_the_known_one).map_or(age(taken), |watched| age(taken).min(watched));
+            (path.clone(), now + every.saturating_sub(age))
+        });
+        Ok(())
     }
-    let summary = blocking(move || landing.finish()).await?;
-    let (directory, own, keep) = (schedule.directory.clone(), cluster.to_owned(), schedule.keep);
-    blocking(move || prune(&directory, &own, keep)).await?;
-    Ok(Some(summary))
+
+    async fn take(&self, cluster: &str, path: PathBuf) -> Result<Summary, Failure> {
+        let (directory, cluster) = (self.schedule.directory.clone(), cluster.to_owned());
+        let begun = move || remove_unfinished(&directory, &cluster).and_then(|()| Landing::begin(&path));
+        let mut landing = blocking(begun).await?;
+        let mut snapshot = Snapshot::begin(&self.store, Contents::All).await?;
+        while let Some(piece) = snapshot.next().await? {
+            landing = blocking(move || landing.write(&piece).map(|()| landing)).await?;
+        }
+        Ok(blocking(move || landing.finish()).await?)
+    }
 }
 
 /// Of members that were killed meanwhile: nobody else takes snapshots of this cluster.
@@ -121,11 +191,12 @@ fn remove_unfinished(directory: &Path, cluster: &str) -> Result<(), BackupError>
     Ok(())
 }
 
-fn prune(directory: &Path, cluster: &str, keep: usize) -> Result<(), BackupError> {
-    let mut all = list(directory, cluster)?;
-    all.truncate(all.len().saturating_sub(keep));
-    for (_at, path) in all {
-        std::fs::remove_file(&path).map_err(BackupError::io(&path))?;
+fn prune(mut snapshots: Snapshots, latest: &Path, keep: usize) -> Result<(), BackupError> {
+    let Some(latest) = snapshots.remove(latest) else { return Ok(()) };
+    let (paths, applied): (Vec<PathBuf>, Vec<u64>) =
+        snapshots.into_iter().map(|(path, taken)| (path, taken.applied)).unzip();
+    for at in retention::surplus_snapshots(&applied, latest.applied, keep) {
+        std::fs::remove_file(&paths[at]).map_err(BackupError::io(&paths[at]))?;
     }
     Ok(())
 }
@@ -133,6 +204,8 @@ fn prune(directory: &Path, cluster: &str, keep: usize) -> Result<(), BackupError
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::file::Writer;
+    use crate::backup::proto::{LogPosition, SnapshotHeader};
 
     #[test]
     fn names_tell_whose_they_are_and_when_they_were_taken() {
@@ -145,21 +218,28 @@ mod tests {
     }
 
     #[test]
-    fn only_the_oldest_of_the_own_ones_go() {
+    fn only_the_earliest_in_the_log_of_this_cluster_go() {
+        const OWN: &str = "01234567-a";
         let directory = tempfile::tempdir().unwrap();
-        let at = |second: i64| Timestamp::from_second(second).unwrap();
-        let names = [name("a", at(1)), name("b", at(1)), name("a", at(3)), name("a", at(2)), "other".to_owned()];
-        for name in &names {
-            std::fs::write(directory.path().join(name), "").unwrap();
+        let path = |cluster, second| directory.path().join(name(cluster, Timestamp::from_second(second).unwrap()));
+        let write = |(cluster, second, index): (&'static str, i64, u64)| {
+            let applied = Some(LogPosition { index, ..LogPosition::default() });
+            let header = SnapshotHeader { cluster_id: cluster.to_owned(), applied, ..SnapshotHeader::default() };
+            let (writer, begin) = Writer::begin(header);
+            let (rest, checksum) = writer.end(0);
+            std::fs::write(path(cluster, second), [begin, rest, checksum].concat()).unwrap();
+            path(cluster, second)
+        };
+        // The first has the time of a wrong clock, and the second is of a cluster whose files have the same prefix.
+        let files = [(OWN, 999, 1), ("01234567-b", 1, 1), ("b", 1, 1), (OWN, 3, 2), (OWN, 2, 3)].map(write);
+        let (unreadable, parts) =
+            (path(OWN, 0), [OWN, "b"].map(|cluster| path(cluster, 4).with_extension("snapshot.part")));
+        for other in parts.iter().chain([&unreadable]) {
+            std::fs::write(other, "").unwrap();
         }
-        let parts = ["a", "b"].map(|cluster| directory.path().join(name(cluster, at(4)) + PART));
-        for part in &parts {
-            std::fs::write(part, "").unwrap();
-        }
-        remove_unfinished(directory.path(), "a").unwrap();
+        remove_unfinished(directory.path(), OWN).unwrap();
         assert_eq!(parts.map(|part| part.exists()), [false, true]);
-        prune(directory.path(), "a", 2).unwrap();
-        let left: Vec<bool> = names.iter().map(|name| directory.path().join(name).exists()).collect();
-        assert_eq!(left, [false, true, true, true, true]);
+        prune(list(directory.path(), OWN, &Snapshots::new()).unwrap(), &files[4], 2).unwrap();
+        assert_eq!((files.map(|file| file.exists()), unreadable.exists()), ([false, true, true, true, true], true));
     }
 }

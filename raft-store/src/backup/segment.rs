@@ -191,15 +191,12 @@ pub(super) fn end(folder: &Path) -> Result<Option<u64>, BackupError> {
     }
 }
 
-/// Remove segments that hold nothing written after `before_ms`.
-pub(super) fn prune(folder: &Path, before_ms: u64) -> Result<(), BackupError> {
-    for pair in list(folder)?.windows(2) {
-        let [old, next] = pair else { break };
-        // All of the old one was written before the next one was begun.
-        let begun = Reader::open(&next.path).map(|(_reader, header)| header.begun_at_ms);
-        if !begun.is_ok_and(|begun_at_ms| begun_at_ms < before_ms) {
-            break;
-        }
+/// Removes the segments that are older than the retention, counted back from the one that was just begun.
+pub(super) fn prune(folder: &Path, retention_ms: u64) -> Result<(), BackupError> {
+    let segments = list(folder)?;
+    let begun = |segment: &Segment| Reader::open(&segment.path).ok().map(|(_reader, header)| header.begun_at_ms);
+    let begun_ms: Vec<Option<u64>> = segments.iter().map(begun).collect();
+    for old in &segments[..super::retention::expired_segments(&begun_ms, retention_ms)] {
         fs::remove_file(&old.path).map_err(BackupError::io(&old.path))?;
         tracing::info!(path = %old.path.display(), "a segment of the archived log was old enough to go");
     }
@@ -330,15 +327,17 @@ mod tests {
     fn what_is_old_goes_and_the_rest_has_no_gap() {
         let folder = tempfile::tempdir().unwrap();
         let folder = folder.path();
-        for (number, begun_at_ms) in (0..4).zip([100, 200, 300, 400]) {
+        for (number, begun_at_ms) in (0..5).zip([100, 200, 300, 400, 500]) {
             write(folder, 1, begun_at_ms, std::slice::from_ref(&(number * 10..number * 10 + 10)));
         }
         prune(folder, 200).unwrap();
-        assert_eq!(read(folder, 0).unwrap().len(), 40, "the first one was written to until 200");
-        prune(folder, 301).unwrap();
-        assert_eq!(read(folder, 20).unwrap(), (20..40).collect::<Vec<_>>());
+        assert_eq!(
+            read(folder, 0).unwrap().len(),
+            50,
+            "the first one was written to until 200, and one gap does not count"
+        );
+        prune(folder, 99).unwrap();
+        assert_eq!(read(folder, 20).unwrap(), (20..50).collect::<Vec<_>>());
         assert!(matches!(read(folder, 19), Err(BackupError::Gap { from: 19, to: 20, .. })));
-        prune(folder, u64::MAX).unwrap();
-        assert_eq!(read(folder, 30).unwrap().len(), 10, "the latest one stays");
     }
 }

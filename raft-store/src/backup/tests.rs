@@ -243,6 +243,82 @@ fn a_time_is_gone_back_to() {
     });
 }
 
+fn snapshots(directory: &Path) -> Vec<Summary> {
+    let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let whole = paths.filter(|path| path.extension().is_some_and(|suffix| suffix == "snapshot"));
+    let mut found: Vec<Summary> = whole.map(|path| inspect(&path).unwrap()).collect();
+    found.sort_by_key(|summary| summary.revision);
+    found
+}
+
+#[test]
+fn a_wrong_clock_rotates_no_backup_away_and_misleads_no_restore() {
+    const MONTH_MS: i64 = 30 * 24 * 3_600_000;
+    run(async {
+        let root = tempfile::tempdir().unwrap();
+        let (directory, archive) = (root.path().join("snapshots"), root.path().join("archive"));
+        let config = Config {
+            snapshots: Some(Schedule { directory: directory.clone(), every: Duration::from_mins(5), keep: 3 }),
+            archive: Some(Archive { directory: archive.clone(), retention: Duration::from_hours(1) }),
+            ..Config::in_memory("a")
+        };
+        let env = Env::simulated("2026-01-02T03:00:00Z".parse().unwrap(), 7);
+        let (clock, store) = (env.clock.clone(), Store::open(config, env, Scope::root("test")).await.unwrap());
+        clock.sleep(Duration::from_secs(1)).await;
+        let missing = |what, path: &Path| {
+            format!(
+                "member a cannot {what}: directory {} is missing: make it, or mount what should be there",
+                path.display()
+            )
+        };
+        assert_eq!(
+            store.backup_warnings(),
+            [missing("take snapshots", &directory), missing("archive the log", &archive)]
+        );
+        for path in [&directory, &archive] {
+            std::fs::create_dir(path).unwrap();
+        }
+        // Two writes in each interval: at 03:00:01, 03:02:31 and so on. The clock is wrong during the second one.
+        for (number, offset) in [0, 0, MONTH_MS, MONTH_MS, 0, 0].into_iter().enumerate() {
+            clock.set_offset(offset);
+            let put = Op::Put { key: format!("{number}").into(), value: "x".into(), ttl: None };
+            store.commit(Transaction { then: vec![put], ..Transaction::default() }).await.unwrap();
+            clock.sleep(Duration::from_secs(150)).await;
+        }
+        let revisions = || snapshots(&directory).iter().map(|summary| summary.revision.0).collect::<Vec<_>>();
+        assert_eq!((revisions(), store.backup_warnings()), (vec![1, 3, 5], Vec::new()));
+        let first = std::fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+        let until = Until::Time("2026-01-02T03:11:00Z".parse().unwrap());
+        assert_eq!(restored(&first, 0, Some(Replay { directory: archive, until })).unwrap().1.from.0, 5);
+        clock.sleep(Duration::from_mins(7)).await;
+        assert_eq!(revisions(), [5, 6, 6]);
+        store.close().await;
+    });
+}
+
+#[test]
+fn keys_expire_on_time_after_a_wrong_clock_was_corrected() {
+    run(async {
+        let env = Env::simulated("2026-01-02T03:00:00Z".parse().unwrap(), 7);
+        let clock = env.clock.clone();
+        let store = Store::open(Config::in_memory("a"), env, Scope::root("test")).await.unwrap();
+        let put = async |key: &'static str, ttl| {
+            let put = Op::Put { key: key.into(), value: "x".into(), ttl };
+            store.commit(Transaction { then: vec![put], ..Transaction::default() }).await.unwrap();
+        };
+        clock.set_offset(365 * 24 * 3_600_000);
+        put("kept", None).await;
+        clock.set_offset(0);
+        clock.sleep(Duration::from_mins(5)).await;
+        put("event", Some(Seconds(240))).await;
+        clock.sleep(Duration::from_mins(2)).await;
+        assert_eq!(values(&store, None, 0).await.len(), 2);
+        clock.sleep(Duration::from_mins(3)).await;
+        assert_eq!(values(&store, None, 0).await.len(), 1);
+        store.close().await;
+    });
+}
+
 #[test]
 fn directories_and_snapshots_of_a_newer_level_are_refused() {
     run(async {

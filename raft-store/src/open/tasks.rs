@@ -158,7 +158,8 @@ impl Parts {
             pool: opening.disks.keeper.clone(),
         };
         spawn("reclaim", Box::pin(reclaim.run()));
-        let expiry = expiry::run_as_leader(leader.clone(), proposer, self.reader.clone(), timers.expire_every);
+        let expiry =
+            expiry::run_as_leader(leader.clone(), proposer, self.reader.clone(), scalars(), timers.expire_every);
         spawn("expiry", Box::pin(expiry));
         let leases = lessor::run_as_leader(self.lessor.clone(), self.committer.clone());
         spawn("leases", Box::pin(leases));
