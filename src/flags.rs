@@ -19,6 +19,7 @@ mod pod;
 mod raft_timers;
 pub(crate) mod scheduler;
 pub(crate) mod store;
+mod tilde;
 pub(crate) mod yaml_file;
 
 use std::collections::BTreeMap;

@@ -229,7 +229,7 @@ fn document(kind: &str, field: &str, items: Vec<Value>) -> Document {
 }
 
 fn content(path: &str) -> std::io::Result<String> {
-    std::fs::read_to_string(path)
+    std::fs::read_to_string(super::tilde::expand(path.into()).map_err(std::io::Error::other)?)
 }
 
 fn pair(text: &str) -> Result<(String, String), &'static str> {

@@ -96,7 +96,8 @@ fn as_etcd_finds_them(
 }
 
 fn read(path: &Path) -> Result<String, ConfigError> {
-    std::fs::read_to_string(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })
+    let text = super::tilde::expand(path.to_owned()).map_err(std::io::Error::other).and_then(std::fs::read_to_string);
+    text.map_err(|source| ConfigError::Read { path: path.to_owned(), source })
 }
 
 /// The flags that the command line itself gives.

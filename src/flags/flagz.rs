@@ -8,7 +8,7 @@ use clap::{ArgMatches, FromArgMatches};
 use crate::flags::cli::{Cli, Command};
 
 pub(crate) fn parse(arguments: Vec<OsString>) -> Cli {
-    let mut command = crate::flags::help::command();
+    let mut command = crate::flags::tilde::in_paths(crate::flags::help::command());
     let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match &mut cli.command {

@@ -1,6 +1,6 @@
 //! A value from a file or a variable is refused with the place where it was set.
 
-use crate::process::{free_address, quorate, refusal};
+use crate::process::{Running, free_address, quorate, refusal};
 
 /// The refusal of a command in a folder that holds `q.yaml`.
 fn refused(words: &str, file: impl AsRef<[u8]>, variables: &[(&str, &str)]) -> String {
@@ -29,6 +29,26 @@ fn a_missing_file_is_reported_with_the_line_that_names_it() {
     let words = format!("server --config q.yaml --listen {} --listen-peer {}", free_address(), free_address());
     let said = refused(&words, "name: a\ntoken-auth-file: tokens.csv\n", &[]);
     assert!(said.ends_with(" (--token-auth-file is set in q.yaml, line 2)"), "{said}");
+}
+
+#[test]
+fn a_tilde_is_the_home_directory_unless_data_was_stored_under_that_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |path: &str| folder.path().join(path);
+    let start = || {
+        let mut command = quorate("up --config=~/q.yaml --runtime none --without scheduler,controllers --listen");
+        command.arg(free_address()).current_dir(folder.path()).env("HOME", at("home"));
+        let running = Running::start(command);
+        running.says("ready: kubectl");
+    };
+    std::fs::create_dir(at("home")).unwrap();
+    std::fs::write(at("home/q.yaml"), "name: a\ndata-dir: ~/data\n").unwrap();
+    start();
+    assert_eq!([at("home/data/store").exists(), at("~").exists()], [true, false]);
+    std::fs::create_dir(at("~")).unwrap();
+    std::fs::rename(at("home/data"), at("~/data")).unwrap();
+    start();
+    assert!(!at("home/data").exists());
 }
 
 #[test]
