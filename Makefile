@@ -201,6 +201,9 @@ bench-schedule: root tools ## Created to bound, beside kube-scheduler: NODES=N s
 bench-jobs: root tools ## One-pod Jobs to completion on simulated nodes, beside upstream's control plane: JOBS=N, NODES=N (needs Go)
 	bench/jobs
 
+bench-flood: root tools ## A member of MEMORY=MIB (1024) under the costliest requests for DURATION=SECONDS (300)
+	bench/flood
+
 bench-autoscale: root tools ## From a step in the load to an autoscaler's new pods, on real containers
 	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- bench/autoscale
 

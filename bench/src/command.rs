@@ -6,6 +6,7 @@ mod audited;
 mod creates;
 mod definitions;
 mod etcd;
+mod flood;
 mod get;
 mod guarded;
 mod jobs;
@@ -75,6 +76,8 @@ enum Command {
     Start(start::Flags),
     /// Memory of processes after a settling time.
     Memory(memory::Flags),
+    /// The costliest requests of a user and of a client without credentials, and an administrator meanwhile.
+    Flood(flood::Flags),
     /// Load for a server of etcd's API, in plain text.
     #[command(subcommand)]
     Etcd(etcd::Command),
@@ -138,6 +141,7 @@ async fn measure(command: Command) -> Result<Report> {
         Command::Get(flags) => get::run(&flags).await,
         Command::Start(flags) => start::run(&flags).await,
         Command::Memory(flags) => memory::run(&flags).await,
+        Command::Flood(flags) => flood::run(&flags).await,
         Command::Etcd(command) => etcd::run(&command).await,
         Command::Table(_) => bail!("a table measures nothing"),
     }

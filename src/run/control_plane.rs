@@ -275,6 +275,7 @@ impl ControlPlane {
 fn server_options(flags: &ApiFlags) -> anyhow::Result<server::Options> {
     let mut options = server::Options::default();
     options.pod_groups = flags.pod_groups;
+    options.memory_bytes = crate::process::memory_limit::read()?;
     options.binding_guards = match flags.binding_guards {
         BindingGuards::Enforce => GuardMode::Enforce,
         BindingGuards::Audit => GuardMode::Audit,

@@ -25,6 +25,7 @@ use quorate_apiserver_storage::fence::Fence;
 use crate::audit::Trail;
 use crate::chain::stages::Stages;
 use crate::fairness::Class;
+use crate::memory::Account;
 use crate::server::Server;
 use crate::verb::write::conversion_replay::Conversions;
 
@@ -48,6 +49,7 @@ pub struct Call {
     pub audit_id: String,
     pub(crate) audit: Trail,
     pub(crate) admission: Progress,
+    pub(crate) memory: Account,
     pub(crate) stages: Arc<Stages>,
     pub(crate) conversions: Conversions,
     /// Its FlowSchema and priority level, once they are known.
@@ -60,7 +62,7 @@ impl Call {
         server: Server,
         info: RequestInfo,
         query: Query,
-        parts: Parts,
+        mut parts: Parts,
         body: Unread,
         audit_id: String,
     ) -> Self {
@@ -68,6 +70,7 @@ impl Call {
             stages: Arc::new(Stages::begin(&server.env().clock)),
             audit: Trail::begin(server.auditor()),
             admission: Progress::default(),
+            memory: Account::new(server.memory(), parts.extensions.remove()),
             server,
             info,
             query,
@@ -146,17 +149,23 @@ impl Call {
 
     /// Reads the whole body, which is then gone. One that is too large is still read, within bounds: an answer that comes
     /// before the end of the request closes the stream, and many clients then report that in place of the answer.
+    ///
+    /// It returns when the memory budget has room to decode the body.
     pub async fn read_body(&self) -> Result<Bytes, Status> {
         let mut body = self.take_body();
         let too_large = || Status::too_large(&format!("limit is {MAX_BODY_BYTES}"));
         let mut received = 0;
+        let mut covered = self.memory.cover_body(&self.parts.headers, 0).await;
         let mut first: Option<Bytes> = None;
         let mut rest = BytesMut::new();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|error| Status::bad_request(format!("reading the request body: {error}")))?;
             let Ok(data) = frame.into_data() else { continue };
             received += data.len();
-            if received > MAX_BODY_BYTES {
+            if covered.is_ok() && received <= MAX_BODY_BYTES {
+                covered = self.memory.cover_body(&self.parts.headers, received).await;
+            }
+            if received > MAX_BODY_BYTES || covered.is_err() {
                 if received > MAX_BODY_BYTES + MAX_DISCARDED_BYTES {
                     return Err(too_large());
                 }
@@ -175,7 +184,10 @@ impl Call {
         if received > MAX_BODY_BYTES {
             return Err(too_large());
         }
-        Ok(if rest.is_empty() { first.unwrap_or_default() } else { rest.freeze() })
+        covered?;
+        let body = if rest.is_empty() { first.unwrap_or_default() } else { rest.freeze() };
+        self.memory.will_decode(&self.parts.headers, &body).await?;
+        Ok(body)
     }
 }
 

@@ -6,6 +6,7 @@
 pub(crate) mod deadline;
 mod filters;
 pub(crate) mod gate;
+mod memory;
 pub(crate) mod observe;
 pub(crate) mod stages;
 
@@ -55,6 +56,7 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     gate::admit_for_recovery(call).await;
     gate::can_judge(call).await?;
     filters::impersonate(call).await?;
+    call.memory.open(&call.identity, &call.info, &call.parts)?;
     let seat = filters::take_seat(call, deadline).await?;
     let is_watch = call.info.action == Action::Resource(Verb::Watch);
     let rest = async {
@@ -87,7 +89,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     if let Some(status) = result.as_ref().err().filter(|status| status.code == 403) {
         call.log_refusal(403, &status.message);
     }
-    let response = result.unwrap_or_else(|status| respond::status(&status));
+    let response = memory::settle(&call, result.unwrap_or_else(|status| respond::status(&status)), is_pretty);
     if let Some(seen) = call.parts.extensions.get::<Arc<Seen>>() {
         seen.note_answer(call.parts.version, response.status());
     }
@@ -102,6 +104,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     if is_long {
         response = compress::compressed(response, call.server.encodings());
     }
+    let response = memory::hold(&call, response);
     let response = observation.end(&call.identity, if is_head { without_body(response) } else { response });
     if !waits_for_us && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         unread.discard(&clock).await;

@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use crate::call::Call;
 use crate::chain::stages::Stage;
+use crate::memory::weight;
 use crate::negotiate::Encoding;
 use type_fields::TypeFields;
 
@@ -26,19 +27,20 @@ pub(crate) fn object(call: &Call, body: &[u8], expected: &Gvk, validation: Field
     let value = value(call, body, expected, validation)?;
     let mut object = Object::from_value(value).map_err(|error| unfit(expected, &error))?;
     object.set_gvk(expected);
-    note(call, &object);
-    Ok(object)
+    note(call, object)
 }
 
-fn note(call: &Call, decoded: &Object) {
-    call.audit.sent_object(call, decoded);
+fn note(call: &Call, decoded: Object) -> Result<Object, Status> {
+    call.memory.decoded(weight::of_map(decoded.as_map()))?;
+    call.audit.sent_object(call, &decoded);
     call.stages.pass(Stage::Decoded);
+    Ok(decoded)
 }
 
 /// As [`object`], of a built-in or a custom kind.
 pub(crate) fn of_row(call: &Call, body: &[u8], row: &Row, validation: FieldValidation) -> Result<Object, Status> {
     let Some(of) = &row.custom else { return object(call, body, &row.gvk(), validation) };
-    custom::object(call, body, row, of, validation).inspect(|decoded| note(call, decoded))
+    custom::object(call, body, row, of, validation).and_then(|decoded| note(call, decoded))
 }
 
 /// Reads an object of whichever of `kinds` the body names by its apiVersion; the first if it names none of them.

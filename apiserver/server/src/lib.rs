@@ -20,6 +20,8 @@
 //!   time whose fate it does not know (`chain/gate.rs`, `verb/write/commit.rs`, `tests/it/members.rs`).
 //! - No flood, slow reader or silent connection keeps heartbeats, elections or other users waiting (`fairness.rs`,
 //!   `serve.rs`, `tests/it/fairness.rs`, `tests/it/hostile.rs`).
+//! - Requests and connections are charged to one memory budget, with a reserve for administrators, Leases and probes
+//!   (`memory.rs`, `tests/it/memory.rs`).
 //! - Only requests for its own objects wait for an aggregated server (`aggregate.rs`, `tests/it/aggregated.rs`).
 //! - What cannot be read is refused in upstream's words and changes nothing (`decode.rs`, `tests/it/bodies.rs`).
 //! - Each write says whose the changed fields are, and one that changes nothing writes nothing (`verb/write/owners.rs`,
@@ -52,6 +54,7 @@ pub mod join;
 pub mod ledger_check;
 pub mod loopback;
 mod membership;
+mod memory;
 pub mod metrics;
 pub mod mount;
 pub mod negotiate;

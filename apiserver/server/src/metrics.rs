@@ -153,6 +153,7 @@ impl Metrics {
         let of_store = server.storage().store().metrics().gather();
         self.storage.refresh(server, &of_store).await;
         let _alone = self.gathering.lock();
+        server.memory().publish();
         self.aggregator.show(&server.aggregator().all());
         let mut out = Vec::new();
         let encoder = TextEncoder::new();

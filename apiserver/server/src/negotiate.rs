@@ -4,7 +4,7 @@ pub(crate) mod accept;
 
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue};
-use quorate_api::codec::{cbor, json, protobuf, yaml};
+use quorate_api::codec::{cbor, json, protobuf};
 use quorate_api::name::Gvk;
 use quorate_api::resource::Resource;
 use quorate_api::schema;
@@ -94,7 +94,7 @@ impl Encoding {
     pub fn encode(self, object: &Value) -> Result<Vec<u8>, Status> {
         match self {
             Self::Json => Ok(json::encode_canonical(object)),
-            Self::Yaml => Ok(yaml::encode(object)),
+            Self::Yaml => Ok(crate::present::yaml::document(object)),
             Self::Cbor => Ok(cbor::encode(object)),
             Self::Protobuf => {
                 let (version, kind) = (object["apiVersion"].as_str(), object["kind"].as_str().unwrap_or_default());

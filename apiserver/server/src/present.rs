@@ -4,6 +4,7 @@ mod cells;
 mod chunk;
 mod list;
 mod shared;
+pub(crate) mod yaml;
 
 use std::sync::Arc;
 
@@ -60,6 +61,11 @@ impl Presenter {
         self.output.encoding == Encoding::Json
             && !matches!(self.output.form, Form::Table(_))
             && self.row.serves_stored_form()
+    }
+
+    /// At most about how many bytes are sent for each that is stored.
+    pub(crate) fn expansion(&self) -> usize {
+        if self.output.encoding == Encoding::Yaml { yaml::EXPANSION } else { 1 }
     }
 
     /// What `make` makes of a version that is in the store, shared with all who ask for the same. Of tables only cells are.

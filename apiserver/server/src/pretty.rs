@@ -16,6 +16,17 @@ use crate::negotiate::{JSON, accept, media_type};
 /// Those who show what they get to people, as upstream has it.
 const PEOPLES_TOOLS: [&str; 3] = ["curl", "Wget", "Mozilla/5.0"];
 const INDENT: &[u8] = b"  ";
+/// Indented text is made in pieces of about this size: whole, it could be a hundred times the compact one.
+const PIECE_BYTES: usize = 32 << 10;
+/// Compact bytes that are indented at once, and the most that one of them becomes.
+const STEP_BYTES: usize = 256;
+/// What HTTP/2 buffers of one stream, and the piece that goes beyond it.
+const MAX_BUFFERED_BYTES: usize = 256 << 10;
+
+/// The most indented text that waits for a client, of a response of this length.
+pub(crate) fn buffered(length: Option<usize>) -> usize {
+    length.map_or(MAX_BUFFERED_BYTES, |length| length.saturating_mul(STEP_BYTES).min(MAX_BUFFERED_BYTES))
+}
 
 /// Whether this request's caller wants JSON indented.
 pub(crate) fn is_wanted(parts: &Parts, query: &Query) -> bool {
@@ -40,11 +51,12 @@ pub(crate) fn indented(response: Response<Body>) -> Response<Body> {
     }
     let (mut parts, body) = response.into_parts();
     parts.headers.remove(CONTENT_LENGTH);
-    Response::from_parts(parts, Body::boxed(Indented { body, state: Indenter::default() }))
+    Response::from_parts(parts, Body::boxed(Indented { body, rest: Bytes::new(), state: Indenter::default() }))
 }
 
 struct Indented {
     body: Body,
+    rest: Bytes,
     state: Indenter,
 }
 
@@ -53,12 +65,25 @@ impl http_body::Body for Indented {
     type Error = BoxError;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(|data| Bytes::from(self.state.push(&data))))))
+        let this = &mut *self;
+        if this.rest.is_empty() {
+            let Some(frame) = ready!(Pin::new(&mut this.body).poll_frame(context)) else { return Poll::Ready(None) };
+            this.rest = frame?.into_data().unwrap_or_default();
+        }
+        let (mut out, mut taken) = (Vec::new(), 0);
+        for step in this.rest.chunks(STEP_BYTES) {
+            out.extend(this.state.push(step));
+            taken += step.len();
+            if out.len() >= PIECE_BYTES {
+                break;
+            }
+        }
+        this.rest = this.rest.slice(taken..);
+        Poll::Ready(Some(Ok(Frame::data(out.into()))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.rest.is_empty() && self.body.is_end_stream()
     }
 }
 

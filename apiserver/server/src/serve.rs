@@ -4,10 +4,12 @@
 //! requests in flight finish) → [`Server::serve`] returns when the last connection is gone or [`CLOSE_DEADLINE`] is over.
 
 mod coalesce;
+mod footprint;
+mod meter;
 mod shares;
+mod slots;
 mod write_timeout;
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -23,20 +25,26 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use nix::sys::socket::{setsockopt, sockopt};
+use parking_lot::Mutex;
+use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::{Body, request_body};
 use quorate_apiserver_pki::identity::{Identity, MASTERS, Peer};
 use quorate_env::{Clock, Scope};
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::sync::{Notify, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::chain::deadline::ReadWithin;
+use crate::memory::{self, Budget, Limit, Rank};
 use crate::respond;
 use crate::server::Server;
+pub(crate) use footprint::Arrival;
+use footprint::Footprint;
 use shares::{Place, Shares};
+use slots::{Slot, Slots};
 
 /// The default of [`crate::server::Config::max_connections`].
 pub const MAX_CONNECTIONS: u32 = 32_768;
@@ -61,7 +69,7 @@ pub const CLOSE_DEADLINE: Duration = Duration::from_secs(5);
 /// After accept failed (out of file descriptors), wait before trying again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// What is taken of a request's body before it is read, as upstream.
-const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+pub(crate) const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Room for every stream: else the bodies of queued requests fill it, and those that have seats never get theirs.
 const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * MAX_STREAMS;
 /// What is taken from a response before its client has room for it.
@@ -83,12 +91,12 @@ impl Server {
             let most = self.config().max_connections as usize;
             let slots = Arc::new(Semaphore::new(most));
             let shares = Shares::of(most);
-            // Only the latest connections may be without credentials, so that strangers never fill more than half.
-            #[expect(clippy::collection_is_never_read, reason = "a connection notices when its entry is dropped")]
-            let mut latest = VecDeque::new();
+            let (authenticated, unauthenticated) = (Slots::of(most), &self.memory().unauthenticated);
+            let id = Arc::as_ptr(&slots).addr();
             loop {
                 let next = async {
                     let slot = Arc::clone(&slots).acquire_owned().await;
+                    unauthenticated.ready().await;
                     (slot, listener.accept().await)
                 };
                 let (Ok(slot), accepted) = (tokio::select! {
@@ -100,12 +108,13 @@ impl Server {
                 match accepted {
                     Ok((stream, address)) => {
                         let connection = Connection { server: self.clone(), acceptor: acceptor.clone(), address };
-                        let seen = Arc::new(Seen { shares: shares.clone(), ..Seen::default() });
-                        let (place, displaced) = oneshot::channel();
-                        latest.push_front(place);
-                        latest.truncate(most.div_ceil(2));
+                        // The next client must find a slot, if only to be told that there is none for it.
+                        if slots.available_permits() == 0 {
+                            unauthenticated.evict_oldest(id);
+                        }
+                        let seen = Seen::new(shares.clone(), authenticated.clone(), Footprint::new(self.memory(), id));
                         scope.spawn_until_cancelled("connection", async move {
-                            connection.run(stream, seen, displaced).await;
+                            connection.run(stream, seen).await;
                             drop(slot);
                         });
                     }
@@ -132,27 +141,62 @@ impl Server {
 }
 
 /// What has come over a connection so far; each of its requests carries it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Seen {
     request: AtomicBool,
     credentials: AtomicBool,
     shares: Shares,
     /// In the share of the first user who has asked.
     place: OnceLock<Place>,
+    slots: Slots,
+    slot: Mutex<Option<Slot>>,
+    footprint: Arc<Footprint>,
     stranger_requests: AtomicU32,
     enough: Notify,
     too_much: Notify,
 }
 
 impl Seen {
-    /// Beyond the user's share the request is refused, and the connection stays a stranger's.
-    pub(crate) fn note_credentials(&self, identity: &Identity) -> Result<(), Status> {
-        if !self.credentials.load(Ordering::Relaxed) && !identity.in_group(MASTERS) {
-            let place = self.shares.take(&identity.user)?;
+    fn new(shares: Shares, slots: Slots, footprint: Arc<Footprint>) -> Arc<Self> {
+        Arc::new(Self {
+            request: AtomicBool::new(false),
+            credentials: AtomicBool::new(false),
+            shares,
+            place: OnceLock::new(),
+            slots,
+            slot: Mutex::default(),
+            footprint,
+            stranger_requests: AtomicU32::new(0),
+            enough: Notify::new(),
+            too_much: Notify::new(),
+        })
+    }
+
+    /// Beyond a limit the connection stays an unauthenticated one, and the request is refused unless it is a health check.
+    pub(crate) fn note_credentials(&self, identity: &Identity, info: &RequestInfo, budget: &Budget) -> Result<(), Status> {
+        let (rank, mut slot) = (Rank::of(identity, info), self.slot.lock());
+        if let Some(slot) = slot.as_mut() {
+            return if slot.serves(rank) { Ok(()) } else { Err(budget.refuse(Limit::Connections)) };
+        }
+        match self.admit(identity, rank, budget) {
+            Ok(admitted) => *slot = Some(admitted),
+            Err(_refusal) if rank == Rank::Probe => {}
+            Err(refusal) => return Err(refusal),
+        }
+        Ok(())
+    }
+
+    fn admit(&self, identity: &Identity, rank: Rank, budget: &Budget) -> Result<Slot, Status> {
+        // Anybody can send a health check, so it earns its connection no reserve.
+        let rank = if rank == Rank::Probe { Rank::Ordinary } else { rank };
+        let slot = self.slots.take(rank).ok_or_else(|| budget.refuse(Limit::Connections))?;
+        let place = (!identity.in_group(MASTERS)).then(|| self.shares.take(&identity.user)).transpose()?;
+        self.footprint.assign(budget.payer(identity, rank))?;
+        if let Some(place) = place {
             self.place.get_or_init(|| place);
         }
         self.credentials.store(true, Ordering::Relaxed);
-        Ok(())
+        Ok(slot)
     }
 
     /// A member that is unavailable has not looked at credentials.
@@ -176,17 +220,16 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run(self, stream: TcpStream, seen: Arc<Seen>, displaced: oneshot::Receiver<Infallible>) {
+    async fn run(self, stream: TcpStream, seen: Arc<Seen>) {
         let clock = &self.server.env().clock;
         let silent = clock.sleep(self.server.config().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
-        let unknown = displaced.map(|_dropped| !seen.credentials.load(Ordering::Relaxed));
         let closed = CancellationToken::new();
         let open = closed.clone().drop_guard();
         tokio::select! {
             () = write_timeout::until_due(clock.clone(), self.speak(stream, &seen, open).boxed()) => {}
             true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
-            true = unknown => {
-                tracing::debug!(address = %self.address, "closing an unauthenticated connection to free a slot");
+            () = seen.footprint.evicted().cancelled() => {
+                tracing::debug!(address = %self.address, "closing a connection to free memory or a slot");
             }
             () = seen.too_much.notified() => {
                 tracing::debug!(address = %self.address, "an unauthenticated client exceeded its limit");
@@ -213,6 +256,7 @@ impl Connection {
         let mut chain = chain.iter().map(|certificate| certificate.clone().into_owned());
         let peer = Peer { address: Some(self.address), certificate: chain.next(), intermediates: chain.collect() };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+        let stream = meter::Metered::new(stream, Arc::clone(&seen.footprint));
         let stream = coalesce::Corked::new(stream, is_http2, open);
         let (server, socket) = (self.server.clone(), stream.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {
@@ -220,6 +264,12 @@ impl Connection {
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(Arc::clone(seen));
             seen.request.store(true, Ordering::Relaxed);
+            let head = memory::head_bytes(request.method(), request.uri(), request.version(), request.headers());
+            let (arrival, charged) = seen.footprint.arrive(head);
+            if let Err(refusal) = charged {
+                return std::future::ready(Ok(refused(&refusal, arrival))).boxed();
+            }
+            request.extensions_mut().insert(arrival);
             let hand_over = move |mut response: Response<Body>| {
                 if let Some(upgraded) = response.extensions_mut().remove() {
                     socket.keep(upgraded);
@@ -267,6 +317,11 @@ async fn answer(server: Server, request: Request<Incoming>) -> Result<Response<B
     };
     write_timeout::set(response.extensions().get().map(|ReadWithin(limit)| server.env().clock.now() + *limit));
     Ok(response)
+}
+
+/// A refusal that is charged to its connection until it is read.
+fn refused(refusal: &Status, arrival: Arc<Arrival>) -> Response<Body> {
+    respond::status(refusal).map(|_| Body::full(memory::attach(refusal.to_json().into(), arrival)))
 }
 
 /// What HTTP/1.1 forbids about the host of a request, in the words of Go's server.

@@ -41,6 +41,7 @@ use crate::binding_guards::{BindingGuards, GuardMode};
 use crate::chain;
 use crate::fairness::{self, Fairness};
 use crate::inprocess::InProcess;
+use crate::memory::{self, Budget};
 use crate::metrics::{Metrics, MetricsError};
 use crate::mount::Mount;
 use crate::openapi::Documents;
@@ -86,7 +87,7 @@ pub struct Config {
     /// How long one request waits for all its admission webhooks together.
     pub webhook_budget: Duration,
     pub audit: Option<audit::Config>,
-    /// Connections of one listener; further ones wait in the kernel's backlog.
+    /// Connections of one listener, its reserves included; clients beyond them get 429.
     pub max_connections: u32,
 }
 
@@ -129,6 +130,8 @@ impl Config {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
+    /// The memory that the whole process may use; the budget of requests and connections is derived from it.
+    pub memory_bytes: usize,
     pub binding_guards: GuardMode,
     /// Serve PodGroup and Workload, and keep a pod's `spec.schedulingGroup`.
     pub pod_groups: bool,
@@ -138,7 +141,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { binding_guards: GuardMode::default(), pod_groups: true, schedulers: Vec::new() }
+        Self { memory_bytes: memory::DEFAULT_BYTES, binding_guards: GuardMode::default(), pod_groups: true, schedulers: Vec::new() }
     }
 }
 
@@ -200,6 +203,7 @@ struct Shared {
     aggregator: Aggregator,
     mount: OnceLock<Arc<Mount>>,
     fairness: Arc<Fairness>,
+    memory: Arc<Budget>,
     openapi: Documents,
     encodings: Arc<Encodings>,
     remainders: Remainders,
@@ -239,6 +243,7 @@ impl Server {
         let authenticator = Authenticator::start(&config.access, config.pki.as_deref(), source, &kit)?;
         let authorizer = Authorizer::start(&config.access, source, &kit)?;
         let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
+        let memory = Budget::new(options.memory_bytes, &env.clock, &config.metrics)?;
         let dependencies = admission::Dependencies {
             storage: storage.clone(),
             authorizer: authorizer.clone(),
@@ -274,6 +279,7 @@ impl Server {
             aggregator,
             mount: OnceLock::new(),
             fairness,
+            memory,
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
@@ -489,6 +495,10 @@ impl Server {
 
     pub(crate) fn warns_of_unsupported(&self) -> bool {
         self.0.warns_of_unsupported.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn memory(&self) -> &Arc<Budget> {
+        &self.0.memory
     }
 
     pub(crate) fn openapi(&self) -> &Documents {

@@ -20,8 +20,10 @@ use quorate_api::resource::Verb;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::Row;
+use quorate_raft_store::Consistency;
 
 use crate::call::Call;
+use crate::memory::weight::READ_COPIES;
 use crate::verb::{get, not_allowed, patch, update};
 
 pub(crate) async fn dispatch(call: &mut Call, row: &Arc<Row>) -> Result<Response<Body>, Status> {
@@ -30,6 +32,7 @@ pub(crate) async fn dispatch(call: &mut Call, row: &Arc<Row>) -> Result<Response
     // OPTIONS is no verb of the API, but what is behind a proxy may know it.
     let is_passed_on = call.parts.method == http::Method::OPTIONS && call.info.subresource == "proxy";
     let verb = verb.or(is_passed_on.then_some(Verb::Get)).ok_or_else(not_allowed)?;
+    charge_parent(call, row).await?;
     admit::connection(call, row).await?;
     if let Some(streamed) = stream::handle(call, row).await {
         return streamed;
@@ -49,6 +52,21 @@ pub(crate) async fn dispatch(call: &mut Call, row: &Arc<Row>) -> Result<Response
                 Verb::Create | Verb::Delete | Verb::DeleteCollection | Verb::List | Verb::Watch => Err(not_allowed()),
             }
         }
+    }
+}
+
+/// These subresources decode the object that they belong to outside the path of writes, which charges its own.
+async fn charge_parent(call: &Call, row: &Row) -> Result<(), Status> {
+    const DECODING: [&str; 8] = ["attach", "eviction", "exec", "log", "portforward", "proxy", "scale", "token"];
+    if !DECODING.contains(&call.info.subresource.as_str()) {
+        return Ok(());
+    }
+    // The name of a proxy may have a scheme and a port.
+    let name = call.info.name.rsplit(':').nth(1).unwrap_or(&call.info.name);
+    match call.server.storage().get(&row.home, &call.info.namespace, name, Consistency::Local).await {
+        Ok(Some(stored)) => call.memory.will_open(&stored, READ_COPIES).await,
+        // The handler reads it again, and reports why it cannot.
+        Ok(None) | Err(_) => Ok(()),
     }
 }
 

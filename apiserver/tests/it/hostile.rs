@@ -27,11 +27,11 @@ const SEATED: &str =
 const DEADLINE: Duration = Duration::from_secs(50);
 
 /// An administrator's connection whose streams each take little before they are read.
-async fn http2(pki: &Pki, address: SocketAddr, scope: &Scope) -> SendRequest<Full<Bytes>> {
+pub(crate) async fn http2(pki: &Pki, address: SocketAddr, scope: &Scope) -> SendRequest<Full<Bytes>> {
     http2_as(pki, address, scope, Some(&pki.admin().unwrap())).await
 }
 
-async fn http2_as(pki: &Pki, address: SocketAddr, scope: &Scope, client: Option<&Leaf>) -> SendRequest<Full<Bytes>> {
+pub(crate) async fn http2_as(pki: &Pki, address: SocketAddr, scope: &Scope, client: Option<&Leaf>) -> SendRequest<Full<Bytes>> {
     let stream = TokioIo::new(connect_as(pki, address, client, &["h2"]).await);
     let handshake = Builder::new(TokioExecutor::new()).initial_stream_window_size(1024).handshake(stream).await;
     let (sender, connection) = handshake.unwrap();

@@ -26,6 +26,7 @@ mod issuers;
 mod list;
 mod member_certificates;
 mod members;
+mod memory;
 mod metadata;
 mod outbound;
 mod owners;

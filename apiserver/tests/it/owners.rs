@@ -251,16 +251,17 @@ async fn what_is_accepted_can_be_read_again_however_deep_it_is() {
 
 #[tokio::test(start_paused = true)]
 async fn an_object_too_large_for_the_store_loses_its_managers_unless_it_is_applied() {
-    const KEYS: usize = 9000;
     let world = World::new().await;
-    let half = |prefix: &str| {
-        let data: Value = (0..KEYS).map(|index| (format!("{prefix}{index:0250}"), "")).collect();
+    let keys = |prefix: &str, count: usize| {
+        let data: Value = (0..count).map(|index| (format!("{prefix}{index:0250}"), "")).collect();
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "big"}, "data": data})
     };
-    assert!(world.post(CONFIG_MAPS, &half("a")).await.expect(201).field("/metadata/managedFields").is_array());
-    let path = format!("{CONFIG_MAPS}/big");
-    world.patch(&format!("{path}?fieldManager=m"), APPLY, &half("b")).await.expect(413);
-    let patched = world.merge(&path, &half("b")).await.expect(200).json();
+    let (path, most) = (format!("{CONFIG_MAPS}/big"), keys("a", 10_000));
+    assert!(world.post(CONFIG_MAPS, &most).await.expect(201).field("/metadata/managedFields").is_array());
+    // Each manager lists every key.
+    world.patch(&format!("{path}?fieldManager=m"), APPLY, &most).await.expect(200);
+    world.patch(&format!("{path}?fieldManager=n"), APPLY, &most).await.expect(413);
+    let patched = world.merge(&path, &keys("b", 1_500)).await.expect(200).json();
     assert!(patched["metadata"]["managedFields"].is_null());
-    assert_eq!(patched["data"].as_object().unwrap().len(), 2 * KEYS);
+    assert_eq!(patched["data"].as_object().unwrap().len(), 11_500);
 }

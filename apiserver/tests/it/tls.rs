@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_apiserver::bootstrap::{self, token::Token};
 use quorate_apiserver::pki::{Leaf, Pki};
-use quorate_apiserver::{Config, Server};
+use quorate_apiserver::{Config, Options, Server};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls::{ClientConfig, RootCertStore};
@@ -31,11 +31,20 @@ pub(crate) async fn served_with(
     env: Env,
     config: Config,
 ) -> (Arc<Pki>, std::net::SocketAddr, Scope, World) {
+    served_as(dir, env, config, Options::default()).await
+}
+
+pub(crate) async fn served_as(
+    dir: &Path,
+    env: Env,
+    config: Config,
+    options: Options,
+) -> (Arc<Pki>, std::net::SocketAddr, Scope, World) {
     let pki = Arc::new(Pki::open_or_create(dir, &Env::real()).unwrap());
     let scope = Scope::root("test");
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let config = Config { pki: Some(Arc::new(Pki::open(dir, &env).unwrap())), ..config };
-    let server = Server::open(config, store, env.clone(), scope.child("api")).unwrap();
+    let server = Server::open_with(config, options, store, env.clone(), scope.child("api")).unwrap();
     bootstrap::start(&server, &scope.child("bootstrap"));
     let ready = async {
         while !server.ready() {

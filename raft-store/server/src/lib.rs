@@ -7,7 +7,7 @@
 //! Invariants: plain text is served on loopback only; changed TLS files apply from the next handshake, and broken ones
 //! change nothing; a connection that panics ends alone (the tests of `listener`).
 //!
-//! Bounds: `listener::MAX_CONNECTIONS`, `listener::MAX_STREAMS`, `listener::HANDSHAKE_TIMEOUT`.
+//! Bounds: `listener::MAX_CONNECTIONS`, `listener::UNAUTHENTICATED_BYTES`, `listener::MAX_STREAMS`, `listener::HANDSHAKE_TIMEOUT`.
 
 #![expect(missing_debug_implementations, reason = "its types hold closures and TLS keys")]
 

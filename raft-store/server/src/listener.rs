@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use quorate_env::unauthenticated::{Ticket, Unauthenticated};
 use quorate_env::{Clock, Scope, blocking};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -25,6 +27,12 @@ use crate::{Front, Url};
 
 /// More connections wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 16_384;
+/// For connections that have neither shown a certificate nor sent a request; beyond it the oldest are closed.
+const UNAUTHENTICATED_BYTES: usize = 64 << 20;
+/// The longest head of HTTP/1.1, and what such a connection is charged for it.
+const HEAD_BYTES: usize = 64 << 10;
+/// Between two log lines about the limit of connections.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Streams that a client may have open on one connection; etcd has no bound, and its clients put all on one.
 const MAX_STREAMS: u32 = 100_000;
 /// A client may give up so many calls at once, and keep its connection.
@@ -143,9 +151,16 @@ fn configured(cert: &str, key: &str, ca: Option<&str>) -> anyhow::Result<ServerC
 pub async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scope) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let clients = scope.part("clients");
+    let unauthenticated = Unauthenticated::new(UNAUTHENTICATED_BYTES, clock.clone());
+    let mut logged = None;
     loop {
+        if slots.available_permits() == 0 && logged.is_none_or(|last| clock.now() >= last + LOG_INTERVAL) {
+            logged = Some(clock.now());
+            tracing::warn!(limit = MAX_CONNECTIONS, "a client port is at its limit of connections; further clients wait");
+        }
         let next = async {
             let slot = Arc::clone(&slots).acquire_owned().await;
+            unauthenticated.ready().await;
             (slot, listening.listener.accept().await)
         };
         let (Ok(slot), accepted) = (tokio::select! {
@@ -158,8 +173,10 @@ pub async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scop
             Ok((stream, address)) => {
                 let (front, clock, inner) = (front.clone(), clock.clone(), clients.clone());
                 let tls = listening.tls.clone();
+                let client = Client { address, ticket: unauthenticated.admit(0) };
+                let evicted = client.ticket.evicted().clone();
                 clients.spawn("client", async move {
-                    connection(stream, tls, address, front, clock, inner).await;
+                    evicted.run_until_cancelled(connection(stream, tls, client, front, clock, inner)).await;
                     drop(slot);
                 });
             }
@@ -171,28 +188,37 @@ pub async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scop
     }
 }
 
+struct Client {
+    address: SocketAddr,
+    ticket: Ticket,
+}
+
 async fn connection(
     stream: TcpStream,
     tls: Option<Arc<Tls>>,
-    address: SocketAddr,
+    client: Client,
     front: Front,
     clock: Clock,
     scope: Scope,
 ) {
+    let address = client.address;
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%address, %error, "setting socket options");
     }
-    let Some(tls) = tls else { return speak(stream, address, front, scope).await };
+    let Some(tls) = tls else { return speak(stream, client, front, scope).await };
     let followed = Arc::clone(&tls);
     let shaken = async { TlsAcceptor::from(blocking(move || followed.config.get()).await).accept(stream).await };
     match clock.timeout(HANDSHAKE_TIMEOUT, shaken).await {
         Ok(Ok(stream)) => {
+            if stream.get_ref().1.peer_certificates().is_some() {
+                client.ticket.release();
+            }
             let user = if tls.names_users { certified_user(stream.get_ref().1) } else { None };
             let front = match user {
                 Some(user) => front.of_client(&user),
                 None => front,
             };
-            speak(stream, address, front, scope).await;
+            speak(stream, client, front, scope).await;
         }
         Ok(Err(error)) => tracing::debug!(%address, %error, "TLS handshake failed"),
         Err(_elapsed) => tracing::debug!(%address, "TLS handshake took too long"),
@@ -209,12 +235,12 @@ fn certified_user(connection: &rustls::ServerConnection) -> Option<String> {
 
 async fn speak(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    address: SocketAddr,
+    Client { address, ticket }: Client,
     front: Front,
     scope: Scope,
 ) {
     let mut builder = auto::Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new());
+    builder.http1().timer(TokioTimer::new()).max_buf_size(HEAD_BYTES);
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -224,7 +250,13 @@ async fn speak(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .keep_alive_interval(PING_EVERY);
-    let connection = builder.serve_connection(TokioIo::new(front.counted(Tolerant::new(stream))), front);
+    ticket.set_extra(HEAD_BYTES);
+    let (stream, ticket) = (front.counted(Tolerant::new(stream)), parking_lot::Mutex::new(Some(ticket)));
+    let service = service_fn(move |request| {
+        ticket.lock().take();
+        front.call(request)
+    });
+    let connection = builder.serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,

@@ -77,7 +77,7 @@ async fn by_credentials(call: &mut Call) -> Result<Identity, Status> {
         }
     }
     if let Some(seen) = call.parts.extensions.get::<Arc<Seen>>().filter(|_| identity.user != ANONYMOUS) {
-        seen.note_credentials(&identity)?;
+        seen.note_credentials(&identity, &call.info, server.memory())?;
     }
     Ok(identity)
 }

@@ -1,6 +1,10 @@
 //! A piece of an answer in the making.
 
+use std::sync::{Arc, Weak};
+
 use bytes::Bytes;
+
+use crate::memory::{Charge, attach};
 
 /// Shorter shared bytes are copied: many small slices would cost more than what sharing them saves.
 pub(crate) const SHARED_BYTES: usize = 16 << 10;
@@ -10,6 +14,8 @@ pub(crate) const SHARED_BYTES: usize = 16 << 10;
 pub(crate) struct Chunk {
     closed: Vec<Bytes>,
     closed_bytes: usize,
+    /// So many of `closed` carry a charge.
+    charged: usize,
     /// The end, to be written on.
     pub(crate) own: Vec<u8>,
 }
@@ -40,6 +46,18 @@ impl Chunk {
         }
         self.closed_bytes += own.len();
         self.closed.push(own.into());
+    }
+
+    /// Makes `charge` that of the bytes that have none yet, until they have been sent. It then no longer upgrades.
+    pub(crate) fn charge(&mut self, mut charge: Charge) -> Weak<Charge> {
+        self.end_slice();
+        let fresh = std::mem::replace(&mut self.charged, self.closed.len());
+        charge.resize(self.closed[fresh..].iter().map(Bytes::len).sum());
+        let charge = Arc::new(charge);
+        for slice in &mut self.closed[fresh..] {
+            *slice = attach(std::mem::take(slice), Arc::clone(&charge));
+        }
+        Arc::downgrade(&charge)
     }
 
     pub(crate) fn take(&mut self) -> Vec<Bytes> {

@@ -16,6 +16,7 @@ use serde_json::{Map, Value};
 use super::update::check_path;
 use super::write::owners::{Served, served};
 use crate::call::Call;
+use crate::memory::weight;
 use crate::negotiate::{APPLY_CBOR, APPLY_YAML, media_type};
 
 /// What somebody wants, as they wrote it.
@@ -50,6 +51,7 @@ impl Configuration {
         };
         let Decoded { value, warnings } =
             decoded.map_err(|error| Status::bad_request(format!("error {step} patch: {error}")))?;
+        call.memory.decoded(weight::of_value(&value))?;
         call.audit.sent(&value);
         let value = match value {
             Value::Null => Value::Object(Map::new()),

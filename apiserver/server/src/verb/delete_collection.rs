@@ -21,11 +21,12 @@ use super::selection::Selection;
 use super::write::Writer;
 use super::write::owners::Owners;
 use crate::call::Call;
+use crate::memory::weight::{COPIES, LARGE_BYTES};
 use crate::present::{Chunk, Presenter};
 
 /// Objects per read of the store.
 const PAGE: usize = 500;
-/// Deletes under way at one time.
+/// Deletes of small objects under way at one time.
 const CONCURRENT: usize = 16;
 /// Everything selected is deleted, but what the answer tells of it ends here.
 const MAX_ANSWER_BYTES: usize = 16 << 20;
@@ -56,6 +57,10 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         let mut selected = Vec::new();
         let mut rest = None;
         let mut objects = page.items.iter().map(Stored::open).collect::<Result<Vec<_>, _>>().map_err(stored_status)?;
+        call.memory.cover(out.bytes.len() + objects.iter().map(|stored| stored.value().len()).sum::<usize>())?;
+        if let Some(largest) = objects.iter().max_by_key(|stored| stored.value().len()) {
+            call.memory.will_open(largest, COPIES).await?;
+        }
         let unlifted = selection.lifter.first(&mut objects).await?;
         for stored in objects {
             if !selection.matches(&stored) {
@@ -68,7 +73,8 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
             left -= 1;
             selected.push(stored);
         }
-        for batch in selected.chunks(CONCURRENT) {
+        let is_large = selected.iter().any(|stored| stored.value().len() > LARGE_BYTES);
+        for batch in selected.chunks(if is_large { 1 } else { CONCURRENT }) {
             let deletes = batch.iter().map(|stored| delete_one(call, row, stored, &options, dry_run));
             // A refusal ends the request, but only after the deletes beside it have come to their end.
             for outcome in futures::future::join_all(deletes).await {

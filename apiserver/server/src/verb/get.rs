@@ -6,12 +6,14 @@ use http::Response;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::Row;
+use quorate_apiserver_registry::convert::is_current;
 use quorate_apiserver_registry::table::Include;
 use quorate_apiserver_storage::Stored;
 use quorate_raft_store::{Consistency, Revision};
 
 use super::read;
 use crate::call::Call;
+use crate::memory::weight::READ_COPIES;
 use crate::negotiate::{Form, Output};
 use crate::present::Presenter;
 
@@ -28,6 +30,11 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     read::reach(&call.server, consistency).await?;
     let stored =
         call.server.measured("get", row, find(call, row, consistency)).await?.ok_or_else(|| not_found(call, row))?;
+    if presenter.is_cut_from_stored() {
+        call.memory.cover(stored.value().len())?;
+    } else {
+        call.memory.will_open(&stored, READ_COPIES).await?;
+    }
     presenter.respond_read(&stored)
 }
 
@@ -54,7 +61,11 @@ pub(crate) fn presenter(call: &Call, row: &Arc<Row>) -> Result<Presenter, Status
 /// The object that the path names.
 pub(crate) async fn find(call: &Call, row: &Row, consistency: Consistency) -> Result<Option<Stored>, Status> {
     match call.server.storage().get(&row.home, &call.info.namespace, &call.info.name, consistency).await? {
-        Some(stored) => crate::convert_on_read::one(&call.server, row, stored).await.map(Some),
+        Some(stored) if is_current(row, stored.value()) => Ok(Some(stored)),
+        Some(stored) => {
+            call.memory.will_open(&stored, READ_COPIES).await?;
+            crate::convert_on_read::one(&call.server, row, stored).await.map(Some)
+        }
         None => Ok(None),
     }
 }

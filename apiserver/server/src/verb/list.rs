@@ -22,8 +22,9 @@ use tracing::Instrument;
 use super::get::presenter;
 use super::read::{Snapshot, reach};
 use super::selection::Selection;
-use super::walk::{Sink, Walk};
+use super::walk::{Reserved, Sink, Walk};
 use crate::call::Call;
+use crate::memory::{Charged, WAIT};
 use crate::negotiate::Form;
 use crate::present::{Chunk, Presenter, typed};
 use crate::server::Server;
@@ -37,6 +38,8 @@ const CHUNK_BYTES: usize = 224 << 10;
 const COUNTED_BYTES: usize = 8 << 20;
 /// A page of a limited list stops after so many bytes, however many items were asked for.
 const LIMITED_BYTES: usize = 8 << 20;
+/// A page that has items stops when it has waited so long for memory.
+const SHORT_PAGE_WAIT: Duration = Duration::from_millis(100);
 /// A client that takes no chunk for so long is given up.
 const WRITE_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -69,7 +72,9 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     } else {
         call.server.measured("list", row, listing.whole(Items::new(presenter, usize::MAX))).await
     };
-    response.map_err(|status| with_way_on(status, &snapshot))
+    let mut response = response.map_err(|status| with_way_on(status, &snapshot))?;
+    response.extensions_mut().insert(Charged);
+    Ok(response)
 }
 
 /// The items of a list, as they are sent.
@@ -86,10 +91,17 @@ impl Items {
         Self { presenter, out: Chunk::default(), count: 0, limit, last_key: Vec::new() }
     }
 
-    async fn step(mut self, walk: &mut Walk) -> Result<Self, Status> {
-        self.out.end_slice();
+    /// Waits up to `limit` for the memory of the step.
+    async fn step(self, walk: &mut Walk, limit: Duration) -> Result<Self, Status> {
+        let reserved = walk.reserve(&self.presenter, CHUNK_BYTES, limit).await?;
+        self.step_with(walk, reserved).await
+    }
+
+    async fn step_with(mut self, walk: &mut Walk, reserved: Reserved) -> Result<Self, Status> {
         self.out.own.reserve_exact(CHUNK_BYTES);
-        walk.step(self, STEP_BYTES).await
+        let mut items = walk.step(self, STEP_BYTES).await?;
+        items.out.charge(reserved.into_buffer());
+        Ok(items)
     }
 }
 
@@ -103,6 +115,10 @@ impl Sink for Items {
     fn has_enough(&self) -> bool {
         self.count == self.limit || self.out.len() >= LIMITED_BYTES
     }
+
+    fn decodes(&self) -> bool {
+        !self.presenter.is_cut_from_stored()
+    }
 }
 
 /// A list being produced.
@@ -115,7 +131,13 @@ struct Listing {
 impl Listing {
     async fn page(mut self, mut items: Items) -> Result<Response<Body>, Status> {
         while self.walk.has_more() && !items.has_enough() {
-            items = items.step(&mut self.walk).await?;
+            // Pages that waited for more memory while they hold some could wait for each other: a short page will do.
+            let limit = if items.count == 0 { WAIT } else { SHORT_PAGE_WAIT };
+            match self.walk.reserve(&items.presenter, CHUNK_BYTES, limit).await {
+                Ok(reserved) => items = items.step_with(&mut self.walk, reserved).await?,
+                Err(refusal) if items.count == 0 => return Err(refusal),
+                Err(_refusal) => break,
+            }
         }
         let mut metadata = self.metadata(&items.presenter);
         if self.walk.has_more() {
@@ -145,7 +167,7 @@ impl Listing {
 
     async fn whole(mut self, mut items: Items) -> Result<Response<Body>, Status> {
         while self.walk.has_more() && items.out.len() < STEP_BYTES / 2 {
-            items = items.step(&mut self.walk).await?;
+            items = items.step(&mut self.walk, WAIT).await?;
         }
         let metadata = self.metadata(&items.presenter);
         if !self.walk.has_more() {
@@ -173,7 +195,7 @@ impl Listing {
     async fn measure_rest(&self, presenter: &Presenter) -> Result<usize, Status> {
         let (mut walk, mut bytes) = (self.walk.clone(), 0);
         while walk.has_more() {
-            bytes += Items::new(presenter.clone(), usize::MAX).step(&mut walk).await?.out.len();
+            bytes += Items::new(presenter.clone(), usize::MAX).step(&mut walk, WAIT).await?.out.len();
         }
         Ok(bytes)
     }
@@ -188,7 +210,7 @@ impl Listing {
         sender.send_all([head.into()].into_iter().chain(items.out.take())).await?;
         while self.walk.has_more() {
             self.server.env().clock.timeout(WRITE_DEADLINE, sender.room()).await.map_err(|_elapsed| Gone)??;
-            items = items.step(&mut self.walk).await.map_err(Stop::Failed)?;
+            items = items.step(&mut self.walk, WRITE_DEADLINE).await.map_err(Stop::Failed)?;
             if !self.walk.has_more() {
                 items.out.own.extend(&tail);
             }

@@ -24,6 +24,7 @@ use super::update::check_path;
 use super::write::{Create, Part, Writer};
 use crate::call::Call;
 use crate::decode;
+use crate::memory::weight;
 use crate::negotiate::{self, JSON_PATCH, PATCH_TYPES, STRATEGIC_PATCH};
 
 /// A patch that was read.
@@ -123,6 +124,7 @@ impl Patch {
             DecodeError::Syntax(_) => Status::bad_request("invalid JSON patch"),
             other => Status::bad_request(format!("error decoding patch: {other}")),
         })?;
+        call.memory.decoded(weight::of_value(&decoded.value))?;
         call.audit.sent(&decoded.value);
         let (change, mut findings) = (Change::of(&media, decoded.value, schema, validation)?, decoded.warnings);
         if let Change::Json(Value::Array(operations)) = &change

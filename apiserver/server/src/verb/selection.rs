@@ -17,6 +17,7 @@ use quorate_raft_store::{Facet, key_after};
 use super::read::unexpected;
 use crate::call::Call;
 use crate::convert_on_read::Lifter;
+use crate::memory::Account;
 
 /// Fields that watches are found by where they pin one, the most telling first. A namespace, and a name within one, are
 /// ranges of keys.
@@ -44,6 +45,8 @@ pub(crate) struct Selection {
     pub(crate) node: Option<String>,
     /// Selectors judge lifted records.
     pub(crate) lifter: Lifter,
+    /// Pays for what is read.
+    pub(crate) memory: Account,
     prefix_len: usize,
     namespaced: bool,
 }
@@ -90,6 +93,7 @@ impl Selection {
             text_bytes,
             node,
             lifter,
+            memory: call.memory.clone(),
             prefix_len,
             namespaced: row.namespaced(),
         })

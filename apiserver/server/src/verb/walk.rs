@@ -1,9 +1,12 @@
 //! The selected objects of one snapshot, in steps of bounded work. They are looked at where the store has them, on its
 //! threads: what is not selected is never copied, and what is selected only into the answer.
+//!
+//! Those threads cannot wait for memory, so a step stops before a large object, and the next one is charged for it first.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api::status::Status;
@@ -12,6 +15,9 @@ use quorate_apiserver_storage::{Borrowed, Stored, read_status, stored_status};
 use quorate_raft_store::{Consistency, Revision, Scan, Store, Visitor, key_after};
 
 use super::selection::Selection;
+use crate::memory::Charge;
+use crate::memory::weight::{self, LARGE_BYTES, READ_COPIES};
+use crate::present::Presenter;
 use crate::server::Server;
 
 /// To pass over an object counts as this part of taking it.
@@ -25,6 +31,11 @@ pub(super) trait Sink: Send + 'static {
     fn take(&mut self, stored: &Borrowed<'_>) -> Result<(), Status>;
 
     fn has_enough(&self) -> bool {
+        false
+    }
+
+    /// Whether it decodes them.
+    fn decodes(&self) -> bool {
         false
     }
 }
@@ -50,6 +61,29 @@ pub(super) struct Walk {
     /// Single keys to go on with after `rest`, where an index has named them.
     keys: VecDeque<Bytes>,
     revision: Revision,
+    /// What the last step stopped before.
+    next: Large,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Large {
+    bytes: usize,
+    /// 0 if it is not decoded.
+    tree: usize,
+}
+
+/// The memory for one step: for what it sends, and for what it decodes.
+#[derive(Debug)]
+pub(super) struct Reserved {
+    buffer: Charge,
+    _work: Charge,
+}
+
+impl Reserved {
+    /// The step is over.
+    pub(super) fn into_buffer(self) -> Charge {
+        self.buffer
+    }
 }
 
 impl Walk {
@@ -68,6 +102,7 @@ impl Walk {
             rest,
             keys: VecDeque::new(),
             revision: revision.unwrap_or_default(),
+            next: Large::default(),
         }
     }
 
@@ -105,10 +140,17 @@ impl Walk {
         self.revision
     }
 
-    /// Gives `sink` about `bytes` of stored objects.
+    /// Waits up to `limit` for the memory of a step of `bytes`.
+    pub(super) async fn reserve(&self, presenter: &Presenter, bytes: usize, limit: Duration) -> Result<Reserved, Status> {
+        let memory = &self.selection.memory;
+        let buffer = memory.buffer((bytes + self.next.bytes) * presenter.expansion(), limit).await?;
+        Ok(Reserved { buffer, _work: memory.work(READ_COPIES * self.next.tree, limit).await? })
+    }
+
+    /// Gives `sink` about `bytes` of stored objects. One that reads them needs [`Walk::reserve`] first.
     pub(super) async fn step<S: Sink>(&mut self, sink: S, bytes: usize) -> Result<S, Status> {
-        let mut step =
-            Step { selection: Arc::clone(&self.selection), sink, held: Vec::new(), left: bytes, outcome: Ok(()) };
+        let (selection, allowed) = (Arc::clone(&self.selection), std::mem::take(&mut self.next).bytes);
+        let mut step = Step { selection, sink, held: Vec::new(), left: bytes, allowed, next: None, outcome: Ok(()) };
         while let Some(scan) = self.rest.clone() {
             let end = scan.end.clone();
             let scanned;
@@ -124,6 +166,7 @@ impl Walk {
             }
             self.rest = self.next_key();
         }
+        self.next = step.next.unwrap_or_default();
         step.outcome.map(|()| step.sink)
     }
 }
@@ -134,10 +177,26 @@ struct Step<S> {
     /// From the first that has to be lifted on, which the store's threads cannot wait for.
     held: Vec<Stored>,
     left: usize,
+    /// The length of the one large object that this step may take.
+    allowed: usize,
+    next: Option<Large>,
     outcome: Result<(), Status>,
 }
 
 impl<S: Sink> Step<S> {
+    /// Whether a large object has to wait for the next step.
+    fn defers(&mut self, key: &[u8], value: &[u8], modified: Revision) -> bool {
+        let Ok(stored) = Borrowed::from_parts(key, value, modified) else { return false };
+        let is_lifted = !convert::is_current(&self.selection.lifter.row, value);
+        let is_passed = !is_lifted && self.held.is_empty() && !self.selection.matches(&stored);
+        if is_passed || value.len() <= std::mem::take(&mut self.allowed) {
+            return false;
+        }
+        let tree = if is_lifted || self.sink.decodes() { weight::of_json(stored.body()) } else { 0 };
+        self.next = Some(Large { bytes: value.len(), tree });
+        true
+    }
+
     /// Gives the key of the first that there was no room for.
     async fn take_held(&mut self) -> Result<Option<Bytes>, Status> {
         let mut held = std::mem::take(&mut self.held);
@@ -157,6 +216,9 @@ impl<S: Sink> Step<S> {
 impl<S: Sink> Visitor for Step<S> {
     fn visit(&mut self, key: &[u8], value: &[u8], modified: Revision) -> ControlFlow<()> {
         if self.left == 0 || self.outcome.is_err() || self.sink.has_enough() {
+            return ControlFlow::Break(());
+        }
+        if S::READS && value.len() > LARGE_BYTES && self.defers(key, value, modified) {
             return ControlFlow::Break(());
         }
         if S::READS && (!self.held.is_empty() || !convert::is_current(&self.selection.lifter.row, value)) {

@@ -5,10 +5,11 @@
 //! then are a few chunks, whose large objects it shares. A bookmark carries the watcher's progress, so it never overtakes an
 //! event.
 
+mod charges;
 mod options;
 mod pace;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -29,6 +30,7 @@ use super::walk::{Sink, Walk};
 use crate::call::Call;
 use crate::chain::observe;
 use crate::fairness::Starting;
+use crate::memory::{Charge, Charged};
 use crate::present::{Chunk, typed};
 use crate::server::Server;
 use crate::watch::{Framer, transition};
@@ -84,6 +86,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         deadline: call.server.env().clock.now() + limit,
         sender,
         out: Chunk::default(),
+        unread: Weak::new(),
     };
     let starting = Starting::default();
     call.server.requests().spawn_until_cancelled("watch", stream.run(state, starting.clone()).in_current_span());
@@ -93,6 +96,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         None => typed(body, content_type),
     };
     response.extensions_mut().insert(starting);
+    response.extensions_mut().insert(Charged);
     Ok(response)
 }
 
@@ -117,6 +121,10 @@ impl Sink for Initial {
     fn take(&mut self, stored: &Borrowed<'_>) -> Result<(), Status> {
         self.0.push(None, stored, &mut self.1)
     }
+
+    fn decodes(&self) -> bool {
+        !self.0.presenter.is_cut_from_stored()
+    }
 }
 
 /// One watch being served.
@@ -130,6 +138,8 @@ struct Stream {
     deadline: Instant,
     sender: BodySender,
     out: Chunk,
+    /// The charge of the latest chunk, until the client has taken it.
+    unread: Weak<Charge>,
 }
 
 impl Stream {
@@ -206,8 +216,10 @@ impl Stream {
         let began = self.server.env().clock.now();
         while walk.has_more() {
             let frames = Initial(self.framer.clone(), Chunk::default());
+            let reserved = walk.reserve(&self.framer.presenter, INITIAL_STEP_BYTES, STALL_LIMIT).await?;
             Initial(self.framer, self.out) = walk.step(frames, INITIAL_STEP_BYTES).await?;
-            self.flush().await?;
+            self.unread = self.out.charge(reserved.into_buffer());
+            self.send().await?;
         }
         if self.options.bookmarks {
             self.framer.push_bookmark(walk.revision(), true, &mut self.out)?;
@@ -219,6 +231,7 @@ impl Stream {
     }
 
     async fn send_changes(&mut self, batch: Batch) -> Result<(), Stop> {
+        let _batch = self.charge_batch(&batch.events)?;
         let mut rest = &batch.events[..];
         while !rest.is_empty() {
             let lifter = &self.selection.lifter;
@@ -226,6 +239,7 @@ impl Stream {
             let events = if lifter.are_current(rest) {
                 rest
             } else {
+                let _work = self.reserve_lifting(rest).await?;
                 first = Box::pin(lifter.events(rest, !self.selection.is_everything())).await?.ok_or(Stop::Quiet)?;
                 &first[..]
             };
@@ -233,7 +247,11 @@ impl Stream {
             self.framer.presenter.now = self.server.env().clock.wall();
             for event in events {
                 if let Some((kind, stored)) = transition(event, &self.selection).map_err(stored_status)? {
-                    self.framer.push(Some(kind), &stored, &mut self.out)?;
+                    if stored.json_len() > CHUNK_BYTES {
+                        Box::pin(self.send_large(kind, &stored)).await?;
+                    } else {
+                        self.framer.push(Some(kind), &stored, &mut self.out)?;
+                    }
                 }
                 if self.out.len() >= CHUNK_BYTES {
                     self.flush().await?;
@@ -248,7 +266,8 @@ impl Stream {
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<(), Stop> {
+    /// Sends what is charged already.
+    async fn send(&mut self) -> Result<(), Stop> {
         let chunk = self.out.take();
         if chunk.is_empty() {
             return Ok(());
@@ -260,7 +279,7 @@ impl Stream {
             sent = self.sender.send_all(chunk) => sent.map_err(|Gone| Stop::Quiet),
             () = closing.cancelled() => Err(Stop::Quiet),
             () = clock.sleep_until(self.deadline) => Err(Stop::Quiet),
-            () = clock.sleep(STALL_LIMIT) => Err(self.stalled()),
+            () = charges::stall(&self.selection.memory, clock) => Err(self.stalled()),
         }
     }
 

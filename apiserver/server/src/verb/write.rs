@@ -11,6 +11,7 @@ pub(crate) mod conversion_replay;
 pub(crate) mod custom_validation;
 mod metadata;
 pub(crate) mod owners;
+mod size;
 mod staged;
 mod versions;
 
@@ -34,6 +35,7 @@ use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
 use crate::call::Call;
 use crate::chain::stages::Stage;
+use crate::memory::weight;
 use crate::subresource::strategy::Door;
 use commit::Race;
 pub(crate) use commit::{Refused, Step};
@@ -186,6 +188,7 @@ impl<'a> Writer<'a> {
         self.convertible(&object)?;
         (strategy.default)(&mut object);
         (strategy.default_times)(&mut object, Time::from_timestamp(self.call.now()));
+        self.call.memory.grown(weight::of_map(object.as_map()))?;
         let mut object = self.managed(object, None).await?;
         let name = object.name().to_owned();
         self.mutate(&self.admission(Operation::Create, &name, None), &mut object).await?;
@@ -203,6 +206,7 @@ impl<'a> Writer<'a> {
         }
         metadata::set_first_generation(&mut object, strategy.generation);
         let mut object = self.canonical(object)?;
+        self.check_size(Part::Main, &object, None)?;
         let mut errors = validate::metadata_create(&object, self.row.resource.scope, strategy.validate_name);
         errors.extend(strategy.validate(&object, None).await);
         match &self.row.custom {
@@ -388,6 +392,7 @@ impl<'a> Writer<'a> {
             metadata::bump_generation(&mut new, old, strategy.generation);
         }
         Self::keep_times(&mut new, old);
+        self.check_size(part, &new, Some(old))?;
         let mut errors = validate::metadata_update(&new, old);
         if let (Part::Main, true, Some(prefix)) = (part, strategy.rechecks_prefix, new.generate_name()) {
             let path = quorate_api::field::FieldPath::new("metadata.generateName");

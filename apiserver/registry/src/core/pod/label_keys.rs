@@ -2,8 +2,8 @@
 
 use std::cell::Cell;
 
+use quorate_api::codec::MAX_BODY_BYTES;
 use quorate_api::object::Object;
-use quorate_raft_store::MAX_TRANSACTION_BYTES;
 use serde_json::{Map, Value, json};
 
 use super::super::super::defaulting::{each, ensure, with};
@@ -15,8 +15,8 @@ const EMPTY_EXPRESSION_BYTES: usize = r#"{"key":"","operator":"In","values":[""]
 pub(super) fn merge(pod: &mut Object) {
     let labels: Map<String, Value> =
         pod.get("/metadata/labels").and_then(Value::as_object).cloned().unwrap_or_default();
-    // Each mention of a key copies its value. A pod that has used up this room cannot be stored, whatever else is added.
-    let room = Cell::new(MAX_TRANSACTION_BYTES);
+    // Each mention of a key copies its value. A pod that has used up this room is too large to be created, whatever else is added.
+    let room = Cell::new(MAX_BODY_BYTES);
     let spec = ensure(pod.as_map_mut(), "spec");
     each(spec, "topologySpreadConstraints", |constraint| add(constraint, &labels, "matchLabelKeys", "In", &room));
     let term = |term: &mut Value| {
@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn no_more_is_copied_than_could_be_stored() {
         let spread = json!({"labelSelector": {}, "matchLabelKeys": ["a", "a", "a"]});
-        let metadata = json!({"labels": {"a": "x".repeat(MAX_TRANSACTION_BYTES / 4)}});
+        let metadata = json!({"labels": {"a": "x".repeat(MAX_BODY_BYTES / 4)}});
         let spec = json!({"topologySpreadConstraints": [spread, spread]});
         let mut pod = Object::from_value(json!({"metadata": metadata, "spec": spec})).unwrap();
         merge(&mut pod);

@@ -9,8 +9,9 @@ use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::MAX_TRANSACTION_BYTES;
 
 use super::owners::Owners;
-use super::{Writer, open};
+use super::{Refused, Writer, open};
 use crate::convert_on_read;
+use crate::memory::weight::COPIES;
 use crate::verb::write::conversion_replay;
 
 /// The largest record that keeps its managers; the rest of a transaction is for keys, compares and guards.
@@ -18,8 +19,9 @@ const MAX_MANAGED_RECORD_BYTES: usize = MAX_TRANSACTION_BYTES - (64 << 10);
 
 impl Writer<'_> {
     /// With today's defaults and form, so that an update is not taken to change them.
-    pub(crate) async fn at_this_level(&self, stored: &Stored) -> Result<Object, Status> {
-        convert_on_read::one(&self.call.server, self.row, stored.clone()).await?.object().map_err(stored_status)
+    pub(crate) async fn at_this_level(&self, stored: &Stored) -> Result<Object, Refused> {
+        self.call.memory.will_open(stored, COPIES).await.map_err(Refused::ByNewestState)?;
+        Ok(convert_on_read::one(&self.call.server, self.row, stored.clone()).await?.object().map_err(stored_status)?)
     }
 
     /// What a write is answered with.
