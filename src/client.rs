@@ -2,4 +2,5 @@
 
 pub(crate) mod failover;
 pub(crate) mod kubeconfig;
+pub(crate) mod members;
 pub(crate) mod multiplexed;

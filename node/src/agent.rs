@@ -17,6 +17,7 @@ use quorate_env::{Backoff, Env, Scope, blocking};
 use tokio::sync::{Semaphore, watch};
 
 use crate::cgroup::CgroupError;
+use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
 use crate::containerd::{self, Containerd, ContainerdError, import_archives};
 use crate::events::Recorder;
@@ -165,20 +166,26 @@ pub fn run_with(
         let _alone = blocking(move || has_files.then(|| take(&directory)).transpose()).await?;
         let scopes = Scopes::new(&config.name);
         let mut held = Held::default();
+        let claim = Claim::new(&config, &options, &client, &env).await;
         let life = async {
-            Box::pin(start(config, options, env, &scopes, client, &mut held)).await?;
+            Box::pin(start(config, options, env, &scopes, &claim, &mut held)).await?;
             std::future::pending().await
         };
+        let mut has_yielded = false;
         let ended = tokio::select! {
             // Whoever ends the scope because of a failure means no other end than this.
             biased;
             failure = scopes.failed() => Err(AgentError::Part(failure)),
             failure = scope.failed() => Err(AgentError::Part(failure)),
             () = scope.cancelled() => Ok(()),
+            why = claim.lost() => {
+                has_yielded = true;
+                Err(AgentError::Part(why))
+            }
             ended = life => ended,
         };
         match &ended {
-            Err(AgentError::Part(failure)) => {
+            Err(AgentError::Part(failure)) if !has_yielded => {
                 tracing::error!(failure, "a part of the node has failed: the agent exits, and pods keep running");
                 leave(&scopes).await;
             }
@@ -229,9 +236,10 @@ async fn start(
     options: Options,
     env: Env,
     scopes: &Scopes,
-    client: kube::Client,
+    claim: &Arc<Claim>,
     held: &mut Held,
 ) -> Result<(), AgentError> {
+    let client = claim.gate();
     let (network_ready_in, network_ready) = watch::channel(false);
     let listener = server::listen(&config.server, &scopes.node).await?;
     config.server.listen = listener.as_ref().map(|listener| listener.address);
@@ -265,7 +273,9 @@ async fn start(
     let shared = Arc::new(Shared::new(options.drain_delay));
     let registration =
         Registration::new(config.clone(), env.clone(), client.clone(), seen, events.clone(), network_ready)
-            .with_pressure(shared.pressure.subscribe());
+            .with_pressure(shared.pressure.subscribe())
+            .with_claim(claim.clone());
+    claim.acquire(&scopes.node).await;
     let registered = registration.register().await;
     registration.start(registered.status, &scopes.node);
     if let (Some(host), Runtime::Cri(cri)) = (&host, &runtime) {

@@ -111,7 +111,7 @@ pub struct Joining {
     pub node: String,
     pub addresses: Vec<IpAddr>,
     pub members: Vec<String>,
-    /// Needed at the first start, and to come back after the certificates have run out.
+    /// Needed at the first start, and to come back after the Node was deleted.
     pub token: Option<String>,
     /// Where the membership is kept.
     pub directory: PathBuf,
@@ -166,40 +166,64 @@ async fn up_to_date(kept: Record, token: Option<&Token>, joining: &Joining, env:
     if unused.is_some_and(|token| !kept.is_of(&token.ca_hash)) {
         return Err(JoinError::OtherCluster { path: shown });
     }
-    let standing = kept.standing(&joining.addresses, env.clock.wall());
-    let credential = match (unused, standing, token) {
-        // A token that is not the one it joined with says that the node shall join anew.
-        (_, Standing::Expired(_), Some(token)) => Credential::Token(token, None),
-        // By its certificate it proves that it is the node whose name is taken.
-        (Some(token), _, _) => Credential::Token(token, Some(&kept)),
-        (None, Standing::Expired(at), None) => return Err(JoinError::Expired { path: shown, at }),
-        (None, Standing::Due, _) => Credential::Kept(&kept),
-        (None, Standing::Good, _) => {
-            return match ask::first_contact(joining, &kept, env).await {
-                FirstContact::Foreign => Err(JoinError::OtherCluster { path: shown }),
-                FirstContact::Ours | FirstContact::Nobody => Ok(kept),
-            };
-        }
+    if unused.is_none() && ask::first_contact(joining, &kept, env).await == FirstContact::Foreign {
+        return Err(JoinError::OtherCluster { path: shown });
+    }
+    let certified = match (kept.standing(&joining.addresses, env.clock.wall()), unused) {
+        (Standing::Good, None) => return Ok(kept),
+        (Standing::Expired(at), _) => come_back(&kept, at, token, joining, env).await?,
+        (Standing::Good | Standing::Due, _) => match replace(&kept, unused, joining, env).await {
+            Err(error @ (JoinError::Unreachable(..) | JoinError::Refused(_))) => {
+                tracing::warn!(%error, "the node goes on with the certificates that it has");
+                return Ok(kept);
+            }
+            outcome => outcome?,
+        },
     };
-    let limit = if matches!(standing, Standing::Expired(_)) { JOIN_LIMIT } else { RENEW_LIMIT };
-    let mut certified = ask::certify(joining, credential, limit, env).await;
-    // The certificate of a deleted node proves nothing.
-    if let (Err(JoinError::Refused(_)), Some(token)) = (&certified, unused) {
-        certified = ask::certify(joining, Credential::Token(token, None), limit, env).await;
+    membership::store(&path, &certified).await?;
+    Ok(certified)
+}
+
+/// New certificates for a node that can do without them. A token that it has not joined with says that it shall join anew.
+async fn replace(kept: &Record, unused: Option<&Token>, joining: &Joining, env: &Env) -> Result<Record, JoinError> {
+    let Some(token) = unused else { return ask::certify(joining, Credential::Kept(kept), RENEW_LIMIT, env).await };
+    // By its certificate it proves that it is the node whose name is taken.
+    match ask::certify(joining, Credential::Token(token, Some(kept)), RENEW_LIMIT, env).await {
+        // The certificate of a deleted node proves nothing.
+        Err(JoinError::Refused(_)) => by_token_alone(kept, token, RENEW_LIMIT, joining, env).await,
+        outcome => outcome,
     }
-    match certified {
-        Ok(record) => {
-            membership::store(&path, &record).await?;
-            Ok(record)
+}
+
+/// New certificates for a node whose own expired `at`: by its old key while its Node exists, else by a token.
+async fn come_back(
+    kept: &Record,
+    at: Timestamp,
+    token: Option<&Token>,
+    joining: &Joining,
+    env: &Env,
+) -> Result<Record, JoinError> {
+    match ask::certify(joining, Credential::Kept(kept), JOIN_LIMIT, env).await {
+        Err(error @ (JoinError::Refused(_) | JoinError::Client(_))) => {
+            tracing::warn!(%error, "the node's expired certificate is not renewed");
+            let token = token.ok_or_else(|| JoinError::Expired { path: joining.path().display().to_string(), at })?;
+            by_token_alone(kept, token, JOIN_LIMIT, joining, env).await
         }
-        Err(error @ (JoinError::Unreachable(..) | JoinError::Refused(_)))
-            if !matches!(standing, Standing::Expired(_)) =>
-        {
-            tracing::warn!(%error, "the node goes on with the certificates that it has");
-            Ok(kept)
-        }
-        Err(error) => Err(error),
+        outcome => outcome,
     }
+}
+
+async fn by_token_alone(
+    kept: &Record,
+    token: &Token,
+    limit: Duration,
+    joining: &Joining,
+    env: &Env,
+) -> Result<Record, JoinError> {
+    let members = Credential::Kept(kept).members(joining);
+    let record =
+        ask::certify(&Joining { members, ..joining.clone() }, Credential::Token(token, None), limit, env).await?;
+    Ok(Record { configured: joining.members.clone(), ..record })
 }
 
 #[cfg(test)]

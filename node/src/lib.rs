@@ -22,6 +22,7 @@
 pub mod agent;
 pub mod balancer;
 pub mod cgroup;
+mod claim;
 pub mod cni;
 pub mod config;
 pub mod containerd;

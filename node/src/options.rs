@@ -21,4 +21,8 @@ pub struct Options {
     pub simulated_machine: Option<SimulatedRuntime>,
     /// Called once the container runtime answers, which needs no API server.
     pub on_runtime_started: Option<fn()>,
+    /// When the node's client certificate expires. Its Lease shows this, so that no earlier one is renewed after its expiry.
+    pub certificate_expiry: Option<tokio::sync::watch::Receiver<jiff::Timestamp>>,
+    /// The agent runs inside the cluster's only member, and yields its name to no other agent.
+    pub owns_name: bool,
 }

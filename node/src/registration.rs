@@ -16,6 +16,7 @@ use kube::runtime::reflector::{ObjectRef, Store};
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env, Scope};
 
+use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
 use crate::events::{Level, Recorder, node_reference};
 use crate::machine::{self, Capacity, Levels, Pressure};
@@ -66,6 +67,7 @@ pub struct Registration {
     fleet: Option<Store<Node>>,
     /// Why the node is not ready for good.
     never_ready: Option<&'static str>,
+    claim: Option<Arc<Claim>>,
 }
 
 impl std::fmt::Debug for Registration {
@@ -104,11 +106,16 @@ impl Registration {
             evicting: None,
             fleet: None,
             never_ready: None,
+            claim: None,
         }
     }
 
     pub(crate) fn with_pressure(self, pressure: tokio::sync::watch::Receiver<Pressure>) -> Self {
         Self { evicting: Some(pressure), ..self }
+    }
+
+    pub(crate) fn with_claim(self, claim: Arc<Claim>) -> Self {
+        Self { claim: Some(claim), ..self }
     }
 
     pub(crate) fn in_fleet(self, nodes: Store<Node>) -> Self {
@@ -272,7 +279,7 @@ impl Registration {
         }
         let status = self.status(now, reported.as_ref().map(|reported| &reported.status)).await;
         if let Some(last) = reported
-            && now.duration_since(last.at) < REPORT_PERIOD
+            && now.duration_since(last.at).abs() < REPORT_PERIOD
             && same_but_heartbeat(&last.status, &status)
         {
             return Ok(());
@@ -466,11 +473,15 @@ impl Registration {
         let api: Api<Lease> = Api::namespaced(self.client.clone(), LEASE_NAMESPACE);
         let name = &self.config.name;
         let renew_time = MicroTime(self.env.clock.wall());
-        let patch = serde_json::json!({"spec": {
+        let mut patch = serde_json::json!({"spec": {
             "holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": renew_time,
         }});
-        match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
-            Ok(_) => Ok(()),
+        let annotations = self.claim.as_ref().map(|claim| claim.annotations()).filter(|all| !all.is_empty());
+        if let Some(annotations) = &annotations {
+            patch["metadata"] = serde_json::json!({"annotations": annotations});
+        }
+        let lease = match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
+            Ok(lease) => lease,
             Err(kube::Error::Api(status)) if status.is_not_found() => {
                 let node = Api::<Node>::all(self.client.clone()).get(name).await?;
                 let owner = OwnerReference {
@@ -485,6 +496,7 @@ impl Registration {
                         name: Some(name.clone()),
                         namespace: Some(LEASE_NAMESPACE.into()),
                         owner_references: Some(vec![owner]),
+                        annotations,
                         ..Default::default()
                     },
                     spec: Some(LeaseSpec {
@@ -494,10 +506,14 @@ impl Registration {
                         ..Default::default()
                     }),
                 };
-                api.create(&PostParams::default(), &lease).await.map(|_| ())
+                api.create(&PostParams::default(), &lease).await?
             }
-            Err(error) => Err(error),
+            Err(error) => return Err(error),
+        };
+        if let Some(claim) = &self.claim {
+            claim.renewed(&lease, &self.events);
         }
+        Ok(())
     }
 }
 

@@ -122,6 +122,8 @@ pub struct Volumes {
 struct KeptToken {
     token: Token,
     renew_at: Timestamp,
+    /// A clock that shows less has been set back since.
+    asked_at: Timestamp,
 }
 
 /// Pod uid, volume, path in the volume.

@@ -5,11 +5,15 @@
 mod api;
 #[path = "support/certificates.rs"]
 mod certificates;
+#[path = "simulated/clocks.rs"]
+mod clocks;
 #[path = "support/contract.rs"]
 mod contract;
 #[path = "support/https.rs"]
 #[expect(dead_code, reason = "nothing can be streamed to a simulated container")]
 mod https;
+#[path = "simulated/names.rs"]
+mod names;
 #[path = "simulated/resources.rs"]
 mod resources;
 

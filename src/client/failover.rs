@@ -17,6 +17,8 @@ use tokio::net::TcpStream;
 
 const API_VERSION: &str = "client.authentication.k8s.io/v1";
 const CREDENTIAL: &str = "BALANCER_CREDENTIAL";
+/// With it the balancer asks the cluster for its members.
+const ROOTS: &str = "BALANCER_CA";
 /// Below the node ports and the kernel's ephemeral ports.
 const FIRST_PORT: u16 = 20_000;
 const PORTS: u16 = 10_000;
@@ -36,7 +38,7 @@ pub(crate) fn kubeconfig(pki: &Pki, members: &[String], cluster: &str, user: &st
     let exec = json!({
         "apiVersion": API_VERSION, "command": "quorate", "interactiveMode": "Never",
         "args": ["balancer", "--exec-plugin", "--listen", listen, "--members", members],
-        "env": [{"name": CREDENTIAL, "value": credential.to_string()}],
+        "env": [{"name": CREDENTIAL, "value": credential.to_string()}, {"name": ROOTS, "value": pki.cluster().pem()}],
         "installHint": "This kubeconfig needs the quorate program on PATH.",
     });
     let server = cluster_entry(&format!("https://{listen}"), pki.cluster().pem());
@@ -57,6 +59,17 @@ pub(crate) async fn exec_plugin(listen: SocketAddr, members: &[String]) -> anyho
     Ok(json!({"apiVersion": API_VERSION, "kind": "ExecCredential", "status": status}).to_string() + "\n")
 }
 
+/// What a balancer that the exec plugin has started can ask the cluster with.
+pub(crate) async fn inherited_credentials() -> anyhow::Result<Option<kube::Config>> {
+    let (Ok(credential), Ok(roots)) = (std::env::var(CREDENTIAL), std::env::var(ROOTS)) else { return Ok(None) };
+    let credential: Value = serde_json::from_str(&credential).context(CREDENTIAL)?;
+    let text = |field: &str| credential[field].as_str().unwrap_or_default().to_owned();
+    let leaf = Leaf { certificate: text("clientCertificateData"), key: text("clientKeyData") };
+    let file = quorate_apiserver::pki::kubeconfig("quorate", "https://localhost", &roots, "user", &leaf);
+    let (file, options) = (kube::config::Kubeconfig::from_yaml(&file)?, kube::config::KubeConfigOptions::default());
+    Ok(Some(kube::Config::from_custom_kubeconfig(file, &options).await?))
+}
+
 /// Of balancers that start at once, one gets the port and the others exit.
 async fn start(listen: SocketAddr, members: &[String], clock: &Clock) -> anyhow::Result<()> {
     let (members, idle) = (members.join(","), format!("{}s", IDLE_EXIT.as_secs()));
@@ -64,7 +77,7 @@ async fn start(listen: SocketAddr, members: &[String], clock: &Clock) -> anyhow:
     balancer.args(["balancer", "--listen", &listen.to_string(), "--members", &members, "--idle-exit", &idle]);
     // It outlives the client: no pipe of the client's, and no Ctrl-C.
     balancer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
-    drop(balancer.env_remove(CREDENTIAL).current_dir("/").spawn().context("cannot start the balancer")?);
+    drop(balancer.current_dir("/").spawn().context("cannot start the balancer")?);
     for _ in 0..START_LOOKS {
         if TcpStream::connect(listen).await.is_ok() {
             return Ok(());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_env::{Env, Scope};
 use quorate_node::balancer::{self, Probe};
 
-use crate::client::failover;
+use crate::client::{self, failover};
 use crate::flags::cli::{Balancer, LogFormat};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::report_unfinished;
@@ -22,7 +22,14 @@ pub(crate) fn run(flags: &Balancer) -> anyhow::Result<()> {
         let (env, scope) = (Env::real(), Scope::root("balancer"));
         let probe = Probe::ready(quorate_apiserver::pki::tls::unverified_client()?);
         let config = balancer::Config { listen: flags.listen, members: members.clone(), probe };
+        let credentials = match &flags.kubeconfig {
+            Some(path) => Some(command::token::configure(path).await?),
+            None => failover::inherited_credentials().await?,
+        };
         let handle = balancer::start(config, &env, &scope).await?;
+        if let Some(credentials) = credentials {
+            client::members::follow(&handle, &members, credentials, &env, &scope);
+        }
         tracing::info!(listen = %handle.address(), ?members, "balancing");
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,

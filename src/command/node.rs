@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
-use quorate_node::balancer::{self, refresh};
+use quorate_node::balancer;
 use quorate_node::join::{self, Joining};
 
 use crate::command;
@@ -75,11 +75,12 @@ async fn start(
         balancer::Config { listen: flags.balancer_listen, members: joining.members.clone(), probe: membership.probe() };
     let balancer = balancer::start(balancer, env, way).await?;
     let client = membership.client(&balancer.address().to_string(), &env.random).await?;
-    refresh::start(balancer, client.clone(), env.clone(), way);
+    membership.follow_members(balancer, client.clone(), env, way);
     membership.keep_certified(env, way);
     let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &joining.directory, without: &flags.without };
     let config = node_agent::config(&flags.agent, &place, &membership)?;
     let mut options = node_agent::options(&flags.agent)?;
+    options.certificate_expiry = Some(membership.certificate_expiry());
     options.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
     Ok(node_agent::start(config, options, client, env, agent))
 }

@@ -13,7 +13,17 @@ pub(crate) fn run(command: &PkiCommand) -> anyhow::Result<()> {
     match command {
         PkiCommand::Create { dir } => create(dir),
         PkiCommand::Rotate { step, dir } => take_step(*step, dir),
+        PkiCommand::Renew { dir } => renew(dir),
     }
+}
+
+fn renew(dir: &Path) -> anyhow::Result<()> {
+    quorate_apiserver::pki::extend::extend(dir, &Env::real()).context("the CAs were not renewed")?;
+    Ok(super::print(&format!(
+        "{}: the CAs are valid for ten years, with the same keys\nCopy the directory to every member, and restart the \
+         members one by one.\nThen give clients the new ca.crt, or regenerate their kubeconfigs.\n",
+        dir.display()
+    ))?)
 }
 
 fn take_step(step: RotationStep, dir: &Path) -> anyhow::Result<()> {

@@ -139,7 +139,9 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     let config = node_agent::config(&flags.node, &node, &membership)?;
     let identity = Identity::node(&place.name);
     let client = kube::Client::new(control_plane.server.in_process(identity, None), "default");
-    Err(node_agent::start(config, node_agent::options(&flags.node)?, client, env, scope).await)
+    let mut options = node_agent::options(&flags.node)?;
+    (options.owns_name, options.certificate_expiry) = (true, Some(membership.certificate_expiry()));
+    Err(node_agent::start(config, options, client, env, scope).await)
 }
 
 fn announce_ready(kubeconfig: &Path, is_hub: bool) {

@@ -496,6 +496,14 @@ pub(crate) enum PkiCommand {
         #[arg(long, value_name = "DIR")]
         dir: PathBuf,
     },
+    /// Make the CAs valid for ten years from now, with the same keys; also if they have expired.
+    ///
+    /// Then copy the directory to every member, and restart the members. Nodes follow by themselves.
+    Renew {
+        /// The directory of the CAs and keys.
+        #[arg(long, value_name = "DIR")]
+        dir: PathBuf,
+    },
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -519,6 +527,9 @@ pub(crate) struct Balancer {
     /// Exit after this long without a connection [default: never].
     #[arg(long, value_name = "DURATION", value_parser = crate::flags::duration)]
     pub idle_exit: Option<std::time::Duration>,
+    /// Follow changes of the members, and remember them, by asking the cluster as this kubeconfig's user.
+    #[arg(long, value_name = "FILE", conflicts_with = "exec_plugin")]
+    pub kubeconfig: Option<PathBuf>,
     /// Act as the exec plugin of `quorate kubeconfig --failover`: start the balancer in the background.
     #[arg(long, conflicts_with = "idle_exit")]
     pub exec_plugin: bool,

@@ -11,7 +11,7 @@ use ipnet::IpNet;
 use quorate_apiserver::GuardMode;
 use quorate_apiserver::bootstrap::Settings;
 use quorate_apiserver::founding::{self, FoundingError};
-use quorate_apiserver::pki::Pki;
+use quorate_apiserver::pki::{Pki, PkiError};
 use quorate_apiserver::pod_cidr::{self, PodNetwork};
 use quorate_apiserver::server::{self, Server};
 use quorate_apiserver::storage::Storage;
@@ -38,6 +38,7 @@ const MAX_LEARNERS: usize = 5;
 const ROUTES_USER: &str = "system:kube-proxy";
 /// History is kept for five minutes, and clients count on its being gone after ten.
 const COMPACT_EVERY: Duration = Duration::from_mins(1);
+const CA_DATES_PERIOD: Duration = Duration::from_secs(10);
 const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// What a member is told beside its [`ApiFlags`].
@@ -189,6 +190,7 @@ impl ControlPlane {
         keyring.follow(store.clone(), report_key_services(server.clone()), metrics, &api)?;
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
+        api.spawn_until_cancelled("ca-dates", report_ca_dates(Arc::clone(&pki), env.clone()));
         crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
         serve(&server, &pki, &cluster, &server.config().served_names, listeners, &serving)?;
@@ -296,6 +298,19 @@ fn start_optional_parts(server: &Server, flags: &ApiFlags, scope: &Scope) {
     }
 }
 
+/// A CA may expire while the member runs, or turn out to be from the future when the clock is set.
+async fn report_ca_dates(pki: Arc<Pki>, env: Env) {
+    let mut reported = None;
+    loop {
+        let problem = pki.date_problem();
+        if let Some(problem) = problem.as_ref().filter(|_| problem != reported) {
+            tracing::error!("{problem}");
+        }
+        reported = problem;
+        env.clock.sleep(CA_DATES_PERIOD).await;
+    }
+}
+
 fn report_key_services(server: Server) -> impl Fn(Option<Result<(), String>>) {
     move |health| server.set_key_services(health)
 }
@@ -359,10 +374,14 @@ pub(crate) fn open_pki(flags: &ApiFlags, membership: &Membership, env: &Env) -> 
     if membership.initial_members.len() <= 1 {
         return Ok(Pki::open_or_create(&dir, env)?);
     }
-    Pki::open(&dir, env).with_context(|| {
-        let dir = dir.display();
-        format!("members share their certificate authorities: run `quorate pki create --dir {dir}` once and copy the directory to every member")
-    })
+    match Pki::open(&dir, env) {
+        // It names its own remedy; new CAs would lock every node out.
+        Err(expired @ PkiError::Expired { .. }) => Err(expired.into()),
+        opened => opened.with_context(|| {
+            let dir = dir.display();
+            format!("members share their certificate authorities: run `quorate pki create --dir {dir}` once and copy the directory to every member")
+        }),
+    }
 }
 
 fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings> {

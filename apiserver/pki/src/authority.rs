@@ -17,11 +17,12 @@ use sha2::{Digest, Sha256};
 
 use super::{PkiError, der, files};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 pub const LEAF_VALIDITY: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const ROOT_VALIDITY: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 /// Certificates begin a little in the past, so that a client whose clock is behind accepts them.
 pub const BACKDATE: Duration = Duration::from_secs(5 * 60);
+/// The same for servers and members, whose peers may keep their hardware clocks in any time zone.
+const SKEW_BACKDATE: Duration = Duration::from_secs(2 * 24 * 60 * 60);
 /// More names than any node or member has; a request with more is refused.
 const MAX_REQUEST_NAMES: usize = 64;
 
@@ -94,15 +95,17 @@ pub struct Authority {
     pem: String,
     /// The one that signs is the first.
     trusted: Vec<CertificateDer<'static>>,
+    /// The digests of earlier certificates for the same keys ([`super::extend`]).
+    pub(super) superseded: Vec<String>,
     not_after: Timestamp,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// A new root; certificate and key in PEM.
-    pub(super) fn generate(name: &str, env: &Env) -> Result<(String, String), PkiError> {
+    /// A new root that lasts ten years from `now`; certificate and key in PEM.
+    pub(super) fn generate(name: &str, now: Timestamp, env: &Env) -> Result<(String, String), PkiError> {
         let key = KeyPair::generate().map_err(issue_error)?;
-        let mut params = params(&Subject::new(name), ROOT_VALIDITY, env);
+        let mut params = root_params(name, now, env);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages =
             vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -131,7 +134,8 @@ impl Authority {
         }
         let issuer =
             Issuer::from_ca_cert_der(&trusted[0], pair).map_err(|error| malformed(&certificate, error.to_string()))?;
-        Ok(Self { pem: trusted.iter().map(|root| pem_of(root)).collect(), trusted, not_after, issuer })
+        let superseded = super::extend::superseded(dir, file)?.iter().map(|root| super::digest(root)).collect();
+        Ok(Self { pem: trusted.iter().map(|root| pem_of(root)).collect(), trusted, superseded, not_after, issuer })
     }
 
     /// All roots that are believed, in PEM; the one that signs is the first.
@@ -250,7 +254,7 @@ pub(crate) fn inspect(der: &[u8]) -> Result<(Vec<u8>, Timestamp), String> {
 }
 
 /// kubeadm and OpenSSL write PKCS #1 and SEC 1 keys; rcgen reads PKCS #8 only, which wraps them with their algorithm.
-fn key_pair(pem: &str) -> Result<KeyPair, rcgen::Error> {
+pub(super) fn key_pair(pem: &str) -> Result<KeyPair, rcgen::Error> {
     const RSA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
     const P256: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07";
     const P384: &[u8] = b"\x06\x07\x2a\x86\x48\xce\x3d\x02\x01\x06\x05\x2b\x81\x04\x00\x22";
@@ -272,6 +276,11 @@ fn key_pair(pem: &str) -> Result<KeyPair, rcgen::Error> {
 
 fn leaf_params(subject: &Subject<'_>, purpose: Purpose, env: &Env) -> CertificateParams {
     let mut params = params(subject, LEAF_VALIDITY, env);
+    // The start of a node's client certificate says when it was issued, which decides whether it is revoked.
+    if purpose != Purpose::Client || subject.organization != Some(super::identity::NODES) {
+        let start = since_epoch(env.clock.wall()).saturating_sub(SKEW_BACKDATE);
+        params.not_before = rcgen::date_time_ymd(1970, 1, 1) + start;
+    }
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
     params.extended_key_usages = match purpose {
         Purpose::Server => vec![ExtendedKeyUsagePurpose::ServerAuth],
@@ -290,12 +299,24 @@ fn params(subject: &Subject<'_>, validity: Duration, env: &Env) -> CertificatePa
     }
     name.push(DnType::CommonName, subject.common_name);
     params.distinguished_name = name;
-    let now = Duration::from_secs(u64::try_from(env.clock.wall().as_second()).unwrap_or(0)).max(DAY);
+    let now = since_epoch(env.clock.wall());
     let epoch = rcgen::date_time_ymd(1970, 1, 1);
     params.not_before = epoch + now.saturating_sub(BACKDATE);
     params.not_after = epoch + (now + validity);
     params.serial_number = Some(serial(env));
     params
+}
+
+/// A root has always been valid: clients keep it for years, so it must not depend on a clock that was ahead.
+pub(super) fn root_params(name: &str, now: Timestamp, env: &Env) -> CertificateParams {
+    let mut params = params(&Subject::new(name), ROOT_VALIDITY, env);
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    (params.not_before, params.not_after) = (epoch, epoch + (since_epoch(now) + ROOT_VALIDITY));
+    params
+}
+
+fn since_epoch(time: Timestamp) -> Duration {
+    Duration::from_secs(u64::try_from(time.as_second()).unwrap_or(0))
 }
 
 /// A random positive serial number: a key certified twice must not get the same one.
@@ -306,6 +327,6 @@ fn serial(env: &Env) -> SerialNumber {
     SerialNumber::from_slice(&bytes)
 }
 
-fn issue_error(error: rcgen::Error) -> PkiError {
+pub(super) fn issue_error(error: rcgen::Error) -> PkiError {
     PkiError::Issue { reason: error.to_string() }
 }

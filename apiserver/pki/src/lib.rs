@@ -8,7 +8,8 @@
 //! It knows certificates, keys and the [`identity`] that they prove, and nothing of the store or of who may do what.
 //! Start at [`Pki`], then [`authority`] and [`tls`].
 //!
-//! Flow: [`Pki::create`] or [`Pki::open`] → leaves → TLS configurations that [`renew`] them. [`rotate`] replaces the CAs.
+//! Flow: [`Pki::create`] or [`Pki::open`] → leaves → TLS configurations that [`renew`] them. [`rotate`] replaces the CAs,
+//! and [`extend`] gives them new dates.
 //!
 //! Invariants: a file is whole or absent ([`files`]); a leaf is renewed before it expires (`tests.rs`).
 //!
@@ -17,7 +18,9 @@
 pub mod attributes;
 pub mod authority;
 pub mod client_certificate;
+mod dates;
 pub(crate) mod der;
+pub mod extend;
 pub mod files;
 pub mod identity;
 pub mod jws;
@@ -60,6 +63,9 @@ pub const PEER_NAME: &str = "quorate-member";
 const AUTHORITIES: [(&str, &str); 3] =
     [("ca", "kubernetes"), ("peer-ca", "quorate-peers"), ("front-proxy-ca", "front-proxy")];
 
+/// 2026-01-01. A clock that shows less has not been set.
+const EARLIEST_PLAUSIBLE: jiff::Timestamp = jiff::Timestamp::constant(1_767_225_600, 0);
+
 /// What is wrong with a pki directory, and what to do about it.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
@@ -79,7 +85,12 @@ pub enum PkiError {
     Malformed { path: PathBuf, reason: String },
     #[error("{} and {} do not belong together: restore both from the same copy", certificate.display(), key.display())]
     Mismatch { certificate: PathBuf, key: PathBuf },
-    #[error("the CA {} expired on {at}: replace it, then restart the members", path.display())]
+    #[error(
+        "the CA {} expired on {at}: if this machine's clock is right, run `quorate pki renew --dir {}`, copy the directory \
+         to every member and restart the members",
+        path.display(),
+        path.parent().unwrap_or(path).display()
+    )]
     Expired { path: PathBuf, at: jiff::Timestamp },
     #[error("the next step of the rotation is `{next}`")]
     OutOfOrder { next: String },
@@ -106,9 +117,13 @@ impl Pki {
     /// Makes a new set of roots in `dir`, which must be absent or empty. All files appear at once: of several
     /// processes that try, one succeeds and the others get [`PkiError::AlreadyExists`].
     pub fn create(dir: &Path, env: &Env) -> Result<Self, PkiError> {
+        Self::create_at(dir, env.clock.wall(), env)
+    }
+
+    fn create_at(dir: &Path, now: jiff::Timestamp, env: &Env) -> Result<Self, PkiError> {
         let mut files = Vec::new();
         for (file, name) in AUTHORITIES {
-            let (certificate, key) = Authority::generate(name, env)?;
+            let (certificate, key) = Authority::generate(name, now, env)?;
             files.push((format!("{file}.crt"), certificate));
             files.push((format!("{file}.key"), key));
         }
@@ -134,9 +149,9 @@ impl Pki {
         })
     }
 
-    /// [`Pki::open`], after [`Pki::create`] where there is none yet.
+    /// [`Pki::open`], after [`Pki::create`] where there is none yet. That may be at a first boot, before the clock is set.
     pub fn open_or_create(dir: &Path, env: &Env) -> Result<Self, PkiError> {
-        match Self::create(dir, env) {
+        match Self::create_at(dir, env.clock.wall().max(EARLIEST_PLAUSIBLE), env) {
             Err(PkiError::AlreadyExists { .. }) => Self::open(dir, env),
             outcome => outcome,
         }
@@ -174,6 +189,7 @@ impl Pki {
     /// Whether the authority with this digest is believed: during a rotation two are.
     pub fn trusts(&self, ca_hash: &str) -> bool {
         self.cluster.trusted().iter().any(|root| digest(root) == ca_hash)
+            || self.cluster.superseded.iter().any(|earlier| earlier == ca_hash)
     }
 
     /// The API's serving certificate: the member's `addresses` (IPs or names) and every well-known name.

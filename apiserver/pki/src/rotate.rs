@@ -40,18 +40,22 @@ pub fn rotate(dir: &Path, step: Step, env: &Env) -> Result<(), PkiError> {
         match step {
             Step::Trust => {
                 // Under a name of its own, for verifiers look for a certificate's issuer by name.
-                let (root, key) = Authority::generate(&format!("{name}-{}", env.random.suffix(5)), env)?;
+                let (root, key) =
+                    Authority::generate(&format!("{name}-{}", env.random.suffix(5)), env.clock.wall(), env)?;
                 write_private(&waiting_key(dir, file), key.as_bytes(), env)?;
                 write_private(&roots, format!("{}{root}", authority.pem()).as_bytes(), env)?;
             }
             Step::Sign => files::rename(&waiting_key(dir, file), &dir.join(format!("{file}.key")))?,
-            Step::Retire => write_private(&roots, super::authority::pem_of(authority.certificate()).as_bytes(), env)?,
+            Step::Retire => {
+                super::extend::forget_superseded(dir, file, authority.certificate(), env)?;
+                write_private(&roots, super::authority::pem_of(authority.certificate()).as_bytes(), env)?;
+            }
         }
     }
     Ok(())
 }
 
-fn waiting_key(dir: &Path, file: &str) -> PathBuf {
+pub(super) fn waiting_key(dir: &Path, file: &str) -> PathBuf {
     dir.join(format!("{file}.next.key"))
 }
 

@@ -192,3 +192,72 @@ fn a_node_that_is_named_like_a_service_does_not_pass_as_it() {
         assert_eq!(client_accepts(pki.cluster(), &certificate, name, at("2026-06-01T12:00:00Z")), granted, "{name}");
     }
 }
+
+const HOUR_MS: i64 = 3_600_000;
+const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
+
+#[tokio::test(start_paused = true)]
+async fn a_leaf_follows_a_clock_that_is_set_in_either_direction() {
+    let (home, env) = (tempfile::tempdir().unwrap(), env());
+    let pki = Arc::new(Pki::create(&home.path().join("pki"), &env).unwrap());
+    let renewed = renew::Renewed::new(&pki, "test", |pki| pki.member("m1", &[])).unwrap();
+    let at_boot_without_a_clock = 1000 - env.clock.wall().as_millisecond();
+    for offset in [2 * YEAR_MS, 0, at_boot_without_a_clock, 0] {
+        env.clock.set_offset(offset);
+        let now = at(&env.clock.wall().to_string());
+        assert!(client_accepts(pki.peer(), &renewed.get().certificate, PEER_NAME, now), "{offset}");
+    }
+    let behind = at("2026-05-31T22:00:00Z");
+    assert!(client_accepts(pki.peer(), &renewed.get().certificate, PEER_NAME, behind), "a peer in another time zone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn roots_made_at_a_first_boot_are_valid_whatever_the_clock_showed() {
+    for wrong in ["1970-01-01T00:00:05Z", "2031-01-01T00:00:00Z"] {
+        let home = tempfile::tempdir().unwrap();
+        let dir = home.path().join("pki");
+        Pki::open_or_create(&dir, &Env::simulated(wrong.parse().unwrap(), 1)).unwrap();
+        assert_eq!(Pki::open(&dir, &env()).unwrap().date_problem(), None, "{wrong}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn expired_roots_get_new_dates_and_keep_their_trust() {
+    let (home, env) = (tempfile::tempdir().unwrap(), env());
+    let dir = home.path().join("pki");
+    let old = Pki::create(&dir, &env).unwrap();
+    rotate::rotate(&dir, rotate::Step::Trust, &env).unwrap();
+    env.clock.set_offset(11 * YEAR_MS);
+    let refusal = Pki::open(&dir, &env).unwrap_err().to_string();
+    assert!(refusal.contains(&format!("run `quorate pki renew --dir {}`", dir.display())), "{refusal}");
+    assert_eq!(old.date_problem(), Some(refusal));
+
+    extend::extend(&dir, &env).unwrap();
+    let (new, now) = (Pki::open(&dir, &env).unwrap(), at(&env.clock.wall().to_string()));
+    assert!(new.ca_hash() != old.ca_hash() && new.trusts(&old.ca_hash()));
+    let (_rest, root) = x509_parser::parse_x509_certificate(new.cluster().certificate()).unwrap();
+    assert!(root.is_ca() && root.verify_signature(None).is_ok());
+    for (issuer, verifier) in [(&old, &new), (&new, &old)] {
+        assert!(client_accepts(verifier.peer(), &issuer.member("m", &[]).unwrap().certificate, PEER_NAME, now));
+    }
+    // The rotation goes on where it was.
+    rotate::rotate(&dir, rotate::Step::Sign, &env).unwrap();
+    rotate::rotate(&dir, rotate::Step::Retire, &env).unwrap();
+    assert!(!Pki::open(&dir, &env).unwrap().trusts(&old.ca_hash()));
+}
+
+#[tokio::test]
+async fn a_root_from_the_future_is_named_and_is_not_shortened() {
+    let (_home, pki) = made();
+    let key = rcgen::KeyPair::from_pem(&fs::read_to_string(pki.dir().join("ca.key")).unwrap()).unwrap();
+    let mut params = rcgen::CertificateParams::default();
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    (params.not_before, params.not_after) = (rcgen::date_time_ymd(2030, 1, 1), rcgen::date_time_ymd(2040, 1, 1));
+    fs::write(pki.dir().join("ca.crt"), params.self_signed(&key).unwrap().pem()).unwrap();
+    let problem = |env: &Env| Pki::open(pki.dir(), env).unwrap().date_problem();
+    assert!(problem(&env()).unwrap().contains("is not valid before 2030-01-01T00:00:00Z"));
+    extend::extend(pki.dir(), &env()).unwrap();
+    assert_eq!(problem(&env()), None);
+    let root = Pki::open(pki.dir(), &env()).unwrap().cluster().certificate().clone();
+    assert_eq!(authority::inspect(&root).unwrap().1.to_string(), "2040-01-01T00:00:00Z");
+}

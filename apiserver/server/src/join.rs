@@ -1,6 +1,7 @@
 //! How machines become nodes, and how nodes find the members: the two endpoints under `/quorate/v1`.
 
 mod reserved;
+pub(crate) mod returning;
 
 use http::{Response, StatusCode};
 use quorate_api::name::GroupResource;
@@ -138,7 +139,11 @@ pub(crate) fn members(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method != http::Method::GET {
         return Err(crate::verb::not_allowed());
     }
-    let mut answer = members_answer(&call.server.storage().store().status());
+    let status = call.server.storage().store().status();
+    let mut answer = members_answer(&status);
+    // A member that is down now may be the only one that is up when the node starts again.
+    let known = status.members.iter().map(|member| member.api_address.as_str());
+    answer["known"] = known.filter(|api| !api.is_empty()).collect();
     // A node that has other roots asks for new certificates, and gets these with them.
     answer["roots"] = call.server.pki().map(|pki| quorate_apiserver_pki::digest(pki.cluster().pem().as_bytes())).into();
     Ok(respond::json(StatusCode::OK, &answer))

@@ -441,6 +441,38 @@ async fn a_deleted_node_renews_nothing_until_it_joins_again() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_returns_by_its_old_key_while_its_node_exists() {
+    const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+    const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    let (cluster, request, node) = (rooted().await, join_request(&["n1"]), json!({"metadata": {"name": "n1"}}));
+    let old = cluster.join(&request).await.field("/clientCert");
+    let (user, foreign) = (cluster.pki.admin().unwrap(), rooted().await.pki.node_client("n1").unwrap());
+    cluster.world.post("/api/v1/nodes", &node).await.expect(201);
+    let with = async |certificate: &Value| cluster.presenting(certificate, "10.0.0.1", JOIN_PATH, &request).await;
+
+    cluster.env.clock.set_offset(2 * YEAR_MS);
+    cluster.presenting(&old, "10.0.0.1", "/api/v1/nodes", &node).await.expect(401);
+    cluster.presenting(&old, "10.0.0.1", JOIN_PATH, &join_request(&["n2"])).await.expect(400);
+    with(&json!(user.certificate)).await.expect(401);
+    with(&json!(foreign.certificate)).await.expect(401);
+    let early = with(&old).await.expect(200).field("/clientCert");
+    cluster.env.clock.set_offset(0);
+    with(&early).await.expect(200);
+
+    cluster.env.clock.set_offset(4 * YEAR_MS);
+    let used = json!({"quorate.io/certificate-expiry": "2028-06-01T00:00:00Z"});
+    cluster.world.post(LEASES, &json!({"metadata": {"name": "n1", "annotations": used}})).await.expect(201);
+    let refusal = with(&old).await.expect(403);
+    assert!(refusal.message().contains("its Node has used a later one"), "{}", refusal.message());
+    with(&early).await.expect(200);
+    cluster.world.delete("/api/v1/nodes/n1", &Value::Null).await.expect(200);
+    let refusal = with(&early).await.expect(403);
+    assert!(refusal.message().contains("its Node does not exist"), "{}", refusal.message());
+    cluster.world.post("/api/v1/nodes", &node).await.expect(201);
+    with(&early).await.expect(403);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_serving_certificate_lacks_the_addresses_of_other_nodes() {
     let (cluster, request) = (rooted().await, join_request(&["n1", "10.0.0.2", "10.0.0.3"]));
     let other =

@@ -7,6 +7,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 use quorate_env::{Env, Scope};
 use serde::Deserialize;
+use tokio::sync::watch;
 
 use super::Handle;
 
@@ -21,6 +22,8 @@ const PAUSE_JITTER: f64 = 0.2;
 #[serde(default)]
 struct Answer {
     members: Vec<String>,
+    /// Also those that are down. Older members do not send it.
+    known: Option<Vec<String>>,
     leader: Option<String>,
     ready: bool,
     quorum: bool,
@@ -30,17 +33,27 @@ impl Answer {
     /// The list, unless the member that made it is cut off from the others.
     fn trusted(self) -> Option<Vec<String>> {
         let knows = self.leader.is_some() && self.ready && self.quorum;
-        knows.then_some(self.members)
+        knows.then_some(self.known.unwrap_or(self.members))
     }
 }
 
 /// Refresh the balancer's members until the scope ends.
 pub fn start(handle: Handle, client: Client, env: Env, scope: &Scope) {
+    start_reporting(handle, client, watch::Sender::default(), env, scope);
+}
+
+/// [`start`], and each new list goes to `learned` too.
+pub fn start_reporting(handle: Handle, client: Client, learned: watch::Sender<Vec<String>>, env: Env, scope: &Scope) {
     scope.spawn_lasting_until_cancelled("balancer-refresh", async move {
         loop {
             env.clock.sleep(env.random.jitter(REFRESH_PAUSE, PAUSE_JITTER)).await;
             match env.clock.timeout(REFRESH_DEADLINE, members(&client)).await {
-                Ok(Ok(Some(members))) => handle.learn(&members),
+                Ok(Ok(Some(members))) => {
+                    handle.learn(&members);
+                    if !members.is_empty() && *learned.borrow() != members {
+                        learned.send_replace(members);
+                    }
+                }
                 Ok(Ok(None)) => {
                     tracing::info!("a member without a quorum was asked for the members: its list is not used");
                 }
@@ -100,6 +113,9 @@ mod tests {
             answer[field] = doubt;
             assert_eq!(trusted(answer), None, "{field}");
         }
+        let mut one_down = whole.clone();
+        one_down["known"] = serde_json::json!(["a:1", "b:1", "c:1"]);
+        assert_eq!(trusted(one_down).unwrap(), ["a:1", "b:1", "c:1"]);
         assert_eq!(trusted(serde_json::json!({"members": ["a:1"]})), None, "an older member does not say");
     }
 

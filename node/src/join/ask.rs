@@ -35,7 +35,7 @@ enum AttemptError {
     #[error("{0}")]
     Io(std::io::Error),
     #[error("{0}")]
-    Http(#[from] hyper::Error),
+    Http(hyper::Error),
     #[error("{0}")]
     Request(#[from] http::Error),
     #[error("{0}")]
@@ -60,9 +60,24 @@ impl From<std::io::Error> for AttemptError {
             Some(rustls::Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
             )) => Self::Foreign,
+            _ if is_refused_as_expired(&error) => Self::Refused(error.to_string()),
             _ => Self::Io(error),
         }
     }
+}
+
+impl From<hyper::Error> for AttemptError {
+    fn from(error: hyper::Error) -> Self {
+        let cause = std::error::Error::source(&error).and_then(|cause| cause.downcast_ref::<std::io::Error>());
+        let refusal = cause.filter(|cause| is_refused_as_expired(cause)).map(ToString::to_string);
+        refusal.map_or(Self::Http(error), Self::Refused)
+    }
+}
+
+/// A server that checks the client's certificate in the handshake sends an alert in place of a 401.
+fn is_refused_as_expired(error: &std::io::Error) -> bool {
+    let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    matches!(tls, Some(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateExpired)))
 }
 
 /// By what right the node asks.
@@ -86,6 +101,15 @@ impl Credential<'_> {
             }
             Self::Kept(record) => record.client_config(),
         }
+    }
+
+    /// The members that were configured may all have been replaced since the node joined.
+    pub(super) fn members(self, joining: &Joining) -> Vec<String> {
+        let learned = match self {
+            Self::Token(_, Some(record)) | Self::Kept(record) => record.further_members(&joining.members),
+            Self::Token(_, None) => Vec::new(),
+        };
+        [joining.members.clone(), learned].concat()
     }
 
     /// These members are of another cluster.
@@ -146,6 +170,7 @@ pub(super) async fn certify(
         serving_cert: answer.serving_cert,
         serving_key,
         members: if answer.members.is_empty() { joining.members.clone() } else { answer.members },
+        configured: joining.members.clone(),
         pod_cidr: answer.pod_cidr,
         cluster_dns: answer.cluster_dns,
         cluster_domain: answer.cluster_domain,
@@ -175,15 +200,18 @@ async fn ask_members(
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
     let deadline = env.clock.now() + limit;
     let (mut last, mut told) = ("no member is named".to_owned(), String::new());
+    let members = credential.members(joining);
     while env.clock.now() < deadline {
         let mut foreign = Vec::new();
-        for member in &joining.members {
+        for member in &members {
             match env.clock.timeout(ATTEMPT_LIMIT, ask(member, tls.clone(), credential, body.clone())).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(AttemptError::Refused(message))) => return Err(JoinError::Refused(message)),
                 Ok(Err(AttemptError::Taken(message))) => return Err(JoinError::Taken(message)),
                 Ok(Err(error)) => {
-                    foreign.extend(matches!(error, AttemptError::Foreign).then_some(member.as_str()));
+                    // The address of a former member may be anybody's by now.
+                    let is_mistake = matches!(error, AttemptError::Foreign) && joining.members.contains(member);
+                    foreign.extend(is_mistake.then_some(member.as_str()));
                     last = format!("{member}: {error}");
                 }
                 Err(elapsed) => last = format!("{member}: {elapsed}"),
@@ -194,7 +222,7 @@ async fn ask_members(
             return Err(credential.foreign(joining, &foreign));
         }
         if last != told {
-            tracing::warn!(%last, members = joining.members.join(","), "not joined yet; trying on");
+            tracing::warn!(%last, members = members.join(","), "not joined yet; trying on");
             told.clone_from(&last);
         }
         env.clock.sleep(backoff.next_delay()).await;
@@ -211,9 +239,22 @@ pub(super) enum FirstContact {
     Nobody,
 }
 
+/// Another cluster at a configured address is a mistake if the address is new. If it has served before, it may have been
+/// given away since, and the members that the node has learned decide.
 pub(super) async fn first_contact(joining: &Joining, kept: &Record, env: &Env) -> FirstContact {
+    let found = contact(&joining.members, kept, env).await;
+    if found == FirstContact::Foreign && kept.configured == joining.members {
+        let learned = kept.further_members(&joining.members);
+        if contact(&learned, kept, env).await == FirstContact::Ours {
+            return FirstContact::Ours;
+        }
+    }
+    found
+}
+
+async fn contact(members: &[String], kept: &Record, env: &Env) -> FirstContact {
     let Ok(tls) = kept.client_config().map(Arc::new) else { return FirstContact::Nobody };
-    let looks = joining.members.iter().map(|member| env.clock.timeout(CONTACT_LIMIT, connect(member, tls.clone())));
+    let looks = members.iter().map(|member| env.clock.timeout(CONTACT_LIMIT, connect(member, tls.clone())));
     let seen: Vec<FirstContact> = join_all(looks)
         .await
         .into_iter()

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::{JoinError, Joining, renewal};
-use crate::balancer::Probe;
+use crate::balancer::{self, Probe, refresh};
 use crate::config::{ClusterNetwork, Leaf, ServerTls};
 
 pub(super) const FILE: &str = "membership.json";
@@ -51,6 +51,9 @@ pub(super) struct Record {
     pub(super) serving_key: String,
     /// `host:port` of the members' API servers.
     pub(super) members: Vec<String>,
+    /// The members that the node was configured with when it learned those.
+    #[serde(default)]
+    pub(super) configured: Vec<String>,
     pub(super) pod_cidr: Option<IpNet>,
     pub(super) cluster_dns: IpAddr,
     pub(super) cluster_domain: String,
@@ -81,7 +84,10 @@ impl Record {
         };
         if client.until <= now {
             Standing::Expired(client.until)
-        } else if client.due().min(serving.due()) <= now || self.addresses != addresses {
+        } else if client.due().min(serving.due()) <= now
+            || now < client.since.max(serving.since)
+            || self.addresses != addresses
+        {
             Standing::Due
         } else {
             Standing::Good
@@ -91,6 +97,15 @@ impl Record {
     /// When the first of the certificates wants to be renewed.
     pub(super) fn due(&self) -> Option<Timestamp> {
         Some(Validity::of(&self.client_cert)?.due().min(Validity::of(&self.serving_cert)?.due()))
+    }
+
+    fn expiry(&self) -> Timestamp {
+        Validity::of(&self.client_cert).map_or(Timestamp::UNIX_EPOCH, |validity| validity.until)
+    }
+
+    /// The members that it has learned and that are not among `configured`.
+    pub(super) fn further_members(&self, configured: &[String]) -> Vec<String> {
+        self.members.iter().filter(|member| !configured.contains(member)).cloned().collect()
     }
 
     fn leaf(&self) -> Leaf {
@@ -247,6 +262,9 @@ struct HandedOut {
 struct Inner {
     joining: Joining,
     record: Mutex<Record>,
+    /// Held from reading the record to writing its successor.
+    writing: tokio::sync::Mutex<()>,
+    expiry: watch::Sender<Timestamp>,
     leaf: watch::Sender<Leaf>,
     roots: watch::Sender<String>,
     probe: watch::Sender<Arc<ClientConfig>>,
@@ -269,7 +287,9 @@ impl Membership {
         record.client_config()?;
         let leaf = watch::Sender::new(record.leaf());
         let (roots, probe) = (watch::Sender::new(record.ca.clone()), watch::Sender::new(record.probe_config()?.into()));
-        Ok(Self(Arc::new(Inner { joining, record: Mutex::new(record), leaf, roots, probe, clients: Mutex::default() })))
+        let (expiry, writing) = (watch::Sender::new(record.expiry()), tokio::sync::Mutex::default());
+        let (record, clients) = (Mutex::new(record), Mutex::default());
+        Ok(Self(Arc::new(Inner { joining, record, writing, expiry, leaf, roots, probe, clients })))
     }
 
     pub(super) fn joining(&self) -> &Joining {
@@ -333,8 +353,48 @@ impl Membership {
         scope.spawn_lasting_until_cancelled("certificates", renewal::run(self.clone(), env.clone()));
     }
 
+    /// For [`crate::Options::certificate_expiry`].
+    pub fn certificate_expiry(&self) -> watch::Receiver<Timestamp> {
+        self.0.expiry.subscribe()
+    }
+
+    /// Gives the balancer the members that the node has learned before, and keeps both up to date until the scope ends.
+    pub fn follow_members(&self, balancer: balancer::Handle, client: kube::Client, env: &Env, scope: &Scope) {
+        let configured = &self.0.joining.members;
+        balancer.learn(&[configured.clone(), self.record().further_members(configured)].concat());
+        let (learned, mut changes) = watch::channel(Vec::new());
+        refresh::start_reporting(balancer, client, learned, env.clone(), scope);
+        let (this, clock) = (self.clone(), env.clock.clone());
+        scope.spawn_until_cancelled("remember-members", async move {
+            while changes.changed().await.is_ok() {
+                let members = changes.borrow_and_update().clone();
+                if let Err(error) = this.remember(members).await {
+                    tracing::warn!(%error, "the node has not stored the list of members");
+                    clock.sleep(refresh::REFRESH_PAUSE).await;
+                    changes.mark_changed();
+                }
+            }
+        });
+    }
+
+    async fn remember(&self, members: Vec<String>) -> Result<(), JoinError> {
+        let _writing = self.0.writing.lock().await;
+        let (old, configured) = (self.record(), self.0.joining.members.clone());
+        if old.members != members || old.configured != configured {
+            let record = Record { members, configured, ..old };
+            store(&self.0.joining.path(), &record).await?;
+            *self.0.record.lock() = record;
+        }
+        Ok(())
+    }
+
     /// Put a new record in the old one's place, for everybody.
-    pub(super) async fn replace(&self, record: Record) -> Result<(), JoinError> {
+    pub(super) async fn replace(&self, mut record: Record) -> Result<(), JoinError> {
+        let _writing = self.0.writing.lock().await;
+        // The answer has only the members that are up.
+        let down = self.record().further_members(&record.members);
+        record.members.extend(down);
+        record.members.truncate(balancer::pool::MAX_MEMBERS);
         store(&self.0.joining.path(), &record).await?;
         let addresses: Vec<(String, Arc<RwLock<kube::Client>>)> =
             self.0.clients.lock().iter().map(|handed| (handed.address.clone(), handed.client.clone())).collect();
@@ -346,6 +406,7 @@ impl Membership {
         self.0.probe.send_replace(record.probe_config()?.into());
         self.0.roots.send_replace(record.ca.clone());
         self.0.leaf.send_replace(record.leaf());
+        self.0.expiry.send_replace(record.expiry());
         *self.0.record.lock() = record;
         Ok(())
     }
@@ -376,12 +437,14 @@ mod tests {
             serving_cert: year,
             serving_key: String::new(),
             members: Vec::new(),
+            configured: Vec::new(),
             pod_cidr: None,
             cluster_dns: "10.96.0.10".parse().unwrap(),
             cluster_domain: "cluster.local".into(),
             service_cidr: "10.96.0.0/16".parse().unwrap(),
         };
         let at = |time: &str| record.standing(&record.addresses, time.parse().unwrap());
+        assert_eq!(at("2025-12-31T23:59:59Z"), Standing::Due, "not yet valid");
         assert_eq!(at("2026-08-31T00:00:00Z"), Standing::Good);
         assert_eq!(at("2026-09-01T00:00:00Z"), Standing::Due);
         assert_eq!(at("2026-12-30T23:59:59Z"), Standing::Due);

@@ -1,4 +1,5 @@
-//! New certificates for a node that runs: when two thirds of their life are over, and when the cluster's roots change.
+//! New certificates for a node that runs: when two thirds of their life are over, when the node or a member finds them not
+//! valid now, and when the cluster's roots change.
 
 use std::time::Duration;
 
@@ -14,19 +15,22 @@ const LOOK_PERIOD: Duration = Duration::from_secs(15);
 const LOOK_JITTER: f64 = 0.2;
 const RETRY_INITIAL: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(30);
+/// When new certificates are due at once, the node's clock differs from the member's. For so long only members decide.
+const SKEW_PAUSE: Duration = Duration::from_hours(1);
 
 /// Runs until it is dropped.
 pub(super) async fn run(membership: Membership, env: Env) {
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
+    let mut skewed_until = env.clock.now();
     loop {
         let now = env.clock.wall();
         let record = membership.record();
-        if record.standing(&membership.joining().addresses, now) == Standing::Good {
-            let rest = record.due().map(|due| Duration::try_from(due.duration_since(now)).unwrap_or_default());
+        if record.standing(&membership.joining().addresses, now) == Standing::Good || env.clock.now() < skewed_until {
+            let rest = record.due().and_then(|due| Duration::try_from(due.duration_since(now)).ok());
             // Certificates count in seconds.
-            let rest = rest.unwrap_or_default() + Duration::from_secs(1);
+            let rest = rest.unwrap_or(LOOK_PERIOD) + Duration::from_secs(1);
             env.clock.sleep(rest.min(env.random.jitter(LOOK_PERIOD, LOOK_JITTER))).await;
-            let outdated = has_other_roots(&membership, &env).await;
+            let outdated = is_outdated(&membership, &env).await;
             if !outdated
                 .inspect_err(|error| tracing::debug!(%error, "cannot refresh the CA certificates"))
                 .unwrap_or(false)
@@ -38,6 +42,10 @@ pub(super) async fn run(membership: Membership, env: Env) {
             Ok(()) => {
                 tracing::info!("the node has new certificates");
                 backoff.reset();
+                if membership.record().standing(&membership.joining().addresses, env.clock.wall()) != Standing::Good {
+                    tracing::warn!("this machine's clock differs from the member's; set both, for example with NTP");
+                    skewed_until = env.clock.now() + SKEW_PAUSE;
+                }
             }
             Err(error) => {
                 tracing::warn!(%error, "the node's certificates are not renewed");
@@ -47,21 +55,20 @@ pub(super) async fn run(membership: Membership, env: Env) {
     }
 }
 
-async fn has_other_roots(membership: &Membership, env: &Env) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
+/// Whether a member has other roots, or does not accept the node's certificate.
+async fn is_outdated(membership: &Membership, env: &Env) -> Result<bool, Box<dyn std::error::Error + Send + Sync>> {
     let (client, request) =
         (membership.any_client().await?, http::Request::get("/quorate/v1/members").body(Vec::new())?);
-    let answer: serde_json::Value = env.clock.timeout(RENEW_LIMIT, client.request(request)).await??;
+    let answer: serde_json::Value = match env.clock.timeout(RENEW_LIMIT, client.request(request)).await? {
+        Err(kube::Error::Api(status)) if status.code == http::StatusCode::UNAUTHORIZED.as_u16() => return Ok(true),
+        answer => answer?,
+    };
     let own = crate::machine::hex(&Sha256::digest(membership.record().ca));
     Ok(answer["roots"].as_str().is_some_and(|theirs| theirs != own))
 }
 
 async fn renew(membership: &Membership, env: &Env) -> Result<(), JoinError> {
     let record = membership.record();
-    let mut joining = membership.joining().clone();
-    // The members that were named at the start may all have been replaced since.
-    joining
-        .members
-        .extend(record.members.iter().filter(|member| !membership.joining().members.contains(member)).cloned());
-    let renewed = ask::certify(&joining, Credential::Kept(&record), RENEW_LIMIT, env).await?;
+    let renewed = ask::certify(membership.joining(), Credential::Kept(&record), RENEW_LIMIT, env).await?;
     membership.replace(renewed).await
 }

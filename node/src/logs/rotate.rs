@@ -4,6 +4,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use quorate_env::{Env, Scope, blocking};
 
 use crate::pod::PodKey;
@@ -15,6 +18,7 @@ const PERIOD: Duration = Duration::from_secs(10);
 const LOG_MAX_BYTES: u64 = 10 << 20;
 /// Files per container, the one being written among them.
 const FILES_MAX: usize = 5;
+const STAMP: &str = "%Y%m%d-%H%M%S";
 
 pub fn start(runtime: Runtime, log_root: PathBuf, env: Env, scope: &Scope) {
     scope.spawn_lasting_until_cancelled("log-rotation", async move {
@@ -54,8 +58,8 @@ async fn rotate_if_large(path: &Path, id: &str, runtime: &Runtime, env: &Env) ->
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(error),
     }
-    let stamp = env.clock.wall().strftime("%Y%m%d-%H%M%S");
-    let old = PathBuf::from(format!("{}.{stamp}", path.display()));
+    let (current, now) = (path.to_owned(), env.clock.wall());
+    let old = blocking(move || next_name(&current, now)).await?;
     tokio::fs::rename(path, &old).await?;
     if let Err(error) = runtime.reopen_log(id).await {
         // The runtime goes on writing to the file it has: give it its name back.
@@ -66,9 +70,20 @@ async fn rotate_if_large(path: &Path, id: &str, runtime: &Runtime, env: &Env) ->
     blocking(move || remove_oldest(&path)).await
 }
 
-fn remove_oldest(path: &Path) -> std::io::Result<()> {
+/// Files are pruned by name, so the newest must sort last although the clock has gone back.
+fn next_name(path: &Path, now: Timestamp) -> std::io::Result<PathBuf> {
+    let after = |file: &PathBuf| {
+        let time = DateTime::strptime(STAMP, file.extension()?.to_str()?).ok()?;
+        Offset::UTC.to_timestamp(time).ok()?.checked_add(Duration::from_secs(1)).ok()
+    };
+    let stamp = rotated(path)?.iter().filter_map(after).fold(now, Timestamp::max);
+    Ok(PathBuf::from(format!("{}.{}", path.display(), stamp.strftime(STAMP))))
+}
+
+/// The oldest first.
+fn rotated(path: &Path) -> std::io::Result<Vec<PathBuf>> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     let prefix = format!("{name}.");
     let mut old: Vec<PathBuf> = std::fs::read_dir(directory)?
@@ -77,6 +92,26 @@ fn remove_oldest(path: &Path) -> std::io::Result<()> {
         .map(|entry| entry.path())
         .collect();
     old.sort();
+    Ok(old)
+}
+
+fn remove_oldest(path: &Path) -> std::io::Result<()> {
+    let old = rotated(path)?;
     let surplus = old.len().saturating_sub(FILES_MAX - 1);
     old.iter().take(surplus).try_for_each(std::fs::remove_file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_file_sorts_last_after_the_clock_has_gone_back() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str| directory.path().join(name);
+        std::fs::write(file("0.log.20260601-120000"), "").unwrap();
+        let next = |now: &str| next_name(&file("0.log"), now.parse().unwrap()).unwrap();
+        assert_eq!(next("2026-06-01T13:00:00Z"), file("0.log.20260601-130000"));
+        assert_eq!(next("2026-06-01T10:00:00Z"), file("0.log.20260601-120001"));
+    }
 }

@@ -27,6 +27,7 @@ use crate::probes::Prober;
 use crate::runtime::{PodObservation, Runtime};
 use crate::volumes::Volumes;
 
+mod clock;
 mod drift;
 mod keep;
 mod messages;
@@ -34,6 +35,7 @@ mod report;
 mod resize;
 mod terminate;
 
+use clock::Steps;
 use drift::Drift;
 use keep::keep;
 use resize::Resize;
@@ -133,6 +135,7 @@ struct Worker {
     /// The status the API has accepted last.
     reported: Option<PodStatus>,
     drift: Drift,
+    steps: Steps,
     resize: Resize,
     /// By container id. A token is cancelled when the sidecar's preStop hook has ended.
     sidecar_hooks: BTreeMap<String, CancellationToken>,
@@ -168,6 +171,7 @@ impl Worker {
         let (events, env) = (runner.events.clone(), runner.env.clone());
         let prober = Prober::new(runner.runtime.clone(), events, env, scope.child("probes"), wake.clone());
         Self {
+            steps: Steps::new(&runner.env.clock, &pod),
             runner,
             shared,
             key: PodKey::of(&pod),
@@ -226,10 +230,11 @@ impl Worker {
     /// One round. None when the pod is forgotten.
     async fn advance(&mut self, observed: &PodObservation) -> Option<Option<Timestamp>> {
         let desired = self.desired.borrow_and_update().clone();
-        let now = self.runner.env.clock.wall();
+        let now = self.now();
         let repair_at = self.detect_drift(&desired.pod, now);
         let mut pod = self.effective(&desired.pod);
         let allocate_at = self.allocate(&mut pod, now);
+        self.steps.extend_deadline(&mut pod);
         let pod = Arc::new(pod);
         self.memory.leaving = desired.leave;
         if let (None, Some(refusal)) = (&self.memory.verdict, &desired.refused) {
@@ -416,7 +421,7 @@ impl Worker {
     /// Whether the pod is forgotten.
     fn note(&mut self, work: Work, outcome: Outcome) -> bool {
         tracing::debug!(pod = %self.key.described(), ?work, ?outcome, "done");
-        let now = self.runner.env.clock.wall();
+        let now = self.now();
         self.memory.busy.remove(&work);
         match outcome {
             Outcome::Done => {

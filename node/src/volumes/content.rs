@@ -223,7 +223,7 @@ impl Volumes {
         let key = (PodKey::of(pod).uid, volume.to_owned(), source.path.clone());
         let seconds = source.expiration_seconds.unwrap_or(DEFAULT_TOKEN_SECONDS);
         let (kept, now) = (self.tokens.lock().get(&key).cloned(), self.env.clock.wall());
-        if let Some(kept) = kept.as_ref().filter(|kept| now < kept.renew_at) {
+        if let Some(kept) = kept.as_ref().filter(|kept| (kept.asked_at..kept.renew_at).contains(&now)) {
             return Ok(kept.token.token.clone());
         }
         let audience = source.audience.as_deref().filter(|audience| !audience.is_empty());
@@ -232,21 +232,25 @@ impl Volumes {
             // The old one is good for a while yet; and whatever the reason, nobody asks again at once.
             (Err(error), Some(kept)) => {
                 let renew_at = now.saturating_add(RENEW_RETRY).unwrap_or(Timestamp::MAX);
-                self.tokens.lock().insert(key, KeptToken { renew_at, ..kept.clone() });
+                self.tokens.lock().insert(key, KeptToken { renew_at, asked_at: now, ..kept.clone() });
                 return if now < kept.token.expires { Ok(kept.token.token) } else { Err(error.into()) };
             }
             (Err(error), None) => return Err(error.into()),
         };
         let text = token.token.clone();
         let renew_at = renew_at(token.expires, SignedDuration::from_secs(seconds), self.env.clock.wall());
-        self.tokens.lock().insert(key, KeptToken { token, renew_at });
+        self.tokens.lock().insert(key, KeptToken { token, renew_at, asked_at: now });
         Ok(text)
     }
 }
 
+/// A token that is due at once, or not yet valid, shows that the node's clock differs from the member's. Either may be
+/// corrected at any time, so such a token is replaced often.
 fn renew_at(expires: Timestamp, life: SignedDuration, now: Timestamp) -> Timestamp {
     let began = expires.saturating_sub(life).unwrap_or(now);
-    began.saturating_add((life * RENEW_AT_PERCENT / 100).min(RENEW_AT_MOST)).unwrap_or(Timestamp::MAX)
+    let due = began.saturating_add((life * RENEW_AT_PERCENT / 100).min(RENEW_AT_MOST)).unwrap_or(Timestamp::MAX);
+    let soon = now.saturating_add(RENEW_RETRY).unwrap_or(Timestamp::MAX);
+    if began > soon { soon } else { due.max(soon) }
 }
 
 fn optional<T>(found: Result<T, ObjectError>, optional: Option<bool>) -> Result<Option<T>, VolumeError> {
@@ -309,6 +313,10 @@ mod tests {
             renew_at(began + life, life, began).as_second() - began.as_second()
         };
         assert_eq!([due(600), due(3600), due(365 * 24 * 3600)], [480, 2880, 24 * 3600]);
+        let hour = SignedDuration::from_hours(1);
+        for skewed in [began - hour * 2, began + hour * 2] {
+            assert_eq!(renew_at(began + hour, hour, skewed), skewed + RENEW_RETRY);
+        }
     }
 
     #[test]

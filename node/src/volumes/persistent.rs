@@ -226,8 +226,9 @@ impl Persistent {
         let uid = PodKey::of(pod).uid;
         let at = Use { pod, uid: &uid, volume };
         let now = self.env.clock.wall();
-        let Some(record) = self.record(&uid, &volume.name).filter(|own| own.check_at.is_none_or(|due| due <= now))
-        else {
+        // It is further off than a period only if the clock was set back.
+        let is_due = |due: Timestamp| due <= now || due.checked_sub(CHECK_PERIOD).is_ok_and(|planned| planned > now);
+        let Some(record) = self.record(&uid, &volume.name).filter(|own| own.check_at.is_none_or(is_due)) else {
             return Ok(());
         };
         self.check_space(at, &record).await;

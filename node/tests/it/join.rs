@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_env::{Env, Scope};
+use quorate_node::balancer::{self, Probe};
 use quorate_node::join::{JoinError, Joining, Membership, forget, join};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -146,7 +147,7 @@ async fn a_name_that_is_taken_is_not_asked_for_again() {
 }
 
 #[tokio::test]
-async fn certificates_that_ran_out_want_a_token() {
+async fn expired_certificates_that_a_member_refuses_want_a_token() {
     let (member, home, env) = (FakeMember::start().await, tempfile::tempdir().unwrap(), Env::real());
     let day = Duration::from_secs(24 * 3600);
     member.set_life(Life { behind: day, ahead: Duration::ZERO });
@@ -178,7 +179,7 @@ async fn a_node_starts_with_what_it_has_while_the_cluster_is_away() {
 async fn a_running_node_gets_new_certificates_and_uses_them() {
     let (member, home, env) = (FakeMember::start().await, tempfile::tempdir().unwrap(), Env::real());
     // Two thirds are over in a second.
-    let (behind, ahead) = (Duration::from_secs(60), Duration::from_secs(31));
+    let (behind, ahead) = (Duration::from_secs(60), Duration::from_secs(32));
     member.set_life(Life { behind, ahead });
     let membership = join(&joining(&member, home.path(), Some(member.token("one"))), &env).await.unwrap();
     member.set_life(Life::NEW);
@@ -201,4 +202,55 @@ async fn a_running_node_gets_new_certificates_and_uses_them() {
     let next = join(&joining(&member, home.path(), None), &env).await.unwrap();
     assert_eq!(serving(&next), leaf.borrow().cert_pem);
     assert_eq!(member.asked(), []);
+}
+
+/// A balancer that follows a cluster whose only member is `listed`.
+async fn balanced(membership: &Membership, configured: &str, listed: &str, scope: &Scope) -> balancer::Handle {
+    let (listen, members) = ("127.0.0.1:0".parse().unwrap(), vec![configured.to_owned()]);
+    let config = balancer::Config { listen, members, probe: Probe::Connect };
+    let handle = balancer::start(config, &Env::real(), scope).await.unwrap();
+    let answer = serde_json::json!({"members": [], "known": [listed], "leader": "m", "ready": true, "quorum": true});
+    let api = axum::Router::new().fallback(move || std::future::ready(answer.to_string()));
+    membership.follow_members(handle.clone(), kube::Client::new(api, "default"), &Env::real(), scope);
+    handle
+}
+
+#[tokio::test]
+async fn a_node_starts_with_the_members_that_it_has_learned() {
+    let (first, later) = (FakeMember::start().await, FakeMember::start().await);
+    let (home, env, scope) = (tempfile::tempdir().unwrap(), Env::real(), Scope::root("node"));
+    let wanted = joining(&first, home.path(), Some(first.token("one")));
+    let membership = join(&wanted, &env).await.unwrap();
+    balanced(&membership, &first.address(), &later.address(), &scope).await;
+    tokio::time::pause();
+    let stored = || std::fs::read_to_string(home.path().join("membership.json")).unwrap();
+    let learned = async {
+        while !stored().contains(&format!("{:?}", later.address())) {
+            env.clock.sleep(Duration::from_secs(1)).await;
+        }
+    };
+    env.clock.timeout(Duration::from_hours(1), learned).await.unwrap();
+    tokio::time::resume();
+
+    let gone = first.kill().await.to_string();
+    let handle = balanced(&join(&wanted, &env).await.unwrap(), &gone, &gone, &scope).await;
+    assert!(handle.members().iter().any(|state| state.member == later.address()), "{:?}", handle.members());
+    assert_eq!(scope.close(PATIENCE).await, Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn certificates_are_renewed_at_a_member_that_is_not_configured() {
+    let (member, home, env) = (FakeMember::start().await, tempfile::tempdir().unwrap(), Env::real());
+    let other = FakeMember::start().await;
+    member.set_life(Life::OLD);
+    // Its first address, which another cluster has by the second start.
+    let wanted = joining(&other, home.path(), None);
+    join(&joining(&member, home.path(), Some(member.token("one"))), &env).await.unwrap();
+    let path = home.path().join("membership.json");
+    let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    record["configured"] = serde_json::json!(wanted.members);
+    std::fs::write(&path, record.to_string()).unwrap();
+    member.asked();
+    join(&wanted, &env).await.unwrap();
+    assert_eq!((member.asked(), other.asked()), (vec![Asked::Certificate], vec![]));
 }

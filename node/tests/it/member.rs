@@ -214,7 +214,7 @@ fn join(state: &State, request: &Value) -> Value {
         let mut request = CertificateSigningRequestParams::from_pem(request.as_str().unwrap()).unwrap();
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
         request.params.not_before = epoch + now().saturating_sub(life.behind);
-        request.params.not_after = epoch + (now() + life.ahead);
+        request.params.not_after = epoch + (now() + life.ahead).saturating_sub(Duration::from_secs(1));
         request.signed_by(&state.issuer).unwrap().pem()
     };
     json!({

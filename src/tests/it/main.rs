@@ -5,6 +5,7 @@ mod answers;
 mod api;
 mod backup;
 mod certificates;
+mod clocks;
 mod config_files;
 mod etcd_certificates;
 mod etcd_listen;

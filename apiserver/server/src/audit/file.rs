@@ -54,7 +54,9 @@ impl Rotating {
         let mut length = file.metadata()?.len();
         let is_full = self.log.max_bytes > 0 && length > 0 && length + lines.len() as u64 > self.log.max_bytes;
         if is_full {
-            self.stamp = now.max(self.stamp + Duration::from_millis(1));
+            // Backups are pruned by name, so the newest must sort last although the clock has gone back.
+            let newest = self.backups().unwrap_or_default().pop().map_or(self.stamp, |(time, ..)| time.max(self.stamp));
+            self.stamp = now.max(newest + Duration::from_millis(1));
             let (before, after) = self.around_stamp();
             fs::rename(&self.log.path, self.folder().join(format!("{before}{}{after}", self.stamp.strftime(STAMP))))?;
             (file, length) = (private(&self.log.path)?, 0);
@@ -73,7 +75,8 @@ impl Rotating {
         (format!("{}-", path.file_stem().unwrap_or_default().display()), extension.unwrap_or_default())
     }
 
-    fn tidy(&self, now: Timestamp) -> io::Result<()> {
+    /// Each one's time, whether it is compressed, and its path; the oldest first.
+    fn backups(&self) -> io::Result<Vec<(Timestamp, bool, PathBuf)>> {
         let (before, after) = self.around_stamp();
         let mut backups = Vec::new();
         for entry in fs::read_dir(self.folder())? {
@@ -84,6 +87,11 @@ impl Rotating {
             backups.extend(time.map(|time| (time, plain.is_some(), self.folder().join(&name))));
         }
         backups.sort_unstable();
+        Ok(backups)
+    }
+
+    fn tidy(&self, now: Timestamp) -> io::Result<()> {
+        let backups = self.backups()?;
         let Log { max_backups, max_age, .. } = self.log;
         for (newer, (time, is_compressed, path)) in backups.into_iter().rev().enumerate() {
             let age = Duration::try_from(now.duration_since(time)).unwrap_or_default();
@@ -140,5 +148,15 @@ mod tests {
             after(Log { max_age: Duration::from_secs(10), ..Log::default() }, &[1, 2, 3, 4, 20]),
             ["a-1970-01-01T00-00-20.000.log 23", "a.log 4"]
         );
+    }
+
+    #[test]
+    fn a_restart_under_an_earlier_clock_keeps_the_newest_backup() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = || Log { path: dir.path().join("a.log"), max_bytes: 2, max_backups: 1, ..Log::default() };
+        for (line, second) in [("0\n", 9), ("1\n", 9), ("2\n", 1)] {
+            Rotating::open(log()).unwrap().append(line.as_bytes(), Timestamp::from_second(second).unwrap()).unwrap();
+        }
+        assert_eq!(fs::read_to_string(dir.path().join("a-1970-01-01T00-00-09.001.log")).unwrap(), "1\n");
     }
 }

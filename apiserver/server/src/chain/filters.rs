@@ -52,6 +52,8 @@ pub(super) async fn authenticate(call: &mut Call) -> Result<(), Status> {
     if let Some(trusted) = call.parts.extensions.get::<Trusted>() {
         call.identity = trusted.identity.clone();
         call.fence.clone_from(&trusted.fence);
+    } else if let Some(node) = crate::join::returning::identify(call).await? {
+        call.identity = node;
     } else {
         call.identity = by_credentials(call).await?;
     }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Pod};
 
 use super::{Input, Work, current_sandbox};
-use crate::pod::memory::Memory;
+use crate::pod::memory::{Memory, after};
 use crate::pod::restart_all;
 use crate::pod::{ContainerKind, RestartPolicy, container_restart_policy, containers, restart_policy, restarts};
 use crate::runtime::{Container, ContainerState, Sandbox};
@@ -188,6 +188,8 @@ impl<'a> View<'a> {
         let exited = self.exited()?;
         let backoff = input.memory.backoffs.get(self.name())?;
         let finished = exited.finished_at.unwrap_or(exited.created_at);
+        // It ended before the clock was set back: the delay counts from its start.
+        let finished = if finished > after(input.now, backoff.delay) { backoff.updated } else { finished };
         (!backoff.expired(input.now)).then(|| backoff.until(finished))
     }
 

@@ -22,7 +22,7 @@ pub(super) struct Drift {
     stored: PodStatus,
     /// The API holds something else, so the next report is written even if nothing has changed on the node.
     pub needs_write: bool,
-    repaired_at: Option<Timestamp>,
+    pub repaired_at: Option<Timestamp>,
 }
 
 impl Drift {

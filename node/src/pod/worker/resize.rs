@@ -49,6 +49,10 @@ pub(super) struct Resize {
 }
 
 impl Resize {
+    pub(super) fn retry_at(&mut self) -> Option<&mut Timestamp> {
+        self.error.as_mut().map(|(_, at)| at)
+    }
+
     pub(super) fn of(pod: &Pod) -> Self {
         let sizes = Sizes::reported(pod);
         Self {

@@ -30,11 +30,14 @@ fn missing(path: &Path) -> String {
 }
 
 /// `created` is the time of the PersistentVolume.
-pub(super) fn provide(root: &Path, name: &str, created: Option<Timestamp>) -> Result<(), String> {
+pub(super) fn provide(root: &Path, name: &str, created: Option<Timestamp>, now: Timestamp) -> Result<(), String> {
     let (path, marks) = (root.join("volumes").join(name), root.join(MARKS));
     let described = |error: std::io::Error| format!("{}: {error}", path.display());
     if !path.try_exists().map_err(described)? {
         let since = fs::read_to_string(marks.join(SINCE)).ok().and_then(|text| text.parse::<Timestamp>().ok());
+        // The clock was ahead at the first start: that time says nothing about a volume that was created just now.
+        let is_new = created.is_some_and(|created| now.duration_since(created).abs() <= MAX_SKEW);
+        let since = since.filter(|since| *since <= now || !is_new);
         if marks.join(name).exists()
             || since.zip(created).is_some_and(|(since, created)| since.duration_since(created) > MAX_SKEW)
         {
@@ -73,12 +76,28 @@ mod tests {
         let (root, now) = (tempfile::tempdir().unwrap(), Timestamp::from_second(10_000).unwrap());
         let (root, path) = (root.path(), root.path().join("volumes/a"));
         begin(root, now).unwrap();
-        assert_eq!(provide(root, "a", Some(Timestamp::UNIX_EPOCH)), Err(missing(&path)), "of an earlier installation");
-        provide(root, "a", Some(now)).unwrap();
+        assert_eq!(
+            provide(root, "a", Some(Timestamp::UNIX_EPOCH), now),
+            Err(missing(&path)),
+            "of an earlier installation"
+        );
+        provide(root, "a", Some(now), now).unwrap();
         fs::remove_dir(&path).unwrap();
-        assert_eq!([provide(root, "a", Some(now)), delete(root, "a")], [Err(missing(&path)), Err(missing(&path))]);
+        assert_eq!([provide(root, "a", Some(now), now), delete(root, "a")], [Err(missing(&path)), Err(missing(&path))]);
         fs::create_dir(&path).unwrap();
-        assert_eq!([provide(root, "a", Some(now)), delete(root, "a"), delete(root, "a")], [Ok(()), Ok(()), Ok(())]);
+        assert_eq!(
+            [provide(root, "a", Some(now), now), delete(root, "a"), delete(root, "a")],
+            [Ok(()), Ok(()), Ok(())]
+        );
         assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_first_start_under_a_clock_that_was_ahead_blocks_no_new_volume() {
+        let (root, now) = (tempfile::tempdir().unwrap(), Timestamp::from_second(10_000).unwrap());
+        begin(root.path(), now + SignedDuration::from_hours(2)).unwrap();
+        assert_eq!(provide(root.path(), "new", Some(now), now), Ok(()));
+        let lost = provide(root.path(), "old", Some(Timestamp::UNIX_EPOCH), now);
+        assert_eq!(lost, Err(missing(&root.path().join("volumes/old"))));
     }
 }

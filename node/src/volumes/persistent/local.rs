@@ -43,7 +43,8 @@ impl Persistent {
                 Some((format!("{}/{}", text(&spec["claimRef"]["namespace"]), text(&spec["claimRef"]["name"])), size));
             let (root, name, created) =
                 (self.root.clone(), name.to_owned(), text(&metadata["creationTimestamp"]).parse().ok());
-            blocking(move || directories::provide(&root, &name, created)).await?;
+            let now = self.env.clock.wall();
+            blocking(move || directories::provide(&root, &name, created, now)).await?;
         }
         let mut options = bound.mount_options();
         let needs_mount = !options.is_empty();
