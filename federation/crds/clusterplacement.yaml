@@ -268,6 +268,19 @@ spec:
               moveClaims:
                 description: Let workloads with PersistentVolumeClaims move between clusters. Their data does not move.
                 type: boolean
+              moveTimeout:
+                description: >-
+                  How long a reachable cluster keeps its copies for replacements that are not ready, such as 10m. If
+                  absent, until they are ready.
+                type: string
+                maxLength: 32
+                pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
+              deletionPolicy:
+                description: >-
+                  What becomes of the copies when the placement is deleted or no longer selects them. Delete, the
+                  default, deletes those without data. Orphan keeps all.
+                type: string
+                enum: [Delete, Orphan]
               failover:
                 description: If absent, nothing moves away from an unreachable cluster, except for atMostOne.
                 type: object
@@ -276,7 +289,7 @@ spec:
                     description: How long a cluster may be unreachable. If absent, 30s, or the Lease of atMostOne.
                     type: string
                     maxLength: 32
-                    pattern: '^([0-9]{1,6}(ms|s|m|h))+$'
+                    pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
                   failback:
                     description: Automatic waits until the cluster has been reachable for 5 minutes.
                     type: string

@@ -64,9 +64,26 @@ spec:
                       weight: {type: integer}
                       minReplicas: {type: integer}
                       maxReplicas: {type: integer}
+              stateful: {type: array, items: {type: string}, description: The placed objects that use claims.}
+              owners: {type: array, items: {type: string}, description: The placed objects that claims depend on.}
+              retained:
+                description: The clusters with the data of each stateful object that is no longer placed.
+                type: object
+                additionalProperties:
+                  type: array
+                  items:
+                    type: object
+                    properties:
+                      name: {type: string}
+                      weight: {type: integer}
+                      minReplicas: {type: integer}
+                      maxReplicas: {type: integer}
+              orphan: {type: boolean, description: The copies stay when the placement is gone.}
+              moving: {type: boolean, description: No cluster gives up replicas until the others are ready.}
+              awaitsMoveClaims: {type: boolean, description: The pins were made without moveClaims.}
               rebalance: {type: string, description: The last rebalance request that was served.}
               leaseSeconds: {type: integer, description: Set for at-most-one.}
-              retired: {type: boolean, description: The placement is gone and its copies are being deleted.}
+              retired: {type: boolean, description: The placement is gone and some of its copies are left.}
           status:
             type: object
             properties:

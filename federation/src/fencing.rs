@@ -60,6 +60,12 @@ pub fn decorate(copy: &mut Value, decision: &str) {
     }
 }
 
+/// Whether [`decorate`] has marked the copy's pods.
+pub(crate) fn is_decorated(copy: &Value) -> bool {
+    let is_marked = |template: &Value| template["metadata"]["annotations"][WORKLOAD_ANNOTATION].is_string();
+    is_marked(copy) || TEMPLATES.into_iter().filter_map(|pointer| copy.pointer(pointer)).any(is_marked)
+}
+
 /// The object in a field of `parent`. Anything else that is there is replaced.
 fn object<'a>(parent: &'a mut Value, field: &str) -> &'a mut Value {
     let child = &mut parent[field];

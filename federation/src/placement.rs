@@ -8,6 +8,7 @@ pub mod decision;
 pub mod divide;
 pub mod fleet;
 pub mod policy;
+pub(crate) mod record;
 pub mod ring;
 
 use crate::cluster::API_VERSION;

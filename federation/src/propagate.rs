@@ -5,17 +5,23 @@
 //! member's [`link`] and the planner's inbox.
 //!
 //! Nothing is stored for a copy. It names its template, its decision and a hash of its content in annotations, so a new
-//! leader verifies all copies by listing them. A copy is deleted only when the planner says so, and only if its decision
-//! is still stored: what a restored hub has never heard of stays.
+//! leader verifies all copies by listing them. A copy is deleted only when the planner says so, and one that
+//! [`claims`] depend on only after a user's [`deletion`] of its template. After a [`restore`] nothing is changed unasked.
 
+mod claims;
+pub mod deletion;
 pub mod explain;
 pub mod kinds;
 mod link;
+mod marks;
 mod merge;
+mod mistakes;
 mod outbox;
 mod planner;
+pub mod preview;
 mod render;
 pub mod report;
+pub mod restore;
 mod schema;
 mod store;
 pub mod template;
@@ -32,7 +38,10 @@ use quorate_env::{Backoff, Scope};
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 
+use self::deletion::Tombstone;
 use self::kinds::{Kind, ObjectKey};
+use self::link::Observed;
+use self::restore::Restore;
 use crate::members::Members;
 use crate::placement::policy::PolicyName;
 use crate::rest::{Error, Rest, text};
@@ -68,11 +77,21 @@ pub fn start(hub: Rest, members: Members, scope: &Scope) {
 struct Dirty {
     definitions: bool,
     all_policies: bool,
+    /// A member's claims have been listed.
+    claims: bool,
+    tombstones: bool,
     policies: BTreeSet<PolicyName>,
     namespaces: BTreeSet<Arc<str>>,
     objects: BTreeSet<ObjectKey>,
     statuses: BTreeSet<ObjectKey>,
     reports: BTreeSet<Arc<str>>,
+}
+
+impl Dirty {
+    /// Whether nothing here can change what a member should have.
+    fn is_planned(&self) -> bool {
+        !self.all_policies && self.policies.is_empty() && self.namespaces.is_empty() && self.objects.is_empty()
+    }
 }
 
 type Catalog = BTreeMap<Arc<str>, Arc<Kind>>;
@@ -87,6 +106,11 @@ struct Hub {
     revision: u64,
     /// The highest revision on a copy that this leader may overwrite.
     confirmed: AtomicU64,
+    /// The newest revision of the hub that this leader has seen.
+    latest: AtomicU64,
+    restore: Mutex<Restore>,
+    /// By the template's UID.
+    tombstones: Mutex<BTreeMap<String, Tombstone>>,
     /// The kinds whose templates have been listed. Only for those does a missing template mean a deleted one.
     catalog: watch::Sender<Arc<Catalog>>,
     inbox: Mutex<Dirty>,
@@ -97,11 +121,15 @@ impl Hub {
     async fn new(rest: &Rest) -> Result<Self, Error> {
         let system = rest.request(http::Method::GET, "/api/v1/namespaces/kube-system", None).await?;
         let revision = Self::write_term(rest).await?;
+        let (restore, tombstones) = (Restore::load(rest, revision).await?, Tombstone::load(rest).await?);
         Ok(Self {
             rest: rest.clone(),
             id: text(&system, "/metadata/uid").to_owned(),
             revision,
             confirmed: AtomicU64::new(revision),
+            latest: AtomicU64::new(revision),
+            restore: Mutex::new(restore),
+            tombstones: Mutex::new(tombstones.into_iter().collect()),
             catalog: watch::Sender::default(),
             inbox: Mutex::default(),
             wake: Notify::new(),
@@ -117,14 +145,25 @@ impl Hub {
         Ok(text(&written, "/metadata/resourceVersion").parse().unwrap_or_default())
     }
 
-    /// A copy with a later revision was written by a newer leader, or before the hub was restored from a backup. A fenced
+    /// A copy with a later revision was written by a newer leader, or before the hub's disks were put back. A fenced
     /// write tells the two apart: it fails for a deposed leader.
-    async fn may_overwrite(&self, revision: u64) -> Result<(), Error> {
-        if revision > self.confirmed.load(Ordering::Relaxed) {
-            Self::write_term(&self.rest).await?;
-            self.confirmed.fetch_max(revision, Ordering::Relaxed);
+    async fn may_overwrite(&self, copy: &Observed) -> Result<(), Error> {
+        let seen = copy.marks.seen_revision;
+        let known = self.latest.load(Ordering::Relaxed).max(self.restore.lock().accepted);
+        if copy.hub_revision > self.confirmed.load(Ordering::Relaxed) || seen > known {
+            let present = Self::write_term(&self.rest).await?;
+            if seen > present || copy.hub_revision > self.revision {
+                self.restore.lock().notice(seen);
+            }
+            self.confirmed.fetch_max(copy.hub_revision, Ordering::Relaxed);
+            self.latest.fetch_max(present, Ordering::Relaxed);
         }
         Ok(())
+    }
+
+    /// How a user deleted the template with this UID, if one did.
+    fn deletion_of(&self, uid: &str) -> Option<deletion::Options> {
+        self.tombstones.lock().get(uid).map(|tombstone| tombstone.options)
     }
 
     fn mark(&self, change: impl FnOnce(&mut Dirty)) {

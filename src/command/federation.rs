@@ -1,7 +1,9 @@
 //! `quorate federation`: one file per subcommand. But for `agent` and `firewall`, each only reads and writes API objects.
 
 mod agent;
+mod confirm_restore;
 mod drain;
+mod dry_run;
 mod explain;
 mod export;
 mod firewall;
@@ -36,6 +38,8 @@ pub(crate) enum Federation {
     Drain(drain::Drain),
     /// Decide placements afresh: fail back, and use clusters that have joined since.
     Rebalance(rebalance::Rebalance),
+    /// List what a restored hub would delete or roll back in its members, and let it.
+    ConfirmRestore(confirm_restore::ConfirmRestore),
     // Services.
     /// Make a Service reachable from every cluster, as NAME.NAMESPACE.svc.clusterset.local.
     Export(export::Export),
@@ -56,6 +60,7 @@ pub(crate) fn run(command: &Federation) -> anyhow::Result<()> {
         Federation::Explain(flags) => explain::run(flags),
         Federation::Drain(flags) => drain::run(flags),
         Federation::Rebalance(flags) => rebalance::run(flags),
+        Federation::ConfirmRestore(flags) => confirm_restore::run(flags),
         // Services.
         Federation::Export(flags) => export::run(flags),
         Federation::Firewall(flags) => firewall::run(flags),

@@ -20,6 +20,7 @@ use super::WORKLOAD_ANNOTATION;
 use super::arbiter::{Answer, Arbiter, Assignment, Claim, Now, Origin, Record, Request, Verdict};
 use crate::cluster::{API_VERSION, FENCING_LABEL};
 use crate::members::{Member, Members};
+use crate::propagate::restore::{self, Review};
 use crate::rest::{Error, Resource, Rest, text};
 use crate::watch::{self, Cache, Event, Source};
 
@@ -56,6 +57,10 @@ struct Service {
     members: Members,
     scope: Scope,
     decisions: Cache,
+    /// Names the clusters that a restored hub holds.
+    review: Cache,
+    /// While it holds any: for each workload the highest epoch that a node has reported, with that node's cluster.
+    last_holders: BTreeMap<(String, String), (u64, String)>,
     inbox: Arc<Inbox>,
     /// The UIDs of the clusters whose node Leases are watched.
     watched: BTreeSet<String>,
@@ -74,6 +79,7 @@ async fn run(hub: Rest, members: Members, scope: Scope) {
     let (clock, inbox) = (hub.env.clock.clone(), Arc::new(Inbox::default()));
     let (started, waker) = (clock.now(), inbox.clone());
     let decisions = Cache::start(&scope, Source::new(&hub, DECISIONS), move |_| waker.wake.notify_one());
+    let review = Cache::start(&scope, restore::source(&hub), |_| {});
     let (highest_epoch, stored) = loop {
         match load(&hub).await {
             Ok(loaded) => break loaded,
@@ -83,8 +89,9 @@ async fn run(hub: Rest, members: Members, scope: Scope) {
     };
     decisions.synced().await;
     let arbiter = Arbiter::new(hub.env.random.u64(), Duration::ZERO, highest_epoch, stored.clone());
-    let watched = BTreeSet::new();
-    let mut service = Service { hub, members, scope, decisions, inbox, watched, started, arbiter, stored };
+    let (watched, last_holders) = (BTreeSet::new(), BTreeMap::new());
+    let mut service =
+        Service { hub, members, scope, decisions, review, last_holders, inbox, watched, started, arbiter, stored };
     loop {
         service.watch_holders();
         if let Err(error) = Box::pin(service.batch()).await {
@@ -114,8 +121,13 @@ impl Service {
     fn watch_holders(&mut self) {
         let members = self.members.snapshot();
         self.watched.retain(|uid| members.values().any(|member| member.cluster.metadata.uid == *uid));
-        for assignment in self.decisions.all().iter().filter_map(|decision| assignment(decision)) {
-            let Some(member) = members.get(&assignment.cluster) else { continue };
+        let decisions = self.decisions.all();
+        let mut clusters: Vec<_> = decisions.iter().filter_map(|it| Some(assignment(it)?.cluster)).collect();
+        if !clusters.is_empty() {
+            clusters.extend(self.held());
+        }
+        for cluster in clusters {
+            let Some(member) = members.get(&cluster) else { continue };
             if self.watched.insert(member.cluster.metadata.uid.clone()) {
                 let rest = Rest::new(member.client.clone(), self.hub.env.clone());
                 self.scope.spawn_until_cancelled("lease-requests", collect(member.clone(), rest, self.inbox.clone()));
@@ -123,15 +135,45 @@ impl Service {
         }
     }
 
+    fn held(&self) -> Vec<String> {
+        self.review.all().iter().flat_map(|stored| Review::of(stored).held).collect()
+    }
+
+    /// The decisions of a restored hub may be out of date. Until the administrator has confirmed them, a workload stays
+    /// in the cluster that held its Lease last. The arbiter keeps Leases exclusive whichever cluster is assigned.
+    fn find_last_holders(&mut self, requests: &BTreeMap<Origin, (Request, Rest)>) -> Vec<String> {
+        let mut held = self.held();
+        if held.is_empty() {
+            self.last_holders.clear();
+            return held;
+        }
+        for (origin, (request, _)) in requests {
+            for claim in request.claims.iter().filter(|claim| claim.epoch > 0) {
+                let last = self.last_holders.entry((claim.namespace.clone(), claim.workload.clone())).or_default();
+                if claim.epoch > last.0 {
+                    *last = (claim.epoch, origin.cluster.clone());
+                }
+            }
+        }
+        let members = self.members.snapshot();
+        held.retain(|cluster| members.get(cluster).is_some_and(Member::is_reachable));
+        held
+    }
+
     async fn batch(&mut self) -> Result<(), Error> {
         let requests = std::mem::take(&mut *self.inbox.requests.lock());
+        let held = self.find_last_holders(&requests);
         let clock = &self.hub.env.clock;
         let unix_millis = u64::try_from(clock.wall().as_millisecond()).unwrap_or_default();
         let now = Now { monotonic: clock.now() - self.started, unix_millis };
-        let decisions = &self.decisions;
+        let (decisions, last_holders) = (&self.decisions, &self.last_holders);
         let assigned = |claim: &Claim| {
             let decision = decisions.get("", &claim.decision)?;
-            assignment(&decision).filter(|_| text(&decision, "/spec/namespace") == claim.namespace)
+            let stored = assignment(&decision).filter(|_| text(&decision, "/spec/namespace") == claim.namespace)?;
+            match last_holders.get(&(claim.namespace.clone(), claim.workload.clone())) {
+                Some((_, cluster)) if held.contains(cluster) => Some(Assignment { cluster: cluster.clone(), ..stored }),
+                _ => Some(stored),
+            }
         };
         self.arbiter.expire(now.monotonic);
         let mut answers = Vec::new();

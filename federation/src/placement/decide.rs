@@ -70,7 +70,7 @@ pub fn decide(policy: &Policy, previous: &Decision, fleet: &Fleet, immovable: &[
         next.lease_seconds = spec.at_most_one.as_ref().map(|fenced| fenced.lease_seconds);
         next.clusters = assign(spec, previous, &chosen, requested);
     }
-    pin(previous, &mut next, fleet, immovable, &mut notes);
+    pin(spec, previous, &mut next, fleet, immovable, &mut notes);
 
     let dropped = previous.clusters.iter().filter(|old| !next.assigns(&old.name));
     let dropped: Vec<&Candidate> = dropped.filter_map(|old| fleet.clusters.get(&old.name)).collect();
@@ -180,7 +180,14 @@ fn assign(spec: &Spec, previous: &Decision, chosen: &[&Candidate], rebalance: bo
 }
 
 /// Keeps each immovable workload on the clusters that it has, unless the change leaves it with its data.
-fn pin(previous: &Decision, next: &mut Decision, fleet: &Fleet, immovable: &[String], notes: &mut Vec<Note>) {
+fn pin(
+    spec: &Spec,
+    previous: &Decision,
+    next: &mut Decision,
+    fleet: &Fleet,
+    immovable: &[String],
+    notes: &mut Vec<Note>,
+) {
     next.pinned.clear();
     for workload in immovable {
         let old = previous.pinned.get(workload).unwrap_or(&previous.clusters);
@@ -194,8 +201,9 @@ fn pin(previous: &Decision, next: &mut Decision, fleet: &Fleet, immovable: &[Str
     if next.pinned.is_empty() {
         return;
     }
+    let step = if spec.move_claims { "run quorate federation rebalance" } else { "set spec.moveClaims" };
     let message = format!(
-        "{} stays where its volumes are; to move it without its data, set spec.moveClaims and let it retain its claims",
+        "{} stays where its volumes are; to move it without its data, {step}",
         listed(next.pinned.keys(), ", ")
     );
     notes.push(Note::new("ClaimsPinned", message));

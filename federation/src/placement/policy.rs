@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::fleet::Candidate;
 use super::{CLUSTER_PLACEMENTS, DRAIN_TAINT, PLACEMENTS, REBALANCE_ANNOTATION, is_system_namespace};
 use crate::cluster::{Taint, TaintEffect};
+use crate::propagate::deletion;
 use crate::rest::{Resource, text};
 
 /// Names a Placement, or a ClusterPlacement if the namespace is empty.
@@ -65,6 +66,26 @@ pub struct Spec {
     pub move_claims: bool,
     pub failover: Option<Failover>,
     pub at_most_one: Option<AtMostOne>,
+}
+
+/// The fields of the spec that say when copies may go.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Safeguards {
+    /// `deletionPolicy: Orphan`, or a deletion with `--cascade=orphan`.
+    pub orphan: bool,
+    /// The policy's deletion waits until its decisions say `orphan`.
+    pub is_blocked: bool,
+    pub move_timeout: Option<Period>,
+}
+
+impl Safeguards {
+    pub(crate) fn of(object: &Value) -> Self {
+        Self {
+            orphan: object["spec"]["deletionPolicy"] == "Orphan" || deletion::Options::of(object).orphans(),
+            is_blocked: deletion::is_blocked(object),
+            move_timeout: Period::deserialize(&object["spec"]["moveTimeout"]).ok(),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -210,7 +231,10 @@ impl Policy {
         let parsed = if is_system_namespace(&namespace) {
             Err(format!("{namespace} is a system namespace, which is never copied; use another namespace"))
         } else {
-            Spec::deserialize(&object["spec"]).map_err(|error| format!("{error}; correct the spec"))
+            let timeout = Option::<Period>::deserialize(&object["spec"]["moveTimeout"]);
+            timeout
+                .and_then(|_| Spec::deserialize(&object["spec"]))
+                .map_err(|error| format!("{error}; correct the spec"))
         };
         Self {
             name: PolicyName { namespace, name },

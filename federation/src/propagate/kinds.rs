@@ -10,6 +10,7 @@ use crate::rest::{Resource, items, text};
 
 pub const NAMESPACE: &str = "namespace";
 pub const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
+pub(super) const STATEFUL_SET: &str = "statefulset.apps";
 pub const DEFINITIONS: Resource =
     Resource::new("apiextensions.k8s.io/v1", "customresourcedefinitions", "CustomResourceDefinition");
 
@@ -116,6 +117,11 @@ pub fn is_federation_group(group: &str) -> bool {
     group == crate::cluster::GROUP || group == "multicluster.x-k8s.io"
 }
 
+/// Whether objects of the kind are data, or contain it.
+pub(super) fn is_data(kind: &str) -> bool {
+    matches!(kind, NAMESPACE | DEFINITION | "persistentvolumeclaim" | "persistentvolume")
+}
+
 /// The JSON pointer of the pod spec, for the built-in kinds that run pods.
 pub fn pod_spec(kind: &str) -> Option<&'static str> {
     match kind {
@@ -160,6 +166,10 @@ impl ObjectKey {
 
     pub fn is_namespace(&self) -> bool {
         &*self.kind == NAMESPACE
+    }
+
+    pub(super) fn is_default_account(&self) -> bool {
+        &*self.kind == "serviceaccount" && &*self.name == "default"
     }
 }
 

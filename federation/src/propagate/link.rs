@@ -10,10 +10,13 @@ use quorate_env::clock::Instant;
 use serde_json::Value;
 use tokio::sync::Notify;
 
+use super::claims::{Claims, Holdings};
+use super::deletion::Options;
 use super::kinds::{Kind, ObjectKey, within};
+use super::marks::Marks;
 use super::render::{self, Target};
 use super::report::State;
-use super::template::{Template, remove};
+use super::template::remove;
 use super::{FIELD_MANAGER, Hub};
 use crate::rest::{Error, Rest, items, text};
 
@@ -28,11 +31,44 @@ pub(super) enum Want {
     #[default]
     Undecided,
     Apply(Arc<Target>),
+    Leave(Step),
+    /// Take the step once the replacements of this decision are ready.
+    Wait(Step, Arc<str>),
+    /// It would leave, but its Placement reports a mistake.
+    Hold,
+    Keep(Kept),
+}
+
+/// How a copy leaves a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Delete it, as a user did with its template.
+    Delete(Options),
+    /// Delete it unless a claim depends on it.
     Remove,
-    /// Remove it once its replacement is ready.
-    Wait,
-    /// It holds data, or the hub has no record of it.
-    Keep,
+    /// Hand it back to the member, from which it was adopted.
+    Release,
+    /// End its pods, and keep it with its data.
+    Stop,
+}
+
+/// Why a copy stays where it is not placed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Kept {
+    Data,
+    Stopped,
+    /// It holds data, and runs beside its replacement by this decision.
+    Running(Arc<str>),
+    Orphaned,
+    /// The hub does not have the decision that made it.
+    Unrecorded,
+}
+
+/// Why a copy has more replicas than its target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Surplus {
+    Moving,
+    Claims,
 }
 
 /// What is remembered of a copy. The object itself would take ten times the memory.
@@ -50,6 +86,7 @@ pub(super) struct Observed {
     pub replicas: Option<u32>,
     pub owns_replicas: bool,
     pub replicas_manager: Option<Box<str>>,
+    pub marks: Marks,
     pub status: Value,
 }
 
@@ -75,6 +112,7 @@ impl Observed {
             replicas: replicas.and_then(|replicas| replicas.try_into().ok()),
             owns_replicas: owners.contains(&FIELD_MANAGER),
             replicas_manager: owners.iter().find(|name| !name.starts_with(FIELD_MANAGER)).map(|name| (*name).into()),
+            marks: Marks::of(kind, &object),
             status: Value::Null,
         };
         if kind.merges_status {
@@ -86,6 +124,11 @@ impl Observed {
         let content = object.to_string();
         observed.digest = digest(&content);
         (observed, content)
+    }
+
+    /// Whether it is a StatefulSet whose retention policy deletes claims.
+    pub(super) fn deletes_claims(&self) -> bool {
+        self.marks.deletes_claims && !quorate_env::bugs::happens("move-deletes-claim-owner")
     }
 }
 
@@ -109,6 +152,7 @@ pub(super) struct Entry {
     pub known_uid: u64,
     /// The member's latest revision seen for this name. A response and a watch event can arrive in either order.
     pub revision: u64,
+    pub surplus: Option<Surplus>,
     pub busy: bool,
     pub failures: u32,
     pub written: Option<Instant>,
@@ -143,6 +187,7 @@ pub(super) struct Copies {
     pub surveyed: bool,
     /// The target of each HorizontalPodAutoscaler, by the autoscaler's key; `None` until they are listed.
     pub autoscalers: Option<BTreeMap<ObjectKey, ObjectKey>>,
+    pub claims: Claims,
 }
 
 impl Copies {
@@ -154,6 +199,11 @@ impl Copies {
                 Listing::Done => true,
                 Listing::Failed(error) => error.is_not_found(),
             })
+    }
+
+    /// Whether `entries` has every copy that the member lets the hub read.
+    pub(super) fn is_read(&self) -> bool {
+        self.surveyed && self.kinds.values().all(|listing| *listing != Listing::Outstanding)
     }
 
     pub(super) fn autoscaler_of(&self, key: &ObjectKey) -> Option<&str> {
@@ -195,39 +245,72 @@ impl Copies {
 #[derive(Debug)]
 pub(super) struct Link {
     pub name: String,
+    /// Of the Cluster.
+    pub uid: String,
     pub rest: Rest,
     pub hub: Arc<Hub>,
     pub copies: Mutex<Copies>,
     pub wake: Notify,
+    /// Wakes the task that reads the owners of claims.
+    pub inspect: Notify,
 }
 
+/// Decides on a copy without a target, given the claims of its namespace if they are known.
+pub(super) type Otherwise<'a> = &'a dyn Fn(&Observed, Option<&Holdings>) -> Want;
+
 impl Link {
-    /// Sets what is wanted. Without a target, `otherwise` decides on the copy, if there is one.
-    pub(super) fn want(&self, key: &ObjectKey, target: Option<Target>, otherwise: &dyn Fn(&Observed) -> Want) {
+    pub(super) fn new(name: &str, uid: &str, rest: Rest, hub: &Arc<Hub>) -> Self {
+        let (name, uid, hub) = (name.to_owned(), uid.to_owned(), Arc::clone(hub));
+        Self { name, uid, rest, hub, copies: Mutex::default(), wake: Notify::new(), inspect: Notify::new() }
+    }
+
+    /// Sets what is wanted. A wait that has ended starts again only if the member is lost before the step is taken.
+    pub(super) fn want(&self, key: &ObjectKey, target: Option<Target>, is_reachable: bool, otherwise: Otherwise<'_>) {
         let copies = &mut *self.copies.lock();
         let entry = match copies.entries.get_mut(key) {
             Some(entry) => entry,
             None if target.is_some() => copies.entries.entry(key.clone()).or_default(),
             None => return,
         };
-        let want = match target {
-            Some(target) => Want::Apply(Arc::new(target)),
-            None => entry.copy.as_deref().map(otherwise).unwrap_or_default(),
+        let want = match (target, &entry.copy) {
+            (Some(target), _) => Want::Apply(Arc::new(target)),
+            (None, Some(copy)) => otherwise(copy, copies.claims.of(&key.namespace).as_deref()),
+            (None, None) => Want::Undecided,
         };
-        if entry.want != want {
-            (entry.want, entry.outcome, entry.failures) = (want, None, 0);
+        let has_waited = matches!((&want, &entry.want), (Want::Wait(step, _), Want::Leave(taken)) if step == taken);
+        if entry.want != want && !(has_waited && is_reachable) {
+            (entry.want, entry.outcome, entry.failures, entry.surplus) = (want, None, 0, None);
             copies.kinds.entry(Arc::clone(&key.kind)).or_insert(Listing::Outstanding);
             copies.queue.insert(key.clone());
             copies.tidy(key);
             self.wake.notify_one();
+            if copies.claims.is_stale(&key.namespace) {
+                self.inspect.notify_one();
+            }
         }
     }
 
-    /// The replicas that are wanted here, unless the template has been scaled since.
-    pub(super) fn replicas_of(&self, template: &Template) -> Option<u32> {
-        let copies = self.copies.lock();
-        let target = copies.entries.get(&template.key)?.target()?;
-        target.replicas.filter(|_| target.template.replicas() == template.replicas())
+    /// Lets the copies leave that wait for the replacements of this decision.
+    pub(super) fn end_waits(&self, namespace: &str, decision: &str) {
+        let copies = &mut *self.copies.lock();
+        let waiting = within(&copies.entries, namespace).filter_map(|(key, entry)| match &entry.want {
+            Want::Wait(step, successor) if **successor == *decision => Some((key.clone(), *step)),
+            _ => None,
+        });
+        for (key, step) in waiting.collect::<Vec<_>>() {
+            copies.entries.entry(key.clone()).and_modify(|entry| entry.want = Want::Leave(step));
+            copies.queue.insert(key);
+            self.wake.notify_one();
+        }
+    }
+
+    /// Whether a write for this template waits for the confirmation of a restore. Fails for a deposed leader.
+    pub(super) async fn is_held(&self, copy: Option<&Observed>, template_uid: &str) -> Result<bool, Error> {
+        if let Some(copy) = copy {
+            self.hub.may_overwrite(copy).await?;
+        }
+        let restore = self.hub.restore.lock();
+        Ok(restore.holds(&self.uid) && !restore.fresh.contains(template_uid))
     }
 
     pub(super) fn is_source_of(&self, key: &ObjectKey, object: &Value) -> bool {
@@ -261,14 +344,14 @@ impl Link {
         if changed && entry.verified.is_none() && matches!(entry.want, Want::Apply(_) | Want::Undecided) {
             entry.unverified = Some(content);
         }
-        let undecided = entry.want == Want::Undecided;
+        let replan = entry.want == Want::Undecided || changed && entry.target().is_none();
         if changed {
             let now = self.rest.env.clock.now();
             let at = entry.written.map_or(now, |written| written + REPAIR_INTERVAL);
             copies.retry(&key, at);
             self.wake.notify_one();
         }
-        self.changed(&key, undecided);
+        self.changed(&key, replan);
     }
 
     /// Records that the member has no copy.

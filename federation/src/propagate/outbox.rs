@@ -8,8 +8,8 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
 use super::kinds::ObjectKey;
-use crate::placement::decision::Decision;
 use crate::placement::policy::PolicyName;
+use crate::placement::record::Record;
 use crate::rest::Error;
 
 const WRITES_MAX: usize = 16;
@@ -22,13 +22,17 @@ pub(super) enum Slot {
     PolicyStatus(PolicyName),
     Status(ObjectKey),
     Cluster(String),
+    Policy(PolicyName),
+    /// By the UID of the template.
+    Tombstone(String),
+    Review,
 }
 
 #[derive(Debug)]
 pub(super) enum Written {
     Done,
     /// The decision is stored, with this generation.
-    Stored(Box<Decision>, i64),
+    Stored(Box<Record>, i64),
     Failed(Error),
 }
 
@@ -41,7 +45,7 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    /// Replaces the slot's waiting write, if it has one. Decisions go first: copies wait for them.
+    /// Replaces the slot's waiting write, if it has one. Decisions and tombstones go first: copies depend on them.
     pub(super) fn push(&mut self, slot: Slot, write: BoxFuture<'static, Written>) {
         if self.waiting.insert(slot.clone(), write).is_none() && !self.busy.contains(&slot) {
             self.line_up(slot);
@@ -49,7 +53,11 @@ impl Outbox {
     }
 
     fn line_up(&mut self, slot: Slot) {
-        if matches!(slot, Slot::Decision(..)) { self.order.push_front(slot) } else { self.order.push_back(slot) }
+        if matches!(slot, Slot::Decision(..) | Slot::Tombstone(_)) {
+            self.order.push_front(slot)
+        } else {
+            self.order.push_back(slot)
+        }
     }
 
     /// Runs writes until one ends. Cancel-safe, and pending for ever if there is none.

@@ -1,9 +1,15 @@
 //! The one task that owns the decisions. It never waits for a member, and its writes to the hub run beside it.
 
+mod data;
+mod leftover;
 mod members;
+mod mistakes;
+mod moves;
+mod review;
 mod schedule;
 mod status;
 mod targets;
+mod tombstones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,12 +25,13 @@ use super::kinds::{DEFINITIONS, ObjectKey};
 use super::outbox::{Outbox, Slot, Written};
 use super::report::Report;
 use super::store::Store;
-use super::{Dirty, Hub};
+use super::{Dirty, Hub, restore};
 use crate::members::Members;
 use crate::placement::decide::Note;
-use crate::placement::decision::{self, Decision};
+use crate::placement::decision;
 use crate::placement::fleet::Fleet;
-use crate::placement::policy::{Policy, PolicyName};
+use crate::placement::policy::{Policy, PolicyName, Safeguards};
+use crate::placement::record::Record;
 use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, PLACEMENTS};
 use crate::rest::{Error, Resource, Rest};
 use crate::watch::{Cache, Source};
@@ -43,12 +50,18 @@ struct Unit {
     /// `None` once the policy is gone, or no longer covers the namespace.
     policy: Option<Arc<Policy>>,
     /// As stored. Nothing acts on a decision before it is.
-    decision: Option<Decision>,
+    decision: Option<Record>,
     generation: i64,
     writing: bool,
     /// The stored object was deleted by hand.
     missing: bool,
     notes: Vec<Note>,
+    /// The parts of the policy that match nothing.
+    mistakes: Vec<Note>,
+    /// The policy reports a mistake, and so deletes nothing.
+    is_mistaken: bool,
+    /// Its copies stay when the policy no longer selects them.
+    orphans: bool,
     /// Since when old copies wait for their replacements.
     moving: Option<Instant>,
     report: Report,
@@ -68,6 +81,13 @@ pub(super) struct Planner {
     peers: BTreeMap<String, Peer>,
     fleet: Fleet,
     policies: BTreeMap<PolicyName, Arc<Policy>>,
+    safeguards: BTreeMap<PolicyName, Safeguards>,
+    wide_mistakes: BTreeMap<PolicyName, mistakes::Wide>,
+    /// By the UID of the deleted template.
+    chores: BTreeMap<String, tombstones::Chore>,
+    /// Where an administrator confirms a restore.
+    confirmations: Cache,
+    published_review: Option<Value>,
     /// The last status written for each policy.
     policy_statuses: BTreeMap<PolicyName, Value>,
     units: BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>>,
@@ -96,12 +116,12 @@ impl Planner {
         let hub = Arc::new(Hub::new(rest).await?);
         let mut units: BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>> = BTreeMap::new();
         for object in rest.list(&DECISIONS, "", "").await?.items {
-            let Ok(stored) = Decision::deserialize(&object["spec"]) else { continue };
+            let Ok(stored) = Record::deserialize(&object["spec"]) else { continue };
             let (namespace, policy) = (stored.namespace.as_str().into(), stored.placement.clone());
             let unit = Unit {
                 name: decision::name(&policy, &stored.namespace).into(),
                 generation: object["metadata"]["generation"].as_i64().unwrap_or_default(),
-                moving: (!stored.former.is_empty()).then(|| rest.env.clock.now()),
+                moving: stored.moving.then(|| rest.env.clock.now()),
                 decision: Some(stored),
                 report: Report::deserialize(&object["status"]).unwrap_or_default(),
                 reported: true,
@@ -125,6 +145,11 @@ impl Planner {
             peers: BTreeMap::new(),
             fleet: Fleet::default(),
             policies: BTreeMap::new(),
+            safeguards: BTreeMap::new(),
+            wide_mistakes: BTreeMap::new(),
+            chores: BTreeMap::new(),
+            confirmations: Cache::start(scope, restore::source(rest), |_| {}),
+            published_review: None,
             policy_statuses: BTreeMap::new(),
             units,
             conflicts: BTreeMap::new(),
@@ -134,30 +159,37 @@ impl Planner {
         })
     }
 
-    pub(super) async fn run(&mut self) {
-        let (hub, mut members) = (Arc::clone(&self.hub), self.members.subscribe());
-        let clock = &hub.rest.env.clock;
+    /// Waits for the hub's templates and policies.
+    async fn synchronize(&mut self) {
         for cache in [self.definitions.clone(), self.placements.clone(), self.cluster_placements.clone()] {
             cache.synced().await;
         }
         self.store.follow(&self.definitions.all());
         while !self.store.is_loaded() {
-            hub.wake.notified().await;
+            self.hub.wake.notified().await;
         }
         self.dirty.all_policies = true;
         self.read_policies();
         self.dirty_all_namespaces();
+    }
+
+    pub(super) async fn run(&mut self) {
+        let (hub, mut members) = (Arc::clone(&self.hub), self.members.subscribe());
+        let clock = &hub.rest.env.clock;
+        self.synchronize().await;
         let started = clock.now();
         let (mut next_tick, mut next_report, mut warm) = (started, started, false);
         loop {
             let now = clock.now();
-            if now >= next_tick {
+            let is_tick = now >= next_tick;
+            if is_tick {
                 self.read_members(now);
-                self.check_moves(now);
+                self.check_moves();
                 next_tick = now + TICK;
             }
             warm = warm || now > started + WARM_UP || self.peers.values().all(Peer::is_known);
             self.plan();
+            self.tend(is_tick);
             if warm && now >= next_report {
                 self.write_statuses();
                 // A round that takes long is repeated less often.
@@ -179,12 +211,39 @@ impl Planner {
         }
     }
 
+    /// Follows up on deletions and on a restore, which both depend on a finished plan.
+    fn tend(&mut self, is_tick: bool) {
+        if std::mem::take(&mut self.dirty.tombstones) || is_tick {
+            self.tend_tombstones();
+        }
+        if is_tick {
+            self.unblock_policies();
+            self.review_restore();
+        }
+    }
+
+    /// The time by which moves are measured.
+    fn now(&self) -> Instant {
+        self.hub.rest.env.clock.now()
+    }
+
     /// Works off everything that changes what the members should have.
     fn plan(&mut self) {
         let new = std::mem::take(&mut *self.hub.inbox.lock());
         if new.definitions {
             self.store.follow(&self.definitions.all());
         }
+        if new.claims {
+            let has_data = |unit: &Unit| {
+                let record = unit.decision.as_ref();
+                record.is_some_and(|it| it.pinned.len() + it.owners.len() + it.retained.len() > 0)
+                    || unit.notes.iter().any(|note| note.reason == "ClaimsPinned")
+            };
+            let concerned = self.units.iter().filter(|(_, units)| units.values().any(has_data));
+            self.dirty.namespaces.extend(concerned.map(|(namespace, _)| Arc::clone(namespace)));
+        }
+        self.wide_mistakes.clear();
+        self.dirty.tombstones |= new.tombstones;
         self.dirty.all_policies |= new.all_policies;
         self.dirty.policies.extend(new.policies);
         self.dirty.namespaces.extend(new.namespaces);
@@ -194,6 +253,7 @@ impl Planner {
         self.read_policies();
         for namespace in std::mem::take(&mut self.dirty.namespaces) {
             self.schedule(&namespace);
+            self.review_mistakes(&namespace);
             self.dirty_objects_of(&namespace);
             self.dirty.reports.insert(namespace);
         }
@@ -218,9 +278,15 @@ impl Planner {
             self.dirty.policies.extend(names.chain(self.policies.keys().cloned()));
         }
         for name in std::mem::take(&mut self.dirty.policies) {
-            let new = self.policy_object(&name).map(|object| Policy::parse(&object));
+            let object = self.policy_object(&name);
+            let new = object.as_deref().map(Policy::parse);
+            let old = match &object {
+                Some(object) => self.safeguards.insert(name.clone(), Safeguards::of(object)),
+                None => self.safeguards.remove(&name),
+            };
+            let is_same = old.map(|it| it.orphan) == self.safeguards.get(&name).map(|it| it.orphan);
             let version = |policy: &Policy| (policy.uid.clone(), policy.generation, policy.rebalance.clone());
-            if new.as_ref().map(version) == self.policies.get(&name).map(|old| version(old)) {
+            if is_same && new.as_ref().map(version) == self.policies.get(&name).map(|old| version(old)) {
                 continue;
             }
             self.policies.remove(&name);
@@ -256,8 +322,13 @@ impl Planner {
                 self.policy_statuses.remove(&policy);
                 self.dirty_policy_statuses.insert(policy);
             }
+            (Slot::Tombstone(uid), written) => self.tombstone_written(&uid, &written),
+            (Slot::Review, Written::Failed(_)) => self.published_review = None,
             (Slot::Status(key), Written::Failed(_)) => drop(self.dirty.statuses.insert(key)),
             _ => {}
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -19,6 +19,14 @@ pub(super) const TEMPLATE_UID: &str = "federation.quorate.io/template-uid";
 pub(super) const DECISION: &str = "federation.quorate.io/decision";
 pub(super) const HASH: &str = "federation.quorate.io/hash";
 pub(super) const REVISION: &str = "federation.quorate.io/hub-revision";
+/// The newest revision of the hub when the copy was written. A hub that is behind it has been restored.
+pub(super) const SEEN_REVISION: &str = "federation.quorate.io/seen-revision";
+/// Whether the hub created the copy or adopted it.
+pub(super) const ORIGIN: &str = "federation.quorate.io/origin";
+/// `REPLICAS@GENERATION` of the template, on a copy that may lose claims when it is scaled down.
+pub(super) const SCALE: &str = "federation.quorate.io/template-replicas";
+pub(super) const ANNOTATIONS: [&str; 8] =
+    [SOURCE, TEMPLATE_UID, DECISION, HASH, REVISION, SEEN_REVISION, ORIGIN, SCALE];
 const EXTERNAL_IPS: &str = "/spec/externalIPs";
 
 /// Everything that determines one copy.
@@ -27,6 +35,8 @@ pub(super) struct Target {
     pub template: Arc<Template>,
     pub decision: Arc<str>,
     pub replicas: Option<u32>,
+    /// Replicas are moving, so the copy keeps those that it has beyond `replicas`.
+    pub holds_replicas: bool,
     /// The replicas of the template that fit no cluster's maximum.
     pub unplaced: u32,
     /// Each with its index in the policy.
@@ -35,6 +45,13 @@ pub(super) struct Target {
     pub at_most_one: bool,
     /// A Namespace or definition that other copies need. The member's own will do as well.
     pub dependency: bool,
+}
+
+impl Target {
+    /// Whether an object that the hub takes over was a user's own. Every namespace gets a default account from its member.
+    pub(super) fn adopts(&self) -> bool {
+        self.adopt && !self.template.key.is_default_account()
+    }
 }
 
 pub(super) fn source(hub: &str, key: &ObjectKey) -> String {
@@ -71,12 +88,16 @@ pub(super) fn render(hub: &str, target: &Target) -> Result<Value, String> {
         }
         crate::fencing::decorate(&mut body, &target.decision);
     }
+    let may_lose_claims = template.kind.definition.is_some() || super::marks::deletes_claims(&body, "whenScaled");
     let metadata = &mut body["metadata"];
     metadata["labels"][MANAGED_LABEL] = json!("true");
     let annotations = &mut metadata["annotations"];
     annotations[SOURCE] = json!(source(hub, &template.key));
     annotations[TEMPLATE_UID] = json!(template.uid);
     annotations[DECISION] = json!(target.decision);
+    if let Some(replicas) = template.replicas().filter(|_| may_lose_claims) {
+        annotations[SCALE] = json!(format!("{replicas}@{}", template.generation));
+    }
     Ok(body)
 }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::kinds::{ObjectKey, within};
-use super::link::{Copies, Entry, Listing, Want};
+use super::link::{Copies, Entry, Kept, Listing, Step, Surplus, Want};
 use super::merge::{self, Part};
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::Policy;
@@ -71,6 +71,8 @@ pub(super) struct Site<'a> {
     /// Why the cluster is unreachable, if it is.
     pub lost: Option<&'a str>,
     pub copies: &'a Copies,
+    /// The replacements that old copies wait for.
+    pub awaited: &'a str,
 }
 
 /// The cluster's part of an object that has a target there.
@@ -92,11 +94,16 @@ pub(super) fn part<'a>(cluster: &'a str, entry: &'a Entry, reachable: bool) -> P
 
 fn state(site: &Site<'_>, key: &ObjectKey, entry: &Entry) -> (State, String) {
     match (&entry.want, &entry.outcome, site.copies.kinds.get(&key.kind)) {
-        (Want::Keep, ..) => (State::Retained, "kept with its data; delete it in the member if it is not needed".into()),
-        (Want::Remove | Want::Wait, ..) if site.lost.is_some() => {
-            (State::DeletionPending, "deleted once the cluster is reachable".into())
+        (Want::Keep(why), ..) => {
+            (State::Retained, format!("{}; delete it in the member if it is not needed", kept(why)))
         }
-        (Want::Wait, ..) => (State::DeletionPending, "deleted once its replacement is ready".into()),
+        (Want::Hold, ..) => (State::DeletionPending, "kept while the Placement reports a mistake; correct it".into()),
+        (Want::Leave(step) | Want::Wait(step, _), ..) if site.lost.is_some() => {
+            (State::DeletionPending, format!("{} once the cluster is reachable", taken(*step)))
+        }
+        (Want::Wait(step, _), ..) => {
+            (State::DeletionPending, format!("{} once its replacement is ready", taken(*step)))
+        }
         _ if site.lost.is_some() => (State::Unreachable, String::new()),
         (_, _, Some(Listing::Failed(error))) if error.is_not_found() => {
             let message =
@@ -104,9 +111,30 @@ fn state(site: &Site<'_>, key: &ObjectKey, entry: &Entry) -> (State, String) {
             (State::Failed, message)
         }
         (_, _, Some(Listing::Failed(error))) => (State::Failed, format!("{error}; check the member's credential")),
+        (_, Some((State::Applied, _)), _) if entry.surplus == Some(Surplus::Moving) => {
+            (State::Applied, "scaled down once the other clusters are ready".into())
+        }
         (_, Some((state, message)), _) => (*state, message.chars().take(MESSAGE_MAX).collect()),
-        (Want::Remove, ..) => (State::DeletionPending, String::new()),
+        (Want::Leave(_), ..) => (State::DeletionPending, String::new()),
         _ => (State::Pending, String::new()),
+    }
+}
+
+fn kept(why: &Kept) -> &'static str {
+    match why {
+        Kept::Data => "kept with its data",
+        Kept::Stopped => "stopped and kept with its data",
+        Kept::Running(_) => "kept with its data, and still running",
+        Kept::Orphaned => "kept because the deletionPolicy is Orphan",
+        Kept::Unrecorded => "kept because the hub has no record of it",
+    }
+}
+
+fn taken(step: Step) -> &'static str {
+    match step {
+        Step::Delete(_) | Step::Remove => "deleted",
+        Step::Release => "handed back",
+        Step::Stop => "stopped",
     }
 }
 
@@ -142,6 +170,9 @@ impl Report {
             if state > summary.state {
                 summary.state = state;
                 summary.message = if message.is_empty() { key.to_string() } else { format!("{key}: {message}") };
+                if matches!(entry.want, Want::Wait(..)) && site.lost.is_none() && !site.awaited.is_empty() {
+                    summary.message = format!("waits for {}", site.awaited);
+                }
             }
             if !is_workload && matches!(state, State::Applied | State::Unreachable) {
                 continue;
@@ -161,15 +192,6 @@ impl Report {
         }
         self.state = self.state.max(summary.state);
         self.clusters.push(summary);
-    }
-
-    /// Whether old copies can go. Waiting does not help a foreign or refused object, so then only replicas count.
-    pub(super) fn ends_move(&self) -> bool {
-        let is_settled = |row: &Row| match row.replicas {
-            Some(_) => row.state == State::Applied && row.ready_replicas >= row.replicas,
-            None => !matches!(row.state, State::Pending | State::Unreachable),
-        };
-        self.ready || self.state >= State::Foreign && self.omitted == 0 && self.copies.iter().all(is_settled)
     }
 
     pub(super) fn truncate(&mut self) {

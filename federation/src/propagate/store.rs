@@ -2,14 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 use quorate_env::Scope;
 use serde_json::Value;
 
 use super::Hub;
+use super::deletion::{self, Tombstone};
 use super::kinds::{Kind, ObjectKey, within};
 use super::template::Template;
+use crate::placement::is_system_namespace;
 use crate::rest::text;
 use crate::watch::{self, Event, Source};
 
@@ -24,7 +27,7 @@ pub(super) struct Stored {
 struct Shared {
     hub: Arc<Hub>,
     objects: Mutex<BTreeMap<ObjectKey, Stored>>,
-    /// Objects that exist but are not copied. They must not be taken for deleted, as their copies would hold data.
+    /// Objects that exist but are not copied. The place of their data must be remembered.
     withheld: Mutex<BTreeSet<ObjectKey>>,
     /// Kinds whose first list is outstanding.
     loading: Mutex<BTreeSet<Arc<str>>>,
@@ -105,8 +108,18 @@ impl Store {
 impl Shared {
     fn receive(&self, kind: &Arc<Kind>, event: Event) {
         match event {
-            Event::Changed(object) => self.put(kind, object),
-            Event::Deleted(object) => self.remove(ObjectKey::of(&kind.id, &object)),
+            Event::Changed(object) => {
+                let is_new = self.uid_of(&ObjectKey::of(&kind.id, &object)).is_none();
+                if is_new && self.hub.restore.lock().is_holding {
+                    self.hub.restore.lock().fresh.insert(text(&object, "/metadata/uid").to_owned());
+                }
+                self.put(kind, object);
+            }
+            Event::Deleted(object) => {
+                let key = ObjectKey::of(&kind.id, &object);
+                self.bury(kind, &key, text(&object, "/metadata/uid"), &object);
+                self.remove(key);
+            }
             Event::Listed(objects) => {
                 self.replace(kind, objects);
                 let id = Arc::clone(&kind.id);
@@ -132,8 +145,29 @@ impl Shared {
             self.put(kind, object);
         }
         for key in gone {
+            if let Some(uid) = self.uid_of(&key) {
+                self.bury(kind, &key, &uid, &Value::Null);
+            }
             self.remove(key);
         }
+    }
+
+    fn uid_of(&self, key: &ObjectKey) -> Option<String> {
+        self.objects.lock().get(key).map(|stored| stored.template.uid.clone())
+    }
+
+    /// Records a deletion. It must precede the removal of the template, on which the planner acts.
+    fn bury(&self, kind: &Kind, key: &ObjectKey, uid: &str, object: &Value) {
+        if is_system_namespace(&key.namespace) && !deletion::is_blocked(object) {
+            return;
+        }
+        let new = Tombstone::new(kind, key.clone(), object);
+        let blocked = new.blocked.clone();
+        self.hub.tombstones.lock().entry(uid.to_owned()).or_insert(new).blocked = blocked;
+        self.hub.mark(|dirty| {
+            dirty.tombstones = true;
+            dirty.objects.insert(key.clone());
+        });
     }
 
     fn put(&self, kind: &Arc<Kind>, mut object: Value) {
@@ -142,7 +176,15 @@ impl Shared {
             resource_version: text(&object, "/metadata/resourceVersion").into(),
             status: Arc::new(if kind.merges_status { object["status"].take() } else { Value::Null }),
         });
-        let key = ObjectKey::of(&kind.id, &object);
+        let (key, uid) = (ObjectKey::of(&kind.id, &object), text(&object, "/metadata/uid"));
+        let revision = text(&object, "/metadata/resourceVersion").parse().unwrap_or_default();
+        self.hub.latest.fetch_max(revision, Ordering::Relaxed);
+        if let Some(earlier) = self.uid_of(&key).filter(|earlier| earlier != uid) {
+            self.bury(kind, &key, &earlier, &Value::Null);
+        }
+        if !object["metadata"]["deletionTimestamp"].is_null() {
+            self.bury(kind, &key, uid, &object);
+        }
         if stored.is_some() {
             self.set(key.clone(), stored);
             self.withheld.lock().remove(&key);

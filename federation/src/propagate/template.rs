@@ -37,9 +37,9 @@ impl Template {
         if is_never_copied(&ObjectKey::of(&kind.id, object), object) { None } else { Self::reduce(kind, object) }
     }
 
-    /// Whether an object that is not copied may have been before, and its copies hold data.
+    /// Whether an object that is not copied may have been before, and its copies may hold data.
     pub(super) fn is_withheld(kind: &Arc<Kind>, object: &Value) -> bool {
-        Self::reduce(kind, object).is_some_and(|template| template.holds_data())
+        Self::reduce(kind, object).is_some_and(|template| template.can_be_pinned())
     }
 
     fn reduce(kind: &Arc<Kind>, object: &Value) -> Option<Self> {
@@ -89,6 +89,16 @@ impl Template {
         spec.is_some_and(mounts_claim) || !items(&self.body, "/spec/volumeClaimTemplates").is_empty()
     }
 
+    /// As [`Self::has_claims`], and for a custom resource also wherever its spec names a claim.
+    pub(super) fn uses_claims(&self) -> bool {
+        self.has_claims() || self.kind.definition.is_some() && names_claim(&self.body["spec"])
+    }
+
+    /// Whether it can run pods. Other objects go to every cluster that needs them.
+    pub(super) fn can_be_pinned(&self) -> bool {
+        self.is_workload() || self.kind.definition.is_some()
+    }
+
     /// Whether at-most-one refuses it.
     pub fn escapes_fencing(&self) -> bool {
         self.kind.definition.is_some() && crate::fencing::escapes(&self.body)
@@ -98,19 +108,16 @@ impl Template {
     pub fn holds_data(&self) -> bool {
         let retention = self.body["spec"]["persistentVolumeClaimRetentionPolicy"].as_object();
         let deletes_claims = retention.is_some_and(|policy| policy.values().any(|when| when == "Delete"));
-        deletes_claims && self.has_claims()
-            || matches!(
-                &*self.kind.id,
-                kinds::NAMESPACE | kinds::DEFINITION | "persistentvolumeclaim" | "persistentvolume"
-            )
+        deletes_claims && self.has_claims() || kinds::is_data(&self.kind.id)
     }
 
     /// The clusters that get a copy under the decision, each with its replicas if the object has any.
     pub fn shares<'a>(&self, decision: &'a Decision) -> Vec<(&'a str, Option<u32>)> {
-        if !self.is_workload() {
+        let pinned = decision.pinned.get(&self.key.to_string());
+        if !self.is_workload() && pinned.is_none() {
             return decision.involved().into_iter().map(|cluster| (cluster, None)).collect();
         }
-        let clusters = decision.pinned.get(&self.key.to_string()).unwrap_or(&decision.clusters);
+        let clusters = pinned.unwrap_or(&decision.clusters);
         let names = clusters.iter().map(|assignment| assignment.name.as_str());
         let object = format!("{}/{}", self.key.namespace, self.key);
         match self.replicas() {
@@ -131,6 +138,20 @@ impl Template {
             }
             replicas => names.map(|name| (name, replicas)).collect(),
         }
+    }
+}
+
+fn names_claim(value: &Value) -> bool {
+    match value {
+        Value::Object(fields) => fields.iter().any(|(name, value)| match name.as_str() {
+            "ephemeral" => false,
+            "claimName" | "existingClaim" => value.as_str().is_some_and(|name| !name.is_empty()),
+            "volumeClaimTemplate" => value.is_object(),
+            "volumeClaimTemplates" => value.get(0).is_some(),
+            _ => names_claim(value),
+        }),
+        Value::Array(values) => values.iter().any(names_claim),
+        _ => false,
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::sync::watch::Receiver;
 use super::kinds::{self, Kind, ObjectKey};
 use super::link::{Copies, Link, Listing, Want};
 use super::write::{self, Task};
-use super::{Catalog, MANAGED_LABEL};
+use super::{Catalog, MANAGED_LABEL, claims};
 use crate::rest::{Resource, escape, items, text};
 use crate::watch::{self, Event, Source};
 
@@ -38,6 +38,7 @@ pub(super) async fn run(link: Arc<Link>, mut reachable: Receiver<bool>) {
             () = reachable.wait_for(|reachable| !*reachable).map(drop) => {}
             () = Box::pin(survey(&link, &mut surveyed)) => {}
             () = Box::pin(work(&link)) => {}
+            () = Box::pin(claims::follow(&link)) => {}
         }
         for entry in link.copies.lock().entries.values_mut() {
             entry.busy = false;
@@ -148,7 +149,7 @@ fn next_task(copies: &mut Copies, kinds: &Catalog, cursor: &mut Option<ObjectKey
             || kind.replicas.is_some() && copies.autoscalers.is_none();
         let autoscaled = kind.replicas.is_some() && copies.autoscaler_of(&key).is_some();
         let Some(entry) = copies.entries.get_mut(&key) else { continue };
-        if !awaits_list && !awaits_namespace && matches!(entry.want, Want::Apply(_) | Want::Remove) {
+        if !awaits_list && !awaits_namespace && matches!(entry.want, Want::Apply(_) | Want::Leave(_)) {
             return Some(Task::take(key, kind, entry, autoscaled));
         }
     }

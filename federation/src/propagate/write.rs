@@ -1,6 +1,10 @@
 //! Brings one copy in line: creates, verifies, repairs or deletes it.
 
+mod leave;
+mod scale;
+
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Method;
@@ -8,7 +12,8 @@ use serde_json::{Value, json};
 
 use super::FIELD_MANAGER;
 use super::kinds::{Kind, ObjectKey, within};
-use super::link::{Entry, HANDOVER_MANAGER, Link, Observed, Want, digest};
+use super::link::{Entry, HANDOVER_MANAGER, Link, Observed, Surplus, Want, digest};
+use super::marks::{self, Origin};
 use super::render::{self, Target};
 use super::report::State;
 use super::schema;
@@ -18,6 +23,8 @@ use crate::rest::{Error, text};
 
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(10);
+/// The fraction by which a retry is delayed at random, so that the retries of many copies do not arrive together.
+const RETRY_JITTER: f64 = 0.5;
 /// How often a conflict or a lost connection is retried before it is reported.
 const QUIET_FAILURES: u32 = 4;
 
@@ -33,6 +40,7 @@ pub(super) struct Task {
     known_uid: u64,
     failures: u32,
     autoscaled: bool,
+    surplus: Option<Surplus>,
 }
 
 enum Done {
@@ -57,6 +65,7 @@ impl Task {
             known_uid: entry.known_uid,
             failures: entry.failures,
             autoscaled,
+            surplus: None,
         }
     }
 }
@@ -64,11 +73,12 @@ impl Task {
 pub(super) async fn perform(link: &Link, mut task: Task) {
     let done = Box::pin(attempt(link, &mut task)).await.unwrap_or_else(|error| {
         tracing::debug!(%error, cluster = %link.name, object = %task.key, "failed to write a copy");
-        if matches!(error.code, 0 | 409 | 429) && task.failures < QUIET_FAILURES {
-            Done::Unsettled(
-                if task.want == Want::Remove { State::DeletionPending } else { State::Pending },
-                String::new(),
-            )
+        let pending = if matches!(task.want, Want::Leave(_)) { State::DeletionPending } else { State::Pending };
+        // The client has waited for Retry-After before it returned the error.
+        if error.code == 429 {
+            Done::Unsettled(pending, "the member is busy (HTTP 429); the write is retried".to_owned())
+        } else if matches!(error.code, 0 | 409) && task.failures < QUIET_FAILURES {
+            Done::Unsettled(pending, String::new())
         } else {
             Done::Unsettled(State::Failed, format!("{error}; correct the object, its overrides or the member"))
         }
@@ -97,14 +107,16 @@ pub(super) async fn perform(link: &Link, mut task: Task) {
     if wrote {
         entry.written = Some(now);
     }
-    let before = entry.outcome.clone();
+    let (before, surplus) = (entry.outcome.clone(), entry.surplus);
     let mut retry = None;
     if entry.want == task.want {
         entry.failures = if unsettled.is_some() { entry.failures.saturating_add(1) } else { 0 };
-        retry = unsettled.as_ref().map(|_| now + (RETRY_MIN * (1 << entry.failures.min(10))).min(RETRY_MAX));
+        let delay = (RETRY_MIN * (1 << entry.failures.min(10))).min(RETRY_MAX);
+        retry = unsettled.as_ref().map(|_| now + link.rest.env.random.jitter(delay, RETRY_JITTER));
+        entry.surplus = task.surplus;
         entry.outcome = Some(unsettled.unwrap_or((State::Applied, Box::default())));
     }
-    if entry.outcome != before || entry.target().is_none() {
+    if entry.outcome != before || entry.surplus != surplus || entry.target().is_none() {
         link.changed(key, false);
     }
     if key.is_namespace() && (wrote || before.is_none()) {
@@ -132,6 +144,9 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
             let (mut observed, content) = Observed::new(&task.kind, live);
             if !is_ours {
                 (observed.template_uid, observed.hub_revision) = (Box::default(), 0);
+                let is_adopted = target.as_ref().is_some_and(|target| target.adopts());
+                observed.marks.origin = if is_adopted { Origin::Adopted } else { Origin::Created };
+                observed.marks.seen_revision = 0;
             }
             (task.copy, task.content) = (Some(Arc::new(observed)), Some(content));
         }
@@ -143,17 +158,24 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
             let state = if target.is_some() { State::Pending } else { State::DeletionPending };
             Ok(Done::Unsettled(state, "the old copy is terminating; check its finalizers if this lasts".to_owned()))
         }
-        (Some(copy), None) => delete(link, &path, &copy, State::DeletionPending).await,
-        // A template that was deleted and created again may differ in immutable fields, and a Job is meant to run again.
-        (Some(copy), Some(target))
-            if !copy.template_uid.is_empty()
-                && *copy.template_uid != *target.template.uid
-                && !target.template.holds_data() =>
-        {
-            delete(link, &path, &copy, State::Pending).await
+        (Some(copy), None) => {
+            let Want::Leave(step) = task.want else { return Ok(Done::Absent) };
+            leave::take(link, task, &copy, step).await
         }
-        (_, Some(target)) => apply(link, task, &target, &path).await,
+        (copy, Some(target)) => {
+            if let Some(copy) =
+                copy.filter(|it| !it.template_uid.is_empty() && *it.template_uid != *target.template.uid)
+                && let Some(done) = leave::replace(link, task, &copy, &target).await?
+            {
+                return Ok(done);
+            }
+            apply(link, task, &target, &path).await
+        }
     }
+}
+
+fn held(state: State) -> Done {
+    Done::Unsettled(state, "held because the hub was restored; see quorate federation confirm-restore".to_owned())
 }
 
 fn foreign(target: &Target) -> Done {
@@ -164,24 +186,21 @@ fn foreign(target: &Target) -> Done {
     Done::Unsettled(State::Foreign, message.to_owned())
 }
 
-async fn delete(link: &Link, path: &str, copy: &Observed, state: State) -> Result<Done, Error> {
-    link.hub.may_overwrite(copy.hub_revision).await?;
-    link.rest.delete_if(path, &json!({ "uid": copy.uid, "resourceVersion": copy.resource_version })).await?;
-    Ok(Done::Unsettled(state, String::new()))
-}
-
-async fn apply(link: &Link, task: &Task, target: &Target, path: &str) -> Result<Done, Error> {
+async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Result<Done, Error> {
     let mut body = match render::render(&link.hub.id, target) {
         Ok(body) => body,
         Err(message) => return Ok(Done::Unsettled(State::Failed, message)),
     };
     let overridden = (!target.overrides.is_empty()).then(|| body.clone());
-    let released = autoscaled_field(link, task, &body).await?;
-    if let Some(pointer) = released {
-        remove(&mut body, pointer);
+    let released = autoscaled_field(link, task, &body).await?.map(str::to_owned);
+    match &released {
+        Some(pointer) => remove(&mut body, pointer),
+        None => task.surplus = scale::hold(link, task, target, &mut body).await?,
     }
     let hash = render::seal(&mut body);
-    if let Some(copy) = &task.copy {
+    let is_adopted = task.copy.as_ref().is_some_and(|copy| copy.marks.is_adopted(target.adopts()));
+    // What an earlier release adopted is marked now, while its Placement still says so.
+    if let Some(copy) = task.copy.as_ref().filter(|copy| !is_adopted || copy.marks.origin == Origin::Adopted) {
         let in_order = match (task.verified, &task.content) {
             (Some(verified), _) => verified == (hash, copy.digest),
             (None, Some(content)) => render::contains(&serde_json::from_str(content).unwrap_or_default(), &body),
@@ -196,15 +215,21 @@ async fn apply(link: &Link, task: &Task, target: &Target, path: &str) -> Result<
     {
         return Ok(Done::Unsettled(State::Failed, message));
     }
-    if let Some(copy) = &task.copy {
-        link.hub.may_overwrite(copy.hub_revision).await?;
+    let copy = task.copy.as_deref();
+    if link.is_held(copy, copy.map_or(&*target.template.uid, |copy| &*copy.template_uid)).await? {
+        return Ok(held(State::Pending));
+    }
+    if let Some(copy) = copy {
         body["metadata"]["uid"] = json!(copy.uid);
         body["metadata"]["resourceVersion"] = json!(copy.resource_version);
         if let Some(pointer) = released.filter(|_| copy.owns_replicas) {
-            body["metadata"]["resourceVersion"] = hand_over(link, path, &body, pointer, copy).await?;
+            body["metadata"]["resourceVersion"] = hand_over(link, path, &body, &pointer, copy).await?;
         }
     }
-    body["metadata"]["annotations"][render::REVISION] = json!(link.hub.revision.to_string());
+    let annotations = &mut body["metadata"]["annotations"];
+    annotations[render::REVISION] = json!(link.hub.revision.to_string());
+    annotations[render::SEEN_REVISION] = json!(link.hub.latest.load(Ordering::Relaxed).to_string());
+    annotations[render::ORIGIN] = json!(if is_adopted { marks::ADOPTED } else { marks::CREATED });
     // Without force, a creation does not overwrite a foreign object that has appeared since the lookup.
     let path = format!("{path}?fieldManager={FIELD_MANAGER}&fieldValidation=Strict&force={}", task.copy.is_some());
     let written = link.rest.request(Method::PATCH, &path, Some(("application/apply-patch+yaml", &body))).await?;

@@ -8,10 +8,12 @@ use quorate_federation::cluster::CLUSTERS;
 use quorate_federation::placement::DRAIN_TAINT;
 use quorate_federation::placement::decide::listed;
 use quorate_federation::propagate::explain::Stored;
+use quorate_federation::propagate::preview::Preview;
 use quorate_federation::propagate::report::State;
 use quorate_federation::rest::{Rest, items};
 use serde_json::json;
 
+use super::dry_run;
 use super::join::{Hub, POLL};
 use super::place::cluster;
 use crate::{command, flags};
@@ -26,9 +28,12 @@ pub(crate) struct Drain {
     /// Let the cluster be used again. Hashed homes return at the next rebalance.
     #[arg(long)]
     undo: bool,
-    /// How long to wait until the cluster is empty.
+    /// How long to wait until the cluster is empty. The drain goes on afterwards.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = flags::duration)]
     timeout: Duration,
+    /// Print what would start, stop and be kept, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     hub: Hub,
 }
@@ -53,8 +58,21 @@ async fn set_taint(hub: &Rest, name: &str, drained: bool) -> anyhow::Result<()> 
     bail!("cluster {name} keeps changing; try again")
 }
 
+/// What keeps a decision's copies in the cluster.
+fn awaited(Stored { spec, status, .. }: &Stored, name: &str) -> Vec<String> {
+    let own = status.clusters.iter().filter(|row| row.cluster == name && !row.message.is_empty());
+    let refused = status.copies.iter().filter(|row| row.cluster != name && row.state >= State::Foreign);
+    let lines = own.map(|row| &row.message).chain(status.notes.iter().map(|note| &note.message));
+    let lines = lines.map(|line| format!("namespace {}: {line}", spec.namespace));
+    lines.chain(refused.map(|row| format!("{} in {}: {}", row.object, row.cluster, row.message))).collect()
+}
+
 async fn drain(flags: &Drain) -> anyhow::Result<()> {
     let (hub, name) = (flags.hub.connect().await?, flags.name.as_str());
+    if flags.dry_run {
+        cluster(&hub, name).await?;
+        return dry_run::print(&hub, Preview::drain(&hub, name, !flags.undo).await?).await;
+    }
     set_taint(&hub, name, !flags.undo).await?;
     if flags.undo {
         return Ok(command::print(&format!("cluster {name} can be used again\n"))?);
@@ -64,18 +82,23 @@ async fn drain(flags: &Drain) -> anyhow::Result<()> {
         let object = cluster(&hub, name).await?;
         let is_ready =
             items(&object, "/status/conditions").iter().any(|it| it["type"] == "Ready" && it["status"] == "True");
-        let (mut waiting, mut stuck, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut waiting, mut stuck, mut causes, mut warnings) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for decision in Stored::list(&hub).await? {
             let Stored { spec, status, .. } = &decision;
             let obstacle = status.notes.iter().find(|note| matches!(&*note.reason, "NoCluster" | "ClaimsPinned"));
             let is_clean = decision.is_reported()
                 && status.clusters.iter().all(|row| row.cluster != name || row.state <= State::Applied);
+            let still_runs = |message: &str| message.split([' ', ',']).any(|word| word == name);
+            let running = status.notes.iter().filter(|note| matches!(&*note.reason, "BothRun" | "Unfenced"));
+            let running = running.filter(|note| still_runs(&note.message));
+            warnings.extend(running.map(|note| format!("warning: namespace {}: {}\n", spec.namespace, note.message)));
             match (spec.involved().contains(name), obstacle) {
-                (true, Some(note)) => stuck.push(format!("namespace {}: {}", spec.namespace, note.message)),
+                (true, Some(note)) if decision.is_reported() => {
+                    stuck.push(format!("namespace {}: {}", spec.namespace, note.message))
+                }
                 (false, _) if !spec.former.contains(name) || is_clean || !is_ready => {}
                 _ => {
-                    let refused = status.copies.iter().filter(|row| row.cluster != name && row.state >= State::Foreign);
-                    refusals.extend(refused.map(|row| format!("{} in {}: {}", row.object, row.cluster, row.message)));
+                    causes.extend(awaited(&decision, name));
                     waiting.push(decision.metadata.name.clone());
                 }
             }
@@ -83,10 +106,11 @@ async fn drain(flags: &Drain) -> anyhow::Result<()> {
         if waiting.is_empty() {
             ensure!(stuck.is_empty(), "cluster {name} is tainted, but not empty:\n{}", listed(stuck, "\n"));
             let pending = if is_ready { "" } else { "; it is unreachable, so its copies are deleted when it returns" };
-            return Ok(command::print(&format!("cluster {name} drained{pending}\n"))?);
+            return Ok(command::print(&format!("cluster {name} drained{pending}\n{}", warnings.concat()))?);
         }
         let names = listed(waiting, ", ");
-        let causes = if refusals.is_empty() { String::new() } else { format!("\n{}", listed(refusals, "\n")) };
+        causes.extend(stuck);
+        let causes = if causes.is_empty() { String::new() } else { format!("\n{}", listed(causes, "\n")) };
         ensure!(
             hub.env.clock.now() < deadline,
             "cluster {name} is still draining; see `kubectl describe placementdecision` of {names}{causes}"

@@ -7,13 +7,16 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use quorate_federation::cluster::CLUSTERS;
 use quorate_federation::placement::{PLACEMENTS, is_system_namespace};
+use quorate_federation::propagate::preview::Preview;
 use quorate_federation::rest::{Resource, Rest, items, text};
 use serde_json::{Value, json};
 
+use super::dry_run;
 use super::join::{Hub, POLL};
 use crate::{command, flags};
 
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
+const MANAGER: &str = "quorate";
 const DECISION_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
@@ -62,6 +65,15 @@ pub(crate) struct Place {
     /// Take over objects of the same name that already exist in a member.
     #[arg(long)]
     adopt: bool,
+    /// Empty the old cluster of a move after this long, even if the replacements are not ready [default: never].
+    #[arg(long, value_name = "DURATION", value_parser = flags::duration)]
+    move_timeout: Option<Duration>,
+    /// Whether the copies without data are deleted with the Placement [default: Delete].
+    #[arg(long, value_name = "POLICY", value_parser = ["Delete", "Orphan"])]
+    deletion_policy: Option<String>,
+    /// Print what would start, stop and be kept, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     hub: Hub,
 }
@@ -105,9 +117,14 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
         spec[field] = json!(true);
     }
     if let Some(after) = flags.failover_after {
-        let millis = if after.subsec_millis() > 0 { format!("{}ms", after.subsec_millis()) } else { String::new() };
         let failback = if flags.automatic_failback { "Automatic" } else { "Manual" };
-        spec["failover"] = json!({ "after": format!("{}s{millis}", after.as_secs()), "failback": failback });
+        spec["failover"] = json!({ "after": period(after), "failback": failback });
+    }
+    if let Some(timeout) = flags.move_timeout {
+        spec["moveTimeout"] = json!(period(timeout));
+    }
+    if let Some(policy) = &flags.deletion_policy {
+        spec["deletionPolicy"] = json!(policy);
     }
     if flags.at_most_one {
         let lease = flags.lease.unwrap_or(Duration::from_secs(10));
@@ -115,6 +132,14 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
         spec["atMostOne"]["leaseSeconds"] = json!(lease.as_secs());
     }
     Ok(spec)
+}
+
+fn period(duration: Duration) -> String {
+    match (duration.as_secs(), duration.subsec_nanos()) {
+        (seconds, 0) => format!("{seconds}s"),
+        (seconds, nanos) if nanos % 1_000_000 == 0 => format!("{seconds}s{}ms", nanos / 1_000_000),
+        (seconds, nanos) => format!("{seconds}s{nanos}ns"),
+    }
 }
 
 /// Fails with the next step unless the cluster has joined.
@@ -147,7 +172,10 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
         "apiVersion": PLACEMENTS.api_version, "kind": PLACEMENTS.kind, "metadata": { "name": namespace },
         "spec": spec(flags)?,
     });
-    let generation = hub.apply(&path, "quorate", &object).await?["metadata"]["generation"].as_i64();
+    if flags.dry_run {
+        return dry_run::print(&hub, Preview::place(&hub, MANAGER, &object).await?).await;
+    }
+    let generation = hub.apply(&path, MANAGER, &object).await?["metadata"]["generation"].as_i64();
     let deadline = hub.env.clock.now() + DECISION_TIMEOUT;
     loop {
         let status = hub.get(&path).await?.context("the Placement was deleted")?["status"].take();

@@ -8,8 +8,10 @@ use clap::Args;
 use quorate_federation::placement::policy::Policy;
 use quorate_federation::placement::{CLUSTER_PLACEMENTS, PLACEMENTS, REBALANCE_ANNOTATION};
 use quorate_federation::propagate::explain::Stored;
+use quorate_federation::propagate::preview::Preview;
 use serde_json::json;
 
+use super::dry_run;
 use super::join::{Hub, POLL};
 use crate::{command, flags};
 
@@ -23,6 +25,9 @@ pub(crate) struct Rebalance {
     /// How long to wait for the new decisions.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = flags::duration)]
     timeout: Duration,
+    /// Print what would start, stop and be kept, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     hub: Hub,
 }
@@ -45,6 +50,9 @@ async fn rebalance(flags: &Rebalance) -> anyhow::Result<()> {
     let policies: Vec<_> =
         policies.filter(|policy| flags.cluster_placement.as_ref().is_none_or(|name| *name == policy.name)).collect();
     ensure!(!policies.is_empty(), "no placement matches; `kubectl get placements,clusterplacements -A` lists them");
+    if flags.dry_run {
+        return dry_run::print(&hub, Preview::rebalance(&hub, &policies).await?).await;
+    }
     let concerned = |stored: &Stored| !stored.spec.retired && policies.contains(&stored.spec.placement);
     let before = Stored::list(&hub).await?.into_iter().filter(concerned);
     let before: BTreeMap<_, _> = before.map(|stored| (stored.metadata.name, stored.spec.clusters)).collect();

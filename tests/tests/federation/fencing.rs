@@ -261,6 +261,11 @@ pub(crate) fn restore(lab: &mut Federation) -> Result<()> {
     lab.sh("rm -r hub.data/store; quorate snapshot restore before.snapshot --data-dir hub.data/ --name hub")?;
     let highest = referee.runs().iter().map(|run| run.epoch).max().unwrap_or_default();
     lab.direct("start hub")?;
+    // Until the confirmation, the cluster that ran it last gets the Lease again.
+    let review = "quorate federation confirm-restore";
+    await_true("the list of changes", DEADLINE, || Ok(lab.sh(review)?.contains("to go ahead")))?;
+    referee.await_run("the moved copy", |run| run.source != first.source && run.epoch > highest)?;
+    lab.sh(&format!("{review} $({review} | awk '/to go ahead/ {{print $NF}}')"))?;
     let restored = referee.await_run("the copy of the snapshot", |run| run.source == first.source)?;
     ensure!(highest > first.epoch && restored.epoch > highest, "epochs {}, {highest}, {}", first.epoch, restored.epoch);
     referee.check()

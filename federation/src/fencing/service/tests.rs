@@ -34,6 +34,8 @@ async fn a_deposed_leader_renews_no_lease() {
     let mut service = Service {
         members: Members::start(&hub, &scope).await,
         decisions: Cache::start(&scope, Source::new(&hub, DECISIONS), |_| {}),
+        review: Cache::start(&scope, restore::source(&hub), |_| {}),
+        last_holders: BTreeMap::new(),
         started: hub.env.clock.now(),
         hub,
         scope: scope.clone(),

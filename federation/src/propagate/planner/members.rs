@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use parking_lot::Mutex;
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
 use serde_json::json;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use super::Planner;
 use crate::cluster::{CLUSTERS, COPIES_FINALIZER};
@@ -25,6 +24,7 @@ pub(super) struct Peer {
     pub member: Member,
     reachable: watch::Sender<bool>,
     complete: bool,
+    is_read: bool,
     scope: Scope,
 }
 
@@ -37,6 +37,12 @@ impl Peer {
     /// The member is leaving, and has asked for its copies to be deleted.
     pub(super) fn is_purging(&self) -> bool {
         is_purging(&self.member)
+    }
+
+    /// Whether the namespace's copies and claims in this member are known.
+    pub(super) fn has_read(&self, namespace: &str) -> bool {
+        let copies = self.link.copies.lock();
+        copies.is_read() && copies.claims.of(namespace).is_some()
     }
 
     pub(super) fn is_vacated(&self, namespace: &str, decision: &str) -> bool {
@@ -76,22 +82,7 @@ impl Planner {
         });
         let mut changed = self.peers.len() != known || known != members.len();
         for (name, member) in members.iter() {
-            if !self.peers.contains_key(name) {
-                let peer = self.start_worker(name, member);
-                self.peers.insert(name.clone(), peer);
-            }
-            let Some(peer) = self.peers.get_mut(name) else { continue };
-            let complete = peer.link.copies.lock().is_complete();
-            let old = std::mem::replace(&mut peer.member, member.clone());
-            changed |= is_purging(&old) != is_purging(member);
-            let was_complete = std::mem::replace(&mut peer.complete, complete);
-            if was_complete != complete || old.reach != member.reach {
-                self.dirty.reports.extend(self.units.keys().cloned());
-            }
-            peer.reachable.send_if_modified(|was| std::mem::replace(was, member.is_reachable()) != *was);
-            if is_purging(&old) && member.is_reachable() && complete && peer.link.copies.lock().entries.is_empty() {
-                self.release(member);
-            }
+            changed |= self.follow_member(name, member);
         }
         let thresholds = self.policies.values().filter_map(|policy| policy.spec.failover_after()).collect();
         let staying = members.values().filter(|member| !member.cluster.is_leaving());
@@ -116,17 +107,37 @@ impl Planner {
         (member.reach == Reach::Unreachable).then(|| measured.max(recorded.unwrap_or_default()))
     }
 
+    /// Returns whether the member has begun or ceased to purge.
+    pub(super) fn follow_member(&mut self, name: &str, member: &Member) -> bool {
+        if !self.peers.contains_key(name) {
+            let peer = self.start_worker(name, member);
+            self.peers.insert(name.to_owned(), peer);
+        }
+        let Some(peer) = self.peers.get_mut(name) else { return false };
+        let complete = peer.link.copies.lock().is_complete();
+        let is_read = peer.link.copies.lock().is_read();
+        let old = std::mem::replace(&mut peer.member, member.clone());
+        let was_complete = std::mem::replace(&mut peer.complete, complete);
+        if was_complete != complete || old.reach != member.reach {
+            self.dirty.reports.extend(self.units.keys().cloned());
+        }
+        if std::mem::replace(&mut peer.is_read, is_read) != is_read {
+            self.hub.mark(|dirty| dirty.claims = true);
+            self.dirty.reports.extend(self.units.keys().cloned());
+        }
+        peer.reachable.send_if_modified(|was| std::mem::replace(was, member.is_reachable()) != *was);
+        if is_purging(&old) && member.is_reachable() && complete && peer.link.copies.lock().entries.is_empty() {
+            self.release(member);
+        }
+        is_purging(&old) != is_purging(member)
+    }
+
     fn start_worker(&self, name: &str, member: &Member) -> Peer {
-        let link = Arc::new(Link {
-            name: name.to_owned(),
-            rest: Rest::new(member.client.clone(), self.hub.rest.env.clone()),
-            hub: Arc::clone(&self.hub),
-            copies: Mutex::default(),
-            wake: Notify::new(),
-        });
+        let rest = Rest::new(member.client.clone(), self.hub.rest.env.clone());
+        let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.hub));
         let ((reachable, receiver), scope) = (watch::channel(false), self.scope.child(name));
         scope.spawn_until_cancelled("propagate", worker::run(Arc::clone(&link), receiver));
-        Peer { link, member: member.clone(), reachable, complete: false, scope }
+        Peer { link, member: member.clone(), reachable, complete: false, is_read: false, scope }
     }
 
     /// Lets the deletion of a Cluster finish. A failure is retried at the next tick.

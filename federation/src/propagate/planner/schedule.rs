@@ -1,26 +1,21 @@
 //! Keeps the stored decisions of a namespace in line with its policies and the fleet.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use quorate_env::Backoff;
-use quorate_env::clock::Instant;
 use serde_json::{Value, json};
 
 use super::{Planner, Unit};
 use crate::placement::DECISIONS;
-use crate::placement::decide::{Note, decide, listed};
-use crate::placement::decision::{self, Assignment, Decision};
+use crate::placement::decide::{Note, listed};
+use crate::placement::decision::{self, Decision};
 use crate::placement::policy::{Policy, PolicyName};
+use crate::placement::record::Record;
 use crate::propagate::kinds::ObjectKey;
 use crate::propagate::outbox::{Slot, Written};
-use crate::propagate::report::State;
 use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN};
 use crate::rest::Rest;
-
-/// How long old copies wait for replacements that do not become ready.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Planner {
     pub(super) fn schedule(&mut self, namespace: &Arc<str>) {
@@ -34,6 +29,10 @@ impl Planner {
             let unit = units.entry(policy.name.clone()).or_insert_with(new);
             unit.policy = Some(policy);
         }
+        for (name, unit) in units.iter_mut() {
+            let recorded = unit.decision.as_ref().is_some_and(|record| record.orphan);
+            unit.orphans = self.safeguards.get(name).map_or(unit.orphans || recorded, |it| it.orphan);
+        }
         self.dirty_policy_statuses.extend(units.keys().cloned());
         units.retain(|_, unit| unit.policy.is_some() || unit.decision.is_some() || unit.writing);
         let idle: Vec<_> = units.iter().filter(|(_, unit)| !unit.writing).map(|(name, _)| name.clone()).collect();
@@ -46,7 +45,7 @@ impl Planner {
             let rest = self.hub.rest.clone();
             let Some(unit) = self.unit(namespace, &name) else { continue };
             unit.notes = notes;
-            if unit.decision.as_ref() == Some(&next) && !unit.missing && !is_finished(&next) {
+            if unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished() {
                 continue;
             }
             (unit.writing, unit.missing) = (true, false);
@@ -74,28 +73,29 @@ impl Planner {
         candidates.filter(covers).cloned().collect()
     }
 
-    fn next_decision(&self, namespace: &str, unit: &Unit) -> Option<(Decision, Vec<Note>)> {
-        let fresh = Decision { namespace: namespace.to_owned(), ..Decision::default() };
+    fn next_decision(&self, namespace: &str, unit: &Unit) -> Option<(Record, Vec<Note>)> {
+        let decision = Decision { namespace: namespace.to_owned(), ..Decision::default() };
+        let fresh = Record { decision, ..Record::default() };
         let previous = unit.decision.as_ref().unwrap_or(&fresh);
-        let (mut next, notes) = match &unit.policy {
+        let (mut record, notes) = match &unit.policy {
             None => (previous.retire(), Vec::new()),
-            Some(policy) if policy.invalid.is_some() => return None,
+            Some(policy) if policy.invalid.is_some() => {
+                return Some((Record { orphan: unit.orphans, ..unit.decision.clone()? }, unit.notes.clone()));
+            }
             Some(policy) => {
-                let templates = self.store.templates(namespace).into_iter().filter(|template| {
-                    template.has_claims()
-                        && (!policy.spec.move_claims || template.holds_data())
-                        && self.claimants(template).first().is_some_and(|winner| winner.name == unit.name)
-                });
-                let (mut inherited, mut immovable) = (previous.clone(), Vec::new());
-                for template in templates {
-                    if let Some(clusters) = self.taken_over(unit, &template.key) {
-                        inherited.pinned.insert(template.key.to_string(), clusters.to_vec());
-                    }
-                    immovable.push(template.key.to_string());
-                }
-                decide(policy, &inherited, &self.fleet, &immovable)
+                let (stateful, owners) = self.find_data(namespace, unit);
+                let (record, notes) = previous.advance(policy, &self.fleet, &stateful);
+                (Record { owners, ..record }, notes)
             }
         };
+        record.orphan = unit.orphans;
+        record.moving =
+            record.divided && (unit.moving.is_some() || unit.decision.is_some() && previous.moves_to(&record));
+        record.retained.retain(|object, home| {
+            let (kind, name) = object.split_once('/').unwrap_or_default();
+            self.must_remember(&ObjectKey::new(&kind.into(), namespace, name), unit, home)
+        });
+        let next = &mut record.decision;
         next.added.retain(|cluster, _| next.clusters.iter().any(|assignment| assignment.name == *cluster));
         for new in next.clusters.iter().filter(|new| !previous.clusters.is_empty() && !previous.assigns(&new.name)) {
             next.added.insert(new.name.clone(), self.hub.rest.env.clock.wall().as_second());
@@ -109,27 +109,15 @@ impl Planner {
                 |peer: &super::Peer| !previous.former.contains(cluster) || !peer.is_vacated(namespace, &unit.name);
             self.peers.get(cluster).is_some_and(holds)
         });
-        Some((next, notes))
-    }
-
-    /// The clusters of a workload that another policy has placed until now.
-    fn taken_over(&self, unit: &Unit, key: &ObjectKey) -> Option<&[Assignment]> {
-        let owner = self.peers.values().find_map(|peer| {
-            let copies = peer.link.copies.lock();
-            Some(Arc::clone(&copies.entries.get(key)?.target()?.decision))
-        })?;
-        let other = self.units.get(&key.namespace)?.values().find(|other| other.name == owner && owner != unit.name)?;
-        let decision = other.decision.as_ref()?;
-        let clusters = decision.pinned.get(&key.to_string()).unwrap_or(&decision.clusters);
-        (!clusters.is_empty()).then_some(clusters.as_slice())
+        Some((record, notes))
     }
 
     pub(super) fn decision_written(&mut self, namespace: Arc<str>, policy: &PolicyName, written: Written) {
-        let now = self.hub.rest.env.clock.now();
+        let now = self.now();
         let Some(unit) = self.unit(&namespace, policy) else { return };
         unit.writing = false;
         if let Written::Stored(stored, generation) = written {
-            if unit.decision.as_ref().is_none_or(|old| old.clusters != stored.clusters || old.pinned != stored.pinned) {
+            if unit.decision.as_ref().is_some_and(|old| old.moves_to(&stored)) {
                 unit.moving = Some(now);
             }
             (unit.decision, unit.generation) = (Some(*stored), generation);
@@ -138,32 +126,15 @@ impl Planner {
         }
         self.dirty.namespaces.insert(namespace);
     }
-
-    pub(super) fn check_moves(&mut self, now: Instant) {
-        for (namespace, units) in &mut self.units {
-            for unit in units.values_mut() {
-                // A replacement that was refused will never run, so the old copy may be the only one.
-                let is_vacating = unit.decision.as_ref().is_some_and(|decision| !decision.former.is_empty());
-                let is_blocked = is_vacating && unit.report.state >= State::Foreign;
-                if unit.moving.take_if(|since| !is_blocked && now > *since + MOVE_TIMEOUT).is_some() {
-                    self.dirty.namespaces.insert(Arc::clone(namespace));
-                }
-            }
-        }
-    }
-}
-
-fn is_finished(decision: &Decision) -> bool {
-    decision.retired && decision.former.is_empty()
 }
 
 /// Retries until it succeeds: a write with an unknown fate must not be followed by a different one.
-async fn store(rest: Rest, name: Arc<str>, decision: Decision, announce: Option<Arc<Value>>) -> Written {
+async fn store(rest: Rest, name: Arc<str>, decision: Record, announce: Option<Arc<Value>>) -> Written {
     let path = DECISIONS.path("", &name);
     let object = json!({"apiVersion": DECISIONS.api_version, "kind": DECISIONS.kind, "metadata": {"name": name}, "spec": decision});
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env.random.clone());
     let stored = loop {
-        let result = if is_finished(&decision) {
+        let result = if decision.is_finished() {
             rest.delete(&path, None).await.map(|()| None)
         } else {
             rest.apply(&path, FIELD_MANAGER, &object).await.map(Some)

@@ -11,12 +11,13 @@ use super::{Planner, Unit};
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::placement::DECISIONS;
 use crate::placement::decide::{Note, listed};
-use crate::placement::policy::{Filter, Policy, PolicyName};
+use crate::placement::policy::PolicyName;
 use crate::propagate::FIELD_MANAGER;
 use crate::propagate::kinds::{ObjectKey, within};
+use crate::propagate::link::{Kept, Surplus, Want};
 use crate::propagate::merge::{merge, summary_replica_set};
 use crate::propagate::outbox::{Slot, Written};
-use crate::propagate::report::{self, Report, Row, Site, State};
+use crate::propagate::report::{self, Report, Site, State};
 use crate::propagate::template::Template;
 use crate::rest::{Error, Resource, Rest, items, text};
 
@@ -29,6 +30,12 @@ impl Planner {
             self.merge_status(key);
         }
         for namespace in std::mem::take(&mut self.dirty.reports) {
+            if self.review_mistakes(&namespace) {
+                // A ClusterPlacement's mistake can concern its other namespaces too.
+                let is_wide = self.units[&namespace].keys().any(|name| name.namespace != *namespace);
+                self.dirty.reports.extend(self.units.keys().filter(|_| is_wide).cloned());
+                self.dirty.namespaces.insert(Arc::clone(&namespace));
+            }
             let names: Vec<_> =
                 self.units.get(&namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
             for name in names {
@@ -86,7 +93,7 @@ impl Planner {
         self.outbox.push(Slot::Status(key), write.boxed());
     }
 
-    fn build_report(&self, namespace: &str, name: &PolicyName, unit: &Unit) -> Report {
+    fn build_report(&self, namespace: &str, name: &PolicyName, unit: &Unit, awaited: &str) -> Report {
         let mut report =
             Report { observed_generation: unit.generation, notes: unit.notes.clone(), ..Report::default() };
         let lost = within(&self.conflicts, namespace).filter(|(_, (_, losers))| losers.contains(name));
@@ -95,9 +102,7 @@ impl Planner {
             let message = format!("{}; narrow spec.resources or set spec.priority", listed(lost, ", "));
             report.notes.insert(0, Note::new("Conflict", message));
         }
-        if let Some(policy) = unit.policy.as_ref().filter(|_| name.namespace == namespace) {
-            report.notes.extend(unused(policy, &self.store.templates(namespace)));
-        }
+        report.notes.extend(unit.mistakes.iter().cloned());
         let Some(decision) = &unit.decision else { return Report { state: State::Pending, ..report } };
         let involved = decision.involved();
         report.ready = !unit.writing && (decision.retired || !involved.is_empty());
@@ -114,7 +119,7 @@ impl Planner {
             let (copies, lost) =
                 (peer.link.copies.lock(), (!peer.member.is_reachable()).then_some(&*peer.member.error));
             report.add(
-                &Site { cluster, assigned: involved.contains(cluster), lost, copies: &copies },
+                &Site { cluster, assigned: involved.contains(cluster), lost, copies: &copies, awaited },
                 namespace,
                 &unit.name,
             );
@@ -128,51 +133,73 @@ impl Planner {
             report.notes.push(Note::new("ReplicasUnplaced", message));
         }
         if decision.lease_seconds.is_some() {
-            report.notes.extend(self.unfenced(namespace, unit, &report));
+            report.notes.extend(self.unenforceable(namespace, unit));
         }
+        report.notes.extend(self.kept_running(namespace, unit, decision.lease_seconds.is_some()));
         report.truncate();
         report
     }
 
-    /// Names what an at-most-one decision cannot stop.
-    fn unfenced(&self, namespace: &str, unit: &Unit, report: &Report) -> Vec<Note> {
+    /// Names the objects that an at-most-one decision refuses.
+    fn unenforceable(&self, namespace: &str, unit: &Unit) -> Option<Note> {
         let is_refused = |template: &&Arc<Template>| {
             template.escapes_fencing()
                 && self.claimants(template).first().is_some_and(|winner| winner.name == unit.name)
         };
         let templates = self.store.templates(namespace);
-        let refused: Vec<_> = templates.iter().filter(is_refused).map(|template| template.key.to_string()).collect();
-        let may_run = |row: &&Row| row.object.starts_with("statefulset.") || refused.contains(&row.object);
-        let kept = report.copies.iter().filter(|row| row.state == State::Retained).filter(may_run);
-        let kept = listed(kept.map(|row| format!("{} in {}", row.object, row.cluster)), ", ");
-        let mut notes = Vec::new();
-        if !refused.is_empty() {
-            let message = format!(
-                "at-most-one refuses {}, because it cannot stop the pods of a custom resource without a pod template; \
-                 leave it out of spec.resources, or if it runs no pods, annotate it {NO_PODS_ANNOTATION}=true",
-                listed(&refused, ", ")
-            );
-            notes.push(Note::new("Unenforceable", message));
+        let refused = listed(templates.iter().filter(is_refused).map(|template| template.key.to_string()), ", ");
+        let message = format!(
+            "at-most-one refuses {refused}, because it cannot stop the pods of a custom resource without a pod template; \
+             leave it out of spec.resources, or if it runs no pods, annotate it {NO_PODS_ANNOTATION}=true"
+        );
+        (!refused.is_empty()).then(|| Note::new("Unenforceable", message))
+    }
+
+    /// Names the copies and replicas that still run because stopping them could delete claims.
+    fn kept_running(&self, namespace: &str, unit: &Unit, is_fenced: bool) -> Vec<Note> {
+        let (mut copies, mut replicas) = (Vec::new(), Vec::new());
+        for (cluster, peer) in &self.peers {
+            for (key, entry) in within(&peer.link.copies.lock().entries, namespace) {
+                match &entry.want {
+                    Want::Keep(Kept::Running(successor)) if *successor == unit.name => {
+                        copies.push(format!("{key} in {cluster}"));
+                    }
+                    Want::Apply(target) if target.decision == unit.name && entry.surplus == Some(Surplus::Claims) => {
+                        replicas.push(format!("{key} in {cluster}"));
+                    }
+                    _ => {}
+                }
+            }
         }
-        if !kept.is_empty() {
+        let (copies, replicas, mut notes) = (listed(copies, ", "), listed(replicas, ", "), Vec::new());
+        if !copies.is_empty() {
+            let (reason, what) = if is_fenced {
+                ("Unfenced", format!("at-most-one does not stop {copies}, which is kept with its data"))
+            } else {
+                ("BothRun", format!("both {copies} and its replacement run, because stopping it could delete claims"))
+            };
+            notes.push(Note::new(reason, format!("{what}; save the data and delete that copy in the member")));
+        }
+        if !replicas.is_empty() {
             let message = format!(
-                "at-most-one does not stop {kept}, which is kept with its data; save the data and delete that copy \
-                 in the member"
+                "{replicas} keeps more replicas than its share, because scaling down could delete claims; save the \
+                 data and scale that copy in the member"
             );
-            notes.push(Note::new("Unfenced", message));
+            notes.push(Note::new("ReplicasRetained", message));
         }
         notes
     }
 
     fn report_unit(&mut self, namespace: &Arc<str>, name: PolicyName) {
+        let awaited = self.advance_move(namespace, &name);
         let unit = &self.units[namespace][&name];
-        let report = self.build_report(namespace, &name, unit);
+        let report = self.build_report(namespace, &name, unit, &awaited);
         let former = unit.decision.iter().flat_map(|decision| &decision.former);
         let vacated = unit.policy.as_ref().is_none_or(|policy| policy.invalid.is_none())
             && former.filter_map(|cluster| self.peers.get(cluster)).any(|peer| peer.is_vacated(namespace, &unit.name));
         let rest = self.hub.rest.clone();
         let Some(unit) = self.unit(namespace, &name) else { return };
-        let reschedule = !unit.writing && (unit.moving.take_if(|_| report.ends_move()).is_some() || vacated);
+        let reschedule = !unit.writing && vacated;
         if unit.report != report || !unit.reported {
             let object = json!({
                 "apiVersion": DECISIONS.api_version, "kind": DECISIONS.kind, "metadata": { "name": unit.name },
@@ -232,35 +259,6 @@ impl Planner {
     }
 }
 
-/// The parts of a policy that match nothing in its own scope. Those of a ClusterPlacement need not match in each of its
-/// namespaces.
-fn unused(policy: &Policy, templates: &[Arc<Template>]) -> Vec<Note> {
-    let spec = &policy.spec;
-    let matching = |filter: &Filter| -> Vec<&Arc<Template>> {
-        templates.iter().filter(|template| !template.key.is_namespace() && filter.matches(&template.body)).collect()
-    };
-    let (field, filters) = match policy.name.namespace.as_str() {
-        "" => ("clusterResources", &spec.cluster_resources),
-        _ => ("resources", &spec.resources),
-    };
-    let mut notes = Vec::new();
-    for (index, _) in filters.iter().enumerate().filter(|(_, filter)| matching(filter).is_empty()) {
-        let message = format!("spec.{field}[{index}] matches no object that can be placed; correct it or create one");
-        notes.push(Note::new("UnusedResource", message));
-    }
-    for (index, rule) in spec.overrides.iter().enumerate().filter(|_| spec.namespaces.is_none()) {
-        let targets = matching(&rule.target);
-        let is_unknown = |name: &&String| *name != "*" && !targets.iter().any(|template| template.has_container(name));
-        let problem = match rule.images.keys().find(is_unknown) {
-            _ if targets.is_empty() => "matches no object; correct its target or create the object".to_owned(),
-            Some(name) => format!("matches no container {name:?}; correct the name"),
-            None => continue,
-        };
-        notes.push(Note::new("UnusedOverride", format!("spec.overrides[{index}] {problem}")));
-    }
-    notes
-}
-
 /// Whether two statuses are equal but for counts of zero, which the API server may add or omit.
 fn is_same(left: &Value, right: &Value) -> bool {
     let covers = |left: &Value, right: &Value| {
@@ -271,9 +269,9 @@ fn is_same(left: &Value, right: &Value) -> bool {
 }
 
 /// Delays a failure, so that the retry does not spin.
-async fn settle(rest: &Rest, result: Result<Value, Error>) -> Written {
-    let Err(error) = result else { return Written::Done };
-    tracing::debug!(%error, "failed to write a status");
+pub(super) async fn settle<T>(rest: &Rest, result: Result<T, Error>) -> Written {
+    let Some(error) = result.err() else { return Written::Done };
+    tracing::debug!(%error, "failed to write to the hub");
     rest.env.clock.sleep(RETRY).await;
     Written::Failed(error)
 }

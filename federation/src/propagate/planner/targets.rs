@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::leftover::Subject;
 use super::{Planner, Unit};
-use crate::placement::decision::Decision;
 use crate::placement::policy::Policy;
+use crate::placement::record::Record;
+use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey, within};
-use crate::propagate::link::{Observed, Want};
+use crate::propagate::link::{Step, Want};
 use crate::propagate::render::Target;
 use crate::propagate::template::Template;
 
 impl Unit {
     /// `None` while the policy is invalid or has no stored decision. Its objects then stay as they are.
-    pub(super) fn settled(&self) -> Option<(&Policy, &Decision)> {
+    pub(super) fn settled(&self) -> Option<(&Policy, &Record)> {
         let policy = self.policy.as_deref().filter(|policy| policy.invalid.is_none())?;
         Some((policy, self.decision.as_ref().filter(|decision| !decision.clusters.is_empty())?))
     }
@@ -24,6 +26,7 @@ fn dependency(template: &Arc<Template>, decision: &Arc<str>, adopt: bool) -> Tar
         template: Arc::clone(template),
         decision: Arc::clone(decision),
         replicas: None,
+        holds_replicas: false,
         unplaced: 0,
         overrides: Vec::new(),
         adopt,
@@ -41,7 +44,7 @@ impl Planner {
         }
     }
 
-    fn units_of(&self, namespace: &str) -> impl Iterator<Item = &Unit> {
+    pub(super) fn units_of(&self, namespace: &str) -> impl Iterator<Item = &Unit> {
         self.units.get(namespace).into_iter().flat_map(BTreeMap::values)
     }
 
@@ -61,23 +64,32 @@ impl Planner {
         let was_withheld = self.store.is_withheld(key);
         let template = self.store.get(key).map(|stored| stored.template);
         let withheld = template.is_none() && (was_withheld || self.store.is_withheld(key));
+        if let Some(template) = &template {
+            self.notice_takeover(template);
+        }
         let claimants = template.as_ref().filter(|_| !key.is_namespace()).map(|template| self.claimants(template));
         let claimants = claimants.unwrap_or_default();
         let winner = claimants.first().copied();
-        // The decision that is being stored may pin a workload with claims.
-        let has_claims = template.as_ref().is_some_and(|template| template.has_claims());
-        let held = winner.is_some_and(|unit| unit.settled().is_none() || unit.writing && has_claims);
+        // An object with data gets copies only once a stored decision has considered where that data is.
+        let is_stateful = winner.is_some() && template.as_ref().is_some_and(|template| self.is_stateful(template));
+        let is_recorded = |(_, record): (_, &Record)| record.stateful.contains(&key.to_string());
+        let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
+        let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
+        let held = is_new || winner.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
         let mut targets = template.as_ref().map(|template| self.targets(template, winner)).unwrap_or_default();
         let placed: Vec<_> =
             targets.iter().map(|(name, target)| (name.clone(), Arc::clone(&target.decision))).collect();
+        let is_custom = self.hub.catalog.borrow().get(&key.kind).is_some_and(|kind| kind.definition.is_some());
+        let exists = template.is_some() || withheld;
+        let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
         for (name, peer) in &self.peers {
+            let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
             if peer.is_purging() {
-                peer.link.want(key, None, &|_| Want::Remove);
-            } else if withheld {
-                peer.link.want(key, None, &|_| Want::Keep);
+                let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
+                link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
             } else if !held {
-                peer.link
-                    .want(key, targets.remove(name), &|copy| self.leftover(key, template.as_deref(), winner, copy));
+                let leftover = &|copy: &_, holdings: Option<&_>| self.leftover(&subject, copy, holdings);
+                link.want(key, targets.remove(name), is_reachable, leftover);
             }
         }
 
@@ -99,11 +111,29 @@ impl Planner {
                 });
             }
         }
-        let pins = |unit: &Unit| {
-            !unit.writing && unit.decision.as_ref().is_some_and(|found| found.pinned.contains_key(&key.to_string()))
+        let lists = |unit: &Unit| {
+            let record = unit.settled().filter(|_| !unit.writing).map(|(_, record)| record);
+            record.is_some_and(|it| it.pinned.contains_key(&key.to_string()) || it.stateful.contains(&key.to_string()))
         };
-        if template.is_none() && self.units_of(&key.namespace).any(pins) {
+        if needs_decision || template.is_none() && self.units_of(&key.namespace).any(lists) {
             self.dirty.namespaces.insert(Arc::clone(&key.namespace));
+        }
+    }
+
+    /// A workload that passes from one policy to another moves, although neither decision changes.
+    fn notice_takeover(&mut self, template: &Template) {
+        let key = &template.key;
+        if template.replicas().is_none() || self.units_of(&key.namespace).nth(1).is_none() {
+            return;
+        }
+        let Some(winner) = self.claimants(template).first().map(|unit| Arc::clone(&unit.name)) else { return };
+        let is_taken = self.peers.values().any(|peer| {
+            let copies = peer.link.copies.lock();
+            copies.entries.get(key).and_then(|entry| entry.target()).is_some_and(|target| target.decision != winner)
+        });
+        let (now, units) = (self.now(), self.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut));
+        for unit in units.filter(|unit| is_taken && unit.name == winner) {
+            unit.moving.get_or_insert(now);
         }
     }
 
@@ -133,40 +163,21 @@ impl Planner {
             let Some(peer) = self.peers.get(name) else { continue };
             let rules =
                 rules.iter().filter(|(_, rule)| rule.clusters.matches(name, &peer.member.cluster.metadata.labels));
-            // While replicas move, a cluster gives up its own only once the others are ready.
-            let kept = unit.moving.and_then(|_| peer.link.replicas_of(template));
             let target = Target {
                 template: Arc::clone(template),
                 decision: Arc::clone(&unit.name),
-                replicas: replicas.max(kept),
+                replicas,
+                // While replicas move, a cluster gives up its own only once the others are ready.
+                holds_replicas: replicas.is_some() && decision.divided && unit.moving.is_some(),
                 unplaced: template.replicas().unwrap_or_default().saturating_sub(placed),
                 overrides: rules.map(|(index, rule)| (*index, Arc::clone(rule))).collect(),
                 // Every namespace has a default account of the member's making.
-                adopt: policy.spec.adopt || &*key.kind == "serviceaccount" && &*key.name == "default",
+                adopt: policy.spec.adopt || key.is_default_account(),
                 at_most_one: decision.lease_seconds.is_some(),
                 dependency: false,
             };
             targets.insert(name.to_owned(), target);
         }
         targets
-    }
-
-    /// What becomes of a copy in a cluster that should not have one.
-    fn leftover(&self, key: &ObjectKey, template: Option<&Template>, winner: Option<&Unit>, copy: &Observed) -> Want {
-        let made = |unit: &Unit| *unit.name == *copy.decision && unit.decision.is_some();
-        let recorded = if &*key.kind == kinds::DEFINITION {
-            self.needed.contains_key(&key.name) || self.units.values().flat_map(BTreeMap::values).any(made)
-        } else {
-            self.units_of(&key.namespace).any(made)
-        };
-        let fenced = |unit: &Unit| unit.decision.as_ref().is_some_and(|decision| decision.lease_seconds.is_some());
-        match winner {
-            _ if template.is_some_and(Template::holds_data) => Want::Keep,
-            // No replacement is made, and its operator might delete the data with it.
-            Some(unit) if fenced(unit) && template.is_some_and(Template::escapes_fencing) => Want::Keep,
-            Some(unit) if unit.moving.is_some() && !fenced(unit) => Want::Wait,
-            None if !recorded => Want::Keep,
-            _ => Want::Remove,
-        }
     }
 }

@@ -3,6 +3,7 @@ use parking_lot::Mutex;
 use super::*;
 use crate::mock;
 use crate::propagate::Hub;
+use crate::propagate::link::Step;
 use crate::propagate::template::Template;
 
 /// The revision at which the leader under test started.
@@ -10,11 +11,11 @@ const OWN_REVISION: u64 = 10;
 
 /// The writes that reach a member whose copy differs from the template and was written at `revision`.
 async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
-    let terms = Mutex::new(0);
-    let hub = mock::server(move |method, _, _| {
-        *terms.lock() += u32::from(method != Method::GET);
+    let is_started = Arc::new(Mutex::new(false));
+    let has_started = Arc::clone(&is_started);
+    let hub = mock::server(move |_, _, _| {
         let stored = json!({"metadata": {"uid": "hub", "resourceVersion": OWN_REVISION.to_string()}});
-        if is_deposed && *terms.lock() > 1 {
+        if is_deposed && *has_started.lock() {
             (409, json!({"message": "the leadership has changed"}))
         } else {
             (200, stored)
@@ -28,6 +29,7 @@ async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
         template,
         decision: "main".into(),
         replicas: None,
+        holds_replicas: false,
         unplaced: 0,
         overrides: Vec::new(),
         adopt: false,
@@ -44,8 +46,9 @@ async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
         (200, copy.clone())
     });
     let hub = Arc::new(Hub::new(&hub).await.unwrap());
-    let link = Link { name: "eu".to_owned(), rest, hub, copies: Mutex::default(), wake: tokio::sync::Notify::new() };
-    let want = if deletes { Want::Remove } else { Want::Apply(Arc::new(target)) };
+    *is_started.lock() = true;
+    let link = Link::new("eu", "eu", rest, &hub);
+    let want = if deletes { Want::Leave(Step::Remove) } else { Want::Apply(Arc::new(target)) };
     perform(&link, Task::take(key, &kind, &mut Entry { want, ..Entry::default() }, false)).await;
     seen.lock().clone()
 }
@@ -54,7 +57,28 @@ async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
 async fn a_deposed_leader_neither_overwrites_nor_deletes_what_its_successor_wrote() {
     for (deletes, method) in [(false, Method::PATCH), (true, Method::DELETE)] {
         assert_eq!(writes(true, OWN_REVISION + 1, deletes).await, Vec::<Method>::new());
-        // The leader of a restored hub meets later revisions too, and must get through.
-        assert_eq!(writes(false, OWN_REVISION + 1, deletes).await, [method]);
+        // A leader that meets a later revision has had its disks put back, and waits for a confirmation.
+        assert_eq!(writes(false, OWN_REVISION + 1, deletes).await, Vec::<Method>::new());
+        assert_eq!(writes(false, OWN_REVISION, deletes).await, [method]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_member_fails_no_copy_and_is_retried_with_jitter() {
+    let hub = Arc::new(Hub::new(&mock::server(|_, _, _| (200, json!({})))).await.unwrap());
+    let link = Link::new("eu", "eu", mock::server(|_, _, _| (429, json!({}))), &hub);
+    let kind = Arc::new(Kind::built_in().into_iter().find(|kind| &*kind.id == "configmap").unwrap());
+    let mut delays = std::collections::BTreeSet::new();
+    for name in ["a", "b", "c"] {
+        let key = ObjectKey::new(&kind.id, "shop", name);
+        let copy = Some(Arc::new(Observed::new(&kind, json!({"metadata": {}})).0));
+        let mut entry = Entry { want: Want::Leave(Step::Remove), copy, failures: 20, ..Entry::default() };
+        let task = Task::take(key.clone(), &kind, &mut entry, false);
+        link.copies.lock().entries.insert(key.clone(), entry);
+        perform(&link, task).await;
+        let entry = link.copies.lock().entries.remove(&key).unwrap();
+        assert_eq!(entry.outcome.unwrap().0, State::DeletionPending);
+        delays.insert(entry.retry_at.unwrap() - link.rest.env.clock.now());
+    }
+    assert!(delays.len() > 1 && delays.iter().all(|delay| *delay >= RETRY_MAX), "{delays:?}");
 }

@@ -1,0 +1,150 @@
+//! A PlacementDecision's whole spec: the choice of clusters, and what must outlive a leader so that no data is lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, Not};
+
+use serde::{Deserialize, Serialize};
+
+use super::decide::{Note, decide};
+use super::decision::{Assignment, Decision};
+use super::fleet::Fleet;
+use super::policy::Policy;
+
+/// Objects are named as `KIND/NAME`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Record {
+    #[serde(flatten)]
+    pub decision: Decision,
+    /// The placed objects that use claims. They get copies only once they are listed here.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stateful: BTreeSet<String>,
+    /// The placed objects on whose copies a claim was seen to depend.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub owners: BTreeSet<String>,
+    /// Where the data is of the stateful objects that the policy no longer places.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub retained: BTreeMap<String, Vec<Assignment>>,
+    /// The policy's `deletionPolicy`, which is needed once the policy is gone.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub orphan: bool,
+    /// Divided replicas are moving, so no cluster gives up any.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub moving: bool,
+    /// The pins were made without `moveClaims`, so setting it releases them.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub awaits_move_claims: bool,
+}
+
+/// An object that must not start in another cluster without `moveClaims`.
+#[derive(Debug, Default)]
+pub(crate) struct Stateful {
+    pub object: String,
+    /// A StatefulSet whose retention policy deletes claims.
+    pub deletes_claims: bool,
+    /// Its member's claims have not been read. It stays for now, and is not recorded.
+    pub is_presumed: bool,
+    /// Where its data is, if this decision has not placed it until now.
+    pub home: Option<Vec<Assignment>>,
+}
+
+impl Deref for Record {
+    type Target = Decision;
+
+    fn deref(&self) -> &Decision {
+        &self.decision
+    }
+}
+
+impl Record {
+    /// The clusters of a stateful object that this decision places.
+    pub(crate) fn placed(&self, object: &str) -> Option<&[Assignment]> {
+        let assigned = self.stateful.contains(object).then_some(&self.clusters);
+        self.pinned.get(object).or(assigned).map(Vec::as_slice).filter(|clusters| !clusters.is_empty())
+    }
+
+    /// The clusters in which this decision has put, or has left, an object's data.
+    pub(crate) fn home(&self, object: &str) -> Option<&[Assignment]> {
+        self.placed(object).or(self.retained.get(object).map(Vec::as_slice))
+    }
+
+    /// The next record under a valid policy. The caller sets `owners`, `orphan` and `moving`.
+    pub(crate) fn advance(&self, policy: &Policy, fleet: &Fleet, objects: &[Stateful]) -> (Self, Vec<Note>) {
+        let (mut inherited, mut immovable) = (self.decision.clone(), Vec::new());
+        // An earlier release pinned these in spite of moveClaims, and an upgrade must not set them moving.
+        let keeps_old_pins = !self.awaits_move_claims && self.rebalance == policy.rebalance;
+        for stateful in objects {
+            let is_old_pin = keeps_old_pins && stateful.deletes_claims && self.pinned.contains_key(&stateful.object);
+            if policy.spec.move_claims && !is_old_pin {
+                continue;
+            }
+            let mut home = stateful.home.clone().unwrap_or_default();
+            home.retain(|assignment| fleet.clusters.contains_key(&assignment.name));
+            if !home.is_empty() {
+                inherited.pinned.insert(stateful.object.clone(), home);
+            }
+            immovable.push(stateful.object.clone());
+        }
+        let (decision, notes) = decide(policy, &inherited, fleet, &immovable);
+        let next = Self {
+            awaits_move_claims: !policy.spec.move_claims && !decision.pinned.is_empty(),
+            stateful: objects.iter().filter(|it| !it.is_presumed).map(|it| it.object.clone()).collect(),
+            decision,
+            ..Self::default()
+        };
+        (self.hand_on(next), notes)
+    }
+
+    pub(crate) fn retire(&self) -> Self {
+        self.hand_on(Self { decision: self.decision.retire(), orphan: self.orphan, ..Self::default() })
+    }
+
+    /// Remembers in `next` the homes of the objects that it does not place.
+    fn hand_on(&self, mut next: Self) -> Self {
+        for object in self.stateful.iter().chain(self.pinned.keys()).chain(self.retained.keys()) {
+            if let (None, Some(home)) = (next.placed(object), self.home(object)) {
+                next.retained.insert(object.clone(), home.to_vec());
+            }
+        }
+        next
+    }
+
+    /// Whether replicas can be in other clusters under `next`.
+    pub(crate) fn moves_to(&self, next: &Self) -> bool {
+        self.clusters != next.clusters || self.pinned != next.pinned || self.divided != next.divided
+    }
+
+    /// Whether nothing is left to remember.
+    pub(crate) fn is_finished(&self) -> bool {
+        self.retired && self.former.is_empty() && self.retained.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::cluster::Cluster;
+    use crate::placement::fleet::{Candidate, Health};
+
+    #[test]
+    fn an_upgrade_does_not_move_what_an_earlier_release_pinned_in_spite_of_move_claims() {
+        let candidate =
+            |name: &str| Candidate { name: name.to_owned(), ..Candidate::new(&Cluster::default(), Health::Reachable) };
+        let fleet = Fleet::new(vec![candidate("eu"), candidate("us")], false);
+        let spec = json!({"clusters": {"names": ["us"]}, "moveClaims": true});
+        let mut policy = Policy::parse(&json!({"metadata": {"namespace": "shop", "name": "shop"}, "spec": spec}));
+        let stored = json!({
+            "namespace": "shop", "clusters": [{"name": "us", "weight": 1}],
+            "pinned": {"statefulset.apps/db": [{"name": "eu", "weight": 1}]},
+        });
+        let objects = [Stateful { object: "statefulset.apps/db".into(), deletes_claims: true, ..Stateful::default() }];
+        let mut record = Record::deserialize(&stored).unwrap();
+        for (request, home) in [("", "eu"), ("", "eu"), ("now", "us")] {
+            policy.rebalance = request.to_owned();
+            record = record.advance(&policy, &fleet, &objects).0;
+            assert_eq!(record.home("statefulset.apps/db").unwrap()[0].name, home);
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Finds out which copies a member's claims depend on.
+//!
+//! Only the member knows: an operator's claims are not on the hub. A watch keeps the planner informed, so that it knows
+//! before a cluster is lost, and each deletion that no user asked for looks once more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_env::Backoff;
+use serde_json::Value;
+
+use super::kinds::{self, Kind, ObjectKey, within};
+use super::link::{Link, Observed, digest};
+use super::{MANAGED_LABEL, RETRY_MAX, RETRY_MIN};
+use crate::rest::{Error, Resource, items, text};
+use crate::watch::{self, Event, Source};
+
+const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
+const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
+const STATEFUL_SETS: Resource = Resource::new("apps/v1", "statefulsets", "StatefulSet");
+/// The least time between two rounds of inspections, so that a burst of claims costs few lists.
+const INSPECTION_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The claims of one namespace in one member. The namespace "" stands for all claims and volumes.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Holdings {
+    pub names: BTreeSet<String>,
+    /// The UIDs of the objects whose deletion makes the garbage collector delete a claim.
+    pub owners: BTreeSet<String>,
+    /// Those of them that own the claim through a pod, so that stopping them deletes it too.
+    pub pod_owners: BTreeSet<String>,
+    /// The UIDs of the owners of StatefulSets that have claims.
+    pub operators: BTreeSet<String>,
+    /// The names and label values of the claims that nothing accounts for.
+    pub unexplained: BTreeSet<String>,
+}
+
+impl Holdings {
+    /// Whether deleting the copy could delete a claim. An operator needs no owner reference for that, so a custom
+    /// resource also counts if an unexplained claim is named after it, or could be what its finalizer is for.
+    pub(super) fn depend_on(&self, key: &ObjectKey, is_custom: bool, copy: &Observed) -> bool {
+        let word = format!("-{}-", key.name);
+        let is_suspect = |text: &String| copy.marks.has_finalizers || format!("-{text}-").contains(&word);
+        let is_operated = || self.operators.contains(&*copy.uid) || self.unexplained.iter().any(is_suspect);
+        (self.owners.contains(&*copy.uid) || is_custom && !copy.marks.runs_no_pods && is_operated())
+            && !quorate_env::bugs::happens("move-deletes-claim-owner")
+    }
+
+    /// Whether a StatefulSet of this name has left claims.
+    pub(super) fn are_left_by(&self, set: &str) -> bool {
+        self.names.iter().any(|claim| without_ordinal(claim).is_some_and(|stem| stem.ends_with(&format!("-{set}"))))
+    }
+}
+
+fn without_ordinal(claim: &str) -> Option<&str> {
+    claim.rsplit_once('-').filter(|(_, ordinal)| ordinal.parse::<u32>().is_ok()).map(|(stem, _)| stem)
+}
+
+/// What is known of one member's claims.
+#[derive(Debug, Default)]
+pub(super) struct Claims {
+    /// By namespace and name, a digest of each claim's owners and labels. `None` until they are listed.
+    seen: Option<BTreeMap<Arc<str>, BTreeMap<String, u64>>>,
+    stale: BTreeSet<Arc<str>>,
+    holdings: BTreeMap<Arc<str>, Arc<Holdings>>,
+}
+
+impl Claims {
+    /// `None` while it is unknown.
+    pub(super) fn of(&self, namespace: &str) -> Option<Arc<Holdings>> {
+        let has_none = self.seen.as_ref().is_some_and(|seen| !seen.contains_key(namespace));
+        self.holdings.get(namespace).cloned().or_else(|| has_none.then(Arc::default))
+    }
+
+    pub(super) fn is_stale(&self, namespace: &str) -> bool {
+        self.stale.contains(namespace)
+    }
+
+    /// Returns whether it is news.
+    pub(super) fn record(&mut self, namespace: &Arc<str>, holdings: Arc<Holdings>) -> bool {
+        let is_news = self.of(namespace).as_ref() != Some(&holdings);
+        if holdings.names.is_empty() && self.seen.as_ref().is_some_and(|seen| !seen.contains_key(namespace)) {
+            self.holdings.remove(namespace);
+        } else {
+            self.holdings.insert(Arc::clone(namespace), holdings);
+        }
+        is_news
+    }
+
+    fn see(&mut self, claim: &Value, exists: bool) {
+        let (namespace, name): (Arc<str>, _) =
+            (text(claim, "/metadata/namespace").into(), text(claim, "/metadata/name"));
+        let (metadata, seen) = (&claim["metadata"], self.seen.get_or_insert_default());
+        let new = exists.then(|| digest(&format!("{}{}", metadata["ownerReferences"], metadata["labels"])));
+        let claims = seen.entry(Arc::clone(&namespace)).or_default();
+        let old = if let Some(new) = new { claims.insert(name.to_owned(), new) } else { claims.remove(name) };
+        if claims.is_empty() {
+            seen.remove(&namespace);
+        }
+        if old != new {
+            self.stale.extend([namespace, "".into()]);
+        }
+    }
+}
+
+/// Keeps the link's [`Claims`] current until it is dropped.
+pub(super) async fn follow(link: &Link) {
+    let mut sink = |event| {
+        let claims = &mut link.copies.lock().claims;
+        let listed = match event {
+            Event::Changed(claim) => return see(link, claims, &claim, true),
+            Event::Deleted(claim) => return see(link, claims, &claim, false),
+            Event::Listed(listed) => listed,
+            Event::Failed(error) if error.is_not_found() && claims.seen.is_none() => Vec::new(),
+            Event::Failed(_) => return,
+        };
+        claims.seen = Some(BTreeMap::new());
+        claims.stale.extend(claims.holdings.keys().cloned());
+        for claim in &listed {
+            claims.see(claim, true);
+        }
+        link.inspect.notify_one();
+        link.hub.mark(|dirty| dirty.claims = true);
+    };
+    let source = Source::new(&link.rest, CLAIMS);
+    tokio::join!(watch::run(&source, &mut sink), refresh(link));
+}
+
+fn see(link: &Link, claims: &mut Claims, claim: &Value, exists: bool) {
+    claims.see(claim, exists);
+    link.inspect.notify_one();
+}
+
+async fn refresh(link: &Link) {
+    let env = &link.rest.env;
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
+    loop {
+        link.inspect.notified().await;
+        let mut failed = false;
+        for namespace in take_stale(link) {
+            if let Err(error) = Box::pin(inspect(link, &namespace)).await {
+                tracing::debug!(%error, cluster = %link.name, %namespace, "retrying to read the owners of claims");
+                link.copies.lock().claims.stale.insert(namespace);
+                link.inspect.notify_one();
+                failed = true;
+            } else {
+                // Even without news: the planner may have looked while the claims were unknown.
+                link.hub.mark(|dirty| dirty.namespaces.extend([namespace]));
+            }
+        }
+        if !failed {
+            backoff.reset();
+        }
+        env.clock.sleep(INSPECTION_INTERVAL.max(backoff.next_delay())).await;
+    }
+}
+
+/// The changed namespaces that matter to the hub. The others stay stale until they get a copy.
+fn take_stale(link: &Link) -> Vec<Arc<str>> {
+    let catalog = Arc::clone(&link.hub.catalog.borrow());
+    let copies = &mut *link.copies.lock();
+    let (entries, claims) = (&copies.entries, &mut copies.claims);
+    let is_custom = |key: &ObjectKey| catalog.get(&key.kind).is_some_and(|kind| kind.definition.is_some());
+    let mut due = Vec::new();
+    claims.stale.retain(|namespace| {
+        let matters = claims.holdings.contains_key(namespace) && !namespace.is_empty()
+            || within(entries, namespace).any(|(key, _)| !namespace.is_empty() || is_custom(key));
+        due.extend(matters.then(|| Arc::clone(namespace)));
+        !matters && (namespace.is_empty() || claims.seen.as_ref().is_some_and(|seen| seen.contains_key(namespace)))
+    });
+    due
+}
+
+/// Reads the namespace's claims and their owners from the member, and informs the planner.
+pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Holdings>, Error> {
+    let mut claims = list(link, &CLAIMS, namespace).await?;
+    if namespace.is_empty() {
+        claims.extend(list(link, &VOLUMES, "").await?);
+        claims.retain(is_owned);
+    }
+    claims.retain(|claim| claim["metadata"]["deletionTimestamp"].is_null() && !is_ephemeral(claim));
+    let is_loose = |claim: &&Value| !is_owned(claim) && claim["metadata"]["labels"][MANAGED_LABEL].is_null();
+    let has_loose = claims.iter().any(|claim| is_loose(&claim));
+    let sets = if has_loose { list(link, &STATEFUL_SETS, namespace).await? } else { Vec::new() };
+    let mut holdings = Holdings::default();
+    for claim in &claims {
+        let name = text(claim, "/metadata/name");
+        holdings.names.insert(name.to_owned());
+        let by_pod = items(claim, "/metadata/ownerReferences").iter().any(|owner| owner["kind"] == "Pod");
+        add_owners(link, claim, if by_pod { &mut holdings.pod_owners } else { &mut holdings.owners }).await?;
+        if !is_loose(&claim) {
+            continue;
+        }
+        if let Some(set) = sets.iter().find(|set| is_claim_of(name, set)) {
+            add_owners(link, set, &mut holdings.operators).await?;
+        } else {
+            let labels = claim["metadata"]["labels"].as_object().into_iter().flatten();
+            holdings
+                .unexplained
+                .extend(labels.filter_map(|(_, value)| value.as_str()).chain([name]).map(str::to_owned));
+        }
+    }
+    holdings.owners.extend(holdings.pod_owners.iter().cloned());
+    let holdings = Arc::new(holdings);
+    if link.copies.lock().claims.record(namespace, Arc::clone(&holdings)) {
+        link.hub.mark(|dirty| dirty.namespaces.extend([Arc::clone(namespace)]));
+    }
+    Ok(holdings)
+}
+
+async fn list(link: &Link, resource: &Resource, namespace: &str) -> Result<Vec<Value>, Error> {
+    match link.rest.list(resource, namespace, "").await {
+        Ok(list) => Ok(list.items),
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+fn is_owned(object: &Value) -> bool {
+    !items(object, "/metadata/ownerReferences").is_empty()
+}
+
+/// The claim of a generic ephemeral volume, which no pod outlives in any case.
+fn is_ephemeral(claim: &Value) -> bool {
+    let [owner] = items(claim, "/metadata/ownerReferences") else { return false };
+    owner["kind"] == "Pod"
+        && owner["controller"] == true
+        && text(claim, "/metadata/name").starts_with(&format!("{}-", text(owner, "/name")))
+}
+
+fn is_claim_of(claim: &str, set: &Value) -> bool {
+    let stem = |template| format!("{}-{}", text(template, "/metadata/name"), text(set, "/metadata/name"));
+    items(set, "/spec/volumeClaimTemplates")
+        .iter()
+        .any(|template| without_ordinal(claim) == Some(stem(template).as_str()))
+}
+
+/// Adds the UIDs of the object's owners, and of theirs. Each is read once, which also ends a cycle.
+async fn add_owners(link: &Link, object: &Value, found: &mut BTreeSet<String>) -> Result<(), Error> {
+    let namespace = text(object, "/metadata/namespace");
+    let mut open = items(object, "/metadata/ownerReferences").to_vec();
+    while let Some(owner) = open.pop() {
+        if !found.insert(text(&owner, "/uid").to_owned()) {
+            continue;
+        }
+        let Some(path) = path_of(link, namespace, &owner).await? else { continue };
+        if let Some(object) = link.rest.get(&path).await?.filter(|object| object["metadata"]["uid"] == owner["uid"]) {
+            open.extend_from_slice(items(&object, "/metadata/ownerReferences"));
+        }
+    }
+    Ok(())
+}
+
+/// `None` if the member does not serve the owner's kind.
+async fn path_of(link: &Link, namespace: &str, owner: &Value) -> Result<Option<String>, Error> {
+    let (api_version, kind, name) = (text(owner, "/apiVersion"), text(owner, "/kind"), text(owner, "/name"));
+    let id = kinds::id(api_version, kind);
+    let known: Option<Arc<Kind>> = link.hub.catalog.borrow().get(&id).cloned();
+    if let Some(known) = known {
+        return Ok(Some(known.path(&ObjectKey::new(&id, namespace, name))));
+    }
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "./-".contains(letter);
+    if !api_version.chars().all(is_plain) || api_version.contains("..") {
+        return Ok(None);
+    }
+    let root = if api_version.contains('/') { "apis" } else { "api" };
+    let served = link.rest.get(&format!("/{root}/{api_version}")).await?.unwrap_or_default();
+    let found = items(&served, "/resources").iter().find(|it| it["kind"] == kind && !text(it, "/name").contains('/'));
+    Ok(found.map(|found| {
+        let (api_version, plural) = (api_version.to_owned().into(), text(found, "/name").to_owned().into());
+        let resource = Resource { api_version, plural, kind: kind.to_owned().into() };
+        resource.path(if found["namespaced"] == true { namespace } else { "" }, name)
+    }))
+}

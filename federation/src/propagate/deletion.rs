@@ -1,0 +1,182 @@
+//! What a user deleted on the hub, and how.
+//!
+//! A missing template proves nothing: the hub may have been restored. Only a [`Tombstone`], which is made when a leader
+//! sees the deletion, lets a copy that holds data go.
+
+use quorate_api::object::Object;
+use quorate_api::resource::table;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::FIELD_MANAGER;
+use super::kinds::{self, Kind, ObjectKey};
+use crate::placement::{CLUSTER_PLACEMENTS, PLACEMENTS};
+use crate::rest::{Error, Resource, Rest, items, text};
+
+/// On an object that is being deleted on the hub: its [`Options`], as JSON.
+const OPTIONS_ANNOTATION: &str = "federation.quorate.io/delete-options";
+/// Keeps such an object until the leader has stored that its dependents are to be orphaned.
+const FINALIZER: &str = "federation.quorate.io/orphan";
+const TOMBSTONE_LABEL: &str = "federation.quorate.io/tombstone";
+pub(crate) const CONFIG_MAPS: Resource = Resource::new("v1", "configmaps", "ConfigMap");
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Propagation {
+    #[default]
+    Background,
+    Foreground,
+    Orphan,
+}
+
+/// The fields of `DeleteOptions` that reach the members.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Options {
+    pub propagation_policy: Propagation,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_period_seconds: Option<i64>,
+}
+
+impl Options {
+    /// How the object is being deleted. The default if it is not.
+    pub(crate) fn of(object: &Value) -> Self {
+        if object["metadata"]["deletionTimestamp"].is_null() {
+            return Self::default();
+        }
+        let noted = object["metadata"]["annotations"][OPTIONS_ANNOTATION].as_str();
+        let has = |finalizer: &str| items(object, "/metadata/finalizers").iter().any(|name| name == finalizer);
+        noted.and_then(|noted| serde_json::from_str(noted).ok()).unwrap_or_else(|| Self::new(&has, None))
+    }
+
+    fn new(has_finalizer: &dyn Fn(&str) -> bool, grace_period_seconds: Option<i64>) -> Self {
+        let policies = [("orphan", Propagation::Orphan), ("foregroundDeletion", Propagation::Foreground)];
+        let found = policies.into_iter().find(|(finalizer, _)| has_finalizer(finalizer));
+        Self { propagation_policy: found.map(|(_, policy)| policy).unwrap_or_default(), grace_period_seconds }
+    }
+
+    pub(crate) fn orphans(self) -> bool {
+        self.propagation_policy == Propagation::Orphan
+    }
+}
+
+/// For the hub's API server, when it begins to delete an object: writes the request's options into it. Otherwise the
+/// garbage collector could erase them before a leader has seen them, and a Pod without a node has no grace period.
+pub fn note_options(object: &mut Object, grace_period_seconds: Option<i64>) {
+    let id = kinds::id(object.api_version(), object.kind());
+    let group = object.api_version().split_once('/').map_or("", |(group, _)| group);
+    let is_custom = !kinds::is_federation_group(group) && table().rows().iter().all(|row| row.group != group);
+    let is_policy = [PLACEMENTS, CLUSTER_PLACEMENTS].iter().any(|it| kinds::id(&it.api_version, &it.kind) == id);
+    let mut options = Options::new(&|name| object.has_finalizer(name), grace_period_seconds);
+    if is_policy && object.get("/spec/deletionPolicy").is_some_and(|policy| policy == "Orphan") {
+        options.propagation_policy = Propagation::Orphan;
+    }
+    if options != Options::default() || object.annotation(OPTIONS_ANNOTATION).is_some() {
+        object.set_annotation(OPTIONS_ANNOTATION, &json!(options).to_string());
+    }
+    if options.orphans() && (is_custom || is_policy || kinds::pod_spec(&id).is_some()) {
+        object.add_finalizer(FINALIZER);
+    }
+}
+
+/// Whether the object's deletion waits for [`unblock`].
+pub(crate) fn is_blocked(object: &Value) -> bool {
+    !object["metadata"]["deletionTimestamp"].is_null()
+        && items(object, "/metadata/finalizers").iter().any(|name| name == FINALIZER)
+}
+
+pub(super) async fn unblock(hub: &Rest, path: &str, uid: &str) -> Result<(), Error> {
+    let Some(object) = hub.get(path).await?.filter(|it| it["metadata"]["uid"] == uid && is_blocked(it)) else {
+        return Ok(());
+    };
+    let others: Vec<_> = items(&object, "/metadata/finalizers").iter().filter(|name| *name != FINALIZER).collect();
+    let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"], "finalizers": others});
+    hub.patch(path, &json!({ "metadata": metadata })).await.map(drop)
+}
+
+/// A deleted template, remembered by its UID until no member has a copy of it.
+#[derive(Clone, Debug)]
+pub(super) struct Tombstone {
+    pub key: ObjectKey,
+    pub options: Options,
+    /// The next leader would not delete the copies in the same way without it.
+    pub must_be_stored: bool,
+    pub is_stored: bool,
+    /// The template's path, while it waits for [`unblock`].
+    pub blocked: Option<String>,
+}
+
+impl Tombstone {
+    pub(super) fn new(kind: &Kind, key: ObjectKey, object: &Value) -> Self {
+        let options = Options::of(object);
+        let may_hold_data = kind.definition.is_some() || kinds::is_data(&kind.id) || &*kind.id == kinds::STATEFUL_SET;
+        Self {
+            options,
+            must_be_stored: may_hold_data || options != Options::default(),
+            is_stored: false,
+            blocked: is_blocked(object).then(|| kind.path(&key)),
+            key,
+        }
+    }
+
+    pub(super) async fn load(hub: &Rest) -> Result<Vec<(String, Self)>, Error> {
+        let parse = |stored: &Value| {
+            let field = |name: &str| stored["data"][name].as_str();
+            let key = ObjectKey::new(&field("kind")?.into(), field("namespace")?, field("name")?);
+            let options = serde_json::from_str(field("options")?).ok()?;
+            Some((
+                field("uid")?.to_owned(),
+                Self { key, options, must_be_stored: true, is_stored: true, blocked: None },
+            ))
+        };
+        Ok(hub.list(&CONFIG_MAPS, "kube-system", TOMBSTONE_LABEL).await?.items.iter().filter_map(parse).collect())
+    }
+
+    pub(super) async fn store(&self, hub: &Rest, uid: &str) -> Result<(), Error> {
+        let Self { key, options, .. } = self;
+        let object = json!({
+            "apiVersion": "v1", "kind": "ConfigMap",
+            "metadata": { "name": name(uid), "labels": { TOMBSTONE_LABEL: "true" } },
+            "data": {
+                "uid": uid, "kind": key.kind, "namespace": key.namespace, "name": key.name,
+                "options": json!(options).to_string(),
+            },
+        });
+        let path = CONFIG_MAPS.path("kube-system", text(&object, "/metadata/name"));
+        hub.apply(&path, FIELD_MANAGER, &object).await.map(drop)
+    }
+
+    pub(super) async fn erase(hub: &Rest, uid: &str) -> Result<(), Error> {
+        hub.delete(&CONFIG_MAPS.path("kube-system", &name(uid)), None).await
+    }
+}
+
+fn name(uid: &str) -> String {
+    format!("quorate-federation-deleted-{uid}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The options, and whether the deletion waits, once the garbage collector has removed its finalizer.
+    fn noted(api_version: &str, kind: &str, spec: Value, finalizer: Option<&str>, grace: Option<i64>) -> (Value, bool) {
+        let metadata = json!({"finalizers": Vec::from_iter(finalizer), "deletionTimestamp": "2026-01-01T00:00:00Z"});
+        let object = json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec});
+        let mut object = Object::from_value(object).unwrap();
+        note_options(&mut object, grace);
+        object.remove_finalizer(finalizer.unwrap_or_default());
+        (json!(Options::of(&object.to_value())), is_blocked(&object.to_value()))
+    }
+
+    #[test]
+    fn delete_options_outlive_the_garbage_collector_and_only_followed_kinds_wait() {
+        let (orphan, none) = (json!({"propagationPolicy": "Orphan"}), || json!({}));
+        assert_eq!(noted("apps/v1", "StatefulSet", none(), Some("orphan"), None), (orphan.clone(), true));
+        assert_eq!(noted("example.com/v1", "Database", none(), Some("orphan"), None), (orphan.clone(), true));
+        assert_eq!(noted("coordination.k8s.io/v1", "Lease", none(), Some("orphan"), None), (orphan.clone(), false));
+        let keeps = json!({"deletionPolicy": "Orphan"});
+        assert_eq!(noted(&PLACEMENTS.api_version, "Placement", keeps, None, None), (orphan, true));
+        let graceful = json!({"propagationPolicy": "Background", "gracePeriodSeconds": 7});
+        assert_eq!(noted("v1", "Pod", none(), None, Some(7)), (graceful, false));
+    }
+}

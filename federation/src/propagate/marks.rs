@@ -1,0 +1,91 @@
+//! What a copy says about whether it may be deleted, stopped or scaled down.
+
+use serde_json::Value;
+
+use super::kinds::{self, Kind};
+use super::{FIELD_MANAGER, render};
+use crate::fencing::{self, NO_PODS_ANNOTATION};
+use crate::rest::{items, text};
+
+pub(super) const ADOPTED: &str = "adopted";
+pub(super) const CREATED: &str = "created";
+/// Replaces the hash of a copy that the hub has stopped, until the next apply.
+pub(super) const STOPPED: &str = "stopped";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Origin {
+    #[default]
+    Created,
+    Adopted,
+    /// An earlier release wrote it, and so has a client in the member.
+    Unknown,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Marks {
+    pub origin: Origin,
+    /// Its retention policy deletes claims, when it is deleted or scaled down.
+    pub deletes_claims: bool,
+    /// It can be stopped without deleting a claim.
+    pub is_stoppable: bool,
+    pub was_stopped: bool,
+    /// It has no replicas, or is suspended.
+    pub is_idle: bool,
+    pub is_fenced: bool,
+    pub has_finalizers: bool,
+    pub runs_no_pods: bool,
+    /// The template's replicas and generation when the copy was written.
+    pub scale: Option<(u32, i64)>,
+    /// The newest revision that the hub had seen when the copy was written.
+    pub seen_revision: u64,
+}
+
+impl Marks {
+    pub(super) fn of(kind: &Kind, object: &Value) -> Self {
+        let annotation = |name: &str| object["metadata"]["annotations"][name].as_str().unwrap_or_default();
+        let is_client = |entry: &Value| {
+            let manager = text(entry, "/manager");
+            entry["subresource"].is_null() && !manager.starts_with(FIELD_MANAGER) && !manager.contains("controller")
+        };
+        let origin = match annotation(render::ORIGIN) {
+            ADOPTED => Origin::Adopted,
+            "" if items(object, "/metadata/managedFields").iter().any(is_client) => Origin::Unknown,
+            _ => Origin::Created,
+        };
+        let scale = annotation(render::SCALE).split_once('@');
+        let revision = |name| annotation(name).parse::<u64>().unwrap_or_default();
+        Self {
+            origin,
+            deletes_claims: deletes_claims(object, "whenDeleted") || deletes_claims(object, "whenScaled"),
+            is_stoppable: stop_field(kind).is_some() && !deletes_claims(object, "whenScaled"),
+            was_stopped: annotation(render::HASH) == STOPPED,
+            is_idle: stop_field(kind).is_some_and(|(field, stopped)| object["spec"][field] == stopped),
+            is_fenced: fencing::is_decorated(object),
+            has_finalizers: !items(object, "/metadata/finalizers").is_empty(),
+            runs_no_pods: annotation(NO_PODS_ANNOTATION) == "true",
+            scale: scale.and_then(|(replicas, generation)| Some((replicas.parse().ok()?, generation.parse().ok()?))),
+            seen_revision: revision(render::SEEN_REVISION).max(revision(render::REVISION)),
+        }
+    }
+
+    /// `adopts` is the Placement's `adopt`.
+    pub(super) fn is_adopted(&self, adopts: bool) -> bool {
+        self.origin == Origin::Adopted || self.origin == Origin::Unknown && adopts
+    }
+}
+
+/// `when` is a field of a StatefulSet's retention policy.
+pub(super) fn deletes_claims(object: &Value, when: &str) -> bool {
+    object["spec"]["persistentVolumeClaimRetentionPolicy"][when] == "Delete"
+        && !items(object, "/spec/volumeClaimTemplates").is_empty()
+}
+
+/// The field of the spec that stops a workload, with its value. Many operators delete the claims of replicas that are
+/// scaled away, so a custom resource has none.
+pub(super) fn stop_field(kind: &Kind) -> Option<(&'static str, Value)> {
+    match &*kind.id {
+        "job.batch" | "cronjob.batch" => Some(("suspend", true.into())),
+        id if kinds::pod_spec(id).is_some() && kind.replicas.is_some() => Some(("replicas", 0.into())),
+        _ => None,
+    }
+}

@@ -1,0 +1,190 @@
+//! Lets the old copies and replicas of a move go once their replacements are ready.
+//!
+//! The proof is taken from the members' present state each time, so it holds for a new leader, and for a cluster that
+//! returns long after its failover.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::Planner;
+use crate::members::Reach;
+use crate::placement::decide::listed;
+use crate::placement::policy::PolicyName;
+use crate::propagate::kinds::{ObjectKey, within};
+use crate::propagate::link::{Copies, Entry, Kept, Listing, Surplus, Want};
+use crate::propagate::merge;
+use crate::propagate::render::Target;
+use crate::propagate::report::{self, State};
+use crate::rest::{items, text};
+
+struct Site<'a> {
+    cluster: &'a str,
+    is_reachable: bool,
+    copies: &'a Copies,
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// A reachable cluster has copies or replicas to give up.
+    is_leaving: bool,
+    /// It is too early to tell which.
+    is_unread: bool,
+    awaited: Vec<String>,
+    /// A replacement will never run, so no timeout helps.
+    is_refused: bool,
+}
+
+/// With `needs_all`, replicas that fit no cluster count as missing replacements.
+fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool) -> Progress {
+    let mut progress = Progress::default();
+    // The status of the old copies of each object that is moving.
+    let mut moving: BTreeMap<&ObjectKey, Vec<&Value>> = BTreeMap::new();
+    for site in sites.iter().filter(|site| site.is_reachable) {
+        let (mut leaves, mut is_planned) = (false, true);
+        for (key, entry) in within(&site.copies.entries, namespace) {
+            match &entry.want {
+                Want::Wait(_, successor) if **successor == *decision => leaves = true,
+                Want::Keep(Kept::Running(successor)) if **successor == *decision => {}
+                Want::Apply(target) if target.holds_replicas && *target.decision == *decision => {
+                    progress.is_unread |= entry.outcome.is_none() && !is_unserved(site, key)
+                        || matches!(entry.outcome, Some((State::Pending, _))) && entry.copy.is_some();
+                    if entry.surplus != Some(Surplus::Moving) {
+                        continue;
+                    }
+                    progress.is_leaving = true;
+                }
+                Want::Undecided => {
+                    is_planned &= entry.copy.as_ref().is_none_or(|copy| *copy.decision != *decision);
+                    continue;
+                }
+                _ => continue,
+            }
+            moving.entry(key).or_default().extend(entry.copy.as_ref().map(|copy| &copy.status));
+        }
+        progress.is_leaving |= leaves;
+        if leaves && !(is_planned && site.copies.is_read()) {
+            progress.awaited.push(format!("the list of the copies in {}", site.cluster));
+        }
+    }
+    for (key, old) in moving.into_iter().filter(|_| progress.is_leaving) {
+        let mut is_replaced = false;
+        for site in sites {
+            let Some(entry) = site.copies.entries.get(key) else { continue };
+            let Some(target) = entry.target() else { continue };
+            let runs = target.template.is_workload() || target.template.kind.definition.is_some();
+            if !site.is_reachable && (!runs || target.replicas == Some(0)) {
+                continue;
+            }
+            is_replaced = true;
+            let state =
+                if is_unserved(site, key) { Some(State::Failed) } else { entry.outcome.as_ref().map(|it| it.0) };
+            let why = match state {
+                _ if !site.is_reachable => Some("unreachable".to_owned()),
+                _ if needs_all && target.unplaced > 0 => Some(format!("{} replicas fit no cluster", target.unplaced)),
+                Some(State::Applied) => unready(key, entry, target, &old),
+                Some(State::Existing) => None,
+                Some(State::Foreign) if !runs => None,
+                Some(State::Foreign | State::Failed) => {
+                    progress.is_refused = true;
+                    Some("refused".to_owned())
+                }
+                _ => Some("not written".to_owned()),
+            };
+            progress.awaited.extend(why.map(|why| format!("{key} in {} ({why})", site.cluster)));
+        }
+        if !is_replaced {
+            progress.awaited.push(format!("a reachable cluster for {key}"));
+        }
+    }
+    progress
+}
+
+fn is_unserved(site: &Site<'_>, key: &ObjectKey) -> bool {
+    matches!(site.copies.kinds.get(&key.kind), Some(Listing::Failed(_)))
+}
+
+/// Why an applied copy cannot take over from the old ones, if it cannot.
+fn unready(key: &ObjectKey, entry: &Entry, target: &Target, old: &[&Value]) -> Option<String> {
+    let mut part = report::part("", entry, true);
+    if entry.surplus.is_some() {
+        part.replicas = target.replicas.unwrap_or_default().into();
+    }
+    // A custom resource is held to the signs of readiness that its operator gives in the old cluster.
+    let is_serving = |status: &Value| {
+        let is_up = |it: &Value| matches!(text(it, "/type"), "Ready" | "Available") && it["status"] == "True";
+        items(status, "/conditions").iter().any(is_up)
+    };
+    let ready = merge::count(part.status, "readyReplicas");
+    let lags = |old: &&Value| {
+        let wanted = if target.replicas.is_some() { part.replicas } else { u64::MAX };
+        is_serving(old) && !is_serving(part.status) && wanted > 0
+            || ready < wanted && ready < merge::count(old, "readyReplicas")
+    };
+    let is_ready = match target.template.kind.definition {
+        Some(_) => !old.iter().any(lags),
+        None => target.template.finished || merge::is_ready(&key.kind, &part),
+    };
+    (!is_ready).then(|| match target.replicas {
+        Some(_) => format!("{ready} of {} ready", part.replicas),
+        None => "not ready".to_owned(),
+    })
+}
+
+impl Planner {
+    /// Ends the unit's move if it can. Returns what the move waits for.
+    pub(super) fn advance_move(&mut self, namespace: &Arc<str>, name: &PolicyName) -> String {
+        let (now, timeout) = (self.now(), self.safeguards.get(name).and_then(|it| it.move_timeout));
+        let Some(unit) = self.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
+            return String::new();
+        };
+        let Some((_, decision)) = unit.settled().filter(|_| !unit.writing) else { return String::new() };
+        let progress = {
+            let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
+            let sites = locked.iter().map(|(cluster, peer, copies)| Site {
+                cluster,
+                is_reachable: peer.member.is_reachable(),
+                copies,
+            });
+            // A limit on the replicas is the user's own choice only in the move that an edit causes.
+            let mut progress =
+                progress(&sites.collect::<Vec<_>>(), namespace, &unit.name, decision.reason != "Scheduled");
+            let is_unknown =
+                |name: &&str| self.peers.get(*name).is_some_and(|peer| peer.member.reach == Reach::Unknown);
+            progress.is_unread |= decision.involved().iter().any(is_unknown);
+            progress
+        };
+        if !progress.is_leaving && unit.moving.is_none() {
+            return String::new();
+        }
+        let since = *unit.moving.get_or_insert(now);
+        let is_overdue = timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0);
+        let waits = !progress.awaited.is_empty()
+            && (!is_overdue || progress.is_refused)
+            && !quorate_env::bugs::happens("move-empties-before-ready");
+        if waits || progress.is_unread || progress.is_leaving && unit.is_mistaken {
+            return listed(progress.awaited, ", ");
+        }
+        unit.moving = None;
+        for peer in self.peers.values().filter(|peer| peer.member.is_reachable()) {
+            peer.link.end_waits(namespace, &unit.name);
+        }
+        self.dirty.namespaces.insert(Arc::clone(namespace));
+        String::new()
+    }
+
+    /// Has the moves looked at again whose timeout has passed.
+    pub(super) fn check_moves(&mut self) {
+        let now = self.now();
+        for (namespace, units) in &self.units {
+            for (name, unit) in units {
+                let Some(since) = unit.moving else { continue };
+                let timeout = self.safeguards.get(name).and_then(|it| it.move_timeout);
+                if timeout.is_some_and(|timeout| now.saturating_duration_since(since) >= timeout.0) {
+                    self.dirty.reports.insert(Arc::clone(namespace));
+                }
+            }
+        }
+    }
+}

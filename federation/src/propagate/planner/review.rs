@@ -1,0 +1,149 @@
+//! Lists what a restored hub would change in each held member, and releases the members that are confirmed.
+
+use futures::FutureExt;
+
+use super::Planner;
+use super::members::Peer;
+use super::status::settle;
+use crate::placement::stable_hash;
+use crate::propagate::link::{Copies, Listing, Step, Want};
+use crate::propagate::outbox::Slot;
+use crate::propagate::report::State;
+use crate::propagate::restore::{self, Review};
+use crate::rest::text;
+
+/// The size of the list, in bytes. A ConfigMap holds 1 MiB; the members that do not fit follow in the next round.
+const LIST_BYTES_MAX: usize = 900_000;
+/// Marks a line that changes nothing.
+const KEEP: &str = "keep";
+
+/// Each action with the object's namespace and name. `None` until every copy has been compared with its template.
+fn changes(copies: &Copies) -> Option<Vec<(&'static str, String)>> {
+    let mut changes = Vec::new();
+    for (key, entry) in &copies.entries {
+        let is_unserved = matches!(copies.kinds.get(&key.kind), Some(Listing::Failed(_)));
+        let action = match (&entry.want, entry.outcome.as_ref().map(|outcome| outcome.0)) {
+            (Want::Apply(_) | Want::Leave(_), None) if !is_unserved => return None,
+            (Want::Apply(_), Some(State::Applied | State::Existing | State::Foreign)) => continue,
+            // Its Placement is invalid, or has no cluster.
+            (Want::Undecided, _) => "unknown",
+            (Want::Apply(_), _) if entry.copy.is_none() => "create",
+            (Want::Apply(_), _) => "roll-back",
+            (Want::Leave(Step::Stop) | Want::Wait(Step::Stop, _), _) => "stop",
+            (Want::Leave(Step::Release) | Want::Wait(Step::Release, _), _) => "hand-back",
+            (Want::Leave(_) | Want::Wait(..) | Want::Hold, _) => "delete",
+            (Want::Keep(_), _) => KEEP,
+        };
+        changes.push((action, format!("{} {key}", if key.namespace.is_empty() { "-" } else { &key.namespace })));
+    }
+    copies.is_read().then_some(changes)
+}
+
+/// A member's lines. If they alone overflow the list, the last one counts the rest and stands for it in the token.
+fn lines(cluster: &str, changes: &[(&str, String)]) -> Vec<String> {
+    let mut lines: Vec<_> = changes.iter().map(|(action, object)| format!("{cluster} {action} {object}")).collect();
+    let mut bytes = 0;
+    let fitting = lines.iter().take_while(|line| {
+        bytes += line.len() + 1;
+        bytes <= LIST_BYTES_MAX
+    });
+    let fitting = fitting.count();
+    let rest = lines.split_off(fitting);
+    if !rest.is_empty() {
+        lines.push(format!("{cluster} more - {} further objects ({:x})", rest.len(), stable_hash(&[&rest.join("\n")])));
+    }
+    lines
+}
+
+impl Planner {
+    /// Call it after planning.
+    pub(super) fn review_restore(&mut self) {
+        let seed = {
+            let restore = self.hub.restore.lock();
+            if !restore.happened {
+                return;
+            }
+            format!("{} {}", restore.anchor, restore.accepted)
+        };
+        let (mut review, mut listed, mut harmless) = (Review::default(), Vec::new(), Vec::new());
+        let is_deciding = self.units.values().flat_map(|units| units.values()).any(|unit| unit.writing);
+        for (name, peer) in &self.peers {
+            if !self.hub.restore.lock().holds(&peer.link.uid) {
+                continue;
+            }
+            let (found, is_empty) = {
+                let copies = peer.link.copies.lock();
+                (changes(&copies), copies.is_read() && copies.entries.values().all(|entry| entry.copy.is_none()))
+            };
+            let is_planned = !is_deciding && self.dirty.namespaces.is_empty() && self.hub.inbox.lock().is_planned();
+            let is_harmless = is_empty || found.iter().flatten().all(|(action, _)| *action == KEEP);
+            match found.filter(|_| peer.member.is_reachable()) {
+                Some(_) if is_planned && is_harmless => {
+                    harmless.push(peer);
+                    continue;
+                }
+                Some(found) if !is_deciding && !is_harmless => {
+                    let new = lines(name, &found);
+                    let bytes: usize = review.changes.iter().chain(&new).map(|line| line.len() + 1).sum();
+                    if listed.is_empty() || bytes <= LIST_BYTES_MAX {
+                        review.changes.extend(new);
+                        listed.push(peer);
+                    } else {
+                        review.unlisted.push(name.clone());
+                    }
+                }
+                _ => review.unlisted.push(name.clone()),
+            }
+            review.held.push(name.clone());
+        }
+        if !listed.is_empty() {
+            review.token = format!("{:012x}", stable_hash(&[&seed, &review.changes.join("\n")]) >> 16);
+            if self.confirmations.all().iter().any(|stored| text(stored, "/data/confirm") == review.token) {
+                harmless.append(&mut listed);
+                review = Review { held: review.unlisted.clone(), unlisted: review.unlisted, ..Review::default() };
+            }
+        }
+        for peer in harmless {
+            self.release_member(peer);
+        }
+        self.publish(&review);
+    }
+
+    fn release_member(&self, peer: &Peer) {
+        tracing::info!(cluster = %peer.link.name, "the restored hub manages the cluster again");
+        let copies = &mut *peer.link.copies.lock();
+        let revisions = copies.entries.values().filter_map(|entry| Some(entry.copy.as_ref()?.marks.seen_revision));
+        let mut restore = self.hub.restore.lock();
+        restore.accepted = revisions.fold(restore.accepted, u64::max);
+        restore.released.insert(peer.link.uid.clone());
+        for (key, entry) in &mut copies.entries {
+            entry.failures = entry.failures.min(1);
+            copies.queue.insert(key.clone());
+        }
+        peer.link.wake.notify_one();
+    }
+
+    fn publish(&mut self, review: &Review) {
+        let object = {
+            let mut restore = self.hub.restore.lock();
+            restore.is_holding = self.peers.values().any(|peer| restore.holds(&peer.link.uid));
+            if !restore.is_holding {
+                restore.fresh.clear();
+            }
+            restore.object(review)
+        };
+        if self.published_review.as_ref() == Some(&object) {
+            return;
+        }
+        if !review.token.is_empty() {
+            tracing::warn!(
+                clusters = review.held.join(","),
+                "the hub was restored and changes nothing in these clusters; run quorate federation confirm-restore"
+            );
+        }
+        self.published_review = Some(object.clone());
+        let rest = self.hub.rest.clone();
+        let write = async move { settle(&rest, restore::store(&rest, &object).await).await };
+        self.outbox.push(Slot::Review, write.boxed());
+    }
+}

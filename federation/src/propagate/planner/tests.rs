@@ -1,0 +1,308 @@
+mod lab;
+mod server;
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use self::lab::Lab;
+use self::server::Server;
+use crate::propagate::MANAGED_LABEL;
+use crate::propagate::restore::Review;
+
+const CLAIMS: &str = "persistentvolumeclaims";
+const LONG: Duration = Duration::from_secs(120);
+
+fn only(cluster: &str) -> Value {
+    json!({"clusters": {"names": [cluster]}})
+}
+
+fn with(mut spec: Value, field: &str, value: Value) -> Value {
+    spec[field] = value;
+    spec
+}
+
+fn create(server: &Server, kind: &str, name: &str, spec: Value) {
+    let api_version = match kind {
+        "Deployment" | "StatefulSet" => "apps/v1",
+        "Database" => "example.com/v1",
+        _ => "v1",
+    };
+    let object = json!({"apiVersion": api_version, "kind": kind, "spec": spec});
+    server.patch(&format!("{}s", kind.to_lowercase()), "shop", name, &object);
+}
+
+fn stateful_set(replicas: u32, when_scaled: &str) -> Value {
+    json!({
+        "replicas": replicas, "volumeClaimTemplates": [{"metadata": {"name": "data"}}],
+        "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete", "whenScaled": when_scaled},
+    })
+}
+
+/// Has the copy report that all of its replicas are ready.
+fn make_ready(member: &Server, plural: &str, name: &str) {
+    let copy = member.get(plural, "shop", name).unwrap();
+    let (replicas, generation) = (&copy["spec"]["replicas"], &copy["metadata"]["generation"]);
+    let status = json!({
+        "observedGeneration": generation, "readyReplicas": replicas, "availableReplicas": replicas,
+        "updatedReplicas": replicas, "conditions": [{"type": "Ready", "status": "True"}],
+    });
+    member.patch(plural, "shop", name, &json!({ "status": status }));
+}
+
+/// Creates an object in the member that the object `owner` of the plural `of` owns.
+fn create_owned(member: &Server, plural: &str, name: &str, of: &str, owner: &str) {
+    let object = member.get(of, "shop", owner).unwrap();
+    let reference = json!({"apiVersion": object["apiVersion"], "kind": object["kind"], "name": owner, "uid": object["metadata"]["uid"]});
+    member.patch(plural, "shop", name, &json!({"metadata": {"ownerReferences": [reference]}}));
+}
+
+/// In `eu`: a Deployment `web`, and a Database `orders` whose operator has made a StatefulSet that owns a claim.
+async fn shop() -> Lab {
+    let mut lab = Lab::new();
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 3}));
+    create(&lab.hub, "Database", "orders", json!({}));
+    lab.place("shop", only("eu")).await;
+    create(&lab.eu, "StatefulSet", "pg", json!({}));
+    create_owned(&lab.eu, "statefulsets", "pg", "databases", "orders");
+    create_owned(&lab.eu, CLAIMS, "data-pg-0", "statefulsets", "pg");
+    make_ready(&lab.eu, "deployments", "web");
+    lab.settle().await;
+    lab
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reachable_cluster_is_emptied_when_the_replacements_are_ready_or_the_users_timeout_has_passed() {
+    let mut lab = shop().await;
+    lab.place("shop", only("us")).await;
+    lab.pass(LONG).await;
+    lab.depose();
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+    assert_eq!(lab.summary("eu"), "DeletionPending: waits for deployment.apps/web in us (0 of 3 ready)");
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [None, Some(3)]);
+
+    lab.place("shop", with(only("eu"), "moveTimeout", json!("0.5m"))).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+    lab.pass(Duration::from_secs(30)).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn divided_replicas_stay_until_the_others_are_ready_also_under_a_new_leader() {
+    let mut lab = Lab::new();
+    let weights =
+        |eu: u32| json!({"strategy": "Divide", "divide": {"clusters": [{"name": "eu", "weight": eu}, {"name": "us"}]}});
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 6}));
+    lab.place("shop", weights(5)).await;
+    make_ready(&lab.eu, "deployments", "web");
+    lab.place("shop", weights(1)).await;
+    lab.depose();
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(3)]);
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_of_claims_stays_through_a_failover_a_new_placement_and_a_relabelling() {
+    let mut lab = shop().await;
+    lab.depose();
+    lab.lost.insert("eu");
+    lab.place("shop", json!({"clusterCount": 1, "failover": {}})).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+    assert_eq!(
+        (lab.copies("databases", "orders"), lab.reasons("shop")),
+        ([Some(1), None], vec!["ClaimsPinned".into()])
+    );
+
+    lab.lost.clear();
+    lab.hub.set("placements", "shop", "shop", None);
+    lab.settle().await;
+    assert_eq!([lab.copies("deployments", "web"), lab.copies("databases", "orders")], [[None, None], [Some(1), None]]);
+    lab.depose();
+    lab.lost.insert("eu");
+    lab.place("again", only("us")).await;
+    assert_eq!(
+        [lab.copies("deployments", "web"), lab.copies("databases", "orders")],
+        [[None, Some(3)], [Some(1), None]]
+    );
+
+    lab.lost.clear();
+    let gold = json!({"priority": 1, "resources": [{"selector": {"matchLabels": {"tier": "gold"}}}]});
+    lab.place("gold", with(gold, "clusters", json!({"names": ["us"]}))).await;
+    lab.hub.patch("databases", "shop", "orders", &json!({"metadata": {"labels": {"tier": "gold"}}}));
+    lab.settle().await;
+    assert_eq!(
+        (lab.copies("databases", "orders"), lab.reasons("gold")),
+        ([Some(1), None], vec!["ClaimsPinned".into()])
+    );
+    lab.hub.set("databases", "shop", "orders", None);
+    lab.settle().await;
+    assert_eq!(lab.copies("databases", "orders"), [None, None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_operator_needs_no_owner_reference_to_keep_its_resource() {
+    let mut lab = Lab::new();
+    for name in ["orders", "report"] {
+        create(&lab.hub, "Database", name, json!({}));
+    }
+    lab.place("shop", only("eu")).await;
+    lab.eu.patch(CLAIMS, "shop", "volume", &json!({"metadata": {"labels": {"cluster-name": "orders"}}}));
+    lab.hub.set("placements", "shop", "shop", None);
+    lab.settle().await;
+    assert_eq!([lab.copies("databases", "orders"), lab.copies("databases", "report")], [[Some(1), None], [None, None]]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_move_claims_the_old_copy_is_stopped_if_that_deletes_no_claim() {
+    let mut lab = shop().await;
+    create(&lab.hub, "StatefulSet", "kept", stateful_set(2, "Retain"));
+    create(&lab.hub, "StatefulSet", "shrinks", stateful_set(2, "Delete"));
+    lab.settle().await;
+    make_ready(&lab.eu, "databases", "orders");
+    lab.place("shop", with(only("us"), "moveClaims", json!(true))).await;
+    for (plural, name) in [("deployments", "web"), ("statefulsets", "kept"), ("statefulsets", "shrinks")] {
+        make_ready(&lab.us, plural, name);
+    }
+    lab.settle().await;
+    assert_eq!(lab.summary("eu"), "DeletionPending: waits for database.example.com/orders in us (not ready)");
+    make_ready(&lab.us, "databases", "orders");
+    lab.settle().await;
+    assert_eq!(lab.copies("statefulsets", "kept"), [Some(0), Some(2)]);
+    assert_eq!(lab.copies("statefulsets", "shrinks"), [Some(2), Some(2)]);
+    assert_eq!((lab.copies("databases", "orders"), lab.reasons("shop")), ([Some(1), Some(1)], vec!["BothRun".into()]));
+    lab.place("shop", with(only("eu"), "moveClaims", json!(true))).await;
+    assert_eq!(lab.copies("statefulsets", "kept")[0], Some(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_edit_of_a_placement_scales_claims_away() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "StatefulSet", "db", stateful_set(4, "Delete"));
+    lab.place("shop", json!({})).await;
+    lab.place("shop", json!({"strategy": "Divide"})).await;
+    assert_eq!(
+        (lab.copies("statefulsets", "db"), lab.reasons("shop")),
+        ([Some(4); 2], vec!["ReplicasRetained".into()])
+    );
+    lab.place("shop", json!({})).await;
+    lab.hub.patch("statefulsets", "shop", "db", &json!({"spec": {"replicas": 3}}));
+    lab.settle().await;
+    assert_eq!((lab.copies("statefulsets", "db"), lab.reasons("shop")), ([Some(3); 2], Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_placement_with_a_mistake_or_the_policy_orphan_deletes_nothing() {
+    let mut lab = shop().await;
+    lab.place("shop", with(only("eu"), "resources", json!([{"kind": "Deploymnet"}]))).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), None]);
+    lab.place("shop", json!({"clusters": {"names": ["ue", "us"]}})).await;
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+
+    lab.hub.set("placements", "shop", "shop", None);
+    let tenants = |name: &str| json!({"spec": {"namespaces": {"names": [name]}}});
+    for name in ["shop", "shpo"] {
+        lab.hub.set("clusterplacements", "", "tenants", Some(tenants(name)));
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+    }
+    lab.hub.patch("clusterplacements", "", "tenants", &json!({"spec": {"deletionPolicy": "Orphan"}}));
+    lab.settle().await;
+    lab.depose();
+    lab.hub.set("clusterplacements", "", "tenants", None);
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_adopted_object_is_handed_back() {
+    let mut lab = Lab::new();
+    create(&lab.eu, "Deployment", "web", json!({"replicas": 1}));
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 3}));
+    lab.place("shop", json!({"adopt": true})).await;
+    lab.depose();
+    lab.hub.set("placements", "shop", "shop", None);
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), None]);
+    let metadata = &lab.eu.get("deployments", "shop", "web").unwrap()["metadata"];
+    assert_eq!((&metadata["labels"][MANAGED_LABEL], &metadata["annotations"]), (&Value::Null, &json!({})));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deletion_and_its_options_reach_a_member_that_returns_under_the_next_leader() {
+    let mut lab = shop().await;
+    lab.lost.insert("eu");
+    lab.settle().await;
+    let deleting = json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["orphan"]}});
+    lab.hub.patch("databases", "shop", "orders", &deleting);
+    let uid = lab.hub.set("databases", "shop", "orders", None)["metadata"]["uid"].clone();
+    lab.settle().await;
+    lab.depose();
+    lab.lost.clear();
+    lab.settle().await;
+    assert_eq!(lab.copies("databases", "orders"), [None, None]);
+    assert_eq!(Vec::from_iter(lab.eu.deletions().iter().map(|it| it["propagationPolicy"].clone())), ["Orphan"]);
+    let tombstone = format!("quorate-federation-deleted-{}", uid.as_str().unwrap());
+    assert_eq!(lab.hub.get("configmaps", "kube-system", &tombstone), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_hub_changes_nothing_until_it_is_confirmed_and_never_deletes_a_claim() {
+    let mut lab = shop().await;
+    let backup = lab.hub.backup();
+    create(&lab.hub, "PersistentVolumeClaim", "later", json!({}));
+    create(&lab.hub, "Deployment", "later", json!({"replicas": 1}));
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 5}));
+    lab.settle().await;
+    lab.hub = backup;
+    for _leader in 0..2 {
+        lab.depose();
+        lab.settle().await;
+    }
+    create(&lab.hub, "Deployment", "new", json!({"replicas": 2}));
+    Review::confirm(&lab.hub.rest(), "guessed").await.unwrap();
+    lab.settle().await;
+    let replicas = |lab: &Lab| ["web", "later", "new"].map(|name| lab.copies("deployments", name)[0]);
+    assert_eq!(replicas(&lab), [Some(5), Some(1), Some(2)]);
+    let review = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
+    let changes = [
+        "eu keep shop persistentvolumeclaim/later",
+        "eu delete shop deployment.apps/later",
+        "eu roll-back shop deployment.apps/web",
+    ];
+    assert_eq!((review.held.join(","), review.changes.join("\n")), ("eu".to_owned(), changes.join("\n")));
+    Review::confirm(&lab.hub.rest(), &review.token).await.unwrap();
+    lab.settle().await;
+    lab.depose();
+    lab.settle().await;
+    assert_eq!((replicas(&lab), lab.copies(CLAIMS, "later")), ([Some(3), None, Some(2)], [Some(1), None]));
+    assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_and_decisions_of_an_earlier_release_are_neither_held_nor_lost() {
+    let mut lab = shop().await;
+    lab.depose();
+    for name in ["anchor", "restore"] {
+        lab.hub.set("configmaps", "kube-system", &format!("quorate-federation-{name}"), None);
+    }
+    let policy = crate::placement::policy::PolicyName { namespace: "shop".into(), name: "shop".into() };
+    let decision = crate::placement::decision::name(&policy, "shop");
+    lab.hub.patch("placementdecisions", "", &decision, &json!({"spec": {"stateful": null, "owners": null}}));
+    let unmarked = json!({"federation.quorate.io/origin": null, "federation.quorate.io/seen-revision": null});
+    lab.eu.patch("databases", "shop", "orders", &json!({"metadata": {"annotations": unmarked}}));
+    lab.place("shop", only("us")).await;
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(
+        [lab.copies("deployments", "web"), lab.copies("databases", "orders")],
+        [[None, Some(3)], [Some(1), None]]
+    );
+}

@@ -1,0 +1,135 @@
+//! The real planner and workers between a hub and the members `eu` and `us`, in paused time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_env::Scope;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::server::Server;
+use crate::cluster::Cluster;
+use crate::members::{Member, Members, Reach};
+use crate::placement::decision;
+use crate::placement::fleet::{Candidate, Fleet, Health};
+use crate::placement::policy::PolicyName;
+use crate::propagate::planner::{Planner, TICK};
+use crate::rest::{items, text};
+
+pub(super) struct Lab {
+    pub hub: Server,
+    pub eu: Server,
+    pub us: Server,
+    /// The members that the hub cannot reach.
+    pub lost: BTreeSet<&'static str>,
+    leader: Option<Planner>,
+}
+
+impl Lab {
+    /// With the namespace `shop` and the kind `Database`.
+    pub(super) fn new() -> Self {
+        let hub = Server::default();
+        for name in ["kube-system", "shop"] {
+            hub.patch("namespaces", "", name, &json!({"apiVersion": "v1", "kind": "Namespace"}));
+        }
+        let spec = json!({
+            "group": "example.com", "scope": "Namespaced", "names": {"kind": "Database", "plural": "databases"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "subresources": {"status": {}}}],
+        });
+        let status = json!({"conditions": [{"type": "Established", "status": "True"}]});
+        hub.patch("customresourcedefinitions", "", "databases.example.com", &json!({"spec": spec, "status": status}));
+        Self { hub, eu: Server::default(), us: Server::default(), lost: BTreeSet::new(), leader: None }
+    }
+
+    /// Ends the leader's term. The next one starts when time next passes.
+    pub(super) fn depose(&mut self) {
+        if let Some(leader) = self.leader.take() {
+            leader.scope.cancel();
+        }
+    }
+
+    async fn elect(&self) -> Planner {
+        let (rest, scope) = (self.hub.rest(), Scope::root("leader"));
+        let mut planner = Planner::load(&rest, &Members::start(&rest, &scope).await, &scope).await.unwrap();
+        planner.synchronize().await;
+        planner
+    }
+
+    fn show_members(&self, planner: &mut Planner) {
+        let mut candidates = Vec::new();
+        for (name, server) in [("eu", &self.eu), ("us", &self.us)] {
+            let (rest, is_lost) = (server.rest(), self.lost.contains(name));
+            let member = Member {
+                cluster: Arc::new(Cluster::deserialize(&json!({"metadata": {"name": name, "uid": name}})).unwrap()),
+                since: rest.env.clock.now(),
+                client: rest.client,
+                reach: if is_lost { Reach::Unreachable } else { Reach::Reachable },
+                error: String::new(),
+                left: CancellationToken::new(),
+            };
+            let health = if is_lost { Health::Lost(Some(Duration::MAX)) } else { Health::Reachable };
+            candidates.push(Candidate::new(&member.cluster, health));
+            planner.follow_member(name, &member);
+        }
+        if planner.fleet.update(Fleet::new(candidates, false)) {
+            planner.dirty_all_namespaces();
+        }
+    }
+
+    pub(super) async fn pass(&mut self, time: Duration) {
+        let mut planner = match self.leader.take() {
+            Some(planner) => planner,
+            None => Box::pin(self.elect()).await,
+        };
+        let clock = planner.hub.rest.env.clock.clone();
+        let end = clock.now() + time;
+        while clock.now() < end {
+            self.show_members(&mut planner);
+            planner.check_moves();
+            planner.plan();
+            planner.tend(true);
+            planner.write_statuses();
+            let next = clock.now() + TICK;
+            loop {
+                tokio::select! {
+                    () = clock.sleep_until(next) => break,
+                    (slot, written) = planner.outbox.next() => planner.written(slot, written),
+                }
+            }
+        }
+        self.leader = Some(planner);
+    }
+
+    pub(super) async fn settle(&mut self) {
+        Box::pin(self.pass(Duration::from_secs(15))).await;
+    }
+
+    /// Writes a Placement, and lets the hub act on it.
+    pub(super) async fn place(&mut self, name: &str, spec: Value) {
+        self.hub.set("placements", "shop", name, Some(json!({ "spec": spec })));
+        self.settle().await;
+    }
+
+    /// The replicas in `eu` and in `us`. `None` where there is no copy, and 1 for a kind without replicas.
+    pub(super) fn copies(&self, plural: &str, name: &str) -> [Option<u64>; 2] {
+        [&self.eu, &self.us].map(|it| Some(it.get(plural, "shop", name)?["spec"]["replicas"].as_u64().unwrap_or(1)))
+    }
+
+    fn report(&self, placement: &str) -> Value {
+        let name = decision::name(&PolicyName { namespace: "shop".into(), name: placement.into() }, "shop");
+        self.hub.get("placementdecisions", "", &name).unwrap_or_default()["status"].clone()
+    }
+
+    pub(super) fn reasons(&self, placement: &str) -> Vec<String> {
+        items(&self.report(placement), "/notes").iter().map(|note| text(note, "/reason").to_owned()).collect()
+    }
+
+    /// The state and message of a cluster in the report of the Placement `shop`.
+    pub(super) fn summary(&self, cluster: &str) -> String {
+        let report = self.report("shop");
+        let rows: BTreeMap<_, _> = items(&report, "/clusters").iter().map(|row| (text(row, "/cluster"), row)).collect();
+        format!("{}: {}", text(rows[cluster], "/state"), text(rows[cluster], "/message"))
+    }
+}

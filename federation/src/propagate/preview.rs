@@ -1,0 +1,259 @@
+//! Says what a change would start, stop and keep, from what the hub stores. Behind `--dry-run`.
+//!
+//! It decides with the planner's own functions, and writes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::kinds::{self, DEFINITIONS, Kind};
+use super::marks;
+use super::mistakes::{is_mistake, unused};
+use super::template::Template;
+use crate::cluster::{CLUSTERS, Cluster, Taint, TaintEffect};
+use crate::placement::decision::Decision;
+use crate::placement::fleet::{Candidate, Fleet, Health};
+use crate::placement::policy::{Policy, PolicyName, Safeguards};
+use crate::placement::record::{Record, Stateful};
+use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, DRAIN_TAINT, PLACEMENTS, REBALANCE_ANNOTATION};
+use crate::rest::{Error, Rest, escape, text};
+
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Preview {
+    /// Namespace, object, cluster, action and details.
+    pub rows: Vec<[String; 5]>,
+    /// What would keep a Placement from being met.
+    pub notes: Vec<String>,
+}
+
+/// The hub, with the change made to `after` and `fleet`.
+struct World {
+    before: BTreeMap<PolicyName, Value>,
+    after: BTreeMap<PolicyName, Value>,
+    fleet: Fleet,
+    records: Vec<Record>,
+}
+
+/// One policy in one namespace.
+struct Unit {
+    policy: Policy,
+    orphans: bool,
+    record: Record,
+    is_mistaken: bool,
+}
+
+impl Preview {
+    /// If `manager` applied this Placement. The hub validates it.
+    pub async fn place(hub: &Rest, manager: &str, placement: &Value) -> Result<Self, Error> {
+        let mut world = World::read(hub).await?;
+        let name = text(placement, "/metadata/name");
+        let path = format!("{}?dryRun=All&force=true&fieldManager={}", PLACEMENTS.path(name, name), escape(manager));
+        let applied = hub.request(Method::PATCH, &path, Some(("application/apply-patch+yaml", placement))).await?;
+        world.after.insert(Policy::parse(&applied).name, applied);
+        world.compare(hub, [name.to_owned()].into()).await
+    }
+
+    /// If the cluster were drained, or no longer were.
+    pub async fn drain(hub: &Rest, cluster: &str, is_drained: bool) -> Result<Self, Error> {
+        let mut world = World::read(hub).await?;
+        if let Some(candidate) = world.fleet.clusters.get_mut(cluster) {
+            let taint = Taint { key: DRAIN_TAINT.to_owned(), value: String::new(), effect: TaintEffect::NoExecute };
+            candidate.taints.retain(|taint| taint.key != DRAIN_TAINT);
+            candidate.taints.extend(is_drained.then_some(taint));
+        }
+        let concerned = world.records.iter().filter(|record| !is_drained || record.involved().contains(cluster));
+        world.compare(hub, concerned.map(|record| record.namespace.clone()).collect()).await
+    }
+
+    /// If these policies were rebalanced.
+    pub async fn rebalance(hub: &Rest, policies: &[PolicyName]) -> Result<Self, Error> {
+        let mut world = World::read(hub).await?;
+        for (_, object) in world.after.iter_mut().filter(|(name, _)| policies.contains(name)) {
+            object["metadata"]["annotations"][REBALANCE_ANNOTATION] = json!(hub.env.clock.wall().to_string());
+        }
+        let concerned = world.records.iter().filter(|record| policies.contains(&record.placement));
+        world.compare(hub, concerned.map(|record| record.namespace.clone()).collect()).await
+    }
+}
+
+impl World {
+    async fn read(hub: &Rest) -> Result<Self, Error> {
+        let mut before = BTreeMap::new();
+        for resource in [PLACEMENTS, CLUSTER_PLACEMENTS] {
+            before.extend(hub.list(&resource, "", "").await?.items.into_iter().map(|it| (Policy::parse(&it).name, it)));
+        }
+        let clusters = hub.list(&CLUSTERS, "", "").await?.items;
+        let clusters = clusters.iter().filter_map(|it| Cluster::deserialize(it).ok()).filter(|it| !it.is_leaving());
+        let candidates = clusters.map(|cluster| {
+            let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
+            Candidate::new(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
+        });
+        let fleet = Fleet::new(candidates.collect(), false);
+        let records = hub.list(&DECISIONS, "", "").await?.items;
+        let records = records.iter().filter_map(|stored| Record::deserialize(&stored["spec"]).ok()).collect();
+        Ok(Self { after: before.clone(), before, fleet, records })
+    }
+
+    async fn compare(&self, hub: &Rest, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
+        let mut preview = Preview::default();
+        for (namespace, templates) in templates(hub, &namespaces).await? {
+            let before = self.units(&self.before, &namespace, &templates);
+            let mut after = self.units(&self.after, &namespace, &templates);
+            for index in 0..after.len() {
+                let notes = self.decide(&mut after, index, &templates);
+                preview.notes.extend(notes.into_iter().map(|note| format!("namespace {namespace}: {note}")));
+            }
+            for template in templates.iter().filter(|template| !template.key.is_namespace()) {
+                let (old, new) = (winner(&before, template), winner(&after, template));
+                let maker = old.and_then(|old| after.iter().find(|unit| unit.policy.name == old.policy.name));
+                let shown = if namespace.is_empty() { "-" } else { &namespace };
+                for (cluster, action, details) in changes(template, old, new, maker) {
+                    preview.rows.push([
+                        shown.to_owned(),
+                        template.key.to_string(),
+                        cluster,
+                        action.to_owned(),
+                        details,
+                    ]);
+                }
+            }
+        }
+        Ok(preview)
+    }
+
+    /// With their stored decisions, the winner of a conflict first.
+    fn units(&self, policies: &BTreeMap<PolicyName, Value>, namespace: &str, templates: &[Arc<Template>]) -> Vec<Unit> {
+        let object = templates.iter().find(|template| template.key.is_namespace()).map(|template| &template.body);
+        let near = policies.iter().filter(|(name, _)| name.namespace.is_empty() || name.namespace == namespace);
+        let units = near.filter(|_| object.is_some() || namespace.is_empty()).filter_map(|(name, stored)| {
+            let policy = Policy::parse(stored);
+            let record = self.records.iter().find(|it| it.namespace == namespace && it.placement == *name).cloned();
+            let covers = if policy.invalid.is_some() { record.is_some() } else { policy.covers(object) };
+            let decision = Decision { namespace: namespace.to_owned(), ..Decision::default() };
+            let record = record.unwrap_or(Record { decision, ..Record::default() });
+            covers.then(|| Unit { policy, orphans: Safeguards::of(stored).orphan, record, is_mistaken: false })
+        });
+        let mut units: Vec<_> = units.collect();
+        units.sort_by_cached_key(|unit| unit.policy.precedence(Some(unit.record.since).filter(|since| *since > 0)));
+        units
+    }
+
+    /// Replaces the unit's decision by the next one, and returns its notes.
+    fn decide(&self, units: &mut [Unit], index: usize, templates: &[Arc<Template>]) -> Vec<String> {
+        let unit = &units[index];
+        if let Some(error) = &unit.policy.invalid {
+            return vec![error.clone()];
+        }
+        let records = || self.records.iter().filter(|record| record.namespace == unit.record.namespace);
+        let won = templates.iter().filter(|it| winner(units, it).is_some_and(|it| it.policy.name == unit.policy.name));
+        let stateful = won.filter_map(|template| {
+            let object = template.key.to_string();
+            let home = records().find_map(|record| record.home(&object)).map(<[_]>::to_vec);
+            (home.is_some() || template.can_be_pinned() && template.uses_claims()).then(|| Stateful {
+                home: home.filter(|_| unit.record.placed(&object).is_none()),
+                deletes_claims: template.holds_data(),
+                is_presumed: false,
+                object,
+            })
+        });
+        let (record, mut notes) = unit.record.advance(&unit.policy, &self.fleet, &stateful.collect::<Vec<_>>());
+        if unit.policy.name.namespace == record.namespace {
+            notes.extend(unused(&unit.policy, templates));
+        }
+        (units[index].record, units[index].is_mistaken) = (record, notes.iter().any(is_mistake));
+        notes.into_iter().map(|note| note.message).collect()
+    }
+}
+
+async fn templates(hub: &Rest, namespaces: &BTreeSet<String>) -> Result<BTreeMap<String, Vec<Arc<Template>>>, Error> {
+    let mut found: BTreeMap<String, Vec<Arc<Template>>> = BTreeMap::new();
+    let definitions = hub.list(&DEFINITIONS, "", "").await?.items;
+    let only = namespaces.first().filter(|_| namespaces.len() == 1).map_or("", String::as_str);
+    for kind in definitions.iter().filter_map(Kind::custom).chain(Kind::built_in()).map(Arc::new) {
+        let mut add = |object: Value| {
+            if let Some(template) = Template::new(&kind, &object).filter(|it| namespaces.contains(&*it.key.namespace)) {
+                found.entry(template.key.namespace.to_string()).or_default().push(Arc::new(template));
+            }
+        };
+        match hub.list_each(&kind.resource, if kind.namespaced { only } else { "" }, "", &mut add).await {
+            Err(error) if !error.is_not_found() => return Err(error),
+            _ => {}
+        }
+    }
+    for templates in found.values_mut() {
+        templates.sort_by(|left, right| left.key.cmp(&right.key));
+    }
+    Ok(found)
+}
+
+fn winner<'a>(units: &'a [Unit], template: &Template) -> Option<&'a Unit> {
+    units.iter().find(|unit| unit.policy.claims(&template.body))
+}
+
+/// The replicas by cluster, overrides of `replicas` aside.
+fn shares<'a>(template: &Template, unit: Option<&'a Unit>) -> BTreeMap<&'a str, Option<u32>> {
+    unit.map(|unit| template.shares(&unit.record)).unwrap_or_default().into_iter().collect()
+}
+
+/// Each cluster with an action and its details. `maker` is the old policy after the change.
+fn changes(
+    template: &Template,
+    old: Option<&Unit>,
+    new: Option<&Unit>,
+    maker: Option<&Unit>,
+) -> Vec<(String, &'static str, String)> {
+    if new.is_some_and(|unit| unit.policy.invalid.is_some() || unit.record.clusters.is_empty()) {
+        return Vec::new();
+    }
+    let (before, after, object) = (shares(template, old), shares(template, new), template.key.to_string());
+    let is_owner = old.is_some_and(|unit| unit.record.owners.contains(&object));
+    let loses_claims =
+        marks::deletes_claims(&template.body, "whenScaled") || is_owner && template.kind.definition.is_some();
+    let is_stateful = new.is_some_and(|unit| unit.record.stateful.contains(&object));
+    let is_pinned = new.is_some_and(|unit| unit.record.pinned.contains_key(&object));
+    let count = |replicas: Option<u32>| replicas.map(|replicas| format!("{replicas} replicas"));
+    let mut changes = Vec::new();
+    for cluster in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+        let (action, details) = match (before.get(cluster), after.get(cluster)) {
+            (_, Some(_)) if is_pinned => ("keep", "stays with its volumes".to_owned()),
+            (Some(Some(from)), Some(Some(to))) if from > to && loses_claims => {
+                ("keep", format!("{from} replicas, because scaling to {to} could delete claims"))
+            }
+            (Some(Some(from)), Some(Some(to))) if from != to => ("scale", format!("from {from} to {to} replicas")),
+            (None, Some(replicas)) if !template.finished => {
+                let empty = (is_stateful && !before.is_empty()).then(|| "without its data".to_owned());
+                ("start", count(*replicas).into_iter().chain(empty).collect::<Vec<_>>().join(", "))
+            }
+            (Some(_), None) => {
+                let is_mistaken = maker.into_iter().chain(new).any(|unit| unit.is_mistaken);
+                let is_orphaned = new.is_none() && maker.is_some_and(|unit| unit.orphans);
+                let (action, details) = match () {
+                    () if is_orphaned => ("keep", "the deletionPolicy is Orphan"),
+                    () if is_mistaken => ("keep", "the Placement has a mistake"),
+                    () if template.holds_data() || is_owner => retained(template, new, loses_claims),
+                    () if old.is_some_and(|unit| unit.policy.spec.adopt) => {
+                        ("stop", "deleted, or handed back if adopted")
+                    }
+                    () => ("stop", "deleted"),
+                };
+                (action, details.to_owned())
+            }
+            _ => continue,
+        };
+        changes.push(((*cluster).to_owned(), action, details));
+    }
+    changes
+}
+
+fn retained(template: &Template, successor: Option<&Unit>, loses_claims: bool) -> (&'static str, &'static str) {
+    match successor.filter(|_| template.can_be_pinned() && !kinds::is_data(&template.kind.id)) {
+        None => ("keep", "holds data"),
+        Some(_) if marks::stop_field(&template.kind).is_some() && !loses_claims => ("stop", "kept with its data"),
+        Some(unit) if unit.record.lease_seconds.is_some() => ("keep", "holds data; loses its Lease"),
+        Some(_) => ("keep", "holds data; both copies run"),
+    }
+}

@@ -1,0 +1,171 @@
+//! Detects that the hub was restored from a backup, and holds each member until an administrator has confirmed.
+//!
+//! A restore raises every object's resourceVersion. So the hub keeps one ConfigMap that it never writes again, the
+//! anchor, and records its version in another. That second one also carries the list of changes and the confirmation.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::FIELD_MANAGER;
+use super::deletion::CONFIG_MAPS;
+use crate::rest::{Error, Rest, text};
+use crate::watch::Source;
+
+const NAMESPACE: &str = "kube-system";
+const ANCHOR: &str = "quorate-federation-anchor";
+const NAME: &str = "quorate-federation-restore";
+const LABEL: &str = "federation.quorate.io/restore";
+/// What a restore adds to every revision by default. It is the only sign in a backup from before the anchor.
+const DEFAULT_BUMP: u64 = 1_000_000_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Restore {
+    pub anchor: String,
+    /// The hub has been restored at some time, so a member is held unless it is in `released`.
+    pub happened: bool,
+    /// The UIDs of Clusters.
+    pub released: BTreeSet<String>,
+    /// The highest revision from before the restore on a copy in a released member.
+    pub accepted: u64,
+    /// Some member is held.
+    pub is_holding: bool,
+    /// The UIDs of the templates that were created meanwhile. Their copies undo nothing.
+    pub fresh: BTreeSet<String>,
+}
+
+impl Restore {
+    /// `revision` is the hub's present one.
+    pub(super) async fn load(hub: &Rest, revision: u64) -> Result<Self, Error> {
+        let anchor = match hub.get(&CONFIG_MAPS.path(NAMESPACE, ANCHOR)).await? {
+            Some(anchor) => anchor,
+            None => {
+                let anchor = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": ANCHOR}});
+                hub.create(&CONFIG_MAPS.collection(NAMESPACE), &anchor).await?
+            }
+        };
+        let stored = hub.get(&path()).await?.unwrap_or_default();
+        let restore = Self::new(text(&anchor, "/metadata/resourceVersion"), &stored, revision);
+        if text(&stored, "/data/anchor") != restore.anchor {
+            let mut object = restore.object(&Review::default());
+            object["data"]["reviewed"] = json!((!restore.happened).to_string());
+            store(hub, &object).await?;
+        }
+        Ok(restore)
+    }
+
+    fn new(anchor: &str, stored: &Value, revision: u64) -> Self {
+        let mut restore = Self { anchor: anchor.to_owned(), ..Self::default() };
+        match text(stored, "/data/anchor") {
+            recorded if recorded == anchor => {
+                restore.happened = stored["data"]["restored"] == "true";
+                restore.released = words(stored, "/data/released").collect();
+                restore.accepted = text(stored, "/data/accepted").parse().unwrap_or_default();
+            }
+            "" => restore.happened = revision >= DEFAULT_BUMP,
+            _ => restore.happened = true,
+        }
+        restore.is_holding = restore.happened;
+        restore
+    }
+
+    /// A copy was written at a revision that this hub has not reached.
+    pub(super) fn notice(&mut self, revision: u64) {
+        if revision > self.accepted && !self.is_holding {
+            (self.happened, self.is_holding) = (true, true);
+            self.released.clear();
+        }
+    }
+
+    pub(super) fn holds(&self, cluster_uid: &str) -> bool {
+        self.happened && !self.released.contains(cluster_uid)
+    }
+
+    pub(super) fn object(&self, review: &Review) -> Value {
+        let data = json!({
+            "anchor": self.anchor, "restored": self.happened.to_string(), "accepted": self.accepted.to_string(),
+            "released": Vec::from_iter(self.released.iter().cloned()).join(","),
+            "held": review.held.join(","), "unlisted": review.unlisted.join(","),
+            "changes": review.changes.join("\n"), "token": review.token, "reviewed": "true",
+        });
+        let metadata = json!({"name": NAME, "labels": {LABEL: "true"}});
+        json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})
+    }
+}
+
+/// What a restored hub shows to its administrator.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Review {
+    /// The clusters in which nothing is changed until the confirmation.
+    pub held: Vec<String>,
+    /// Those of them whose changes are not in the list, because the hub has not read them or the list is full.
+    pub unlisted: Vec<String>,
+    /// Each `CLUSTER ACTION NAMESPACE OBJECT`, with "-" for no namespace.
+    pub changes: Vec<String>,
+    /// Stands for this list. Empty if no cluster is listed.
+    pub token: String,
+}
+
+impl Review {
+    /// `None` until a leader of the hub has looked at the members since the last restore.
+    pub async fn read(hub: &Rest) -> Result<Option<Self>, Error> {
+        let anchor = hub.get(&CONFIG_MAPS.path(NAMESPACE, ANCHOR)).await?;
+        let stored = hub.get(&path()).await?.unwrap_or_default();
+        let review = Self::of(&stored);
+        let is_current = anchor.is_some_and(|it| it["metadata"]["resourceVersion"] == stored["data"]["anchor"]);
+        Ok((is_current && stored["data"]["reviewed"] == "true").then_some(review))
+    }
+
+    /// The hub ignores a token that is not that of its present list.
+    pub async fn confirm(hub: &Rest, token: &str) -> Result<(), Error> {
+        hub.patch(&path(), &json!({"data": {"confirm": token}})).await.map(drop)
+    }
+
+    pub(crate) fn of(stored: &Value) -> Self {
+        Self {
+            held: words(stored, "/data/held").collect(),
+            unlisted: words(stored, "/data/unlisted").collect(),
+            changes: text(stored, "/data/changes").lines().map(str::to_owned).collect(),
+            token: text(stored, "/data/token").to_owned(),
+        }
+    }
+}
+
+fn words<'a>(stored: &'a Value, pointer: &str) -> impl Iterator<Item = String> + use<'a> {
+    text(stored, pointer).split(',').filter(|word| !word.is_empty()).map(str::to_owned)
+}
+
+fn path() -> String {
+    CONFIG_MAPS.path(NAMESPACE, NAME)
+}
+
+/// Selects the one ConfigMap that carries the [`Review`].
+pub(crate) fn source(hub: &Rest) -> Source {
+    Source::new(hub, CONFIG_MAPS).namespace(NAMESPACE).labels(LABEL)
+}
+
+pub(super) async fn store(hub: &Rest, object: &Value) -> Result<(), Error> {
+    hub.apply(&path(), FIELD_MANAGER, object).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_holds_every_member_and_an_upgrade_or_a_new_leader_holds_no_more() {
+        let holds = |anchor, stored: &Value, revision| {
+            ["eu", "us"].map(|uid| Restore::new(anchor, stored, revision).holds(uid))
+        };
+        assert_eq!(holds("900", &Value::Null, 901), [false, false], "an upgrade");
+        assert_eq!(holds("1000000900", &Value::Null, 1_000_000_901), [true, true], "a backup of an earlier release");
+        let stored = Restore::new("5", &Value::Null, 6).object(&Review::default());
+        assert_eq!(holds("5", &stored, 2_000_000_000), [false, false]);
+        let mut restored = Restore::new("15", &stored, 30);
+        restored.released.insert("eu".to_owned());
+        let stored = restored.object(&Review::default());
+        assert_eq!(holds("15", &stored, 40), [false, true], "the next leader");
+        assert_eq!(holds("25", &stored, 50), [true, true], "a second restore");
+    }
+}
