@@ -11,6 +11,8 @@ pub(super) const ADOPTED: &str = "adopted";
 pub(super) const CREATED: &str = "created";
 /// Replaces the hash of a copy that the hub has stopped, until the next apply.
 pub(super) const STOPPED: &str = "stopped";
+/// Parts of the names of the field managers that also write to objects that the hub has created.
+const COMPONENTS: [&str; 5] = [FIELD_MANAGER, "controller", "scheduler", "kubelet", "provisioner"];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Origin {
@@ -45,7 +47,7 @@ impl Marks {
         let annotation = |name: &str| object["metadata"]["annotations"][name].as_str().unwrap_or_default();
         let is_client = |entry: &Value| {
             let manager = text(entry, "/manager");
-            entry["subresource"].is_null() && !manager.starts_with(FIELD_MANAGER) && !manager.contains("controller")
+            entry["subresource"].is_null() && !COMPONENTS.iter().any(|component| manager.contains(component))
         };
         let origin = match annotation(render::ORIGIN) {
             ADOPTED => Origin::Adopted,
