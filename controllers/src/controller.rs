@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::action::{Plan, Target};
 use crate::cache::Delta;
+use crate::grace::Grace;
 use crate::projection::{Pod, Projected};
 use crate::resource::ResourceType;
 use crate::runner::Controller;
@@ -57,13 +58,13 @@ mod volumes;
 /// All that work from the base cache alone. [`crate::run`] starts more: the garbage collector and the quota counter, which
 /// bring their own watches, and the controllers of Jobs, autoscalers and volumes.
 pub fn all(config: &Config, env: &Env) -> Vec<Box<dyn Controller>> {
-    let mut controllers = unamended(config, &Options::default(), env);
+    let mut controllers = unamended(config, &Options::default(), env, &Grace::default());
     controllers.push(Box::new(statefulset::controller()));
     controllers.push(Box::new(endpointslice::controller()));
     controllers
 }
 
-fn unamended(config: &Config, options: &Options, env: &Env) -> Vec<Box<dyn Controller>> {
+fn unamended(config: &Config, options: &Options, env: &Env, grace: &Grace) -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(deployment::controller()),
         Box::new(replicaset::replica_set_controller()),
@@ -76,12 +77,14 @@ fn unamended(config: &Config, options: &Options, env: &Env) -> Vec<Box<dyn Contr
         Box::new(serviceaccount::controller()),
         Box::new(rootca::RootCa::new(config.cluster_ca_pem.clone())),
         Box::new(
-            nodelifecycle::NodeLifecycle::new(config.node_grace, env.clone()).with_zone_failover(options.zone_failover),
+            nodelifecycle::NodeLifecycle::new(config.node_grace, env.clone())
+                .with_zone_failover(options.zone_failover)
+                .with_grace(grace),
         ),
-        Box::new(tainteviction::controller().with_zone_failover(options.zone_failover)),
+        Box::new(tainteviction::controller().with_zone_failover(options.zone_failover).with_grace(grace)),
         Box::new(disruption::controller()),
-        Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT)),
-        Box::new(tokencleaner::controller()),
+        Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT).with_grace(grace)),
+        Box::new(tokencleaner::TokenCleaner::new(grace)),
         Box::new(tokens::Tokens::new(config)),
         Box::new(roles::controller()),
         Box::new(protection::claims()),
@@ -96,8 +99,9 @@ pub(crate) fn base(
     options: &Options,
     env: &Env,
     extended: &Arc<extension::Cache>,
+    grace: &Grace,
 ) -> Vec<Box<dyn Controller>> {
-    let mut controllers = unamended(config, options, env);
+    let mut controllers = unamended(config, options, env, grace);
     controllers.push(Box::new(statefulset::WithBackoff::new(statefulset::with_retention(extended), env.clock.clone())));
     controllers.push(Box::new(endpointslice::with_hints(extended)));
     controllers
@@ -132,13 +136,13 @@ pub(crate) fn extended_for_hub() -> Vec<Arc<dyn extension::Controller>> {
 }
 
 /// The subset that a federation hub runs: its objects are templates, so nothing may create pods or endpoints for them.
-pub(crate) fn for_hub(config: &Config) -> Vec<Box<dyn Controller>> {
+pub(crate) fn for_hub(config: &Config, grace: &Grace) -> Vec<Box<dyn Controller>> {
     vec![
         Box::new(servicecidr::controller()),
         Box::new(namespace::NamespaceController::new((config.client_for)(namespace::ACCOUNT))),
         Box::new(serviceaccount::controller()),
         Box::new(rootca::RootCa::new(config.cluster_ca_pem.clone())),
-        Box::new(tokencleaner::controller()),
+        Box::new(tokencleaner::TokenCleaner::new(grace)),
         Box::new(tokens::Tokens::new(config)),
         Box::new(roles::controller()),
         Box::new(protection::claims()),

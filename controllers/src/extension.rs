@@ -15,6 +15,7 @@ use quorate_api::name::ObjectKey;
 
 pub(crate) use self::cache::{Cache, Cached, Change, Kind};
 use crate::action::Plan;
+use crate::grace::Grace;
 use crate::runner::{self, PassError, PodFailure};
 
 /// As [`runner::Pass`], on the extended cache.
@@ -23,6 +24,7 @@ pub(crate) struct Pass {
     pub(crate) cache: Arc<Cache>,
     pub(crate) now: Timestamp,
     pub(crate) last_failure: Option<PodFailure>,
+    pub(crate) grace: Grace,
 }
 
 /// As [`runner::Controller`], on the extended cache.
@@ -75,6 +77,7 @@ impl Controller for Pure {
 /// Lets the runner drive a [`Controller`]. Its keys come from the extended cache's listener.
 pub(crate) struct Adapter {
     pub(crate) controller: Arc<dyn Controller>,
+    pub(crate) grace: Grace,
     pub(crate) cache: Arc<Cache>,
 }
 
@@ -97,7 +100,7 @@ impl runner::Controller for Adapter {
 
     fn pass(&self, pass: runner::Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
         let runner::Pass { now, last_failure, .. } = pass;
-        self.controller.pass(Pass { cache: Arc::clone(&self.cache), now, last_failure }, key)
+        self.controller.pass(Pass { cache: Arc::clone(&self.cache), now, last_failure, grace: self.grace.clone() }, key)
     }
 }
 

@@ -13,10 +13,11 @@
 //! - a creation without an answer is settled before another is decided on (`tests::scenes::an_answer_lost_creates_nothing_twice`);
 //! - one key has one pass at a time (`queue::tests`);
 //! - a zone loses its pods no faster than its state allows (`controller::nodelifecycle::zones::tests`);
+//! - a stall, a lagging cache or a step of the wall clock ends no grace period (`tests::stalls`);
 //! - a rollout stays within its surge and its unavailability (`controller::deployment::tests`);
 //! - nothing with a living owner is collected (`controller::garbage::tests`).
 //!
-//! Tasks: a watch per kind, a loop and a note writer per controller; all end with the scope given to [`run`].
+//! Tasks: a watch per kind, a loop and a note writer per controller, the grace clock; all end with the scope given to [`run`].
 //! Bounds: `runner::PASSES_IN_FLIGHT`, `execute::PODS_IN_FLIGHT`, `queue::BACKOFF_MAX`, the note queue.
 
 pub mod action;
@@ -27,6 +28,7 @@ pub mod discovery;
 pub mod execute;
 mod extension;
 mod failures;
+mod grace;
 pub mod metrics;
 pub mod notes;
 pub mod observe;
@@ -49,6 +51,7 @@ pub use metrics::Metrics;
 
 use crate::cache::{Cache, Change};
 use crate::execute::Executor;
+use crate::grace::Grace;
 use crate::notes::Notes;
 use crate::observe::{Listener, Observer};
 use crate::runner::{Controller, Station};
@@ -97,16 +100,21 @@ pub struct Options {
 
 /// Like [`run`], with options.
 pub fn run_with(config: Config, options: &Options, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
-    let cache = Arc::default();
-    let (base, extended) =
-        (controller::base(&config, options, &env, &cache), controller::extended(&config, options, &env));
-    run_these(Selection { base, extended, cache }, config, env, scope)
+    let (cache, grace) = (Arc::default(), grace(&config, &env));
+    let base = controller::base(&config, options, &env, &cache, &grace);
+    let extended = controller::extended(&config, options, &env);
+    run_these(Selection { base, extended, cache, grace }, config, env, scope)
 }
 
 /// Like [`run`], for a federation hub: without the controllers of workloads, endpoints and nodes.
 pub fn run_on_hub(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
-    let (base, extended) = (controller::for_hub(&config), controller::extended_for_hub());
-    run_these(Selection { base, extended, cache: Arc::default() }, config, env, scope)
+    let grace = grace(&config, &env);
+    let (base, extended) = (controller::for_hub(&config, &grace), controller::extended_for_hub());
+    run_these(Selection { base, extended, cache: Arc::default(), grace }, config, env, scope)
+}
+
+fn grace(config: &Config, env: &Env) -> Grace {
+    Grace::new((config.client_for)(grace::ACCOUNT), env.clock.clone())
 }
 
 /// The controllers to run on each cache, and the extended cache, which some of `base` read too.
@@ -114,11 +122,13 @@ struct Selection {
     base: Vec<Box<dyn Controller>>,
     extended: Vec<Arc<dyn extension::Controller>>,
     cache: Arc<extension::Cache>,
+    grace: Grace,
 }
 
 fn run_these(selection: Selection, config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (cache, extended) = (Arc::new(Cache::default()), selection.cache);
+        selection.grace.start(&cache, &scope);
         let start = |controller| Arc::new(station(controller, &config, &env, &scope).with_extended(&extended));
         let quota = controller::resourcequota::station(&config, &env, &scope);
         let mut stations: Vec<Arc<Station>> = selection.base.into_iter().map(start).chain([quota]).collect();
@@ -128,7 +138,11 @@ fn run_these(selection: Selection, config: Config, env: Env, scope: Scope) -> Bo
         };
         let mut listening = Vec::new();
         for controller in selection.extended {
-            let adapter = extension::Adapter { controller: Arc::clone(&controller), cache: Arc::clone(&extended) };
+            let adapter = extension::Adapter {
+                controller: Arc::clone(&controller),
+                cache: Arc::clone(&extended),
+                grace: selection.grace.clone(),
+            };
             let station = start(Box::new(adapter));
             station.add(controller.initial_keys());
             stations.push(Arc::clone(&station));

@@ -94,7 +94,10 @@ impl Observer {
             while let Some(event) = events.next().await {
                 match event {
                     Ok(event) => {
-                        backoff.reset();
+                        // `Init` precedes every attempt to list, also one that fails.
+                        if !matches!(event, Event::Init) {
+                            backoff.reset();
+                        }
                         handle(event);
                     }
                     Err(error) => {

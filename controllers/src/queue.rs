@@ -99,8 +99,18 @@ impl Queue {
 
     /// The pass of a key failed: it comes back after its delay, which is returned.
     pub fn failed(&mut self, key: &ObjectKey, now: Instant) -> Duration {
+        self.failed_with(key, now, |delay| delay)
+    }
+
+    /// Like [`Queue::failed`], with the delay passed through `adjust`.
+    pub(crate) fn failed_with(
+        &mut self,
+        key: &ObjectKey,
+        now: Instant,
+        adjust: impl FnOnce(Duration) -> Duration,
+    ) -> Duration {
         let failures = self.failures.entry(key.clone()).or_default();
-        let delay = BACKOFF_INITIAL.saturating_mul(2_u32.saturating_pow(*failures)).min(BACKOFF_MAX);
+        let delay = adjust(BACKOFF_INITIAL.saturating_mul(2_u32.saturating_pow(*failures)).min(BACKOFF_MAX));
         *failures = failures.saturating_add(1);
         self.leave(key, now);
         self.add_at(key.clone(), now + delay);

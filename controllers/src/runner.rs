@@ -27,6 +27,9 @@ use crate::write::Write;
 pub const PASSES_IN_FLIGHT: usize = 16;
 /// How long a pass waits for the cache to show earlier writes before its key makes room for others.
 const SHOWN_LIMIT: Duration = Duration::from_secs(10);
+/// The delays after a pass that the API was too busy for. Up to as much again is added at random.
+const BUSY_DELAY_MIN: Duration = Duration::from_millis(250);
+const BUSY_DELAY_MAX: Duration = Duration::from_secs(15);
 /// How often the queue is looked at when nothing happens.
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -138,8 +141,12 @@ impl std::fmt::Debug for Station {
 
 /// How a pass ended.
 enum Ended {
-    Well { look_again: Option<Duration> },
+    Well {
+        look_again: Option<Duration>,
+    },
     Badly(String),
+    /// The API was overloaded or failed.
+    Busy(String),
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -300,15 +307,12 @@ impl Station {
             Some(Failure::Pods { reason, message }) => {
                 (Some(PodFailure { reason, message: message.clone() }), Ended::Badly(message))
             }
+            Some(busy @ Failure::Busy(_)) => (None, Ended::Busy(busy.to_string())),
             Some(
-                other @ (Failure::Conflict(_)
-                | Failure::Taken(_)
-                | Failure::Refused(_)
-                | Failure::Busy(_)
-                | Failure::FateUnknown(_)),
+                other @ (Failure::Conflict(_) | Failure::Taken(_) | Failure::Refused(_) | Failure::FateUnknown(_)),
             ) => (None, Ended::Badly(other.to_string())),
         };
-        if let (Ended::Badly(_), Some(delay)) = (&ended, look_again) {
+        if let (Ended::Badly(_) | Ended::Busy(_), Some(delay)) = (&ended, look_again) {
             // A deadline holds however long the back-off after failures has grown.
             lock(&self.queue).add_at(key.clone(), self.env.clock.now() + delay);
         }
@@ -319,6 +323,7 @@ impl Station {
     fn settle(&self, key: &ObjectKey, ended: Ended) {
         let now = self.env.clock.now();
         let mut queue = lock(&self.queue);
+        let is_busy = matches!(ended, Ended::Busy(_));
         match ended {
             Ended::Well { look_again } => {
                 queue.done(key, now);
@@ -326,8 +331,14 @@ impl Station {
                     queue.add_at(key.clone(), now + delay);
                 }
             }
-            Ended::Badly(why) => {
-                let delay = queue.failed(key, now);
+            Ended::Badly(why) | Ended::Busy(why) => {
+                let delay = queue.failed_with(key, now, |delay| {
+                    if is_busy {
+                        self.env.random.jitter(delay.clamp(BUSY_DELAY_MIN, BUSY_DELAY_MAX), 1.0)
+                    } else {
+                        delay
+                    }
+                });
                 self.metrics.retries.with_label_values(&[self.controller.name()]).inc();
                 tracing::debug!(controller = self.controller.name(), %key, why, ?delay, "will try again");
             }

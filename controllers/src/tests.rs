@@ -13,6 +13,7 @@ mod cronjobs;
 mod jobs;
 mod leader;
 mod scenes;
+mod stalls;
 mod statefulsets;
 
 struct Cluster {

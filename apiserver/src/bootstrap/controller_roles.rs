@@ -191,6 +191,9 @@ pub(super) const CLUSTER: &[RoleRow] = &[
             on("patch update", "core", "pods/status"),
             on("delete get list watch", "core", "pods"),
             on(READ, "coordination.k8s.io", "leases"),
+            // Not upstream's: the Lease by which the leader checks that heartbeats get through.
+            on("create", "coordination.k8s.io", "leases"),
+            named("patch", "coordination.k8s.io", "leases", "quorate-heartbeat-probe"),
             EVENTS,
         ],
     ),

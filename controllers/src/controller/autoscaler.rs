@@ -94,7 +94,7 @@ impl Autoscaler {
     }
 
     async fn evaluate(&self, pass: &Pass, hpa: &HorizontalPodAutoscaler) -> Plan {
-        let decision = Decision::new(hpa, pass.now, pass.last_failure.clone());
+        let decision = Decision::new(hpa, pass.now, pass.grace.now(pass.now).as_second(), pass.last_failure.clone());
         let scale = self.source.scale(hpa.namespace(), &hpa.spec.scale_target_ref).await;
         let selector = scale.as_ref().ok().and_then(|scale| selector_of(scale).ok());
         {

@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_api::name::ObjectKey;
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use self::schedule::Schedule;
 use super::target;
-use super::{controller_reference, look_again_at, owners_of, reference};
+use super::{controller_reference, look_again_at, owners_of, reference, whole_second};
 use crate::action::{Action, Create, Delete, Note, Plan, Propagation};
 use crate::extension::{Cache, Change, Kind, Pass, Pure};
 use crate::projection::Projected;
@@ -25,6 +25,8 @@ mod schedule;
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// More missed slots than these are worth a warning.
 const MISSED_LIMIT: usize = 100;
+/// A recorded time that is further ahead came from a wrong clock. Anything nearer is waited out, so that no slot runs twice.
+const SKEW_MAX: SignedDuration = SignedDuration::from_mins(10);
 
 pub(crate) fn controller() -> Pure {
     Pure { name: "cronjob", account: "cronjob-controller", component: "cronjob-controller", wakes, plan }
@@ -59,6 +61,7 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let jobs = pass.cache.jobs.controlled_by(cron.namespace(), cron.uid());
     let mut reconciler =
         Reconciler { pass, cron: &cron, jobs: &jobs, status: cron.status.clone(), plan: Plan::nothing() };
+    reconciler.discard_future_times();
     reconciler.observe_jobs();
     // Old Jobs are pruned only once the status that records them is stored, and a refused Job must not hold up either.
     if reconciler.status == cron.status {
@@ -92,8 +95,22 @@ impl Reconciler<'_> {
         self.inform(success.0, success.1);
     }
 
+    /// After a clock that was ahead, the schedule would otherwise rest until that date.
+    fn discard_future_times(&mut self) {
+        let now = self.pass.now;
+        let last = self.status.last_schedule_time.as_ref().map_or_else(|| self.cron.created(), |time| time.0);
+        if last.duration_since(now) > SKEW_MAX {
+            self.status.last_schedule_time = Some(whole_second(now));
+            self.warn(
+                "ClockSkew",
+                format!("the schedule was followed up to {last}, which is in the future; resuming now"),
+            );
+        }
+        self.status.last_successful_time.take_if(|time| time.0.duration_since(now) > SKEW_MAX);
+    }
+
     fn observe_jobs(&mut self) {
-        let jobs = self.jobs;
+        let (jobs, now) = (self.jobs, self.pass.now);
         for entry in std::mem::take(&mut self.status.active) {
             let name = entry.name.as_deref().unwrap_or_default();
             match jobs.iter().find(|job| refers_to(&entry, job)).map(|job| job.outcome()) {
@@ -106,10 +123,11 @@ impl Reconciler<'_> {
         }
         let status = &mut self.status;
         for job in jobs {
-            status.last_successful_time = status.last_successful_time.take().max(job.status.completion_time.clone());
+            let completed = job.status.completion_time.clone().filter(|time| time.0.duration_since(now) <= SKEW_MAX);
+            status.last_successful_time = status.last_successful_time.take().max(completed);
             // Jobs that users start from the CronJob by hand have no slot, and do not count as active.
             let Some(slot) = slot_of(self.cron, job) else { continue };
-            status.last_schedule_time = status.last_schedule_time.take().max(Some(Time(slot)));
+            status.last_schedule_time = status.last_schedule_time.take().max((slot <= now).then_some(Time(slot)));
             if !job.is_finished() && !job.is_deleting() && !status.active.iter().any(|entry| refers_to(entry, job)) {
                 status.active.push(reference(Kind::Job, &**job));
             }
@@ -121,7 +139,14 @@ impl Reconciler<'_> {
         let jobs = self.jobs;
         let mut finished: Vec<&Arc<Job>> =
             jobs.iter().filter(|job| job.outcome() == Some(outcome) && !job.is_deleting()).collect();
-        finished.sort_by_key(|job| job.status.start_time.as_ref().map_or(Timestamp::MAX, |time| time.0));
+        // A Job that started in the future ran before the clock was set back, so it is older than the others.
+        finished.sort_by_key(|job| {
+            let started = job.status.start_time.as_ref().map(|time| time.0);
+            (
+                started.is_none_or(|time| time.duration_since(self.pass.now) <= SKEW_MAX),
+                started.unwrap_or(Timestamp::MAX),
+            )
+        });
         for job in finished.into_iter().rev().skip(limit) {
             self.delete(job);
         }
@@ -215,7 +240,7 @@ fn job_name(cron: &CronJob, slot: Timestamp) -> String {
 }
 
 fn slot_of(cron: &CronJob, job: &Job) -> Option<Timestamp> {
-    let slot = super::whole_second(job.annotations().get(SCHEDULED_AT)?.parse().ok()?).0;
+    let slot = whole_second(job.annotations().get(SCHEDULED_AT)?.parse().ok()?).0;
     (job.name() == job_name(cron, slot)).then_some(slot)
 }
 

@@ -91,7 +91,9 @@ impl JobController {
         if !claim.actions.is_empty() {
             return Plan::of(claim.actions.into_iter().map(track_adopted).collect());
         }
-        plan(&Observed { job: &job, pods: &claim.owned, retry_at, refused: pass.last_failure.is_some() }, pass.now)
+        let skipped = job.status.start_time.as_ref().map_or(0, |started| pass.grace.skipped_seconds(started.0));
+        let refused = pass.last_failure.is_some();
+        plan(&Observed { job: &job, pods: &claim.owned, retry_at, skipped, refused }, pass.now)
     }
 }
 
@@ -110,6 +112,8 @@ struct Observed<'a> {
     pods: &'a [Arc<Pod>],
     /// The Unix second at which the back-off after failed pods ends.
     retry_at: Option<i64>,
+    /// The seconds that the wall clock has jumped over since the Job started. They extend its deadline.
+    skipped: i64,
     /// The last pass could not create or delete its pods, so the status does not count on this one's.
     refused: bool,
 }
@@ -121,7 +125,8 @@ fn plan(observed: &Observed<'_>, now: Timestamp) -> Plan {
     if status.start_time.is_none() && !job.spec.suspend {
         status.start_time = Some(whole_second(now));
     }
-    let outcome = outcome::decide(&tally, status.start_time.as_ref(), now);
+    let lived = now.checked_sub(jiff::SignedDuration::from_secs(observed.skipped)).unwrap_or(now);
+    let outcome = outcome::decide(&tally, status.start_time.as_ref(), lived);
     let counted = tally.record(&mut status, outcome.as_ref());
     match outcome {
         Some(outcome) => finish(observed, &tally, &outcome, status, &counted, now),
@@ -158,7 +163,7 @@ fn proceed(
         note = record_suspension(job, &mut status, now);
     }
     if let Some(deadline) = outcome::deadline(job, status.start_time.as_ref()) {
-        look_again_at(&mut plan, deadline, now);
+        look_again_at(&mut plan, deadline.saturating_add(observed.skipped), now);
     }
     plan.actions.extend(write_status(job, &status));
     plan.actions.extend(note.map(Action::Note));

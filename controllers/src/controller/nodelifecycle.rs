@@ -10,9 +10,11 @@ use quorate_api::name::ObjectKey;
 use quorate_env::Env;
 use quorate_env::clock::Instant;
 
-use crate::action::Plan;
+use crate::action::{Plan, Target};
 use crate::cache::{Cache, Change};
+use crate::grace::Grace;
 use crate::projection::{Lease, Node, Pod, Projected, condition};
+use crate::resource::Kind;
 use crate::runner::{Controller, Pass, PassError};
 
 mod plan;
@@ -27,6 +29,8 @@ use zones::{Eviction, Zones};
 const LEASES: &str = "kube-node-lease";
 /// A node that has never reported gets longer than one that has.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
+/// Keeps a node from being checked in a tight loop while grace periods are paused.
+const RECHECK_MIN: Duration = Duration::from_secs(1);
 /// How often a node's pods are looked at while it is not ready.
 const NOT_READY_PERIOD: Duration = Duration::from_secs(5);
 
@@ -54,7 +58,8 @@ struct Pulse {
 #[derive(Debug)]
 struct Health {
     pulse: Pulse,
-    since: Instant,
+    /// A reading of [`NodeLifecycle::elapsed`].
+    since: Duration,
 }
 
 /// Keys are nodes.
@@ -62,6 +67,8 @@ struct Health {
 pub struct NodeLifecycle {
     grace: Duration,
     env: Env,
+    started: Instant,
+    time: Grace,
     health: Mutex<BTreeMap<String, Health>>,
     zones: Mutex<Zones>,
 }
@@ -95,15 +102,30 @@ impl Controller for NodeLifecycle {
                 return Ok(Plan::nothing());
             };
             let lease = pass.cache.leases.find(LEASES, &key.name);
-            let grace_left = self.grace_left(&node, lease.as_deref());
+            let mut grace_left = self.grace_left(&node, lease.as_deref());
             let is_unknown = condition(&node.status.conditions, "Ready").is_some_and(|own| own.status == "Unknown");
+            if grace_left.is_none() && !is_unknown {
+                let target = Target::namespaced(Kind::Lease.resource(), LEASES, &key.name);
+                let Ok(live) = self.time.read(&target, lease.clone()).await else { return Ok(self.time.postponed()) };
+                if live.is_some_and(|live| lease.as_ref().is_none_or(|cached| cached.spec != live.spec)) {
+                    lock(&self.health).remove(&key.name);
+                    grace_left = self.grace_left(&node, lease.as_deref());
+                }
+            }
             let is_silent = grace_left.is_none() || is_unknown;
             let pods =
                 if is_silent { pass.cache.pods.filter(|pod| pod.spec.node_name == key.name) } else { Vec::new() };
             let eviction = self.eviction(&node);
             let evict_after = if let Eviction::After(left) = eviction { Some(left) } else { None };
             let evict = eviction == Eviction::Allowed;
-            Ok(plan(&Observed { node, pods, grace_left, evict, evict_after }, pass.now))
+            let mut plan = plan(&Observed { node, pods, grace_left, evict, evict_after }, pass.now);
+            // Only the second half of a grace period is probed: nodes that renew in time never reach it.
+            match grace_left.filter(|_| !is_unknown).map(|left| left.saturating_sub(self.grace / 2)) {
+                Some(Duration::ZERO) => plan = self.time.awaited(plan),
+                Some(until_half) => plan.look_again_in(until_half.max(RECHECK_MIN)),
+                None => {}
+            }
+            Ok(plan)
         })
     }
 }
@@ -114,7 +136,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl NodeLifecycle {
     pub fn new(grace: Duration, env: Env) -> Self {
-        Self { grace, env, health: Mutex::default(), zones: Mutex::default() }
+        let (started, time) = (env.clock.now(), Grace::default());
+        Self { grace, env, started, time, health: Mutex::default(), zones: Mutex::default() }
+    }
+
+    pub(super) fn with_grace(self, time: &Grace) -> Self {
+        Self { time: time.clone(), ..self }
+    }
+
+    /// The time that counts against silent nodes.
+    fn elapsed(&self) -> Duration {
+        self.time.elapsed().unwrap_or_else(|| self.env.clock.now() - self.started)
     }
 
     pub(super) fn with_zone_failover(self, fails_over: bool) -> Self {
@@ -148,7 +180,7 @@ impl NodeLifecycle {
             heartbeat: ready.and_then(|ready| ready.last_heartbeat_time.as_ref()).map(|time| time.0),
             reported: ready.filter(|_| !own).map(|ready| ready.status.clone()),
         };
-        let now = self.env.clock.now();
+        let now = self.elapsed();
         let mut all = lock(&self.health);
         let health = all.entry(node.name().to_owned()).or_insert_with(|| Health { pulse: pulse.clone(), since: now });
         let revived = pulse.reported.is_some() && health.pulse.reported != pulse.reported;
@@ -157,7 +189,7 @@ impl NodeLifecycle {
         }
         health.pulse = pulse;
         let grace = if ready.is_none() { self.grace.max(STARTUP_GRACE) } else { self.grace };
-        let left = (health.since + grace).saturating_duration_since(now);
+        let left = (health.since + grace).saturating_sub(now);
         Some(left).filter(|left| !left.is_zero())
     }
 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::seconds;
 use crate::action::{Action, Delete, Patch, PatchKind, Plan, Target};
 use crate::cache::{Cache, Change};
+use crate::grace::Grace;
 use crate::projection::{Node, Pod, Projected, condition};
 use crate::resource::Kind;
 use crate::runner::{Controller, Pass, PassError};
@@ -35,7 +36,8 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 #[derive(Debug)]
 pub struct PodCollector {
     terminated_limit: usize,
-    /// Since when each node has been missing.
+    time: Grace,
+    /// Since when each node has been missing, by [`Grace::now`].
     missing: Mutex<BTreeMap<String, Timestamp>>,
     counted: Mutex<Option<Timestamp>>,
 }
@@ -93,24 +95,31 @@ impl Controller for PodCollector {
                 return Ok(Plan::of(fail(&pod, json!([])).into_iter().chain([force_delete(&pod)]).collect()));
             }
             let missing = !node.is_empty() && known.is_none();
-            let since = self.missing_since(node, missing, pass.now);
-            Ok(plan(&pod, since, pass.now))
+            let now = self.time.now(pass.now);
+            let since = self.missing_since(node, missing, now);
+            let missing_for = since.map(|since| Duration::try_from(now.duration_since(since)).unwrap_or_default());
+            Ok(self.time.awaited(plan(&pod, missing_for, pass.now)))
         })
     }
 }
 
 impl PodCollector {
     pub fn new(terminated_limit: usize) -> Self {
-        Self { terminated_limit, missing: Mutex::default(), counted: Mutex::default() }
+        Self { terminated_limit, time: Grace::default(), missing: Mutex::default(), counted: Mutex::default() }
+    }
+
+    pub(super) fn with_grace(self, time: &Grace) -> Self {
+        Self { time: time.clone(), ..self }
     }
 
     fn count(&self, pass: &Pass) -> Plan {
         let mut counted = self.counted.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = counted.map(|at| Duration::try_from(pass.now.duration_since(at)).unwrap_or_default());
+        let now = self.time.now(pass.now);
+        let since = counted.map(|at| Duration::try_from(now.duration_since(at)).unwrap_or_default());
         if let Some(left) = since.and_then(|since| COUNT_PERIOD.checked_sub(since)).filter(|left| !left.is_zero()) {
             return Plan { actions: Vec::new(), look_again: Some(left) };
         }
-        *counted = Some(pass.now);
+        *counted = Some(now);
         surplus(pass.cache.pods.all(), self.terminated_limit)
     }
 
@@ -156,13 +165,12 @@ fn force_delete(pod: &Pod) -> Action {
     Action::Delete(Delete { grace_seconds: Some(0), ..Delete::of(target, Some(pod.uid().to_owned())) })
 }
 
-fn plan(pod: &Pod, node_missing_since: Option<Timestamp>, now: Timestamp) -> Plan {
+fn plan(pod: &Pod, node_missing_for: Option<Duration>, now: Timestamp) -> Plan {
     let delete = force_delete(pod);
     if pod.spec.node_name.is_empty() {
         return if pod.is_deleting() { Plan::of(vec![delete]) } else { Plan::nothing() };
     }
-    let Some(since) = node_missing_since else { return Plan::nothing() };
-    let passed = Duration::try_from(now.duration_since(since)).unwrap_or_default();
+    let Some(passed) = node_missing_for else { return Plan::nothing() };
     if passed < QUARANTINE {
         return Plan { actions: Vec::new(), look_again: Some(QUARANTINE.saturating_sub(passed)) };
     }
@@ -173,7 +181,9 @@ fn plan(pod: &Pod, node_missing_since: Option<Timestamp>, now: Timestamp) -> Pla
         "message": "PodGC: node no longer exists",
         "lastTransitionTime": seconds(now),
     }]);
-    Plan::of(fail(pod, why).into_iter().chain([delete]).collect())
+    // The cache may not show a node that has registered again.
+    let confirm = Action::ConfirmAbsent { target: Target::cluster(Kind::Node.resource(), &pod.spec.node_name) };
+    Plan::of([confirm].into_iter().chain(fail(pod, why)).chain([delete]).collect())
 }
 
 /// Whoever waits for the pod's end must see one: nobody else will say that it has ended.
@@ -201,9 +211,9 @@ mod tests {
         let start: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         let later = start.saturating_add(QUARANTINE).unwrap();
         assert_eq!(plan(&pod("n", false), None, later), Plan::nothing());
-        let waiting = plan(&pod("n", false), Some(start), start);
+        let waiting = plan(&pod("n", false), Some(Duration::ZERO), start);
         assert_eq!((waiting.actions.len(), waiting.look_again), (0, Some(QUARANTINE)));
-        assert_eq!(plan(&pod("n", false), Some(start), later).actions.len(), 2);
+        assert_eq!(plan(&pod("n", false), Some(QUARANTINE), later).actions.len(), 3);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::{reference, seconds};
 use crate::action::{Action, Delete, Note, Patch, PatchKind, Plan, Target};
 use crate::cache::{Cache, Change, Delta};
 use crate::census::Census;
+use crate::grace::Grace;
 use crate::projection::{Node, Pod, Projected, Taint, Toleration};
 use crate::resource::Kind;
 use crate::runner::{Controller, Pass, PassError};
@@ -21,24 +22,62 @@ use crate::runner::{Controller, Pass, PassError};
 #[cfg(test)]
 mod tests;
 
-/// Pods whose first sight is remembered.
-const REMEMBERED: usize = 65_536;
 /// What admission gives a pod that says nothing of unreachable nodes.
 const DEFAULT_TOLERATION_SECONDS: i64 = 300;
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
 /// Keys are pods.
 #[derive(Debug, Default)]
 pub struct TaintEviction {
-    /// When a pod was first seen beside a taint that does not say since when it stands.
-    seen: Mutex<BTreeMap<ObjectKey, Timestamp>>,
+    /// An entry for each pod on a tainted node.
+    seen: Mutex<BTreeMap<ObjectKey, Seen>>,
+    time: Grace,
     /// In a lost zone, pods do not wait out the default toleration.
     fails_over: bool,
     /// Kept only with `fails_over`.
     census: Mutex<Census>,
 }
 
+/// When this leader first saw a pod beside each of its node's taints, by [`Grace::now`].
+#[derive(Debug, Default)]
+struct Seen {
+    uid: String,
+    taints: Vec<(Taint, Timestamp)>,
+}
+
 impl TaintEviction {
+    pub(super) fn with_grace(self, time: &Grace) -> Self {
+        Self { time: time.clone(), ..self }
+    }
+
+    /// Since when the pod has tolerated each taint, as times on the scale of `now`.
+    fn tolerated_since(&self, pod: &Pod, taints: &[Taint], now: Timestamp) -> Vec<(Taint, Timestamp)> {
+        let counted = self.time.now(now);
+        let mut all = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = all.remove(&pod.key()).filter(|seen| seen.uid == pod.uid()).unwrap_or_default().taints;
+        let first = |taint: &Taint| before.iter().find(|(known, _)| known == taint).map_or(counted, |(_, at)| *at);
+        let seen: Vec<_> = taints.iter().map(|taint| (taint.clone(), first(taint))).collect();
+        all.insert(pod.key(), Seen { uid: pod.uid().to_owned(), taints: seen.clone() });
+        let is_counted = self.time.elapsed().is_some();
+        let since = |taint: &Taint, first: Timestamp| {
+            if is_counted {
+                now.checked_sub(counted.duration_since(first)).unwrap_or(now)
+            } else {
+                by_timestamps(pod, taint, first)
+            }
+        };
+        seen.into_iter().map(|(taint, first)| (taint.clone(), since(&taint, first))).collect()
+    }
+
+    /// Whether the API shows the same taints as the cache, and none that the node has already disproved by being ready.
+    async fn is_confirmed(&self, node: Arc<Node>, taints: &[Taint]) -> bool {
+        let target = Target::cluster(Kind::Node.resource(), node.name());
+        let Ok(Some(live)) = self.time.read(&target, Some(node)).await else { return false };
+        let is_outdated = |taint: &Taint| live.is_ready() && [UNREACHABLE, NOT_READY].contains(&taint.key.as_str());
+        executing(&live) == taints && !taints.iter().any(is_outdated)
+    }
+
     pub(super) fn with_zone_failover(self, fails_over: bool) -> Self {
         Self { fails_over, ..self }
     }
@@ -82,7 +121,7 @@ impl Controller for TaintEviction {
     fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         match change {
             Change::Pod(delta) => match (&delta.old, &delta.new) {
-                (Some(old), Some(new)) if old.spec == new.spec => Vec::new(),
+                (Some(old), Some(new)) if old.spec == new.spec && old.uid() == new.uid() => Vec::new(),
                 _ => vec![delta.key.clone()],
             },
             Change::Node(delta) => {
@@ -103,22 +142,18 @@ impl Controller for TaintEviction {
             let pod = pass.cache.pods.get(&key);
             let node = pod.as_ref().and_then(|pod| pass.cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name)));
             let taints = node.as_deref().map(executing).unwrap_or_default();
-            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-            let (Some(pod), false) = (pod, taints.is_empty()) else {
-                seen.remove(&key);
+            let (Some(pod), Some(node), false) = (pod, node, taints.is_empty()) else {
+                self.seen.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
                 return Ok(Plan::nothing());
             };
-            if seen.len() >= REMEMBERED {
-                seen.clear();
+            let since = self.tolerated_since(&pod, &taints, pass.now);
+            let is_lost =
+                self.fails_over && waits_by_default(&pod, &taints) && self.census().is_lost(&node.failure_domain());
+            let plan = if is_lost { Plan::of(evict(&pod, pass.now)) } else { decide(&pod, &since, pass.now) };
+            if plan.actions.is_empty() {
+                return Ok(self.time.awaited(plan));
             }
-            let first_seen = *seen.entry(key).or_insert(pass.now);
-            if self.fails_over
-                && waits_by_default(&pod, &taints)
-                && node.is_some_and(|node| self.census().is_lost(&node.failure_domain()))
-            {
-                return Ok(Plan::of(evict(&pod, pass.now)));
-            }
-            Ok(plan(&pod, &taints, first_seen, pass.now))
+            Ok(if self.is_confirmed(node, &taints).await { plan } else { self.time.postponed() })
         })
     }
 }
@@ -137,10 +172,20 @@ fn waits_by_default(pod: &Pod, taints: &[Taint]) -> bool {
 }
 
 pub fn plan(pod: &Pod, taints: &[Taint], first_seen: Timestamp, now: Timestamp) -> Plan {
+    let since: Vec<_> = taints.iter().map(|taint| (taint.clone(), by_timestamps(pod, taint, first_seen))).collect();
+    decide(pod, &since, now)
+}
+
+/// Since when a pod has tolerated a taint, if the stored timestamps are trusted.
+fn by_timestamps(pod: &Pod, taint: &Taint, first_seen: Timestamp) -> Timestamp {
+    taint.time_added.as_ref().map_or(first_seen, |added| added.0).max(pod.created())
+}
+
+fn decide(pod: &Pod, taints: &[(Taint, Timestamp)], now: Timestamp) -> Plan {
     if pod.is_deleting() || pod.is_finished() {
         return Plan::nothing();
     }
-    match deadline(pod, taints, first_seen) {
+    match deadline(pod, taints) {
         Deadline::Never => Plan::nothing(),
         Deadline::At(at) if at > now => {
             let left = Duration::try_from(at.duration_since(now)).unwrap_or_default();
@@ -158,9 +203,9 @@ enum Deadline {
 }
 
 /// The soonest end of patience over all taints; a taint that is not tolerated at all leaves none.
-fn deadline(pod: &Pod, taints: &[Taint], first_seen: Timestamp) -> Deadline {
+fn deadline(pod: &Pod, taints: &[(Taint, Timestamp)]) -> Deadline {
     let mut soonest = Deadline::Never;
-    for taint in taints {
+    for (taint, since) in taints {
         let tolerating: Vec<&Toleration> = pod.spec.tolerations.iter().filter(|own| tolerates(own, taint)).collect();
         if tolerating.is_empty() {
             return Deadline::Now;
@@ -169,7 +214,6 @@ fn deadline(pod: &Pod, taints: &[Taint], first_seen: Timestamp) -> Deadline {
         if patience <= 0 {
             return Deadline::Now;
         }
-        let since = taint.time_added.as_ref().map_or(first_seen, |added| added.0).max(pod.created());
         let at = since.saturating_add(jiff::SignedDuration::from_secs(patience)).unwrap_or(Timestamp::MAX);
         soonest = match soonest {
             Deadline::At(sooner) if sooner <= at => soonest,

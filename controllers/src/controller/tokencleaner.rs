@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
+use futures::future::BoxFuture;
+use jiff::{SignedDuration, Timestamp};
 use quorate_api::name::ObjectKey;
 
 use crate::action::{Action, Delete, Plan, Target};
 use crate::cache::{Cache, Change};
+use crate::grace::Grace;
 use crate::projection::{Projected, Secret};
 use crate::resource::Kind;
-use crate::runner::Pure;
+use crate::runner::{Controller, Pass, PassError, Pure};
 
 pub const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 
@@ -20,6 +22,38 @@ pub fn controller() -> Pure {
         component: "token-cleaner",
         wakes,
         plan: |pass, key| pass.cache.secrets.get(key).map_or_else(Plan::nothing, |secret| plan(&secret, pass.now)),
+    }
+}
+
+/// [`controller`], with steps of the wall clock left out: a token that is deleted stays gone when the clock is corrected.
+pub(super) struct TokenCleaner {
+    base: Pure,
+    grace: Grace,
+}
+
+impl TokenCleaner {
+    pub(super) fn new(grace: &Grace) -> Self {
+        Self { base: controller(), grace: grace.clone() }
+    }
+}
+
+impl Controller for TokenCleaner {
+    fn name(&self) -> &'static str {
+        self.base.name
+    }
+
+    fn account(&self) -> &'static str {
+        self.base.account
+    }
+
+    fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+        self.base.wakes(cache, change)
+    }
+
+    fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
+        let skipped = pass.cache.secrets.get(&key).map_or(0, |secret| self.grace.skipped_seconds(secret.created()));
+        let now = pass.now.checked_sub(SignedDuration::from_secs(skipped)).unwrap_or(pass.now);
+        self.base.pass(Pass { now, ..pass }, key)
     }
 }
 

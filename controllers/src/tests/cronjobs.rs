@@ -123,3 +123,15 @@ async fn a_refused_job_is_reported_and_tried_again() {
     leader.wait(30).await;
     assert_eq!(slots(&leader), ["00:05:00Z"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_schedule_resumes_after_a_clock_that_was_ahead() {
+    let leader = start("2026-01-01T00:00:30Z", json!({"schedule": "* * * * *"}));
+    leader.wait(1).await;
+    leader.env.clock.set_offset(5 * 3_600_000);
+    leader.wait(39).await;
+    leader.env.clock.set_offset(0);
+    leader.wait(130).await;
+    assert_eq!(slots(&leader), ["05:01:00Z", "00:03:00Z"]);
+    assert_eq!(leader.events("ClockSkew"), 1);
+}

@@ -35,6 +35,8 @@ type Proposals = Result<Vec<Result<Proposal, String>>, Obstacle>;
 pub(super) struct Decision<'a> {
     hpa: &'a HorizontalPodAutoscaler,
     now: Timestamp,
+    /// The time of the history, in seconds: stalls and steps of the wall clock do not move it.
+    counted: i64,
     /// Why the last write to the scale was refused.
     refusal: Option<PodFailure>,
     status: AutoscalerStatus,
@@ -42,8 +44,13 @@ pub(super) struct Decision<'a> {
 }
 
 impl<'a> Decision<'a> {
-    pub(super) fn new(hpa: &'a HorizontalPodAutoscaler, now: Timestamp, refusal: Option<PodFailure>) -> Self {
-        Self { hpa, now, refusal, status: hpa.status.clone(), actions: Vec::new() }
+    pub(super) fn new(
+        hpa: &'a HorizontalPodAutoscaler,
+        now: Timestamp,
+        counted: i64,
+        refusal: Option<PodFailure>,
+    ) -> Self {
+        Self { hpa, now, counted, refusal, status: hpa.status.clone(), actions: Vec::new() }
     }
 
     fn min(&self) -> i64 {
@@ -73,7 +80,7 @@ impl<'a> Decision<'a> {
     /// `proposals` is none unless [`Self::needs_metrics`].
     pub(super) fn decide(mut self, scale: &Scale, proposals: Option<Proposals>, history: &mut History) -> Plan {
         let (current, max) = (scale.wanted, self.hpa.spec.max_replicas);
-        history.observe(current, self.now.as_second());
+        history.observe(current, self.counted);
         self.set(ABLE, true, "SucceededGetScale", "the HPA controller was able to get the target's current scale");
         self.status.observed_generation = self.hpa.metadata.generation;
         self.status.current_replicas = current;
@@ -107,7 +114,7 @@ impl<'a> Decision<'a> {
         if desired == current {
             return self.finish();
         }
-        history.record_change(current, desired, self.now.as_second());
+        history.record_change(current, desired, self.counted);
         self.rescale(scale, desired, &cause)
     }
 
@@ -158,7 +165,7 @@ impl<'a> Decision<'a> {
     }
 
     fn damp(&mut self, current: i64, recommended: i64, history: &mut History) -> i64 {
-        let (spec, now) = (&self.hpa.spec, self.now.as_second());
+        let (spec, now) = (&self.hpa.spec, self.counted);
         let stable = history.stabilize(spec, current, recommended, now);
         let (desired, limit) = history.limit(spec, current, stable, now);
         let (reason, message) = match stable.cmp(&recommended) {

@@ -37,7 +37,9 @@ impl Observer {
         while let Some(event) = events.next().await {
             match event {
                 Ok(event) => {
-                    backoff.reset();
+                    if !matches!(event, Event::Init) {
+                        backoff.reset();
+                    }
                     self.absorb(&resource, event, &mut listed);
                 }
                 Err(error) => {

@@ -55,6 +55,12 @@ pub(super) fn retry_index_at(failed: &Pod) -> i64 {
     pods::finished_at(failed) + delay(pods::earlier_failures(failed) + 1)
 }
 
+/// Whether a back-off that ends at this Unix second is still running. One that ends implausibly late was stamped by a clock
+/// that was ahead, and would hold the Job until that date.
+pub(super) fn is_pending(second: i64, now: jiff::Timestamp) -> bool {
+    (1..=2 * MAX_SECONDS).contains(&(second - now.as_second()))
+}
+
 fn delay(failures: usize) -> i64 {
     (INITIAL_SECONDS << (failures.clamp(1, REMEMBERED) - 1)).min(MAX_SECONDS)
 }

@@ -36,7 +36,8 @@ pub(super) fn step(tally: &Tally<'_>, retry_at: Option<i64>, now: Timestamp) -> 
     if !delete.is_empty() || missing == 0 {
         return Step { delete, ..Step::default() };
     }
-    let wait_until = retry_at.filter(|second| *second > now.as_second() && job.spec.backoff_limit_per_index.is_none());
+    let wait_until =
+        retry_at.filter(|second| backoff::is_pending(*second, now) && job.spec.backoff_limit_per_index.is_none());
     if wait_until.is_some() {
         return Step { wait_until, ..Step::default() };
     }
@@ -74,7 +75,7 @@ fn start_indexes(tally: &Tally<'_>, missing: usize, now: Timestamp) -> Step {
     let mut step = Step::default();
     for index in taken.missing(job.spec.completions.unwrap_or(0)).take(missing) {
         let replaced = tally.awaiting_replacement.get(&index).copied();
-        match replaced.map(backoff::retry_index_at).filter(|second| *second > now.as_second()) {
+        match replaced.map(backoff::retry_index_at).filter(|second| backoff::is_pending(*second, now)) {
             Some(second) => step.wait_until = Some(step.wait_until.map_or(second, |sooner| sooner.min(second))),
             None => step.create.push(pods::for_index(job, index, replaced)),
         }

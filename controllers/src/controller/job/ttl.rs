@@ -30,7 +30,8 @@ fn expiry(job: &Job) -> Option<i64> {
 fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let mut plan = Plan::nothing();
     let Some(job) = pass.cache.jobs.get(key) else { return plan };
-    match expiry(&job) {
+    let skipped = job.finished_at().map_or(0, |finished| pass.grace.skipped_seconds(finished));
+    match expiry(&job).map(|second| second.saturating_add(skipped)) {
         Some(second) if second > pass.now.as_second() => look_again_at(&mut plan, second, pass.now),
         Some(_) => plan.actions.push(Action::Delete(Delete {
             // The TTL may have been extended since the Job was observed.

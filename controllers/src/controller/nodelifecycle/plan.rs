@@ -48,7 +48,10 @@ pub fn plan(observed: &Observed, now: Timestamp) -> Plan {
     let ready = condition(&conditions, "Ready");
     if let Some(ready) = ready.filter(|ready| ready.status != "True") {
         // What a node says of itself it says of its pods, too: containers may run on where their runtime does not answer.
-        let stale = observed.pods.iter().filter(|pod| ready.status == "Unknown" && is_stale(pod, ready));
+        let is_silent = observed.grace_left.is_none();
+        let stale = observed.pods.iter().filter(|pod| {
+            ready.status == "Unknown" && (is_stale(pod, ready) || (is_silent && is_ready_in_future(pod, now)))
+        });
         plan.actions.extend(stale.flat_map(|pod| unready(pod, now)));
         plan.look_again_in(observed.evict_after.map_or(NOT_READY_PERIOD, |left| left.min(NOT_READY_PERIOD)));
     }
@@ -96,7 +99,9 @@ fn silence(node: &Node, conditions: &mut Vec<Condition>, now: Timestamp, plan: &
         return;
     }
     let was_ready = condition(&node.status.conditions, "Ready").is_some_and(|ready| ready.status == "True");
-    let body = json!({"metadata": {"uid": node.uid()}, "status": {"conditions": changed}});
+    // A status that the cache does not show yet is a sign of life.
+    let metadata = json!({"uid": node.uid(), "resourceVersion": node.resource_version()});
+    let body = json!({"metadata": metadata, "status": {"conditions": changed}});
     plan.actions.push(Action::Patch(Patch {
         target: Target::cluster(Kind::Node.resource(), node.name()),
         subresource: Some("status"),
@@ -171,6 +176,12 @@ fn is_stale(pod: &Pod, node_ready: &Condition) -> bool {
         return false;
     };
     ready.last_transition_time.as_ref().is_none_or(|since| Some(since) <= node_ready.last_transition_time.as_ref())
+}
+
+/// The pod's readiness was stamped by a clock that is ahead of ours, so its time cannot show that the node is back.
+fn is_ready_in_future(pod: &Pod, now: Timestamp) -> bool {
+    let ready = condition(&pod.status.conditions, "Ready").filter(|ready| ready.status == "True");
+    ready.and_then(|ready| ready.last_transition_time.as_ref()).is_some_and(|since| since.0 > now)
 }
 
 fn unready(pod: &Pod, now: Timestamp) -> [Action; 2] {

@@ -115,7 +115,11 @@ fn pods_of_a_silent_node_are_no_longer_ready() {
         });
         Arc::new(serde_json::from_value(pod).unwrap())
     };
-    silent.pods = vec![pod("before", "2026-01-01T00:01:00Z"), pod("after", "2026-01-01T00:06:00Z")];
+    silent.pods = vec![
+        pod("before", "2026-01-01T00:01:00Z"),
+        pod("after", "2026-01-01T00:06:00Z"),
+        pod("wrong-clock", "2027-01-01T00:00:00Z"),
+    ];
     let planned = plan(&silent, now());
     let patched: Vec<&str> = planned
         .actions
@@ -125,7 +129,7 @@ fn pods_of_a_silent_node_are_no_longer_ready() {
             _ => None,
         })
         .collect();
-    assert_eq!(patched, ["before"]);
+    assert_eq!(patched, ["before", "wrong-clock"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,11 @@ const DELAY_MAX_SECONDS: i64 = 300;
 
 /// How long the creation of pods must still wait.
 pub(super) fn remaining(pods: &[Arc<Pod>], now: Timestamp) -> Option<Duration> {
-    let created = |pod: &Arc<Pod>| pod.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
+    let created = |pod: &Arc<Pod>| {
+        let second = pod.metadata.creation_timestamp.as_ref()?.0.as_second();
+        // A pod from a clock that was ahead would hold up all replacements until that date.
+        (second <= now.as_second() + DELAY_MAX_SECONDS).then_some(second)
+    };
     let was_admitted = |pod: &Arc<Pod>| !pod.status.container_statuses.is_empty();
     let last_admitted = pods.iter().filter(|pod| was_admitted(pod)).filter_map(created).max();
     let rejected =
@@ -53,5 +57,6 @@ mod tests {
         assert_eq!(created, [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 811]);
         pods.push(pod(900, json!({"phase": "Running", "containerStatuses": [{}]})));
         assert_eq!(wait(&pods, 901), None, "a pod that was admitted ends the back-off");
+        assert_eq!(wait(&[pod(90_000, json!({"phase": "Failed", "reason": "Evicted"}))], 0), None, "a wrong clock");
     }
 }

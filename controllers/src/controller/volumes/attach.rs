@@ -28,11 +28,12 @@ const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// How long a node that is not ready may keep a volume that no pod needs.
 pub(crate) const UNMOUNT_LIMIT: Duration = Duration::from_secs(6 * 60);
+const CONFIRM_AHEAD: Duration = Duration::from_secs(30);
 
 /// Keys are volumes, so that one pass decides on all attachments of a volume.
 #[derive(Debug, Default)]
 pub(crate) struct AttachDetach {
-    /// By volume and node: since when an attachment has not been needed.
+    /// By volume and node: since when an attachment has not been needed, by the grace clock.
     unneeded: Mutex<BTreeMap<String, BTreeMap<String, Timestamp>>>,
 }
 
@@ -79,13 +80,33 @@ fn users(cache: &Cache, volume: &PersistentVolume, csi: &CsiSource) -> BTreeMap<
 }
 
 impl AttachDetach {
+    /// Whether the nodes that are about to lose the volume by timeout are not ready by the API's word too.
+    async fn is_cache_confirmed(&self, pass: &Pass, key: &ObjectKey) -> bool {
+        let waiting = self.unneeded.lock().unwrap_or_else(PoisonError::into_inner).get(&key.name).cloned();
+        // A little early, because the plan reads the clock again.
+        let due = UNMOUNT_LIMIT.saturating_sub(CONFIRM_AHEAD);
+        let now = pass.grace.now(pass.now);
+        for (name, since) in waiting.unwrap_or_default() {
+            let is_due = Duration::try_from(now.duration_since(since)).is_ok_and(|waited| waited >= due);
+            let Some(node) = pass.cache.nodes.get(&ObjectKey::cluster(&name)).filter(|node| is_due && !node.is_ready())
+            else {
+                continue;
+            };
+            let live = pass.grace.read(&target(node.as_ref()), Some(Arc::clone(&node.base))).await;
+            if !live.is_ok_and(|live| live.is_none_or(|live| !live.is_ready())) {
+                return false;
+            }
+        }
+        true
+    }
+
     pub(super) fn plan(&self, pass: &Pass, key: &ObjectKey) -> Plan {
         let mut unneeded = self.unneeded.lock().unwrap_or_else(PoisonError::into_inner);
         let before = unneeded.remove(&key.name).unwrap_or_default();
         let (cache, mut plan) = (&pass.cache, Plan::nothing());
         let Some(volume) = cache.volumes.get(key) else { return plan };
         let Some(csi) = &volume.spec.csi else { return plan };
-        let users = users(cache, &volume, csi);
+        let (users, now) = (users(cache, &volume, csi), pass.grace.now(pass.now));
         let present = attachments(cache, |own| own.spec.source.persistent_volume_name == key.name);
         for attachment in present.iter().filter(|own| !own.is_deleting()) {
             let name = &attachment.spec.node_name;
@@ -93,8 +114,8 @@ impl AttachDetach {
             if users.contains_key(name) || attachment.name() != attachment_name(csi, name) {
                 continue;
             }
-            let since = before.get(name).copied().unwrap_or(pass.now);
-            let waited = Duration::try_from(pass.now.duration_since(since)).unwrap_or_default();
+            let since = before.get(name).copied().unwrap_or(now);
+            let waited = Duration::try_from(now.duration_since(since)).unwrap_or_default();
             let node = cache.nodes.get(&ObjectKey::cluster(name));
             if node.is_some_and(|node| holds(&node, csi, waited)) {
                 unneeded.entry(key.name.clone()).or_default().insert(name.clone(), since);
@@ -198,7 +219,12 @@ impl Controller for AttachDetach {
     }
 
     fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
-        Box::pin(std::future::ready(Ok(self.plan(&pass, &key))))
+        Box::pin(async move {
+            if !self.is_cache_confirmed(&pass, &key).await {
+                return Ok(pass.grace.postponed());
+            }
+            Ok(pass.grace.awaited(self.plan(&pass, &key)))
+        })
     }
 }
 
