@@ -1,7 +1,8 @@
 //! API priority and fairness (KEP-1040): who is served first when more is asked than can be served.
 //!
 //! [`rules`] turn the FlowSchemas and PriorityLevelConfigurations into a level and a flow for each request; [`cost`] knows
-//! what requests like it took; the pure [`dispatcher`] seats, queues or sheds it. This file is the shell around the three.
+//! what requests like it took; the pure [`dispatcher`] seats, queues or sheds it; the [`throttle`] seats fewer while
+//! the processors are overloaded. This file is the shell around them.
 //! What differs from upstream's algorithm, and why: `docs/decisions/0011-fairness.md`.
 
 mod cost;
@@ -10,6 +11,7 @@ mod dump;
 mod metrics;
 mod rules;
 mod schema;
+mod throttle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +22,7 @@ use http::{HeaderValue, Response, StatusCode};
 use parking_lot::Mutex;
 use quorate_api::resource::Verb;
 use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_registry::flow_control::defaults::ADMINISTRATORS;
 use quorate_apiserver_storage::reflector::Source;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
@@ -33,17 +36,21 @@ use dispatcher::{Dispatcher, Request, Shed, Ticket, Verdict};
 use dump::Listed;
 pub(crate) use rules::Class;
 use rules::{Objects, Rules};
+use throttle::Throttle;
 
 /// Upstream's `--max-requests-inflight` and `--max-mutating-requests-inflight` together.
 pub(crate) const DEFAULT_SEATS: u32 = 600;
 /// A request may spend this part of its deadline in a queue, as upstream.
 const QUEUED_PART: u32 = 4;
+/// The longest wait of a client that does not send `timeout=`. Nodes give up after 5 s, and a 429 must reach them first.
+const QUEUED_MAX: Duration = Duration::from_secs(3);
 const MAX_RETRY_AFTER_SECONDS: u64 = 32;
 
 #[derive(Debug)]
 pub struct Fairness {
     objects: Arc<Objects>,
     seating: Mutex<Seating>,
+    throttle: Mutex<Throttle>,
     costs: Costs,
     clock: Clock,
 }
@@ -75,7 +82,8 @@ impl Seating {
 impl Fairness {
     pub(crate) fn start(source: Source<'_>, seats: u32, registry: &prometheus::Registry) -> Result<Self, MetricsError> {
         let objects = Objects::follow(source, seats, metrics::Families::register(registry)?);
-        Ok(Self { objects, seating: Mutex::default(), costs: Costs::default(), clock: source.env.clock.clone() })
+        let (seating, throttle) = Default::default();
+        Ok(Self { objects, seating, throttle, costs: Costs::default(), clock: source.env.clock.clone() })
     }
 
     /// Resolves when a schema or a level has changed since it last did. For one caller.
@@ -88,6 +96,9 @@ impl Fairness {
         let rules = self.objects.rules();
         let class = rules.classify(&call.attributes());
         call.class = Some(Arc::clone(&class));
+        if class.turns.is_some() {
+            self.sample_run_queue().await;
+        }
         let flow = class.flow(&call.identity, &call.info.namespace);
         let likeness = Likeness::of(flow, call);
         let announced = call.parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
@@ -106,16 +117,32 @@ impl Fairness {
         let request = Request { flow, cost: seat.expected, is_own: call.fence.is_some() };
         let outcome = match self.arrive(&rules, &mut seat, request, call) {
             Arrival::Decided(outcome) => outcome,
-            Arrival::Queued(verdict) => match self.clock.timeout(deadline / QUEUED_PART, verdict).await {
-                Ok(Ok(outcome)) => outcome,
-                Ok(Err(_)) | Err(_) => Err(Shed::TimeOut),
-            },
+            Arrival::Queued(verdict) => {
+                match self.clock.timeout(longest_wait(call, &seat.class, deadline), verdict).await {
+                    Ok(Ok(outcome)) => outcome,
+                    Ok(Err(_)) | Err(_) => Err(Shed::TimeOut),
+                }
+            }
         };
         seat.leave_queue(outcome);
         match outcome {
             Ok(()) => Ok(seat),
             Err(_shed) => Err(TooMany { backlog: self.seating.lock().dispatcher.backlog(&seat.class.level, flow) }),
         }
+    }
+
+    /// Now and then, measures how long a task waits for a thread, and adjusts the throttle.
+    async fn sample_run_queue(&self) {
+        let start = self.clock.now();
+        if !self.throttle.lock().begin_sample(start) {
+            return;
+        }
+        tokio::task::yield_now().await;
+        let delay = self.clock.now() - start;
+        let mut seating = self.seating.lock();
+        let limit = self.throttle.lock().record(delay, seating.dispatcher.busiest());
+        let verdicts = seating.dispatcher.throttle(limit);
+        seating.tell(verdicts, &self.clock);
     }
 
     fn arrive(&self, rules: &Arc<Rules>, seat: &mut Seat, request: Request, call: &Call) -> Arrival {
@@ -142,6 +169,11 @@ impl Fairness {
             Arrival::Decided,
         )
     }
+}
+
+fn longest_wait(call: &Call, class: &Class, deadline: Duration) -> Duration {
+    let waits_for_deadline = call.query.has("timeout") || call.fence.is_some() || &*class.level == ADMINISTRATORS;
+    if waits_for_deadline { deadline / QUEUED_PART } else { QUEUED_MAX.min(deadline / QUEUED_PART) }
 }
 
 enum Arrival {

@@ -25,6 +25,10 @@ fn user(name: &str) -> Identity {
     Identity::new(name, &[]).authenticated()
 }
 
+fn admin() -> Identity {
+    Identity::new("admin", &[quorate_apiserver::identity::CLUSTER_ADMINS]).authenticated()
+}
+
 /// A request that holds its seat for as long as its answer is kept.
 async fn unread(world: &World, identity: Identity) -> Response<Body> {
     let request = Request::get("/version").body(Empty::new()).unwrap();
@@ -60,6 +64,9 @@ async fn requests_are_classified_as_upstream_classifies_them() {
         (user("system:kube-scheduler"), "/api/v1/pods", ["kube-scheduler", "workload-high"]),
         (Identity::controller("any"), "/api/v1/pods", ["kube-system-service-accounts", "workload-high"]),
         (Identity::service_account("a", "any"), SCHEDULER_LEASE, ["service-accounts", "workload-low"]),
+        (Identity::controller("node-controller"), "/api/v1/nodes/n1/status", ["quorate-node-controller", "node-high"]),
+        (admin(), NODE_LEASE, ["quorate-simulated-node-high", "node-high"]),
+        (admin(), "/api/v1/events", ["quorate-administrators", "quorate-administrators"]),
         (Identity::new("in no group", &[]), "/api", ["catch-all", "catch-all"]),
     ] {
         assert_eq!(class(&world, identity, path).await, expected, "{path}");
@@ -89,7 +96,7 @@ async fn a_flood_is_shed_and_keeps_no_heartbeat_waiting() {
     let mut flood: FuturesUnordered<_> = (0..600).map(|_| unread(&world, user("flood"))).collect();
     let mut answers: Vec<_> = flood.by_ref().take_until(pass(&world, 1)).collect().await;
     let seated = answers.iter().filter(|answer| answer.status() == 200).count();
-    assert_eq!((seated, flood.len()), (184, 300), "half of what its level can have, and a full queue");
+    assert_eq!((seated, flood.len()), (182, 300), "half of what its level can have, and a full queue");
     let shed = Answer::read(answers.pop().unwrap()).await.expect(429);
     assert_eq!(shed.body, "Too many requests, please try again later.\n");
     assert_eq!(shed.headers["retry-after"], "1");
@@ -103,6 +110,8 @@ async fn a_flood_is_shed_and_keeps_no_heartbeat_waiting() {
         (Identity::node("n1"), NODE_LEASE),
         (Identity::node("n1"), "/api/v1/nodes/n1"),
         (user("system:kube-scheduler"), SCHEDULER_LEASE),
+        (admin(), NODE_LEASE),
+        (admin(), "/api/v1/nodes/n1"),
     ] {
         world.by(identity, Method::GET, path, &Value::Null).await.expect(404);
     }
@@ -110,7 +119,7 @@ async fn a_flood_is_shed_and_keeps_no_heartbeat_waiting() {
 
     assert!(flood.all(async |answer| answer.status() == 429).await);
     let labels = r#"flow_schema="global-default",priority_level="global-default""#;
-    for (reason, count) in [("queue-full", "116"), ("time-out", "300")] {
+    for (reason, count) in [("queue-full", "118"), ("time-out", "300")] {
         let line = format!(r#"apiserver_flowcontrol_rejected_requests_total{{{labels},reason="{reason}"}}"#);
         assert_eq!(metric(&world, &line).await.as_deref(), Some(count));
     }
@@ -119,6 +128,19 @@ async fn a_flood_is_shed_and_keeps_no_heartbeat_waiting() {
         await_metric(&world, &format!("apiserver_flowcontrol_current_{gauge}{{{labels}}}"), "0").await;
     }
     assert_eq!(unread(&world, user("flood")).await.status(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queued_request_is_shed_before_its_client_gives_up() {
+    let world = rooted_in(Settings::default()).await.world;
+    let clock = &world.server.env().clock;
+    let mut flood: FuturesUnordered<_> = (0..200).map(|_| unread(&world, user("flood"))).collect();
+    let _seated: Vec<_> = flood.by_ref().take_until(pass(&world, 1)).collect().await;
+    for (query, seconds) in [("", 3), ("?timeout=4s", 1), ("?timeout=20s", 5)] {
+        let start = clock.now();
+        let shed = world.by(user("flood"), Method::GET, &format!("/version{query}"), &Value::Null).await.expect(429);
+        assert_eq!(((clock.now() - start).as_secs(), shed.headers.contains_key("retry-after")), (seconds, true));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -176,13 +198,13 @@ async fn the_dumps_tell_who_waits_and_who_executes() {
     let now = world.server.env().clock.wall();
     let mut flood: FuturesUnordered<_> = (0..600).map(|_| unread(&world, user("flood"))).collect();
     let answers: Vec<_> = flood.by_ref().take_until(pass(&world, 1)).collect().await;
-    assert_eq!(rows("priority_levels").await, ["1,false,false,300,184,184,116,0,0"]);
-    assert_eq!(rows("queues").await, ["0,300,184,184,0.00925000ss,300,300,0.01500000ss"]);
+    assert_eq!(rows("priority_levels").await, ["1,false,false,300,182,182,118,0,0"]);
+    assert_eq!(rows("queues").await, ["0,300,182,182,0.00915000ss,300,300,0.01500000ss"]);
     let (brief, detailed) = (rows("requests").await, rows("requests?includeRequestDetails=1").await);
     assert_eq!(brief[299], format!("global-default,0,299,flood,{now},1,0,0s,0001-01-01T00:00:00Z"));
     assert_eq!(
         detailed[300..],
-        vec![format!("global-default,0,-1,flood,{now},1,0,0s,{now},flood,get,/version,,,,,"); 184]
+        vec![format!("global-default,0,-1,flood,{now},1,0,0s,{now},flood,get,/version,,,,,"); 182]
     );
     drop((flood, answers));
     pass(&world, 1).await;

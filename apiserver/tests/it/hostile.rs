@@ -22,8 +22,7 @@ use crate::requests::await_metric;
 use crate::tls::{connect, connect_as, get, served_with};
 use crate::world::{CONFIG_MAPS, World};
 
-const SEATED: &str =
-    r#"apiserver_flowcontrol_current_executing_requests{flow_schema="global-default",priority_level="global-default"}"#;
+const SEATED: &str = r#"apiserver_flowcontrol_current_executing_requests{flow_schema="quorate-administrators",priority_level="quorate-administrators"}"#;
 const DEADLINE: Duration = Duration::from_secs(50);
 
 /// An administrator's connection whose streams each take little before they are read.
@@ -31,7 +30,12 @@ pub(crate) async fn http2(pki: &Pki, address: SocketAddr, scope: &Scope) -> Send
     http2_as(pki, address, scope, Some(&pki.admin().unwrap())).await
 }
 
-pub(crate) async fn http2_as(pki: &Pki, address: SocketAddr, scope: &Scope, client: Option<&Leaf>) -> SendRequest<Full<Bytes>> {
+pub(crate) async fn http2_as(
+    pki: &Pki,
+    address: SocketAddr,
+    scope: &Scope,
+    client: Option<&Leaf>,
+) -> SendRequest<Full<Bytes>> {
     let stream = TokioIo::new(connect_as(pki, address, client, &["h2"]).await);
     let handshake = Builder::new(TokioExecutor::new()).initial_stream_window_size(1024).handshake(stream).await;
     let (sender, connection) = handshake.unwrap();

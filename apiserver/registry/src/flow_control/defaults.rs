@@ -1,24 +1,30 @@
 //! The schemas and levels that every cluster has, with upstream's names and numbers, in their stored form.
+//! Those named `quorate-*` are additions.
 
 use std::sync::LazyLock;
 
-use quorate_apiserver_pki::identity::{AUTHENTICATED, MASTERS, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED};
+use quorate_apiserver_pki::identity::{
+    AUTHENTICATED, CLUSTER_ADMINS, MASTERS, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED,
+};
 use serde_json::{Value, json};
 
 pub const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 pub const EXEMPT: &str = "exempt";
 pub const CATCH_ALL: &str = "catch-all";
+/// The level of administrators, who upstream share `global-default` with all other users.
+pub const ADMINISTRATORS: &str = "quorate-administrators";
 /// `"false"` leaves the spec of a suggested object to the administrator.
 pub const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 
 /// Name, shares, lendable percent, queues, hand size.
-const QUEUING_LEVELS: [(&str, u32, u32, u32, u32); 6] = [
+const QUEUING_LEVELS: [(&str, u32, u32, u32, u32); 7] = [
     ("leader-election", 10, 0, 16, 4),
     ("node-high", 40, 25, 64, 6),
     ("system", 30, 33, 64, 6),
     ("workload-high", 40, 50, 128, 6),
     ("workload-low", 100, 90, 128, 6),
     ("global-default", 20, 50, 128, 6),
+    (ADMINISTRATORS, 20, 50, 128, 6),
 ];
 
 pub fn is_mandatory(name: &str) -> bool {
@@ -73,6 +79,15 @@ fn make_schemas() -> Vec<Value> {
     let election = json!({"resourceRules": [leases(&["get", "create", "update"])]});
     let heartbeats = json!({"resourceRules": [anywhere("", &["nodes", "nodes/status"]), leases(&["*"])]});
 
+    let admins = json!([group(CLUSTER_ADMINS)]);
+    let node_controller =
+        json!({"kind": "ServiceAccount", "serviceAccount": {"namespace": "kube-system", "name": "node-controller"}});
+    let mut node_leases = leases(&["get", "create", "update", "patch"]);
+    node_leases["namespaces"] = json!(["kube-node-lease"]);
+    let node_health = json!({"resourceRules": [anywhere("", &["nodes/status"]), node_leases]});
+    let mut reports = json!({"resourceRules": [anywhere("", &["events", "pods/status"])]});
+    reports["resourceRules"][0]["verbs"] = json!(["create", "patch"]);
+
     let (by_user, by_namespace) = (Some("ByUser"), Some("ByNamespace"));
     let table = [
         (1, EXEMPT, EXEMPT, None, json!([group(MASTERS)]), &all),
@@ -82,8 +97,13 @@ fn make_schemas() -> Vec<Value> {
         (500, "system-nodes", "system", by_user, json!([group(NODES)]), &all),
         (800, "kube-controller-manager", "workload-high", by_namespace, json!([manager]), &all),
         (800, "kube-scheduler", "workload-high", by_namespace, json!([scheduler]), &all),
+        (850, "quorate-node-controller", "node-high", by_user, json!([node_controller]), &node_health),
         (900, "kube-system-service-accounts", "workload-high", by_namespace, json!([system]), &all),
         (9000, "service-accounts", "workload-low", by_user, json!([group(SERVICE_ACCOUNTS)]), &all),
+        // Simulated nodes act as an administrator. These come late, so that a user's own schemas still match first.
+        (9870, "quorate-simulated-node-high", "node-high", by_user, admins.clone(), &node_health),
+        (9880, "quorate-simulated-nodes", "system", by_user, admins.clone(), &reports),
+        (9890, ADMINISTRATORS, ADMINISTRATORS, by_user, admins, &all),
         (9900, "global-default", "global-default", by_user, everybody.clone(), &all),
         (10_000, CATCH_ALL, CATCH_ALL, by_user, everybody, &all),
     ];

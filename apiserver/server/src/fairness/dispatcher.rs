@@ -21,6 +21,8 @@ pub(super) struct Limits {
     /// Requests that may wait in one flow, and in all; both 0 where the level rejects instead.
     pub(super) flow_queue: usize,
     pub(super) level_queue: usize,
+    /// It carries heartbeats, so the throttle does not apply.
+    pub(super) is_reserved: bool,
 }
 
 /// Why a request is not served.
@@ -49,6 +51,8 @@ pub(super) struct Dispatcher {
     levels: BTreeMap<Arc<str>, Level>,
     /// Seats that all levels together lend.
     pool: u32,
+    /// Requests that a level may execute while the processors are overloaded.
+    throttle: Option<usize>,
     arrivals: u64,
 }
 
@@ -75,6 +79,7 @@ pub(super) struct Request {
 #[derive(Debug, Default)]
 struct Flow {
     used: u32,
+    executing: usize,
     queued: usize,
     last_due: Duration,
 }
@@ -105,6 +110,17 @@ impl Dispatcher {
         self.dispatch()
     }
 
+    pub(super) fn throttle(&mut self, limit: Option<usize>) -> Vec<Verdict> {
+        self.throttle = limit;
+        self.dispatch()
+    }
+
+    /// The most requests that any level executes to which the throttle applies.
+    pub(super) fn busiest(&self) -> usize {
+        let throttled = self.levels.values().filter(|level| !level.limits.is_reserved);
+        throttled.map(|level| level.executing.len()).max().unwrap_or(0)
+    }
+
     /// The cost of what a flow has queued.
     pub(super) fn backlog(&self, name: &str, flow: u64) -> Duration {
         let of = |level: &Level| Some(level.flows.get(&flow)?.last_due.saturating_sub(level.now));
@@ -123,8 +139,8 @@ impl Dispatcher {
     /// Lent seats go to the level that has fewest for its share.
     fn start_one(&mut self) -> Option<Verdict> {
         let lent: u32 = self.levels.values().map(|level| level.used.saturating_sub(level.limits.lower)).sum();
-        let spare = self.pool.saturating_sub(lent);
-        let ready = self.levels.values_mut().filter_map(|level| Some((level.next(spare)?, level)));
+        let (spare, throttle) = (self.pool.saturating_sub(lent), self.throttle);
+        let ready = self.levels.values_mut().filter_map(|level| Some((level.next(spare, throttle)?, level)));
         let fill = |level: &Level| (u64::from(level.used) << 32) / u64::from(level.limits.nominal.max(1));
         let (ticket, level) = ready.min_by_key(|(_, level)| fill(level))?;
         level.start(ticket)
@@ -142,14 +158,18 @@ impl Level {
     }
 
     /// One free seat is enough for a request of any width, so that wide ones do not starve.
-    fn next(&self, spare: u32) -> Option<Ticket> {
-        let Limits { lower, nominal, upper, level_queue, .. } = self.limits;
+    fn next(&self, spare: u32, throttle: Option<usize>) -> Option<Ticket> {
+        let Limits { lower, nominal, upper, level_queue, is_reserved, .. } = self.limits;
         let free = (self.used.max(lower).saturating_add(spare)).min(upper).max(nominal).saturating_sub(self.used);
-        if free == 0 {
+        let allowed =
+            throttle.filter(|_| !is_reserved).map_or(usize::MAX, |most| most.saturating_sub(self.executing.len()));
+        if free == 0 || allowed == 0 {
             return None;
         }
         // A flow takes no more than it leaves free: requests that never end, of slow clients, then lock nobody else out.
-        let may_grow = |flow| level_queue == 0 || self.flows.get(flow).is_some_and(|flow| flow.used < free);
+        let may_grow = |flow| {
+            level_queue == 0 || self.flows.get(flow).is_some_and(|flow| flow.used < free && flow.executing < allowed)
+        };
         self.queued.iter().find(|(_, request)| may_grow(&request.flow)).map(|(ticket, _)| *ticket)
     }
 
@@ -157,6 +177,7 @@ impl Level {
         let request = self.queued.remove(&ticket)?;
         let flow = self.flows.get_mut(&request.flow)?;
         flow.queued -= 1;
+        flow.executing += 1;
         flow.used += seats(request.cost);
         self.used += seats(request.cost);
         self.now = self.now.max(ticket.due);
@@ -189,6 +210,7 @@ impl Level {
             flow.queued -= 1;
             flow.last_due = flow.last_due.saturating_sub(request.cost);
         } else {
+            flow.executing -= 1;
             flow.used -= seats(request.cost);
             self.used -= seats(request.cost);
         }

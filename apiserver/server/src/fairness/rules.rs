@@ -24,6 +24,7 @@ use super::schema::{Distinguisher, SchemaSpec};
 
 /// Requests that may wait in one level, whatever its configuration says.
 const MAX_QUEUED: usize = 8192;
+const HEARTBEAT_LEVELS: [&str; 2] = ["leader-election", "node-high"];
 const UID_HEADERS: [HeaderName; 2] = [
     HeaderName::from_static("x-kubernetes-pf-flowschema-uid"),
     HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid"),
@@ -78,7 +79,7 @@ impl LevelSpec {
     }
 
     /// NominalCL, LendableCL and BorrowingCL of the API's reference.
-    fn limits(&self, seats: u32, all_shares: u64) -> Limits {
+    fn limits(&self, name: &str, seats: u32, all_shares: u64) -> Limits {
         let share = self.share();
         let at_most_all = |number: u64| u32::try_from(number).unwrap_or(seats).min(seats);
         let nominal = (u64::from(seats) * u64::from(share.nominal_concurrency_shares)).div_ceil(all_shares.max(1));
@@ -90,6 +91,7 @@ impl LevelSpec {
             upper: share.borrowing_limit_percent.map_or(seats, |percent| at_most_all(nominal + part(percent))),
             flow_queue: hand_size.saturating_mul(queue_length_limit),
             level_queue: queues.saturating_mul(queue_length_limit).min(MAX_QUEUED),
+            is_reserved: HEARTBEAT_LEVELS.contains(&name),
         }
     }
 }
@@ -145,7 +147,7 @@ impl Rules {
         let all_but_one = std::thread::available_parallelism().map_or(1, NonZero::get).max(2) - 1;
         let (mut rules, mut turns) = (Self::default(), BTreeMap::new());
         for (name, level) in &levels {
-            let limits = level.spec.limits(seats, all_shares);
+            let limits = level.spec.limits(name, seats, all_shares);
             rules.pool = rules.pool.saturating_add(limits.nominal - limits.lower);
             if level.spec.limited.is_some() {
                 rules.limits.insert(name.as_str().into(), limits);

@@ -5,7 +5,7 @@ use super::*;
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 fn queuing(lower: u32, nominal: u32, upper: u32) -> Limits {
-    Limits { lower, nominal, upper, flow_queue: 8, level_queue: 12 }
+    Limits { lower, nominal, upper, flow_queue: 8, level_queue: 12, is_reserved: false }
 }
 
 /// A dispatcher, and all that it has said. Flows are letters; `O` is of the leader's own parts.
@@ -60,6 +60,16 @@ fn flows_get_equal_cost_not_equal_counts() {
     run.arrive("l", "llllllll", MILLISECOND);
     run.drain();
     assert_eq!(run.told(Ok(())), "HllHlllHlllH");
+}
+
+#[test]
+fn the_throttle_leaves_room_for_other_flows_and_spares_heartbeats() {
+    let mut run = Run::of(&[("l", queuing(50, 50, 50)), ("h", Limits { is_reserved: true, ..queuing(50, 50, 50) })]);
+    run.dispatcher.throttle(Some(4));
+    run.arrive("l", "FFFFn", MILLISECOND);
+    run.arrive("h", "hhhhhh", MILLISECOND);
+    assert_eq!((run.told(Ok(())).as_str(), run.dispatcher.busiest()), ("FFnhhhhhh", 3));
+    assert_eq!(run.dispatcher.throttle(None).len(), 2);
 }
 
 #[test]
