@@ -457,7 +457,9 @@ impl Scheduler {
                 self.config.metrics.attempts.with_label_values(&["error"]).inc();
                 tracing::info!(pod = %pod.key.1, namespace = %pod.key.0, node, why, "binding refused, trying again");
                 if self.release_assumed(&pod) && self.pending.contains_key(&pod.key) {
-                    self.queue.put_backoff(pod.key, pod.priority, attempts, self.env.clock.now());
+                    // Bindings that were shed together must not all return together.
+                    let jitter = self.env.random.jitter(INITIAL_BACKOFF, 0.5).saturating_sub(INITIAL_BACKOFF);
+                    self.queue.put_backoff(pod.key, pod.priority, attempts, self.env.clock.now() + jitter);
                 }
             }
         }

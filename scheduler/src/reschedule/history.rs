@@ -19,7 +19,10 @@ const ATTEMPTS: usize = 8;
 async fn read(rest: &Rest) -> Result<(BTreeMap<i64, usize>, Value), ApiError> {
     let object = rest.get(&CONFIG_MAPS.path(NAMESPACE, NAME)).await?.unwrap_or_default();
     let mut moves: BTreeMap<i64, usize> = serde_json::from_str(text(&object, "/data/moves")).unwrap_or_default();
-    Ok((moves.split_off(&(rest.env.clock.wall().as_second() - HOUR)), object["metadata"]["resourceVersion"].clone()))
+    // Moves from a clock that was ahead would use up the limit until that date.
+    let now = rest.env.clock.wall().as_second();
+    moves.retain(|second, _| (now - HOUR..=now + HOUR).contains(second));
+    Ok((moves, object["metadata"]["resourceVersion"].clone()))
 }
 
 pub(super) async fn recent(rest: &Rest) -> Result<usize, ApiError> {

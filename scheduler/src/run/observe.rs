@@ -134,7 +134,10 @@ async fn watch(
     while let Some(event) = events.next().await {
         let told = match event {
             Ok(event) => {
-                backoff.reset();
+                // `Init` precedes every attempt to list, also one that fails.
+                if !matches!(event, Event::Init) {
+                    backoff.reset();
+                }
                 translate(source, kind, event, &mut listed)
             }
             Err(error) => {
