@@ -14,6 +14,8 @@ use tokio::sync::mpsc;
 const QUEUE_MAX: usize = 1024;
 /// Different events whose repetition is recognised.
 const REMEMBERED_MAX: usize = 4096;
+/// How often an event is sent to a member that sheds it.
+const ATTEMPTS_MAX: u32 = 4;
 /// The component name that clients expect beside a node's events.
 const COMPONENT: &str = "kubelet";
 
@@ -38,7 +40,7 @@ pub struct Recorder {
     env: Env,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Entry {
     about: ObjectReference,
     level: Level,
@@ -59,7 +61,7 @@ impl Recorder {
     pub fn start(node: &str, client: kube::Client, env: &Env, scope: &Scope) -> Self {
         let (queue, entries) = mpsc::channel(QUEUE_MAX);
         let writer = Writer { node: node.to_owned(), client, known: BTreeMap::new(), order: VecDeque::new() };
-        scope.spawn_until_cancelled("events", writer.run(entries));
+        scope.spawn_until_cancelled("events", writer.run(entries, env.clone()));
         Self { queue, env: env.clone() }
     }
 
@@ -119,10 +121,15 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(mut self, mut entries: mpsc::Receiver<Entry>) {
+    async fn run(mut self, mut entries: mpsc::Receiver<Entry>, env: Env) {
         while let Some(entry) = entries.recv().await {
-            if let Err(error) = self.write(entry).await {
+            for failures in 0..ATTEMPTS_MAX {
+                let Err(error) = self.write(entry.clone()).await else { break };
                 tracing::debug!(%error, "event not written");
+                if !crate::outage::is_shed(&error) {
+                    break;
+                }
+                env.clock.sleep(crate::outage::write_delay(failures, &env.random)).await;
             }
         }
     }
@@ -141,6 +148,7 @@ impl Writer {
             written.count += 1;
             let patch = serde_json::json!({"count": written.count, "lastTimestamp": Time(entry.at)});
             let outcome = api.patch(&written.name, &PatchParams::default(), &Patch::Merge(patch)).await;
+            written.count -= i32::from(outcome.as_ref().is_err_and(crate::outage::is_shed));
             match outcome {
                 Ok(_) => return Ok(()),
                 // It has expired: written anew below.
@@ -186,5 +194,32 @@ impl Writer {
         {
             self.known.remove(&oldest);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+    use std::time::Duration;
+
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_event_that_is_shed_is_sent_again_ever_later_and_then_dropped() {
+        let (env, scope) = (Env::simulated(Timestamp::UNIX_EPOCH, 1), Scope::root("test"));
+        let (clock, start, (sent, mut times)) = (env.clock.clone(), env.clock.now(), mpsc::channel(16));
+        let shedding = tower::service_fn(move |_request: http::Request<Body>| {
+            sent.try_send(clock.now() - start).unwrap();
+            std::future::ready(Ok::<_, Infallible>(http::Response::builder().status(429).body(Body::empty()).unwrap()))
+        });
+        let recorder = Recorder::start("n", kube::Client::new(shedding, "default"), &env, &scope);
+        recorder.record(node_reference("n"), Level::Normal, "Starting", String::new());
+        env.clock.sleep(Duration::from_secs(60)).await;
+        let times: Vec<Duration> = std::iter::from_fn(|| times.try_recv().ok()).collect();
+        let doublings: Vec<u32> =
+            times.windows(2).map(|pair| (pair[1].saturating_sub(pair[0]).as_millis() / 500).ilog2()).collect();
+        assert_eq!(doublings, [0, 1, 2]);
     }
 }

@@ -10,6 +10,8 @@ const WATCH_RETRY_INITIAL: Duration = Duration::from_millis(800);
 const WATCH_RETRY_MAX: Duration = Duration::from_secs(30);
 /// A watch that has not failed for this long starts over with the initial delay.
 const WATCH_RETRY_RESET: Duration = Duration::from_mins(2);
+const WRITE_RETRY_INITIAL: Duration = Duration::from_millis(500);
+const WRITE_RETRY_MAX: Duration = Duration::from_secs(4);
 
 /// The delays of kube's default back-off. That one seeds its jitter from the machine's clock, which no simulation can repeat.
 pub(crate) fn watch_backoff() -> impl Backoff {
@@ -35,6 +37,17 @@ impl Backoff for WatchBackoff {
     fn reset(&mut self) {
         self.next = WATCH_RETRY_INITIAL;
     }
+}
+
+/// The delay before a write is tried again after so many failures in a row. It doubles, and up to as much again is added at
+/// random, so that the nodes that an overloaded member has turned away do not return together.
+pub(crate) fn write_delay(failures: u32, random: &Random) -> Duration {
+    random.jitter(WRITE_RETRY_INITIAL.saturating_mul(2_u32.saturating_pow(failures)).min(WRITE_RETRY_MAX), 1.0)
+}
+
+/// Whether the member has shed the request.
+pub(crate) fn is_shed(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == http::StatusCode::TOO_MANY_REQUESTS.as_u16())
 }
 
 /// Whether no member has answered, or one that is cut off from its quorum.

@@ -136,6 +136,8 @@ struct Worker {
     reported: Option<PodStatus>,
     drift: Drift,
     steps: Steps,
+    /// Status writes that have failed in a row.
+    report_failures: u32,
     resize: Resize,
     /// By container id. A token is cancelled when the sidecar's preStop hook has ended.
     sidecar_hooks: BTreeMap<String, CancellationToken>,
@@ -181,6 +183,7 @@ impl Worker {
             memory,
             reported: pod.status.clone(),
             drift: Drift::of(&pod),
+            report_failures: 0,
             resize: Resize::of(&pod),
             sidecar_hooks: BTreeMap::new(),
             usage_error: None,
@@ -272,7 +275,7 @@ impl Worker {
                     self.begin(action, at.clone(), now);
                 }
             }
-            Err(retry) => wake_at = earliest(wake_at, Some(after(now, retry))),
+            Err(retry) => wake_at = earliest(wake_at, Some(after(self.runner.env.clock.wall(), retry))),
         }
         self.refresh(&at, course, now);
         Some(earliest(wake_at, self.measure(at, course, now)))

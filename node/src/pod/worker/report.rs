@@ -14,8 +14,6 @@ use crate::pod::{field_path, status};
 
 /// How long the API may take to be told.
 const REPORT_LIMIT: Duration = Duration::from_secs(5);
-/// After it could not be.
-const REPORT_RETRY: Duration = Duration::from_secs(1);
 /// Conditions that are the node's to set.
 pub(super) const OWN_CONDITIONS: [&str; 7] =
     ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled", PENDING, IN_PROGRESS];
@@ -46,10 +44,11 @@ impl Worker {
         let written = api.patch_status(&self.key.name, &parameters, &patch);
         let Ok(written) = self.runner.env.clock.timeout(REPORT_LIMIT, Box::pin(written)).await else {
             tracing::debug!(pod = %self.key.described(), "the API does not take the status");
-            return Err(REPORT_RETRY);
+            return Err(self.retry_delay());
         };
         match written {
             Ok(stored) => {
+                self.report_failures = 0;
                 self.drift.written(&stored);
                 let before = self.reported.as_ref().or(desired.pod.status.as_ref());
                 self.shared.pods.counters().count_terminations(before, &shown);
@@ -71,12 +70,18 @@ impl Worker {
                 // The Node authorizer refuses the status of a pod that has just been deleted.
                 let is_deleted = matches!(&error, kube::Error::Api(answer) if answer.is_forbidden())
                     && desired.pod.metadata.deletion_timestamp.is_some();
-                if !is_deleted && !crate::outage::explains(&error) {
+                if !is_deleted && !crate::outage::explains(&error) && !crate::outage::is_shed(&error) {
                     tracing::warn!(pod = %self.key.described(), %error, "status not written");
                 }
-                Err(REPORT_RETRY)
+                Err(self.retry_delay())
             }
         }
+    }
+
+    fn retry_delay(&mut self) -> Duration {
+        let delay = crate::outage::write_delay(self.report_failures, &self.runner.env.random);
+        self.report_failures = self.report_failures.saturating_add(1);
+        delay
     }
 
     /// Only what the node owns; a uid that does not fit makes the API refuse it.
