@@ -28,6 +28,8 @@ pub(super) struct Restore {
     pub released: BTreeSet<String>,
     /// The highest revision from before the restore on a copy in a released member.
     pub accepted: u64,
+    /// The revision that last gave away a restore without raised revisions. It keeps that restore's tokens apart.
+    pub noticed: u64,
     /// Some member is held.
     pub is_holding: bool,
     /// The UIDs of the templates that were created meanwhile. Their copies undo nothing.
@@ -61,6 +63,7 @@ impl Restore {
                 restore.happened = stored["data"]["restored"] == "true";
                 restore.released = words(stored, "/data/released").collect();
                 restore.accepted = text(stored, "/data/accepted").parse().unwrap_or_default();
+                restore.noticed = text(stored, "/data/noticed").parse().unwrap_or_default();
             }
             "" => restore.happened = revision >= DEFAULT_BUMP,
             _ => restore.happened = true,
@@ -72,7 +75,7 @@ impl Restore {
     /// A copy was written at a revision that this hub has not reached.
     pub(super) fn notice(&mut self, revision: u64) {
         if revision > self.accepted && !self.is_holding {
-            (self.happened, self.is_holding) = (true, true);
+            (self.happened, self.is_holding, self.noticed) = (true, true, revision);
             self.released.clear();
         }
     }
@@ -84,6 +87,7 @@ impl Restore {
     pub(super) fn object(&self, review: &Review) -> Value {
         let data = json!({
             "anchor": self.anchor, "restored": self.happened.to_string(), "accepted": self.accepted.to_string(),
+            "noticed": self.noticed.to_string(),
             "released": Vec::from_iter(self.released.iter().cloned()).join(","),
             "held": review.held.join(","), "unlisted": review.unlisted.join(","),
             "changes": review.changes.join("\n"), "token": review.token, "reviewed": "true",

@@ -63,7 +63,7 @@ impl Planner {
             if !restore.happened {
                 return;
             }
-            format!("{} {}", restore.anchor, restore.accepted)
+            format!("{} {}", restore.anchor, restore.noticed)
         };
         let (mut review, mut listed, mut harmless) = (Review::default(), Vec::new(), Vec::new());
         let is_deciding = self.units.values().flat_map(|units| units.values()).any(|unit| unit.writing);
