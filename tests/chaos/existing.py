@@ -82,6 +82,25 @@ def a_lost_write_is_found():
     assert f"ConfigMap {lost.removeprefix('configmap/')} was acknowledged" in finish(process, 1)
 
 
+def a_run_stops_when_the_application_does_not_recover() -> None:
+    for number in range(5):
+        kubectl("run", "-n", "shop", f"bare-{number}", "--image=busybox:1", "-l", "app=bare", "--", "sleep", "3600")
+    kubectl("wait", "-n", "shop", "pods", "--all", "--for=condition=Ready", "--timeout=2m")
+    for flags, left in [([], 4), (["--continue-on-failure"], 2)]:
+        output = finish(begin([{"kill": "pod/app=bare"}] * 2, "--yes", *flags, settleTimeout="2s"), 1)
+        assert "has not recovered from fault 1 within `settleTimeout`" in output, output
+        assert sum("bare" in name for name in pods("shop")) == left, output
+    kubectl("delete", "-n", "shop", "pods", "-l", "app=bare", "--grace-period=1")
+
+
+def a_failed_expectation_heals_the_active_faults() -> None:
+    branches = [{"isolate": "pods/app=web", "for": "10m"}, {"sequence": [{"wait": "10m"}, {"kill": "pods/app=web"}]}]
+    before = pods("shop")
+    output = finish(begin([{"parallel": branches}], "--yes", load=[{"http": "http://web/", "rate": 2.5}], expect=[{"errorRate": {"load": "http", "atMost": "0%"}}]), 1)
+    assert 'stopping: "http: at most 0.00% of requests fail" has failed' in output, output
+    assert (pods("shop"), marked()) == (before, [])
+
+
 def leadership_moves():
     def status():
         return json.loads(kubectl("get", "--raw", "/quorate/v1/status"))
@@ -107,5 +126,7 @@ run_tests(
     faults_stay_in_their_namespace,
     cordons_and_policies_are_removed_after_a_signal,
     a_lost_write_is_found,
+    a_failed_expectation_heals_the_active_faults,
+    a_run_stops_when_the_application_does_not_recover,
     leadership_moves,
 )

@@ -1,4 +1,4 @@
-"""Two ready scenarios pass, one that is too strict fails, and bad input is refused. As root: short.py PROGRAMS"""
+"""Two ready scenarios pass, one that is too strict stops and fails, and bad input is refused. As root: short.py PROGRAMS"""
 
 import json
 import shutil
@@ -30,11 +30,13 @@ def too_strict():
         output = scenario(HERE / "too-strict.yaml", 1, "--report", f"{folder}/report.xml")
         cases = ElementTree.parse(f"{folder}/report.xml").findall("testsuite/testcase")
     assert [(case.get("name"), case.find("failure") is None) for case in cases] == [
+        ("the run completes", False),
         ("no acknowledged write is lost", True),
         ("writes: requests are good again within 1ms", False),
-        ("fault 1 takes effect: pause leader for 2s", True),
+        ("fault 1 takes effect: pause leader for 600s", True),
     ], output
-    assert output.endswith("violations: 1\n"), output
+    assert 'stopping: "writes: requests are good again within 1ms" has failed' in output, output
+    assert output.endswith("violations: 2\n"), output
 
 
 def bad_input():

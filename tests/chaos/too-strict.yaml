@@ -4,7 +4,8 @@ topology: {members: 3, nodes: 0}
 load:
 - {name: writes, apiWrites: failover}
 faults:
-- {pause: leader, for: 2s}
+- {pause: leader, for: 10m}
+- {kill: follower, for: 1s}
 expect:
 - noAcknowledgedWriteLost
 - recovery: {load: writes, within: 1ms}

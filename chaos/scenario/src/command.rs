@@ -42,6 +42,9 @@ pub struct ScenarioFlags {
     /// Check the scenario and print its plan, but start and change nothing.
     #[arg(long)]
     dry_run: bool,
+    /// Inject the remaining faults even after an expectation has failed or the application has not recovered.
+    #[arg(long)]
+    continue_on_failure: bool,
     /// The `quorate` that members and nodes run [default: $QUORATE_BIN, else the one beside this program].
     #[arg(long, value_name = "FILE", conflicts_with = "kubeconfig")]
     binary: Option<PathBuf>,
@@ -71,6 +74,7 @@ impl ScenarioFlags {
         let name = self.file.file_stem().unwrap_or_default().to_string_lossy();
         let mut scenario = spec::read(&spec::read_text(&self.file)?, &name).map_err(|problem| self.locate(problem))?;
         scenario.seed = self.seed.unwrap_or(scenario.seed);
+        scenario.continue_on_failure |= self.continue_on_failure;
         let mode = match self.kubeconfig {
             Some(_) => Mode::Existing { allow_cluster_faults: self.allow_cluster_faults },
             None => Mode::Own { has_upgrade_binary: self.upgrade_to.is_some() },

@@ -17,7 +17,8 @@ use quorate_env::Random;
 use quorate_lab::await_until::await_until;
 use quorate_lab::interrupt;
 
-use crate::observe::{is_owned_by, ready_pods};
+use crate::halt::Guard;
+use crate::observe::{is_owned_by, ready_pods, sample_pods};
 use crate::plan::choose;
 use crate::recording::FaultRecord;
 use crate::spec::step::{Action, Fault, Step};
@@ -29,6 +30,8 @@ const HEALTHY_SECONDS: f64 = 1.0;
 
 /// Waits until every load is healthy and `pods` pods are ready.
 pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<()> {
+    // The last sample may be older than the fault.
+    world.workload_clusters().for_each(|cluster| sample_pods(world, cluster));
     let since = world.now();
     await_until("a healthy application", world.scenario.settle_timeout, || {
         let ready = lasting_pods(world);
@@ -56,27 +59,41 @@ pub(crate) fn lasting_pods(world: &World<'_>) -> usize {
 }
 
 /// `healthy_pods` is what to wait for after each fault; none inside a parallel step, whose other faults go on.
-pub(crate) fn run(world: &World<'_>, steps: &[Step], healthy_pods: Option<usize>) {
-    for step in steps.iter().take_while(|_| interrupt::check().is_ok()) {
+pub(crate) fn run(world: &World<'_>, guard: &Guard<'_>, steps: &[Step], healthy_pods: Option<usize>) {
+    for step in steps {
+        let settles = healthy_pods.filter(|_| matches!(step, Step::Fault(_) | Step::Parallel(_)));
+        if settles.is_some() && interrupt::check().is_ok() {
+            guard.before_fault();
+        }
+        if interrupt::check().is_err() || world.is_halted() {
+            return;
+        }
         match step {
-            Step::Wait(duration) => drop(world.sleep(*duration)),
-            Step::Sequence(steps) | Step::Random { choices: steps, .. } => run(world, steps, healthy_pods),
+            Step::Wait(duration) => drop(world.hold(*duration)),
+            Step::Sequence(steps) | Step::Random { choices: steps, .. } => run(world, guard, steps, healthy_pods),
             Step::Parallel(steps) => std::thread::scope(|branches| {
                 for step in steps {
-                    branches.spawn(|| run(world, std::slice::from_ref(step), None));
+                    branches.spawn(|| run(world, guard, std::slice::from_ref(step), None));
                 }
             }),
             Step::Fault(fault) => inject(world, fault),
         }
-        if let (Step::Fault(_) | Step::Parallel(_), Some(pods)) = (step, healthy_pods)
-            && interrupt::check().is_ok()
-        {
-            // The expectations decide whether that fails the run.
-            world.progress(
-                settle(world, pods)
-                    .map_or_else(|error| format!("going on without {error:#}"), |()| "healthy".to_owned()),
-            );
+        match settles.filter(|_| interrupt::check().is_ok()).map(|pods| settle(world, pods)) {
+            Some(Ok(())) => world.progress("healthy"),
+            Some(Err(error)) if interrupt::check().is_ok() => not_recovered(world, &error),
+            _ => {}
         }
+    }
+}
+
+fn not_recovered(world: &World<'_>, error: &anyhow::Error) {
+    let faults = world.recording.lock().faults.len();
+    let why = format!("the application has not recovered from fault {faults} within `settleTimeout` ({error:#})");
+    if world.scenario.continue_on_failure || world.is_halted() {
+        world.progress(&why);
+        world.errors.lock().push(why);
+    } else {
+        world.halt(why);
     }
 }
 
@@ -145,9 +162,9 @@ impl Injection<'_> {
         recording.faults.push(FaultRecord { title, line, targets, start, end: f64::NAN, ..FaultRecord::default() });
     }
 
-    /// Waits for the rest of the fault's duration, or until an interruption. Healing comes next.
+    /// Waits for the rest of the fault's duration, or until the run is interrupted or halted. Healing comes next.
     fn hold(&self) {
-        self.world.sleep(self.remaining());
+        self.world.hold(self.remaining());
         self.end();
     }
 
@@ -171,7 +188,8 @@ impl Injection<'_> {
         }
         self.end();
         let took_effect = evidence.is_ok();
-        let evidence = evidence.unwrap_or_else(|error| format!("{error:#}"));
+        let cut_short = if self.world.is_halted() { "the run was stopped first: " } else { "" };
+        let evidence = evidence.unwrap_or_else(|error| format!("{cut_short}{error:#}"));
         self.world.progress(format_args!(
             "{} {}: {evidence}",
             if took_effect { "done" } else { "FAILED" },
@@ -180,6 +198,10 @@ impl Injection<'_> {
         if let Some(index) = self.record.take() {
             let record = &mut self.world.recording.lock().faults[index];
             (record.took_effect, record.evidence) = (took_effect, evidence);
+        }
+        // It may also have failed to heal, and another fault on top of it was never planned.
+        if !took_effect && interrupt::check().is_ok() {
+            self.world.halt(format_args!("`{}` has failed", self.fault));
         }
     }
 }

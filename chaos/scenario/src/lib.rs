@@ -11,6 +11,7 @@
 //! Invariants, and who checks them:
 //! - bad input is refused with its line before anything starts (`spec::tests`);
 //! - a fault without evidence, or a load without requests, fails the run (`verdict::tests`);
+//! - no fault begins once the run has failed, and active ones are healed (`verdict::tests`, `tests/chaos/`);
 //! - users' text is escaped in every report (`report::tests`);
 //! - nothing is left behind, also after an interruption (`tests/chaos/`).
 //!
@@ -21,6 +22,7 @@ mod api;
 pub mod command;
 mod existing;
 mod fault;
+mod halt;
 mod images;
 mod load;
 mod manifests;

@@ -4,7 +4,6 @@ mod socket;
 
 use std::collections::BTreeSet;
 use std::thread::Scope;
-use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use k8s_openapi::api::core::v1::Pod;
@@ -52,7 +51,7 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     fn run(&self) {
-        let (clock, interval) = (Clock::real(), Duration::from_secs(1) / self.load.rate);
+        let (clock, interval) = (Clock::real(), self.load.interval());
         let mut due = clock.now();
         std::thread::scope(|requests| {
             for number in 0..2 * MAX_REQUESTS {

@@ -1,5 +1,6 @@
 //! The phases of a run: deploy, warm up, inject the faults, read the writes back, clean up.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -8,6 +9,7 @@ use tokio::runtime::Runtime;
 
 use crate::api::{items, text};
 use crate::existing::{self, Leftovers};
+use crate::halt::Guard;
 use crate::manifests::{self, Manifest};
 use crate::recording::Recording;
 use crate::spec::Scenario;
@@ -94,7 +96,10 @@ fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
             world.start_clock();
             world.sleep(BASELINE);
             let pods = fault::lasting_pods(world);
-            fault::run(world, plan, Some(pods));
+            let guard = Arc::new(Guard::new(world, plan));
+            let watcher = Arc::clone(&guard);
+            scope.spawn(move || watcher.watch());
+            fault::run(world, &guard, plan, Some(pods));
             interrupt::check()
         })
     });
@@ -106,7 +111,8 @@ fn exercise(world: &World<'_>, plan: &[Step]) -> Outcome {
     let mut recording = std::mem::take(&mut *world.recording.lock());
     recording.duration = duration;
     recording.loads.iter_mut().for_each(|load| load.requests.sort_by(|one, other| one.start.total_cmp(&other.start)));
-    let mut errors: Vec<String> = writes.as_ref().err().map(|error| format!("{error:#}")).into_iter().collect();
+    let mut errors = std::mem::take(&mut *world.errors.lock());
+    errors.extend(writes.as_ref().err().map(|error| format!("{error:#}")));
     recording.writes = writes.ok();
     let full = recording.loads.iter().filter(|load| load.requests.len() >= load::MAX_REQUESTS);
     errors.extend(

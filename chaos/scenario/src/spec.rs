@@ -2,6 +2,7 @@
 
 pub(crate) mod expectation;
 pub(crate) mod load;
+mod path;
 pub(crate) mod step;
 pub(crate) mod target;
 #[cfg(test)]
@@ -23,7 +24,7 @@ use crate::yaml::{self, Checked, Node};
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_LOADS: usize = 16;
 const DEFAULT_SETTLE: Duration = Duration::from_secs(60);
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 13] = [
     "name",
     "description",
     "seed",
@@ -36,6 +37,7 @@ const KEYS: [&str; 12] = [
     "expect",
     "allowQuorumLoss",
     "settleTimeout",
+    "continueOnFailure",
 ];
 
 /// A value and the line that it was read from.
@@ -62,6 +64,8 @@ pub(crate) struct Scenario {
     pub(crate) allow_quorum_loss: bool,
     /// How long the application may take to become healthy: at the start, and after each fault.
     pub(crate) settle_timeout: Duration,
+    /// Inject the remaining faults even though the run has failed.
+    pub(crate) continue_on_failure: bool,
 }
 
 impl Scenario {
@@ -91,7 +95,7 @@ fn read_fields(text: &str, default_name: &str) -> Checked<Scenario> {
     let root = yaml::parse(text)?;
     let fields = root.fields("a scenario", &KEYS)?;
     let string = |node: &Node| node.text().map(|text| text.trim().to_owned());
-    let path = |node: &Node| Ok(At { line: node.line, value: string(node)? });
+    let path = |node: &Node| Ok(At { line: node.line, value: path::read(node)? });
     let topology = fields.entry("topology").map(|at| Ok(At { line: at.line, value: topology::read(&at.value)? }));
     let scenario = Scenario {
         name: fields.or("name", default_name.to_owned(), string)?,
@@ -106,9 +110,15 @@ fn read_fields(text: &str, default_name: &str) -> Checked<Scenario> {
         expect: fields.each("expect", |node| Ok(At { line: node.line, value: expectation::read(node)? }))?,
         allow_quorum_loss: fields.or("allowQuorumLoss", false, Node::boolean)?,
         settle_timeout: fields.or("settleTimeout", DEFAULT_SETTLE, Node::duration)?,
+        continue_on_failure: fields.or("continueOnFailure", false, Node::boolean)?,
     };
     if let Some(extra) = scenario.load.get(MAX_LOADS) {
         return yaml::refuse(extra.line, format!("more than {MAX_LOADS} loads; remove some"));
+    }
+    let is_too_rare = |load: &&Load| load.rate < 1.0 && load.interval() + load.timeout >= scenario.settle_timeout;
+    if let Some(load) = scenario.load.iter().find(is_too_rare) {
+        let message = "at this rate no request may be answered within `settleTimeout`; raise one of them";
+        return yaml::refuse(load.line, message);
     }
     Ok(scenario)
 }

@@ -1,5 +1,6 @@
 //! From a recording to verdicts: one for each expectation, and one for each fault.
 
+pub(crate) mod early;
 pub(crate) mod failover;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -156,7 +157,7 @@ fn error_rate(requests: &[Request], at_most: f64) -> Finding {
     }
 }
 
-fn latency(requests: &[Request], rank: usize, at_most: Duration) -> Finding {
+fn latency(requests: &[Request], rank: f64, at_most: Duration) -> Finding {
     let Some(value) = percentile(good_latencies(requests), rank) else { return vacuous("no request succeeded") };
     let (measured, limit) = (format!("p{rank} was {}", time(value)), at_most.as_secs_f64());
     match requests.iter().find(|request| value > limit && request.error.is_none() && request.latency > limit) {
@@ -188,9 +189,12 @@ pub(crate) fn good_latencies(requests: &[Request]) -> Vec<f64> {
 }
 
 /// By nearest rank.
-pub(crate) fn percentile(mut values: Vec<f64>, rank: usize) -> Option<f64> {
+#[expect(clippy::cast_precision_loss, reason = "counts of requests are far below 2^52")]
+pub(crate) fn percentile(mut values: Vec<f64>, rank: f64) -> Option<f64> {
     values.sort_by(f64::total_cmp);
-    values.get((values.len() * rank).div_ceil(100).checked_sub(1)?).copied()
+    // 99.9 has no exact binary form, and must not round up to the next of 1,000 values.
+    let needed = values.len() as f64 * rank / 100.0 - 1e-7;
+    values.into_iter().enumerate().find(|(index, _)| (index + 1) as f64 >= needed).map(|(_, value)| value)
 }
 
 pub(crate) fn time(seconds: f64) -> String {

@@ -35,6 +35,9 @@ pub(crate) struct World<'a> {
     pub(crate) acknowledged: Mutex<Vec<(String, f64)>>,
     origin: Mutex<Instant>,
     is_over: AtomicBool,
+    /// What has failed the run beside the expectations and the evidence of faults.
+    pub(crate) errors: Mutex<Vec<String>>,
+    is_halted: AtomicBool,
 }
 
 impl<'a> World<'a> {
@@ -50,6 +53,8 @@ impl<'a> World<'a> {
             acknowledged: Mutex::default(),
             origin: Mutex::new(Clock::real().now()),
             is_over: AtomicBool::new(false),
+            errors: Mutex::default(),
+            is_halted: AtomicBool::new(false),
         }
     }
 
@@ -82,11 +87,33 @@ impl<'a> World<'a> {
         self.is_over.store(true, Ordering::SeqCst);
     }
 
+    /// Has the active faults healed and no other begin, unless the scenario asks to continue.
+    pub(crate) fn halt(&self, why: impl Display) {
+        if !self.scenario.continue_on_failure && !self.is_halted.swap(true, Ordering::SeqCst) {
+            self.progress(format_args!("stopping: {why}"));
+            let next = "--continue-on-failure runs the whole plan";
+            self.errors.lock().push(format!("stopped at {:.2} s, because {why}; {next}", self.now()));
+        }
+    }
+
+    pub(crate) fn is_halted(&self) -> bool {
+        self.is_halted.load(Ordering::SeqCst)
+    }
+
     /// Returns false, and early, if the run is over or interrupted.
     pub(crate) fn sleep(&self, duration: Duration) -> bool {
+        self.sleep_while(duration, || true)
+    }
+
+    /// As [`Self::sleep`], for a fault or a step: it also ends when the run is halted.
+    pub(crate) fn hold(&self, duration: Duration) -> bool {
+        self.sleep_while(duration, || !self.is_halted())
+    }
+
+    fn sleep_while(&self, duration: Duration, goes_on: impl Fn() -> bool) -> bool {
         let clock = Clock::real();
         let deadline = clock.now() + duration;
-        while !self.is_over.load(Ordering::SeqCst) && interrupt::check().is_ok() {
+        while goes_on() && !self.is_over.load(Ordering::SeqCst) && interrupt::check().is_ok() {
             match deadline.saturating_duration_since(clock.now()) {
                 Duration::ZERO => return true,
                 left => std::thread::sleep(left.min(TICK)),

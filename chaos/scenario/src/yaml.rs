@@ -227,7 +227,9 @@ impl Node {
 
     pub(crate) fn number(&self, range: RangeInclusive<usize>) -> Checked<usize> {
         let text = self.text()?;
-        text.trim().parse().ok().filter(|number| range.contains(number)).map_or_else(
+        // `3.0` and `1e3` are whole numbers too. Up to 2^53, the shortest form of a float has all its digits.
+        let exact = || decimal(text).filter(|number| number.abs() < 9e15)?.to_string().parse().ok();
+        text.trim().parse().ok().or_else(exact).filter(|number| range.contains(number)).map_or_else(
             || {
                 self.refuse(format!(
                     "invalid number {text:?}; use a whole number from {} to {}",
@@ -273,7 +275,7 @@ impl Node {
     /// As a share of 1. The sign is required, because `0.5` could be either.
     pub(crate) fn percentage(&self) -> Checked<f64> {
         let text = self.text()?;
-        match text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok()) {
+        match text.trim().strip_suffix('%').and_then(decimal) {
             Some(percent) if (0.0..=100.0).contains(&percent) => Ok(percent / 100.0),
             _ => self.refuse(format!("invalid percentage {text:?} (examples: 0%, 0.5%, 20%)")),
         }
@@ -288,6 +290,18 @@ impl Node {
         }
         Ok(text.to_owned())
     }
+}
+
+/// A finite number as YAML writes it, in which `_` may group digits.
+pub(crate) fn decimal(text: &str) -> Option<f64> {
+    text.trim().replace('_', "").parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// A share of 1 as a percentage with `decimals` digits, or as many more as it was given with.
+pub(crate) fn percent(share: f64, decimals: usize) -> String {
+    let needed =
+        format!("{:.8}", share * 100.0).rsplit('.').next().map_or(0, |digits| digits.trim_end_matches('0').len());
+    format!("{:.*}%", needed.max(decimals), share * 100.0)
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -57,7 +57,9 @@ pub(super) fn while_drained(
         pods.retain(|pod| !is_owned_by(&pod.object, "DaemonSet") && !is_owned_by(&pod.object, "Node"));
         pods.retain(|pod| nodes.iter().any(|(cluster, name)| *cluster == pod.cluster && name == pod.node()));
         pods.iter().try_for_each(|pod| pod.evict(world))?;
-        pods.iter().try_for_each(|pod| pod.await_removal(world))?;
+        // A halted run lifts its cordons without waiting for a long grace period.
+        pods.iter().try_for_each(|pod| pod.await_removal(world, || world.is_halted()))?;
+        ensure!(!world.is_halted(), "the drain was abandoned");
         work().map(|()| pods.len())
     };
     let outcome = { drain }();

@@ -86,7 +86,7 @@ pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
     });
     let mut silent = None;
     if created.is_ok() {
-        while silent.is_none() && !injection.remaining().is_zero() && world.sleep(PROBE_INTERVAL) {
+        while silent.is_none() && !injection.remaining().is_zero() && world.hold(PROBE_INTERVAL) {
             silent = witness.filter(|pod| !answers(world, pod) && world.apis[pod.cluster].get(&pod.path()).is_ok());
         }
         injection.hold();

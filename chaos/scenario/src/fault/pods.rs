@@ -66,13 +66,14 @@ pub(super) fn remove(injection: &Injection<'_>) -> Result<String> {
     let (world, pods) = (injection.world, begin(injection)?);
     let is_kill = injection.fault.action == Action::Kill;
     for pod in &pods {
+        ensure!(!world.is_halted(), "{} was spared", pod.title());
         if is_kill {
             pod.kill(world)?;
         } else {
             pod.evict(world)?;
         }
     }
-    pods.iter().try_for_each(|pod| pod.await_removal(world))?;
+    pods.iter().try_for_each(|pod| pod.await_removal(world, || false))?;
     Ok(format!("pods {} and gone: {}", if is_kill { "deleted" } else { "evicted" }, pods.len()))
 }
 
@@ -134,6 +135,9 @@ impl Pod {
         });
         let call = Call::post(&format!("{}/eviction", self.path()), &eviction);
         let outcome = await_until(&format!("the eviction of {}", self.title()), EVICTION_DEADLINE, || {
+            if world.is_halted() {
+                return Ok(Some(Err(anyhow::anyhow!("it was spared"))));
+            }
             match world.apis[self.cluster].json(&call) {
                 Err(failure) if failure.is_transient() || failure.code == Some(429) => {
                     world.sleep(EVICTION_INTERVAL);
@@ -141,18 +145,19 @@ impl Pod {
                 }
                 // Gone, or replaced by a pod of the same name.
                 Err(failure) if matches!(failure.code, Some(404 | 409)) => Ok(Some(Ok(()))),
-                outcome => Ok(Some(outcome.map(drop))),
+                outcome => Ok(Some(outcome.map(drop).map_err(anyhow::Error::from))),
             }
         });
         outcome?.with_context(|| format!("evict {}", self.title()))
     }
 
-    pub(super) fn await_removal(&self, world: &World<'_>) -> Result<()> {
+    pub(super) fn await_removal(&self, world: &World<'_>, gives_up: impl Fn() -> bool) -> Result<()> {
         let grace =
             Duration::from_secs(self.object["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or_default());
         await_true(&format!("{} to be gone", self.title()), grace.saturating_add(REMOVAL_DEADLINE), || {
             match world.apis[self.cluster].get(&self.path()) {
                 Err(failure) if failure.code == Some(404) => Ok(true),
+                _ if gives_up() => Ok(true),
                 found => Ok(text(&found?, "/metadata/uid") != self.uid()),
             }
         })

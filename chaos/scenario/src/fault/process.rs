@@ -150,6 +150,7 @@ pub(super) fn upgrade(injection: &Injection<'_>) -> Result<String> {
         let evidence = upgrade_one(injection, testbed, *index)?;
         injection.conclude(Ok(evidence));
         settle(world, pods).context("the upgrade was abandoned")?;
+        ensure!(!world.is_halted(), "the upgrade was abandoned");
     }
     upgrade_one(injection, testbed, *last)
 }

@@ -85,7 +85,7 @@ fn loads(report: &Report) -> String {
             None => "–".to_owned(),
         };
         let counts = [load.requests.len(), load.requests.len() - good.len()].map(|count| count.to_string());
-        let times = [cell(&good, 50), cell(&good, 99), cell(&failovers, 50), cell(&failovers, 100)];
+        let times = [cell(&good, 50.0), cell(&good, 99.0), cell(&failovers, 50.0), cell(&failovers, 100.0)];
         [escape(&load.name)].into_iter().chain(counts).chain(times).collect()
     });
     let head = ["Load", "Requests", "Failed", "Latency p50", "Latency p99", "Failover p50", "Failover max"];

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_api::selector::LabelSelector;
 
 use super::target;
-use crate::yaml::{Checked, Node};
+use crate::yaml::{Checked, Node, decimal, percent};
 
 const KINDS: [&str; 6] =
     ["noAcknowledgedWriteLost", "oneLeaderPerTerm", "recovery", "errorRate", "latency", "readyReplicas"];
@@ -18,7 +18,7 @@ pub(crate) enum Expectation {
     OneLeaderPerTerm,
     Recovery { load: String, within: Duration },
     ErrorRate { load: String, at_most: f64 },
-    Latency { load: String, percentile: usize, at_most: Duration },
+    Latency { load: String, percentile: f64, at_most: Duration },
     ReadyReplicas { pods: LabelSelector, at_least: usize, always: bool },
 }
 
@@ -59,7 +59,7 @@ pub(super) fn read(node: &Node) -> Checked<Expectation> {
         "errorRate" => Expectation::ErrorRate { load: load()?, at_most: fields.need("atMost", "1%")?.percentage()? },
         "latency" => Expectation::Latency {
             load: load()?,
-            percentile: fields.or("percentile", 99, |node| node.number(1..=100))?,
+            percentile: fields.or("percentile", 99.0, read_percentile)?,
             at_most: fields.need("atMost", "200ms")?.duration()?,
         },
         _ => {
@@ -77,6 +77,16 @@ pub(super) fn read(node: &Node) -> Checked<Expectation> {
     })
 }
 
+/// A value below 1 may be meant as a share, as in Prometheus, so it needs a `p` or `%`.
+fn read_percentile(node: &Node) -> Checked<f64> {
+    let text = node.text()?.trim();
+    let marked = text.strip_prefix(['p', 'P']).or(text.strip_suffix('%'));
+    match decimal(marked.unwrap_or(text)) {
+        Some(rank) if rank > 0.0 && rank <= 100.0 && (rank >= 1.0 || marked.is_some()) => Ok(rank),
+        _ => node.refuse(format!("invalid percentile {text:?}; use 1 to 100 (examples: 50, 99, 99.9)")),
+    }
+}
+
 impl fmt::Display for Expectation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -84,7 +94,7 @@ impl fmt::Display for Expectation {
             Self::OneLeaderPerTerm => write!(out, "no term has two leaders"),
             Self::Recovery { load, within } => write!(out, "{load}: requests are good again within {within:?}"),
             Self::ErrorRate { load, at_most } => {
-                write!(out, "{load}: at most {:.2}% of requests fail", at_most * 100.0)
+                write!(out, "{load}: at most {} of requests fail", percent(*at_most, 2))
             }
             Self::Latency { load, percentile, at_most } => {
                 write!(out, "{load}: p{percentile} latency is at most {at_most:?}")

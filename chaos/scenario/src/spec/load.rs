@@ -6,13 +6,13 @@ use http::Uri;
 use quorate_api::selector::LabelSelector;
 
 use super::target::{self, Target};
-use crate::yaml::{Checked, Node};
+use crate::yaml::{Checked, Node, decimal};
 
 const KINDS: [&str; 4] = ["http", "tcp", "exec", "apiWrites"];
-const MAX_RATE: usize = 200;
+const RATES: std::ops::RangeInclusive<f64> = 0.001..=200.0;
 const TIMEOUTS: std::ops::RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
 /// Each request in flight has a thread.
-const MAX_IN_FLIGHT: u128 = 1000;
+const MAX_IN_FLIGHT: u32 = 1000;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Load {
@@ -20,10 +20,16 @@ pub(crate) struct Load {
     pub(crate) name: String,
     pub(crate) probe: Probe,
     /// Requests a second.
-    pub(crate) rate: u32,
+    pub(crate) rate: f64,
     pub(crate) timeout: Duration,
     /// The nodes that send HTTP and TCP requests; by default all of them.
     pub(crate) from: Option<Target>,
+}
+
+impl Load {
+    pub(crate) fn interval(&self) -> Duration {
+        Duration::from_secs(1).div_f64(self.rate)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -64,10 +70,10 @@ impl Endpoint {
 pub(super) fn read(node: &Node) -> Checked<Load> {
     let entry = node.kind("load", &KINDS, &["name", "rate", "timeout", "from", "contains", "pods"])?;
     let (own, default_rate, default_timeout): (&[&str], _, _) = match entry.key.as_str() {
-        "http" => (&["from", "contains"], 20, 1),
-        "tcp" => (&["from"], 20, 1),
-        "exec" => (&["pods"], 1, 5),
-        _ => (&[], 10, 1),
+        "http" => (&["from", "contains"], 20.0, 1),
+        "tcp" => (&["from"], 20.0, 1),
+        "exec" => (&["pods"], 1.0, 5),
+        _ => (&[], 10.0, 1),
     };
     let fields = node.fields(&entry.key, &[&[entry.key.as_str(), "name", "rate", "timeout"], own].concat())?;
     let value = &entry.value;
@@ -99,15 +105,30 @@ pub(super) fn read(node: &Node) -> Checked<Load> {
         line: node.line,
         name: fields.or("name", entry.key.to_ascii_lowercase(), |node| node.name(40))?,
         probe,
-        rate: u32::try_from(fields.or("rate", default_rate, |node| node.number(1..=MAX_RATE))?).unwrap_or(1),
+        rate: fields.or("rate", default_rate, read_rate)?,
         timeout: fields.or("timeout", Duration::from_secs(default_timeout), |node| node.duration_in(TIMEOUTS))?,
         from: fields.get("from").map(Target::read).transpose()?,
     };
-    if (load.timeout * load.rate).as_millis() > MAX_IN_FLIGHT * 1000 {
+    if load.timeout.as_secs_f64() * load.rate > f64::from(MAX_IN_FLIGHT) {
         return node
             .refuse(format!("more than {MAX_IN_FLIGHT} requests could be in flight; lower the rate or the timeout"));
     }
     Ok(load)
+}
+
+fn read_rate(node: &Node) -> Checked<f64> {
+    let text = node.text()?;
+    let (count, seconds) = match text.split_once('/').map(|(count, unit)| (count, unit.trim())) {
+        Some((count, "s" | "sec" | "second")) => (count, 1.0),
+        Some((count, "m" | "min" | "minute")) => (count, 60.0),
+        _ => (text, 1.0),
+    };
+    let rate = decimal(count).map(|count| count / seconds).filter(|rate| RATES.contains(rate));
+    let (least, most) = (RATES.start(), RATES.end());
+    rate.map_or_else(
+        || node.refuse(format!("invalid rate {text:?}; use {least} to {most} a second (examples: 20, 0.5, 30/min)")),
+        Ok,
+    )
 }
 
 fn read_url(node: &Node) -> Checked<(Endpoint, String)> {

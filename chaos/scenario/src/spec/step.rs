@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::target::Target;
-use crate::yaml::{Checked, Entry, Fields, Node};
+use crate::yaml::{Checked, Entry, Fields, Node, percent};
 
 const MAX_PARALLEL: usize = 16;
 const MAX_DRAWS: usize = 1000;
@@ -193,7 +193,7 @@ impl fmt::Display for Fault {
         match self.action {
             Action::Delay { by, jitter } if !jitter.is_zero() => write!(out, " by {by:?} + up to {jitter:?}")?,
             Action::Delay { by, .. } | Action::SlowDisk(by) => write!(out, " by {by:?}")?,
-            Action::Loss(rate) => write!(out, " at {:.1}%", rate * 100.0)?,
+            Action::Loss(rate) => write!(out, " at {}", percent(rate, 1))?,
             Action::ClockJump { seconds } => write!(out, " by {seconds:+}s")?,
             _ => {}
         }

@@ -74,6 +74,12 @@ fn other_mistakes_are_refused_with_their_line() {
         ("load:\n- {tcp: 'db:1', from: leader}", "4: a load cannot come from leader"),
         ("load:\n- tcp: a:1\n- tcp: b:1", "5: two loads are named \"tcp\""),
         ("load:\n- {exec: cat /ready, pods: a=b}", "4: write the command as a list"),
+        ("load:\n- tcp: a:1\n  rate: 0,5", "5: invalid rate \"0,5\"; use 0.001 to 200 a second"),
+        ("load:\n- {tcp: 'a:1', rate: 0}", "4: invalid rate"),
+        ("load:\n- {tcp: 'a:1', rate: nan}", "4: invalid rate"),
+        ("load:\n- {tcp: 'a:1', rate: 0.01}", "4: at this rate no request may be answered within `settleTimeout`"),
+        ("expect:\n- latency: {load: a, percentile: 0.99, atMost: 1s}", "4: invalid percentile \"0.99\"; use 1 to 100"),
+        ("seed: 1.5", "3: invalid number \"1.5\""),
         ("namespaces: [../x]", "3: invalid name \"../x\""),
         ("---\nkind: Pod", "4: a second YAML document"),
         (
@@ -180,4 +186,33 @@ fn a_kustomization_is_refused() {
         let error = crate::manifests::parse(Path::new(file), text).unwrap_err().to_string();
         assert!(error.starts_with(&format!("{file}: kustomize is not applied")), "{error}");
     }
+}
+
+#[test]
+fn numbers_are_read_as_people_type_them() {
+    let text = "topology: {members: 3.0}\nseed: 1_000\nfaults: [{loss: leader, rate: 0.05%, for: 1.5m}]\n\
+                load: [{tcp: 'a:1', rate: 0.5}, {name: b, tcp: 'a:1', rate: 15/min}, {name: c, tcp: 'a:1', rate: 1e2}]\n\
+                expect:\n- latency: {load: b, percentile: 99.9, atMost: 1s}\n\
+                - latency: {load: b, percentile: p95, atMost: 1s}\n- errorRate: {load: b, atMost: 0.001%}";
+    let scenario = checked(text, OWN).unwrap();
+    assert_eq!(scenario.seed, 1000);
+    assert_eq!(scenario.load.iter().map(|load| load.interval().as_millis()).collect::<Vec<_>>(), [2000, 4000, 10]);
+    assert_eq!(faults(&scenario.faults)[0].to_string(), "loss leader at 0.05% for 90s");
+    assert_eq!(
+        scenario.expect.iter().map(|at| at.value.to_string()).collect::<Vec<_>>(),
+        ["b: p99.9 latency is at most 1s", "b: p95 latency is at most 1s", "b: at most 0.001% of requests fail"]
+    );
+}
+
+#[test]
+fn a_tilde_begins_a_path_in_a_home_directory() {
+    let home = |user: &str| ["", "ann"].contains(&user).then(|| format!("/home/{user}x").into());
+    let paths = ["~/a.tar", "~", "~ann/a", "~draft.yaml", "a/~/b"].map(|text| path::expand(text, home).unwrap());
+    assert_eq!(paths, ["/home/x/a.tar", "/home/x", "/home/annx/a", "~draft.yaml", "a/~/b"]);
+    assert!(path::expand("~/a", |_| None).unwrap_err().ends_with("write the whole path"));
+    let text = "topology: {nodeFlags: [--a=~/a, --b=c~/d]}\nfaults: [wait: 1s]\nimages: ~/a\nmanifests: [~/a]";
+    let scenario = checked(text, OWN).unwrap();
+    let expanded = &scenario.images[0].value;
+    assert!(expanded.starts_with('/') && *expanded == scenario.manifests[0].value, "{expanded}");
+    assert_eq!(scenario.topology.unwrap().value.node_flags, [format!("--a={expanded}"), "--b=c~/d".to_owned()]);
 }

@@ -115,8 +115,8 @@ pub(super) fn read(node: &Node) -> Checked<Topology> {
     let mut topology = Topology {
         zones: fields.each("zones", |zone| zone.name(63))?,
         round_trip: fields.or("roundTrip", Duration::ZERO, time)?,
-        member_flags: fields.or("memberFlags", Vec::new(), Node::texts)?,
-        node_flags: fields.or("nodeFlags", Vec::new(), Node::texts)?,
+        member_flags: fields.or("memberFlags", Vec::new(), super::path::read_flags)?,
+        node_flags: fields.or("nodeFlags", Vec::new(), super::path::read_flags)?,
         ..Topology::default()
     };
     if topology.zones.is_empty() {

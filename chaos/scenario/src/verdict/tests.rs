@@ -99,3 +99,34 @@ fn a_fault_without_evidence_and_an_error_fail_the_run() {
         [(Kind::Run, false), (Kind::Fault, false)]
     );
 }
+
+#[test]
+fn a_run_stops_early_only_for_what_cannot_be_made_up_for() {
+    for (expectation, pattern, now, seconds_left, stops) in [
+        ("recovery: {load: web, within: 2s}", "..xx", 2.0, 60.0, false),
+        ("recovery: {load: web, within: 2s}", "..xxxx", 3.1, 60.0, true),
+        ("recovery: {load: web, within: 1s}", "..x.x.....", 5.0, 60.0, true),
+        ("errorRate: {load: web, atMost: 0%}", "..x", 2.0, 60.0, true),
+        ("errorRate: {load: web, atMost: 10%}", "..xx", 2.0, 8.0, false),
+        ("errorRate: {load: web, atMost: 10%}", "..xx", 2.0, 7.0, true),
+        ("latency: {load: web, percentile: 50, atMost: 1ms}", "....", 2.0, 2.0, false),
+        ("latency: {load: web, percentile: 99.9, atMost: 1ms}", "....", 2.0, 60.0, true),
+        ("readyReplicas: {pods: app=web, atLeast: 3}", "..", 2.0, 60.0, true),
+        ("readyReplicas: {pods: app=web, atLeast: 4, when: end}", "..", 2.0, 60.0, false),
+        ("noAcknowledgedWriteLost", "..", 2.0, 60.0, false),
+    ] {
+        let text =
+            format!("faults: [wait: 1s]\nload: [{{name: web, tcp: 'web:1', rate: 2}}]\nexpect:\n- {expectation}");
+        let scenario = spec::read(&text, "test").unwrap();
+        let recording = Recording { duration: now, ..recording(pattern) };
+        assert_eq!(early::failure(&scenario, &recording, seconds_left).is_some(), stops, "{expectation} {pattern}");
+        assert_eq!(early::failure(&scenario, &Recording::default(), seconds_left), None, "{expectation}");
+    }
+}
+
+#[test]
+fn a_percentile_may_have_decimals() {
+    let values: Vec<f64> = (1..=1000).map(f64::from).collect();
+    let found = [0.01, 50.0, 99.0, 99.9, 99.99, 100.0].map(|rank| percentile(values.clone(), rank));
+    assert_eq!(found, [1.0, 500.0, 990.0, 999.0, 1000.0, 1000.0].map(Some));
+}
