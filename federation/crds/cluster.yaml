@@ -22,6 +22,7 @@ spec:
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     - {name: Reason, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
     - {name: Taint, type: string, priority: 1, jsonPath: '.spec.taints[*].key'}
+    - {name: Credential, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="CredentialValid")].reason'}
     schema:
       openAPIV3Schema:
         description: A member cluster of the federation.
@@ -104,7 +105,7 @@ spec:
             type: object
             properties:
               conditions:
-                description: Ready says whether the hub reaches the cluster. Stable is False while the link flaps.
+                description: Ready says whether the hub reaches the cluster. Stable is False while the link flaps. CredentialValid is False if the credential will expire, or cannot be renewed.
                 type: array
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]
@@ -118,6 +119,22 @@ spec:
                     message: {type: string}
                     lastTransitionTime: {type: string, format: date-time}
                     observedGeneration: {type: integer, format: int64}
+              credential:
+                description: The credential with which the hub reaches the cluster, or the agent reaches the hub.
+                type: object
+                properties:
+                  serviceAccount: {type: string, description: "The hub's own account in the member's namespace quorate-federation."}
+                  expirationTimestamp: {type: string, format: date-time}
+              apiServers:
+                description: The server of the kubeconfig, then the member's other API servers, which the hub tries when one fails.
+                type: array
+                maxItems: 64
+                items: {type: string}
+              silence:
+                description: When a lost cluster fell silent, in seconds of the hub's own count. It tells a new leader which clusters were lost together.
+                type: object
+                required: [from, to]
+                properties: {from: {type: integer, format: int64}, to: {type: integer, format: int64}}
               clusterID: {type: string, description: The UID of the member's kube-system namespace.}
               version: {type: string, description: The version of the member's API server.}
               distribution: {type: string, description: Quorate or Kubernetes.}

@@ -10,10 +10,14 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::{CONNECTION, UPGRADE};
 use hyper::upgrade::Upgraded;
+use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Env, Scope};
+use serde_json::json;
 
 use crate::cluster::{self, CLUSTERS};
+use crate::enrollment::MEMBERS_PATH;
 use crate::rest::{Error, Rest};
+use crate::throttle::{self, Refusal};
 use crate::token::Token;
 use crate::{member, tunnel};
 use credential::Credential;
@@ -23,9 +27,10 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A tunnel that lasted this long resets the back-off.
 const STEADY_AFTER: Duration = Duration::from_secs(10);
-const ROTATION_RETRY: Duration = Duration::from_secs(5);
-/// The wall clock may be set, so a long wait for a rotation is made of short ones.
-const ROTATION_CHECK: Duration = Duration::from_secs(3600);
+const ROTATION_RETRY_MIN: Duration = Duration::from_secs(1);
+/// How often the certificate's age is checked, and the hub is asked for its members.
+const MAINTENANCE_PERIOD: Duration = Duration::from_secs(5);
+const ROTATION_RETRY_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct Config {
@@ -92,14 +97,15 @@ impl Config {
 async fn stay_connected(config: &Config, mut credential: Credential, scope: &Scope) {
     let env = &config.member.env;
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
-    let (mut attempt, mut last_code) = (0, None);
+    let (mut attempt, mut refusals, mut last_code, mut obtained) = (0, 0, None, env.clock.now());
     loop {
         let url = config.hub_url(&credential.hub.urls, attempt).to_owned();
-        let opened = env.clock.timeout(OPEN_TIMEOUT, Box::pin(open(&credential, &url))).await;
-        match opened.map_err(|error| Error::transport(&error)).and_then(|opened| opened) {
+        let tried = credential.after_refusals(refusals);
+        let opened = env.clock.timeout(OPEN_TIMEOUT, Box::pin(open(&tried, &url))).await;
+        match opened.unwrap_or_else(|elapsed| Err(Error::transport(&elapsed).into())) {
             Ok((hub, connection)) => {
                 tracing::info!(cluster = credential.cluster, url, "connected to the hub");
-                last_code = None;
+                (credential, refusals, last_code) = (tried, 0, None);
                 let (began, tasks) = (env.clock.now(), scope.part("tunnel"));
                 let hub = Rest::new(hub, env.clone());
                 let successor = tokio::select! {
@@ -107,7 +113,7 @@ async fn stay_connected(config: &Config, mut credential: Credential, scope: &Sco
                         tracing::warn!(url, error = ended.err().map(tracing::field::display), "the tunnel closed");
                         None
                     }
-                    successor = Box::pin(rotate(config, &credential, &hub)) => Some(successor),
+                    successor = Box::pin(maintain(config, &mut credential, &hub, obtained)) => Some(successor),
                 };
                 tasks.cancel();
                 if successor.is_some() || env.clock.now() - began > STEADY_AFTER {
@@ -115,25 +121,39 @@ async fn stay_connected(config: &Config, mut credential: Credential, scope: &Sco
                 }
                 if let Some(successor) = successor {
                     // Connecting with the new certificate revokes the old one.
-                    credential = successor;
+                    (credential, obtained) = (successor, env.clock.now());
                     continue;
                 }
             }
-            Err(error) if last_code.replace(error.code) == Some(error.code) => {}
-            Err(error) if matches!(error.code, 401 | 403 | 404) => tracing::error!(
-                %error,
-                "the hub refuses this agent; if the cluster has left or the certificate was revoked or has expired, \
-                 restart the agent with a token from `quorate federation token {}`",
-                credential.cluster
-            ),
-            Err(error) => tracing::warn!(%error, url, "cannot reach the hub; retrying"),
+            Err(Refusal { error, retry_after }) => {
+                refusals += usize::from(matches!(error.code, 401 | 403));
+                if last_code.replace(error.code) != Some(error.code) {
+                    log_failure(&error, &credential.cluster, &url);
+                }
+                // A member of the hub that has lost its leader says nothing about the others.
+                if error.code == 429 || config.hub_url(&credential.hub.urls, attempt + 1) == url {
+                    throttle::wait(retry_after, env).await;
+                }
+            }
         }
         attempt += 1;
         env.clock.sleep(backoff.next_delay()).await;
     }
 }
 
-async fn open(credential: &Credential, url: &str) -> Result<(kube::Client, Upgraded), Error> {
+fn log_failure(error: &Error, cluster: &str, url: &str) {
+    if matches!(error.code, 401 | 403 | 404) {
+        tracing::error!(
+            %error,
+            "the hub refuses this agent; if the cluster has left or the certificate was revoked or has expired, \
+             restart the agent with a token from `quorate federation token {cluster}`"
+        );
+    } else {
+        tracing::warn!(%error, url, "cannot reach the hub; retrying");
+    }
+}
+
+async fn open(credential: &Credential, url: &str) -> Result<(kube::Client, Upgraded), Refusal> {
     let hub = credential.client(url)?;
     let request = http::Request::post(format!("{}/tunnel", CLUSTERS.path("", &credential.cluster)))
         .header(CONNECTION, "Upgrade")
@@ -141,31 +161,40 @@ async fn open(credential: &Credential, url: &str) -> Result<(kube::Client, Upgra
         .body(kube::client::Body::empty())
         .map_err(|error| Error::transport(&error))?;
     let response = hub.send(request).await.map_err(|error| Error::transport(&error))?;
-    let status = response.status();
-    if status != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(Error::response(status.as_u16(), &response.into_body().collect_bytes().await.unwrap_or_default()));
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(Refusal::of(response).await);
     }
     Ok((hub, hyper::upgrade::on(response).await.map_err(|error| Error::transport(&error))?))
 }
 
-/// Resolves with the next credential once the current one is due and its successor is stored.
-async fn rotate(config: &Config, current: &Credential, hub: &Rest) -> Credential {
-    let clock = &hub.env.clock;
+/// Keeps the hub's URLs current. Resolves with the next credential once this one is due and its successor is stored.
+async fn maintain(config: &Config, current: &mut Credential, hub: &Rest, obtained: Instant) -> Credential {
+    let env = &hub.env;
+    let mut backoff = Backoff::new(ROTATION_RETRY_MIN, ROTATION_RETRY_MAX, env.random.clone());
+    let (mut is_unsaved, mut not_before) = (false, env.clock.now());
     loop {
-        let age = Duration::from_secs(clock.wall().as_second().saturating_sub(current.issued).max(0).unsigned_abs());
-        let pause = match config.rotate_after.saturating_sub(age) {
-            Duration::ZERO => match current.successor(hub, &config.member).await {
+        let age = current.age(env.clock.wall(), env.clock.now() - obtained);
+        if age >= config.rotate_after && env.clock.now() >= not_before {
+            match current.successor(hub, &config.member).await {
                 Ok(successor) => {
                     tracing::info!("rotated the certificate");
                     return successor;
                 }
-                Err(error) => {
-                    tracing::warn!(%error, "retrying to rotate the certificate");
-                    ROTATION_RETRY
-                }
-            },
-            left => left.min(ROTATION_CHECK),
-        };
-        clock.sleep(pause).await;
+                Err(error) => tracing::warn!(%error, "retrying to rotate the certificate"),
+            }
+            not_before = env.clock.now() + backoff.next_delay();
+        }
+        // An older hub refuses this request, and the URLs stay as they are.
+        let path = format!("{}/tunnel{MEMBERS_PATH}", CLUSTERS.path("", &current.cluster));
+        if let Ok(mut answer) = hub.create(&path, &json!({})).await {
+            let urls = answer.get_mut("urls").and_then(|urls| serde_json::from_value(urls.take()).ok());
+            is_unsaved |= current.follow(urls.unwrap_or_default());
+        }
+        if is_unsaved {
+            let saved = current.save(&config.member).await;
+            is_unsaved = saved.inspect_err(|error| tracing::warn!(%error, "retrying to store the hub's URLs")).is_err();
+        }
+        let due = config.rotate_after.saturating_sub(age).max(ROTATION_RETRY_MIN);
+        env.clock.sleep(due.min(env.random.jitter(MAINTENANCE_PERIOD, 0.2))).await;
     }
 }

@@ -23,6 +23,7 @@ pub const ALL: &str = "all";
 pub const COPIES_FINALIZER: &str = "federation.quorate.io/delete-copies";
 /// A node sets this label to `true` if it enforces at-most-one Leases.
 pub const FENCING_LABEL: &str = "federation.quorate.io/fencing";
+pub(crate) const IDENTITY_PATH: &str = "/api/v1/namespaces/kube-system";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -186,8 +187,11 @@ fn parse(text: &str) -> Quantity {
 
 /// What tells one cluster from another: the UID of its `kube-system` namespace.
 pub async fn identity(rest: &Rest) -> Result<String, Error> {
-    let namespace = rest.request(http::Method::GET, "/api/v1/namespaces/kube-system", None).await?;
-    match text(&namespace, "/metadata/uid") {
+    identity_in(&rest.request(http::Method::GET, IDENTITY_PATH, None).await?)
+}
+
+pub(crate) fn identity_in(namespace: &serde_json::Value) -> Result<String, Error> {
+    match text(namespace, "/metadata/uid") {
         "" => Err(Error { code: 0, message: "the server is not a Kubernetes API server".to_owned() }),
         uid => Ok(uid.to_owned()),
     }

@@ -3,6 +3,8 @@
 //! A kubeconfig can make its reader run a program or send a local file to a server. The hub therefore accepts only a
 //! list of harmless fields, and never hands the client library anything else.
 
+pub(crate) mod validity;
+
 use std::time::Duration;
 
 use hyper_util::client::legacy::connect::HttpConnector;
@@ -14,6 +16,12 @@ use serde_json::{Value, json};
 use crate::rest::{Error, text};
 use crate::routes::BoxError;
 
+/// Set to "true" on a member's Secret, it has the hub exchange the credential for an account of its own.
+pub const EXCHANGE_ANNOTATION: &str = "federation.quorate.io/exchange";
+/// The condition of a Cluster that warns of a credential that the hub cannot renew.
+pub const CONDITION: &str = "CredentialValid";
+/// The reason of the Event by which the hub confirms that it has revoked its account in a member.
+pub const REVOKED_REASON: &str = "AccountRevoked";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 const IDLE_CONNECTIONS_MAX: usize = 16;
@@ -43,6 +51,16 @@ pub fn minify(kubeconfig: &str, context: Option<&str>) -> Result<Value, String> 
     kept.add(Section::Context, "member", json!({"cluster": "member", "user": "member"}));
     kept.use_context("member");
     Ok(kept.into_json())
+}
+
+/// When the credential of a result of [`minify`] expires, if it says so.
+pub fn expiry(minified: &Value) -> Option<jiff::Timestamp> {
+    validity::Validity::of_user(&minified["users"][0]["user"]).map(validity::Validity::expiry)
+}
+
+/// The ClusterRoleBinding of the hub's ServiceAccount in a member. Deleting it revokes the account.
+pub fn account_binding(account: &str) -> String {
+    format!("quorate:federation:{account}")
 }
 
 fn accepted(entry: &Value, allowed: &[&str]) -> Result<Value, String> {

@@ -15,15 +15,20 @@ use quorate_api::status::{Reason, Status};
 use quorate_env::Scope;
 use serde_json::{Value, json};
 
-use crate::cluster::{API_VERSION, Cluster, Mode, NAMESPACE};
+use crate::cluster::{API_VERSION, CLUSTERS, Cluster, Mode, NAMESPACE};
+use crate::credentials::validity::Validity;
 use crate::hub::{Config, Sign};
 use crate::members::Members;
 use crate::members::link::Link;
 use crate::rest::{Error, Rest, items, text};
 use crate::routes::{self, Answer, Call};
 use crate::token::{self, ACCOUNTS, BINDINGS};
-use crate::tunnel;
+use crate::{addresses, tunnel};
 
+/// Below `clusters/NAME/tunnel`: the URLs of the hub's members. Every agent's role already permits it.
+pub(crate) const MEMBERS_PATH: &str = "/members";
+/// On a Cluster: the validity of the certificate that its agent received last.
+const VALIDITY_ANNOTATION: &str = "federation.quorate.io/agent-certificate-validity";
 const AGENTS_GROUP: &str = "system:federation:agents";
 const USER_SUFFIX_LETTERS: usize = 12;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,6 +50,10 @@ pub(crate) fn serve(config: &Config, hub: &Rest, members: &Members, scope: &Scop
     config.routes.serve("tunnel", scope, Arc::new(move |call| acceptor.clone().tunnel(call).boxed()));
 }
 
+pub(crate) fn validity(cluster: &Cluster) -> Option<Validity> {
+    Validity::parse(cluster.metadata.annotations.get(VALIDITY_ANNOTATION)?)
+}
+
 impl Enrollment {
     /// Exchanges a token, or the current certificate, for a new certificate.
     async fn certificate(self, call: Call) -> Answer {
@@ -64,6 +73,12 @@ impl Enrollment {
             self.keep_valid(name, &call.user, Some(&user)).await?;
             ("CertificateRotated", "the agent received a new certificate; its first use revokes the previous one")
         };
+        let validity = Validity::of_certificate(certificate.as_bytes()).map(|validity| validity.to_string());
+        let patch = json!({"metadata": {"annotations": {VALIDITY_ANNOTATION: validity}}});
+        // The token is spent, so the agent must get its certificate in any case.
+        if let Err(error) = self.hub.patch(&CLUSTERS.path("", name), &patch).await {
+            tracing::warn!(cluster = name, %error, "failed to record the validity of an agent's certificate");
+        }
         let object = json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": cluster.metadata});
         self.hub.event(&object, "Normal", reason, message).await;
         Ok(routes::json(&json!({"certificate": certificate})))
@@ -98,6 +113,9 @@ impl Enrollment {
 
     async fn tunnel(self, mut call: Call) -> Answer {
         let (cluster, link) = self.cluster(&call)?;
+        if call.rest == MEMBERS_PATH {
+            return Ok(routes::json(&json!({"urls": addresses::of_quorate(&self.hub).await.map_err(unavailable)?})));
+        }
         let is_ours = call.request.headers().get(UPGRADE).is_some_and(|protocol| protocol == tunnel::PROTOCOL);
         let upgrade = call.request.extensions_mut().remove::<OnUpgrade>().filter(|_| is_ours);
         let upgrade =

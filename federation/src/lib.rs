@@ -11,6 +11,7 @@
 //!
 //! Bounds: every queue, retry and request has a named constant in its module.
 
+mod addresses;
 pub mod agent;
 pub mod cluster;
 pub mod credentials;
@@ -28,6 +29,7 @@ mod relay;
 pub mod rest;
 pub mod routes;
 pub mod services;
+mod throttle;
 pub mod token;
 mod tunnel;
 mod view;

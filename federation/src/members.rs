@@ -1,22 +1,31 @@
 //! The hub's registry of member clusters: each Cluster with a client and whether it is reachable.
 //!
 //! Every member has tasks of its own, so a slow or dead one delays no other: `probe` checks its identity and liveness,
-//! `capacity` follows its nodes and pods, and `report` writes both into the Cluster's status.
+//! `account` renews the hub's credential, `capacity` follows its nodes and pods, and `report` writes the Cluster's status.
 
+mod account;
+mod ask;
 mod capacity;
+mod direct;
+mod expiry;
 mod health;
 pub(crate) mod link;
+mod listening;
 mod probe;
 mod report;
+mod secret;
+#[cfg(test)]
+mod tests;
+pub(crate) mod timers;
 mod withdrawal;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_env::Scope;
 use quorate_env::clock::Instant;
+use quorate_env::{Backoff, Scope};
 use serde_json::Value;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
@@ -26,8 +35,11 @@ use crate::hub::Connect;
 use crate::rest::{Rest, text};
 use crate::watch::{self, Event, Source};
 use link::Link;
+use listening::{Listening, Reading};
+use report::Recorded;
 
-const START_RETRY: Duration = Duration::from_millis(200);
+const START_RETRY_MIN: Duration = Duration::from_millis(100);
+const START_RETRY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
@@ -84,6 +96,9 @@ struct Shared {
     links: Mutex<BTreeMap<String, Arc<Link>>>,
     /// The name under which each cluster ID is a member.
     claims: Mutex<BTreeMap<String, String>>,
+    listening: Mutex<Listening>,
+    /// Where this leader continues the count of [`timers`].
+    first_count: OnceLock<i64>,
 }
 
 impl std::fmt::Debug for Shared {
@@ -99,12 +114,13 @@ impl Members {
     }
 
     pub(crate) async fn start_with(hub: &Rest, connect: Connect, scope: &Scope) -> Self {
+        let mut backoff = Backoff::new(START_RETRY_MIN, START_RETRY_MAX, hub.env.random.clone());
         let hub_id = loop {
             match cluster::identity(hub).await {
                 Ok(id) => break id,
                 Err(error) => tracing::debug!(%error, "retrying to read the hub's identity"),
             }
-            hub.env.clock.sleep(START_RETRY).await;
+            hub.env.clock.sleep(backoff.next_delay()).await;
         };
         let members = Self(Arc::new(Shared {
             hub: hub.clone(),
@@ -114,7 +130,11 @@ impl Members {
             snapshot: Sender::default(),
             links: Mutex::default(),
             claims: Mutex::default(),
+            listening: Mutex::new(Listening::new(hub.env.clock.now())),
+            first_count: OnceLock::new(),
         }));
+        let registry = members.clone();
+        scope.spawn_lasting_until_cancelled("listening", async move { listening::run(&registry).await });
         let listed = CancellationToken::new();
         let (registry, source, done) = (members.clone(), Source::new(hub, CLUSTERS), listed.clone());
         scope.spawn_lasting_until_cancelled("clusters", async move {
@@ -150,6 +170,11 @@ impl Members {
         self.0.links.lock().get(name).cloned()
     }
 
+    fn reading(&self) -> Reading {
+        let mut listening = self.0.listening.lock();
+        listening.read(self.0.hub.env.clock.now())
+    }
+
     /// The member of a link, unless its Cluster is gone or has been created anew.
     fn of(&self, link: &Link) -> Option<Member> {
         self.get(&link.name).filter(|member| member.cluster.metadata.uid == link.uid)
@@ -165,6 +190,8 @@ impl Members {
     }
 
     fn replace(&self, objects: Vec<Value>) {
+        let silences = objects.iter().filter_map(|object| Recorded::of(object).silence);
+        self.0.first_count.get_or_init(|| silences.map(|silence| silence.to).max().unwrap_or_default());
         for name in self.snapshot().keys() {
             if !objects.iter().any(|object| text(object, "/metadata/name") == name) {
                 self.remove(name);
@@ -189,6 +216,7 @@ impl Members {
     }
 
     fn insert(&self, object: Value) {
+        let recorded = Recorded::of(&object);
         let cluster = match serde_json::from_value::<Cluster>(object) {
             Ok(cluster) => Arc::new(cluster),
             Err(error) => return tracing::error!(%error, "ignoring a Cluster that fails to decode"),
@@ -216,7 +244,7 @@ impl Members {
         let member = Member { cluster, client: link.client(), reach: Reach::Unknown, since, error, left };
         self.0.links.lock().insert(name.clone(), Arc::clone(&link));
         self.0.snapshot.send_modify(|members| drop(Arc::make_mut(members).insert(name, member.clone())));
-        self.0.scope.spawn_until_cancelled("member", self.clone().follow(member, link));
+        self.0.scope.spawn_until_cancelled("member", self.clone().follow(member, link, recorded));
     }
 
     fn remove(&self, name: &str) {
@@ -229,13 +257,14 @@ impl Members {
         });
     }
 
-    async fn follow(self, member: Member, link: Arc<Link>) {
+    async fn follow(self, member: Member, link: Arc<Link>, recorded: Recorded) {
         let closing = link.close_on_drop();
         let observed = Mutex::new(report::Observed::default());
         let rest = Rest::new(member.client.clone(), self.0.hub.env.clone());
         tokio::select! {
             () = member.left.cancelled() => {}
-            () = Box::pin(probe::run(&self, &link, &observed)) => {}
+            () = Box::pin(probe::run(&self, &link, &observed, recorded)) => {}
+            () = Box::pin(account::run(&self, &link, &observed)) => {}
             () = Box::pin(capacity::follow(&self, &rest, &link, &observed)) => {}
             () = Box::pin(report::run(&self, &link, &observed)) => {}
         }
@@ -243,7 +272,8 @@ impl Members {
         let id = observed.lock().cluster_id().filter(|_| !self.0.scope.is_cancelled());
         link.close("it has left the federation");
         if let Some((id, client)) = id.zip(link.last_client()) {
-            Box::pin(withdrawal::run(&self, &link.name, &id, &Rest::new(client, rest.env.clone()))).await;
+            let account = observed.lock().proven.as_ref().map(|proven| account::name(&link, &proven.stored));
+            Box::pin(withdrawal::run(&self, &link, &id, (&Rest::new(client, rest.env.clone()), account))).await;
         }
         drop(closing);
     }

@@ -1,4 +1,6 @@
 //! An untyped client of the Kubernetes API: any kind, as JSON values, with a deadline on every request.
+//!
+//! A request that is answered with `Retry-After` returns its error only after that time, so every retry honours it.
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -6,6 +8,8 @@ use http::Method;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quorate_env::Env;
 use serde_json::{Value, json};
+
+use crate::throttle::Refusal;
 
 /// How long a request may take, including its response body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -123,6 +127,11 @@ impl Rest {
         Self { client, env }
     }
 
+    /// For a command, which has no retry loop of its own: repeats a request that is answered with 429, for some seconds.
+    pub fn repeating(self) -> Self {
+        Self { client: crate::throttle::repeating(self.client, self.env.clone()), env: self.env }
+    }
+
     /// Sends a request and returns the response body unread. The caller sets the deadline.
     pub async fn open(
         &self,
@@ -130,6 +139,19 @@ impl Rest {
         path: &str,
         body: Option<(&str, &Value)>,
     ) -> Result<kube::client::Body, Error> {
+        match self.send(method, path, body).await {
+            Ok(body) => Ok(body),
+            Err(refusal) => Err(refusal.wait(&self.env).await),
+        }
+    }
+
+    /// As [`Rest::open`], for a caller that honours `Retry-After` itself.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, &Value)>,
+    ) -> Result<kube::client::Body, Refusal> {
         let request = http::Request::builder().method(method).uri(path).header("accept", "application/json");
         let request = match body {
             Some((media_type, body)) => request.header("content-type", media_type).body(body.to_string().into_bytes()),
@@ -137,19 +159,28 @@ impl Rest {
         };
         let request = request.map_err(|error| Error::transport(&error))?.map(kube::client::Body::from);
         let response = Box::pin(self.client.send(request)).await.map_err(|error| Error::transport(&error))?;
-        let status = response.status();
-        if status.is_success() {
-            return Ok(response.into_body());
-        }
-        Err(Error::response(status.as_u16(), &response.into_body().collect_bytes().await.unwrap_or_default()))
+        if response.status().is_success() { Ok(response.into_body()) } else { Err(Refusal::of(response).await) }
     }
 
     /// Any request; `body` is a media type and a value.
     pub async fn request(&self, method: Method, path: &str, body: Option<(&str, &Value)>) -> Result<Value, Error> {
+        match self.attempt(method, path, body).await {
+            Ok(answer) => Ok(answer),
+            Err(refusal) => Err(refusal.wait(&self.env).await),
+        }
+    }
+
+    /// As [`Rest::request`], for a caller that honours `Retry-After` itself.
+    pub(crate) async fn attempt(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, &Value)>,
+    ) -> Result<Value, Refusal> {
         let exchange = Box::pin(async {
-            let body = self.open(method, path, body).await?;
+            let body = self.send(method, path, body).await?;
             let bytes = body.collect_bytes().await.map_err(|error| Error::transport(&error))?;
-            serde_json::from_slice(&bytes).map_err(|error| Error::transport(&error))
+            serde_json::from_slice::<Value>(&bytes).map_err(|error| Refusal::from(Error::transport(&error)))
         });
         self.env.clock.timeout(REQUEST_TIMEOUT, exchange).await.map_err(|error| Error::transport(&error))?
     }

@@ -2,7 +2,7 @@
 //!
 //! `quorate_reflector` is for a cluster's own API server, and lists again only after 410 Gone. This loop crosses
 //! networks to servers that may be restored or hostile: every request has a deadline, events have a size limit, and any
-//! refusal leads to a new list.
+//! refusal but a 429 leads to a new list.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,8 +115,15 @@ async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Ev
         escape(revision),
         escape(labels),
     );
-    let opened = clock.timeout(GRACE, rest.open(Method::GET, &path, None)).await;
-    let mut body = opened.map_err(|error| Error::transport(&error))??;
+    let opened = clock.timeout(GRACE, rest.send(Method::GET, &path, None)).await;
+    let mut body = match opened.map_err(|error| Error::transport(&error))? {
+        Ok(body) => body,
+        Err(refusal) => {
+            let error = refusal.wait(&rest.env).await;
+            // The revision is still good, and a list is the last thing that a busy server needs.
+            return if error.code == 429 { Ok(()) } else { Err(error) };
+        }
+    };
     let follow = async {
         let mut line = Vec::new();
         while let Some(frame) = body.frame().await {

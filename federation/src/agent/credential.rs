@@ -1,6 +1,8 @@
 //! The agent's key and certificate: how it gets them from the hub, and where it keeps them. The key never leaves the
 //! member.
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
@@ -8,6 +10,7 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::{Config, retry};
+use crate::addresses;
 use crate::cluster::{self, CLUSTERS, NAMESPACE, SECRETS};
 use crate::rest::{Error, Rest, text};
 use crate::token::{HubAddress, Token};
@@ -15,6 +18,10 @@ use crate::token::{HubAddress, Token};
 const FIELD_MANAGER: &str = "federation-agent";
 /// On the Secret of a credential; its value is the cluster's name.
 const LABEL: &str = "federation.quorate.io/agent";
+/// A year of rotations at the default age; older certificates have expired.
+const EARLIER_MAX: usize = 12;
+/// How far in the future a credential may have been issued before the clock counts as set back.
+const CLOCK_SLACK_SECONDS: i64 = 60;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -27,6 +34,12 @@ pub(super) struct Credential {
     key: String,
     /// Recognises the used token when the agent restarts with the same arguments.
     token_digest: String,
+    /// The URLs of the hub's members, as it last reported them.
+    #[serde(default)]
+    members: Vec<String>,
+    /// Certificates and keys, newest first. They are revoked, but a hub that is restored from a backup knows only those.
+    #[serde(default)]
+    earlier: Vec<(String, String)>,
 }
 
 /// The stored credential, or a new one if the agent has an unused token.
@@ -64,7 +77,8 @@ async fn redeem(config: &Config, token: &Token, token_digest: String) -> Result<
     }
     retry(env, "create the agent's namespace", || Box::pin(cluster::ensure_namespace(member))).await?;
     let (cluster, hub) = (token.cluster.clone(), token.hub.clone());
-    let blank = &Credential { cluster, hub, issued: 0, certificate: String::new(), key: String::new(), token_digest };
+    let (certificate, key, members, earlier) = Default::default();
+    let blank = &Credential { cluster, hub, issued: 0, certificate, key, token_digest, members, earlier };
     let mut attempt = 0;
     let issued = retry(env, "exchange the token for a certificate", || {
         let url = config.hub_url(&token.hub.urls, attempt);
@@ -89,6 +103,30 @@ impl Credential {
         self.hub.client(url, json!({"client-certificate-data": certificate, "client-key-data": key}))
     }
 
+    /// The credential to try after so many refusals: this one, then each earlier one, which is due for rotation.
+    pub(super) fn after_refusals(&self, refusals: usize) -> Self {
+        let earlier = (refusals % (self.earlier.len() + 1)).checked_sub(1).map(|index| self.earlier[index].clone());
+        earlier.map_or_else(|| self.clone(), |(certificate, key)| Self { certificate, key, issued: 0, ..self.clone() })
+    }
+
+    /// `held` is monotonic. After the clock has been set back the age is unknown, and counts as high.
+    pub(super) fn age(&self, now: jiff::Timestamp, held: Duration) -> Duration {
+        match now.as_second().saturating_sub(self.issued) {
+            seconds if self.issued == 0 || seconds < -CLOCK_SLACK_SECONDS => Duration::MAX,
+            seconds => Duration::from_secs(seconds.max(0).unsigned_abs()).max(held),
+        }
+    }
+
+    /// Takes in the hub's current members. Returns whether there is anything new to store.
+    pub(super) fn follow(&mut self, members: Vec<String>) -> bool {
+        let is_new = !members.is_empty() && members != self.members;
+        if is_new {
+            self.hub.urls = addresses::follow(&self.hub.urls, &self.members, &members);
+            self.members = members;
+        }
+        is_new
+    }
+
     /// A new key and certificate, already stored. This credential stays valid until the new one is used.
     pub(super) async fn successor(&self, hub: &Rest, member: &Rest) -> Result<Self, Error> {
         let successor = self.reissue(hub).await?;
@@ -100,10 +138,13 @@ impl Credential {
         let (key, request) = certificate_request().map_err(|error| Error::transport(&error))?;
         let path = format!("{}/certificate", CLUSTERS.path("", &self.cluster));
         let certificate = text(&hub.create(&path, &json!({"request": request})).await?, "/certificate").to_owned();
-        Ok(Self { certificate, key, issued: hub.env.clock.wall().as_second(), ..self.clone() })
+        let own = Some((self.certificate.clone(), self.key.clone())).filter(|_| !self.certificate.is_empty());
+        let older = self.earlier.iter().filter(|(certificate, _)| *certificate != self.certificate).cloned();
+        let earlier = own.into_iter().chain(older).take(EARLIER_MAX).collect();
+        Ok(Self { certificate, key, earlier, issued: hub.env.clock.wall().as_second().max(1), ..self.clone() })
     }
 
-    async fn save(&self, member: &Rest) -> Result<(), Error> {
+    pub(super) async fn save(&self, member: &Rest) -> Result<(), Error> {
         let name = format!("agent-{}", self.cluster);
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": {LABEL: self.cluster}},
@@ -122,4 +163,47 @@ fn certificate_request() -> Result<(String, String), rcgen::Error> {
     let key = rcgen::KeyPair::generate()?;
     let request = rcgen::CertificateParams::default().serialize_request(&key)?.pem()?;
     Ok((key.serialize_pem(), request))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As the releases have stored it.
+    fn released() -> Credential {
+        let hub = json!({"urls": ["https://a:1"], "authorities": [], "serverName": null, "id": "hub"});
+        let stored =
+            json!({"cluster": "edge", "hub": hub, "issued": 1000, "certificate": "c0", "key": "k", "tokenDigest": ""});
+        serde_json::from_value(stored).unwrap()
+    }
+
+    #[test]
+    fn a_wrong_clock_never_postpones_a_rotation() {
+        let age = |now, held| released().age(jiff::Timestamp::from_second(now).unwrap(), Duration::from_secs(held));
+        assert_eq!([age(1500, 0), age(1000, 700), age(999, 0)], [500, 700, 0].map(Duration::from_secs));
+        assert_eq!(age(10, 0), Duration::MAX);
+    }
+
+    #[tokio::test]
+    async fn refusals_lead_through_the_earlier_certificates() {
+        let mut credential = released();
+        for next in ["c1", "c2"] {
+            let hub = crate::mock::server(move |_, _, _| (200, json!({"certificate": next})));
+            credential = credential.reissue(&hub).await.unwrap();
+        }
+        let tried = [0, 1, 2, 3].map(|refusals| credential.after_refusals(refusals));
+        assert_eq!(
+            tried.each_ref().map(|it| (&*it.certificate, it.issued == 0)),
+            [("c2", false), ("c1", true), ("c0", true), ("c2", false)]
+        );
+    }
+
+    #[test]
+    fn the_urls_follow_the_members_of_the_hub() {
+        let mut credential = released();
+        let changed = [&["a", "b"][..], &["a", "b"], &[], &["b", "c"]]
+            .map(|hosts| credential.follow(hosts.iter().map(|host| format!("https://{host}:1")).collect()));
+        assert_eq!(changed, [true, false, false, true]);
+        assert_eq!(credential.hub.urls, ["https://b:1", "https://c:1"]);
+    }
 }

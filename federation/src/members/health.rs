@@ -1,4 +1,4 @@
-//! From the results of probes to a verdict on a member. Pure: time is an argument.
+//! From the results of probes to a verdict on a member. Pure: time is an argument, and skips the hub's stalls.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use super::Reach;
 
 /// One lost probe is no verdict.
 const FAILURES_MIN: u32 = 2;
-/// How long a new leader waits for a member that was Ready: its agent must find the new leader first.
+/// How long a leader that is new, or has stalled, waits for a member that was Ready: its agent must connect again.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(10);
 /// A link flaps if it was lost this often within [`FLAP_WINDOW`].
 pub(super) const FLAP_LOSSES: usize = 3;
@@ -22,13 +22,33 @@ pub(super) struct Problem {
     pub(super) message: String,
     /// Another probe would find the same, so this one is a verdict.
     pub(super) is_certain: bool,
+    /// The hub has asked and nothing has answered. Any other problem leaves the member's workloads where they are.
+    pub(super) is_silence: bool,
+    pub(super) retry_after: Duration,
+}
+
+impl Problem {
+    pub(super) fn refusal(reason: &'static str, message: String) -> Self {
+        Self { reason, message, is_certain: false, is_silence: false, retry_after: Duration::ZERO }
+    }
+
+    pub(super) fn certain(reason: &'static str, message: String) -> Self {
+        Self { is_certain: true, ..Self::refusal(reason, message) }
+    }
+
+    pub(super) fn silence(reason: &'static str, message: String) -> Self {
+        Self { is_silence: true, ..Self::refusal(reason, message) }
+    }
 }
 
 #[derive(Debug)]
 pub(super) struct Health {
     pub(super) reach: Reach,
     pub(super) since: Instant,
-    last_contact: Instant,
+    /// The last probe that was not met with silence, or the end of the pause that it asked for.
+    pub(super) last_contact: Instant,
+    /// The last probe was met with silence.
+    pub(super) is_silent: bool,
     no_verdict_before: Instant,
     failures: u32,
     /// The latest times at which a reachable member became unreachable.
@@ -39,7 +59,15 @@ impl Health {
     pub(super) fn new(now: Instant, was_ready: bool) -> Self {
         let no_verdict_before = if was_ready { now + TAKEOVER_GRACE } else { now };
         let losses = VecDeque::new();
-        Self { reach: Reach::Unknown, since: now, last_contact: now, no_verdict_before, failures: 0, losses }
+        Self {
+            reach: Reach::Unknown,
+            since: now,
+            last_contact: now,
+            is_silent: false,
+            no_verdict_before,
+            failures: 0,
+            losses,
+        }
     }
 
     pub(super) fn succeeded(&mut self, now: Instant) {
@@ -47,9 +75,34 @@ impl Health {
             (self.reach, self.since) = (Reach::Reachable, now);
         }
         (self.last_contact, self.no_verdict_before, self.failures) = (now, now, 0);
+        self.is_silent = false;
+    }
+
+    /// A busy member stays reachable. One that the hub has yet to identify cannot become so.
+    pub(super) fn busy(&mut self, now: Instant, pause: Duration) {
+        if self.reach == Reach::Reachable {
+            self.succeeded(now);
+        } else {
+            self.refused(false, now);
+        }
+        self.last_contact = now + pause;
+    }
+
+    pub(super) fn refused(&mut self, is_certain: bool, now: Instant) {
+        self.last_contact = now;
+        self.failed(is_certain, now);
+        self.is_silent = false;
+    }
+
+    /// The hub was not listening for a while, which also breaks connections.
+    pub(super) fn interrupted(&mut self) {
+        if self.reach == Reach::Reachable {
+            self.no_verdict_before = self.last_contact + TAKEOVER_GRACE;
+        }
     }
 
     pub(super) fn failed(&mut self, is_certain: bool, now: Instant) {
+        self.is_silent = true;
         self.failures = self.failures.saturating_add(1);
         if !is_certain && (self.failures < FAILURES_MIN || now < self.no_verdict_before) {
             return;

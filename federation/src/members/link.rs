@@ -1,6 +1,7 @@
 //! The way to one member. Its client stays the same while the kubeconfig or tunnel behind it changes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::BoxFuture;
 use http::{Request, Response};
@@ -9,6 +10,7 @@ use quorate_env::Scope;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::timers::Marks;
 use crate::cluster::Cluster;
 use crate::relay;
 use crate::routes::{Body, BoxError};
@@ -18,6 +20,10 @@ pub(crate) struct Link {
     pub(super) uid: String,
     pub(super) probe_now: Notify,
     pub(super) report_now: Notify,
+    /// Notified after each successful probe.
+    pub(super) probed: Notify,
+    pub(super) marks: Mutex<Marks>,
+    reload: AtomicBool,
     /// A client whose server's identity has been checked, or why there is none.
     state: Mutex<Result<Open, String>>,
     last_client: Mutex<Option<kube::Client>>,
@@ -53,10 +59,23 @@ impl Link {
             uid: cluster.metadata.uid.clone(),
             probe_now: Notify::new(),
             report_now: Notify::new(),
+            probed: Notify::new(),
+            marks: Mutex::default(),
+            reload: AtomicBool::new(false),
             state: Mutex::new(Err("it has not been probed".to_owned())),
             last_client: Mutex::default(),
             tunnel: Mutex::default(),
         })
+    }
+
+    /// Has the prober read the member's Secret again.
+    pub(super) fn reload(&self) {
+        self.reload.store(true, Ordering::Relaxed);
+        self.probe_now.notify_one();
+    }
+
+    pub(super) fn take_reload(&self) -> bool {
+        self.reload.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn client(self: &Arc<Self>) -> kube::Client {

@@ -5,27 +5,35 @@
 
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 
+use super::account::Proven;
+use super::ask::{self, BUSY, TIMEOUT, UNAUTHORIZED};
+use super::direct::{Direct, Route};
+use super::expiry::{self, Outlook};
 use super::health::{Health, Problem};
 use super::link::Link;
-use super::report::{Observed, Verdict};
-use super::{Members, Reach};
-use crate::cluster::{self, Cluster, KUBECONFIG_KEY, Mode, NAMESPACE, SECRETS};
-use crate::rest::{Error, Rest};
+use super::report::{Observed, Recorded, Verdict};
+use super::timers::Marks;
+use super::{Member, Members, Reach};
+use crate::cluster::{self, Cluster, Mode};
+use crate::rest::Rest;
+use crate::{addresses, enrollment, throttle};
 
 const PERIOD: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(3);
 /// The member's Secret and version are read again after this many probes, and after every failure.
 const REFRESH_PROBES: u32 = 30;
+/// Its API servers are listed again after this many.
+const SERVERS_PROBES: u32 = 5;
 
 struct Prober<'a> {
     members: &'a Members,
     link: &'a Link,
-    /// The kubeconfig in use and its client.
-    direct: Option<(String, kube::Client)>,
+    observed: &'a Mutex<Observed>,
+    direct: Direct,
+    health: Health,
+    /// When an earlier leader lost the member, unless this one has heard from it.
+    lost_before: Option<i64>,
     generation: i64,
     probes_until_refresh: u32,
     cluster_id: String,
@@ -33,112 +41,142 @@ struct Prober<'a> {
 }
 
 /// Runs until the Cluster is gone.
-pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observed>) {
-    let clock = &members.0.hub.env.clock;
+pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observed>, recorded: Recorded) {
+    let env = &members.0.hub.env;
     let Some(first) = members.of(link) else { return };
     let was_ready = first.cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
-    let mut health = Health::new(first.since, was_ready);
-    let (cluster_id, version) = (first.cluster.status.cluster_id.clone(), first.cluster.status.version.clone());
-    let mut prober =
-        Prober { members, link, direct: None, generation: 0, probes_until_refresh: 0, cluster_id, version };
+    let mut skipped = members.reading().skipped;
+    let mut prober = Prober {
+        members,
+        link,
+        observed,
+        health: Health::new(members.now(), was_ready),
+        lost_before: members.lost_before(&first.cluster, &recorded),
+        direct: Direct::new(recorded.api_servers),
+        generation: 0,
+        probes_until_refresh: 0,
+        cluster_id: first.cluster.status.cluster_id.clone(),
+        version: first.cluster.status.version.clone(),
+    };
     while let Some(member) = members.of(link) {
-        let next = clock.now() + PERIOD;
-        let problem = prober.probe(&member.cluster).await.err();
+        let next = env.clock.now() + PERIOD;
+        let problem = Box::pin(prober.probe(&member.cluster)).await.err();
+        let pause = throttle::jittered(problem.as_ref().map_or(Duration::ZERO, |problem| problem.retry_after), env);
+        let reading = members.reading();
+        if std::mem::replace(&mut skipped, reading.skipped) < reading.skipped {
+            prober.health.interrupted();
+        }
         match &problem {
-            None => health.succeeded(clock.now()),
-            Some(problem) => {
-                prober.probes_until_refresh = 0;
-                health.failed(problem.is_certain, clock.now());
-            }
+            None => prober.health.succeeded(reading.now),
+            Some(problem) if problem.is_silence => prober.health.failed(false, reading.now),
+            Some(problem) if problem.reason == BUSY => prober.health.busy(reading.now, pause),
+            Some(problem) => prober.health.refused(problem.is_certain, reading.now),
         }
-        if problem.is_none() || health.reach == Reach::Unreachable {
-            let error = problem.as_ref().map(|problem| problem.message.clone()).unwrap_or_default();
-            if problem.is_some() {
-                link.close(&error);
-            }
-            if member.reach != health.reach || member.error != error {
-                members.update(link, |member| {
-                    (member.reach, member.since, member.error) = (health.reach, health.since, error);
-                });
-            }
-            let verdict = Some(Verdict {
-                problem,
-                generation: member.cluster.metadata.generation,
-                is_flapping: health.is_flapping(clock.now()),
-                cluster_id: prober.cluster_id.clone(),
-                version: prober.version.clone(),
-            });
-            let mut observed = observed.lock();
-            if observed.verdict != verdict {
-                observed.verdict = verdict;
-                link.report_now.notify_one();
-            }
-        }
+        prober.lost_before = prober.lost_before.filter(|_| prober.health.is_silent);
+        prober.publish(&member, problem);
         tokio::select! {
-            () = clock.sleep_until(next) => {}
+            () = env.clock.sleep_until(next.max(env.clock.now() + pause)) => {}
             () = link.probe_now.notified() => {}
         }
     }
 }
 
 impl Prober<'_> {
+    fn publish(&self, member: &Member, problem: Option<Problem>) {
+        let (members, link, health) = (self.members, self.link, &self.health);
+        let is_busy = health.reach == Reach::Reachable && problem.as_ref().is_some_and(|it| it.reason == BUSY);
+        if problem.is_some() && !is_busy && health.reach != Reach::Unreachable {
+            return;
+        }
+        let error = problem.as_ref().filter(|_| !is_busy).map(|problem| problem.message.clone()).unwrap_or_default();
+        if health.reach == Reach::Unreachable {
+            link.close(&error);
+        }
+        let marks = Marks::new(members, health, self.lost_before);
+        *link.marks.lock() = marks;
+        if member.reach != health.reach || member.error != error {
+            let since = health.since + members.reading().skipped;
+            members.update(link, |member| (member.reach, member.since, member.error) = (health.reach, since, error));
+        }
+        let verdict = Some(Verdict {
+            problem,
+            is_busy,
+            generation: member.cluster.metadata.generation,
+            is_flapping: health.is_flapping(members.now()),
+            cluster_id: self.cluster_id.clone(),
+            version: self.version.clone(),
+            credential: self.outlook(&member.cluster),
+            recorded: Recorded { api_servers: self.direct.servers.clone(), silence: marks.silence(members) },
+        });
+        let mut observed = self.observed.lock();
+        if observed.verdict != verdict {
+            observed.verdict = verdict;
+            link.report_now.notify_one();
+        }
+    }
+
+    fn outlook(&self, cluster: &Cluster) -> Option<Outlook> {
+        let now = self.members.0.hub.env.clock.wall();
+        if cluster.spec.mode == Mode::Agent {
+            return Some(expiry::of_agent(cluster.name(), enrollment::validity(cluster)?, now));
+        }
+        let (stored, observed) = (self.direct.stored.as_ref()?, self.observed.lock());
+        let failure = observed.account_failure.as_ref().filter(|(secret, _)| *secret == stored.name);
+        let failure = failure.map(|(_, why)| why.as_str());
+        Some(expiry::of_kubeconfig(cluster.name(), (&stored.origin, stored.validity), failure, now))
+    }
+
     /// Opens the link if the member answers and is the right cluster.
     async fn probe(&mut self, cluster: &Cluster) -> Result<(), Problem> {
         let env = self.members.0.hub.env.clone();
-        let refresh = self.probes_until_refresh == 0 || self.generation != cluster.metadata.generation;
-        self.probes_until_refresh = if refresh { REFRESH_PROBES } else { self.probes_until_refresh - 1 };
-        self.generation = cluster.metadata.generation;
-        let client = match cluster.spec.mode {
-            Mode::Direct => self.direct_client(cluster, refresh).await?,
-            Mode::Agent => self.link.tunnel().ok_or_else(|| no_agent(cluster))?,
+        let refresh =
+            self.link.take_reload() || self.probes_until_refresh == 0 || self.generation != cluster.metadata.generation;
+        let left = if refresh { REFRESH_PROBES } else { self.probes_until_refresh - 1 };
+        (self.generation, self.probes_until_refresh) = (cluster.metadata.generation, 0);
+        let routes = match cluster.spec.mode {
+            Mode::Direct => self.direct.routes(self.members, cluster, refresh).await?,
+            Mode::Agent => {
+                self.direct = Direct::default();
+                let client = self.link.tunnel().ok_or_else(|| self.no_agent(cluster))?;
+                vec![Route { server: String::new(), client }]
+            }
         };
-        let rest = Rest::new(client, env.clone());
-        let id = match env.clock.timeout(TIMEOUT, cluster::identity(&rest)).await {
-            Ok(answer) => answer,
-            Err(_elapsed) => Err(Error { code: 0, message: format!("no answer within {} s", TIMEOUT.as_secs()) }),
-        };
-        // The client's other pooled connections are probably dead too.
-        let id = id.inspect_err(|_| self.direct = None).map_err(|error| failed(cluster, &error))?;
-        self.check_identity(cluster.name(), id)?;
-        self.link.open(rest.client.clone());
-        if refresh && let Ok(Ok(version)) = env.clock.timeout(TIMEOUT, cluster::version(&rest)).await {
-            self.version = version;
+        let found = Box::pin(ask::identity(routes, (cluster, &self.cluster_id), &env)).await;
+        let (route, id) = found.inspect_err(|problem| {
+            if problem.reason != BUSY {
+                self.direct.failed(problem.reason == UNAUTHORIZED);
+            }
+        })?;
+        self.check_identity(cluster.name(), id).inspect_err(|_| self.direct.failed(false))?;
+        self.probes_until_refresh = left;
+        if self.direct.reached(&route) {
+            self.link.close("the hub has changed to another of its API servers");
         }
+        self.link.open(route.client.clone());
+        let member = Rest::new(route.client, env.clone());
+        self.observed.lock().proven = self.direct.stored.clone().map(|stored| Proven {
+            stored,
+            server: route.server,
+            is_spare: self.direct.uses_spare,
+            cluster_id: self.cluster_id.clone(),
+            member: member.clone(),
+        });
+        self.link.probed.notify_one();
+        let _too_slow = env.clock.timeout(TIMEOUT, Box::pin(self.learn(&member, refresh))).await;
         Ok(())
     }
 
-    async fn direct_client(&mut self, cluster: &Cluster, refresh: bool) -> Result<kube::Client, Problem> {
-        let kubeconfig = match (&self.direct, refresh) {
-            (Some((_, client)), false) => return Ok(client.clone()),
-            (Some((known, _)), true) => match self.read_kubeconfig(cluster).await {
-                // A failure of the hub says nothing about the member.
-                Err(problem) if !problem.is_certain => known.clone(),
-                read => read?,
-            },
-            (None, _) => self.read_kubeconfig(cluster).await?,
-        };
-        if let Some((_, client)) = self.direct.as_ref().filter(|(known, _)| *known == kubeconfig) {
-            return Ok(client.clone());
+    async fn learn(&mut self, member: &Rest, refresh: bool) {
+        if refresh && let Ok(version) = cluster::version(member).await {
+            self.version = version;
         }
-        let client = (self.members.0.connect)(&kubeconfig).map_err(|why| certain("InvalidKubeconfig", why))?;
-        self.direct = Some((kubeconfig, client.clone()));
-        Ok(client)
-    }
-
-    fn read_kubeconfig(&self, cluster: &Cluster) -> impl Future<Output = Result<String, Problem>> + use<> {
-        let name = cluster.spec.secret_ref.clone().unwrap_or_default().name;
-        let (hub, next_step) = (self.members.0.hub.clone(), join_again(cluster));
-        async move {
-            let secret = hub.get(&SECRETS.path(NAMESPACE, &name)).await.map_err(|error| Problem {
-                reason: "Unreachable",
-                message: format!("the hub cannot read Secret {NAMESPACE}/{name}: {error}"),
-                is_certain: false,
-            })?;
-            let bytes = secret.and_then(|secret| STANDARD.decode(secret["data"][KUBECONFIG_KEY].as_str()?).ok());
-            bytes.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(|| {
-                let missing = format!("there is no Secret {NAMESPACE}/{name} with a key {KUBECONFIG_KEY:?}");
-                certain("CredentialMissing", format!("{missing}; {next_step}"))
-            })
+        if self.probes_until_refresh.is_multiple_of(SERVERS_PROBES) && self.direct.may_follow() {
+            let servers = if cluster::is_quorate(&self.version) {
+                addresses::of_quorate(member).await
+            } else {
+                addresses::of_upstream(member).await
+            };
+            self.direct.follow(&servers.unwrap_or_default());
         }
     }
 
@@ -146,52 +184,39 @@ impl Prober<'_> {
         if id == self.members.0.hub_id {
             let message =
                 "this is the hub itself, which cannot be its own member; use the credential of another cluster";
-            return Err(certain("JoinedToItself", message.to_owned()));
+            return Err(Problem::certain("JoinedToItself", message.to_owned()));
         }
         if !self.cluster_id.is_empty() && self.cluster_id != id {
             let message = format!(
                 "the credential leads to a different cluster than the one that joined as {name}; \
                  restore the credential, or run `quorate federation leave {name}` and join the new cluster"
             );
-            return Err(certain("IdentityChanged", message));
+            return Err(Problem::certain("IdentityChanged", message));
         }
         if let Some(holder) = self.members.claim(&id, name) {
             let message =
                 format!("this cluster is already the member {holder}; use that name, or let {holder} leave first");
-            return Err(certain("AlreadyJoined", message));
+            return Err(Problem::certain("AlreadyJoined", message));
         }
         self.cluster_id = id;
         Ok(())
     }
-}
 
-fn certain(reason: &'static str, message: String) -> Problem {
-    Problem { reason, message, is_certain: true }
-}
-
-fn join_again(cluster: &Cluster) -> String {
-    match cluster.spec.mode {
-        Mode::Direct => {
-            format!("run `quorate federation join {} --member-kubeconfig FILE` with a valid one", cluster.name())
+    /// The API server turns an invalid certificate away before the tunnel, so that agent only seems to be silent.
+    fn no_agent(&self, cluster: &Cluster) -> Problem {
+        let (name, now) = (cluster.name(), self.members.0.hub.env.clock.wall());
+        let was_silent = self.health.is_silent || self.lost_before.is_some();
+        if let Some(validity) = enrollment::validity(cluster).filter(|it| !was_silent && !it.contains(now)) {
+            let message = format!(
+                "the agent's certificate ({validity}) is not valid by the hub's clock; correct that clock, \
+                 or restart the agent with a token from `quorate federation token {name}`"
+            );
+            return Problem::refusal(UNAUTHORIZED, message);
         }
-        Mode::Agent => "restart the agent with a valid credential for its cluster".to_owned(),
+        let message = format!(
+            "no agent is connected; run `quorate federation agent` in the cluster, \
+             the first time with a token from `quorate federation token {name}`"
+        );
+        Problem::silence("AgentNotConnected", message)
     }
-}
-
-fn no_agent(cluster: &Cluster) -> Problem {
-    let message = format!(
-        "no agent is connected; run `quorate federation agent` in the cluster, \
-         the first time with a token from `quorate federation token {}`",
-        cluster.name()
-    );
-    Problem { reason: "AgentNotConnected", message, is_certain: false }
-}
-
-fn failed(cluster: &Cluster, error: &Error) -> Problem {
-    let (reason, message) = match error.code {
-        401 => ("Unauthorized", format!("the credential has expired or was revoked; {}", join_again(cluster))),
-        403 => ("Forbidden", format!("{error}; bind the credential's user to cluster-admin in the member")),
-        _ => ("Unreachable", format!("{error}; check the member's API server and the network path to it")),
-    };
-    Problem { reason, message, is_certain: false }
 }

@@ -3,24 +3,48 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_env::Backoff;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Members;
+use super::account::Proven;
 use super::capacity::Capacity;
+use super::expiry::Outlook;
 use super::health::{FLAP_LOSSES, FLAP_WINDOW, Problem};
 use super::link::Link;
+use super::timers::Silence;
 use crate::cluster::{self, API_VERSION, CLUSTERS, COPIES_FINALIZER, Cluster, DeletionPolicy};
+use crate::credentials;
 use crate::rest::{Error, Rest, condition, items, text};
 
 const FIELD_MANAGER: &str = "federation-members";
 /// A busy member causes at most one write in this time.
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(5);
 const CAPACITY_FIELDS: [&str; 5] = ["nodes", "readyNodes", "atMostOne", "allocatable", "free"];
 
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     pub(super) verdict: Option<Verdict>,
     pub(super) capacity: Capacity,
+    pub(super) proven: Option<Proven>,
+    /// The name of a Secret, and why its credential was not exchanged or renewed.
+    pub(super) account_failure: Option<(String, String)>,
+}
+
+/// The fields of a Cluster's status that one leader leaves for the next.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Recorded {
+    pub(super) api_servers: Vec<String>,
+    pub(super) silence: Option<Silence>,
+}
+
+impl Recorded {
+    pub(super) fn of(cluster: &Value) -> Self {
+        Self::deserialize(&cluster["status"]).unwrap_or_default()
+    }
 }
 
 impl Observed {
@@ -31,14 +55,18 @@ impl Observed {
 }
 
 /// The result of the latest conclusive probe.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
     pub(super) problem: Option<Problem>,
+    /// The member is Ready in spite of its problem.
+    pub(super) is_busy: bool,
     /// The generation of the Cluster that was probed.
     pub(super) generation: i64,
     pub(super) is_flapping: bool,
     pub(super) cluster_id: String,
     pub(super) version: String,
+    pub(super) credential: Option<Outlook>,
+    pub(super) recorded: Recorded,
 }
 
 /// Runs until the Cluster is gone.
@@ -46,6 +74,7 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
     let hub = &members.0.hub;
     // The status as last written, which may be newer than the registry's.
     let mut written = Value::Null;
+    let mut backoff = Backoff::new(WRITE_INTERVAL, RETRY_MAX, hub.env.random.clone());
     while let Some(member) = members.of(link) {
         let (verdict, capacity) = {
             let observed = observed.lock();
@@ -55,10 +84,13 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
         if let Some(verdict) = verdict {
             outcome = outcome.and(write(hub, &member.cluster, &mut written, &verdict, capacity).await);
         }
-        hub.env.clock.sleep(WRITE_INTERVAL).await;
-        match outcome {
-            Ok(()) => link.report_now.notified().await,
-            Err(error) => tracing::debug!(%error, cluster = link.name, "retrying to update a Cluster"),
+        if let Err(error) = outcome {
+            tracing::debug!(%error, cluster = link.name, "retrying to update a Cluster");
+            hub.env.clock.sleep(backoff.next_delay()).await;
+        } else {
+            backoff.reset();
+            hub.env.clock.sleep(WRITE_INTERVAL).await;
+            link.report_now.notified().await;
         }
     }
 }
@@ -96,7 +128,7 @@ fn status(previous: &Value, verdict: &Verdict, capacity: Option<Value>, now: &st
     });
     let ready = match &verdict.problem {
         None => (true, "Reachable", "the hub reaches the cluster's API server"),
-        Some(problem) => (false, problem.reason, problem.message.as_str()),
+        Some(problem) => (verdict.is_busy, problem.reason, problem.message.as_str()),
     };
     let flapping = format!(
         "the hub lost contact {FLAP_LOSSES} times within {} minutes; check the network path and the member's API server",
@@ -107,12 +139,25 @@ fn status(previous: &Value, verdict: &Verdict, capacity: Option<Value>, now: &st
     } else {
         (true, "Stable", "the link does not flap")
     };
-    let conditions = [("Ready", ready), ("Stable", stable)].map(|(kind, (holds, reason, message))| {
-        let mut condition = condition(items(previous, "/conditions"), kind, holds, reason, message, now);
-        condition["observedGeneration"] = json!(verdict.generation);
-        condition
-    });
-    status["conditions"] = json!(conditions);
+    let credential =
+        verdict.credential.as_ref().map(|it| (credentials::CONDITION, (it.holds, it.reason, &*it.message)));
+    let conditions =
+        [("Ready", ready), ("Stable", stable)].into_iter().chain(credential).map(|(kind, (holds, reason, message))| {
+            let mut condition = condition(items(previous, "/conditions"), kind, holds, reason, message, now);
+            condition["observedGeneration"] = json!(verdict.generation);
+            condition
+        });
+    status["conditions"] = conditions.collect();
+    let Recorded { api_servers, silence } = &verdict.recorded;
+    for (field, value) in [
+        ("credential", json!(verdict.credential.as_ref().map(|outlook| &outlook.status))),
+        ("apiServers", json!(Some(api_servers).filter(|servers| servers.len() > 1))),
+        ("silence", json!(silence)),
+    ] {
+        if !value.is_null() {
+            status[field] = value;
+        }
+    }
     if !verdict.cluster_id.is_empty() {
         status["clusterID"] = json!(verdict.cluster_id);
     }
@@ -132,7 +177,10 @@ fn news<'a>(previous: &Value, status: &'a Value) -> Vec<&'a Value> {
     let is_flapping = reason(status, "Stable") == "Flapping";
     let is_news = |condition: &&Value| {
         let kind = text(condition, "/type");
-        reason(previous, kind) != text(condition, "/reason") && !(is_flapping && kind == "Ready")
+        let (old, new) = (reason(previous, kind), text(condition, "/reason"));
+        // An overloaded member turns down some probes and not others.
+        let is_noise = is_flapping || matches!((&*old, new), ("Busy", "Reachable") | ("Reachable", "Busy"));
+        old != new && !(is_noise && kind == "Ready")
     };
     items(status, "/conditions").iter().filter(is_news).collect()
 }
@@ -154,9 +202,16 @@ mod tests {
     use super::*;
 
     fn verdict(is_reachable: bool, is_flapping: bool) -> Verdict {
-        let problem = Problem { reason: "Unreachable", message: "refused".to_owned(), is_certain: false };
+        let problem = Problem::silence("Unreachable", "refused".to_owned());
         let (cluster_id, version) = ("id".to_owned(), "v1.37.0".to_owned());
-        Verdict { problem: (!is_reachable).then_some(problem), generation: 1, is_flapping, cluster_id, version }
+        Verdict {
+            problem: (!is_reachable).then_some(problem),
+            generation: 1,
+            is_flapping,
+            cluster_id,
+            version,
+            ..Verdict::default()
+        }
     }
 
     #[test]

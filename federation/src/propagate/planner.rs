@@ -121,7 +121,7 @@ impl Planner {
             let unit = Unit {
                 name: decision::name(&policy, &stored.namespace).into(),
                 generation: object["metadata"]["generation"].as_i64().unwrap_or_default(),
-                moving: stored.moving.then(|| rest.env.clock.now()),
+                moving: stored.moving.then(|| members.now()),
                 decision: Some(stored),
                 report: Report::deserialize(&object["status"]).unwrap_or_default(),
                 reported: true,
@@ -183,7 +183,7 @@ impl Planner {
             let now = clock.now();
             let is_tick = now >= next_tick;
             if is_tick {
-                self.read_members(now);
+                self.read_members();
                 self.check_moves();
                 next_tick = now + TICK;
             }
@@ -224,7 +224,7 @@ impl Planner {
 
     /// The time by which moves are measured.
     fn now(&self) -> Instant {
-        self.hub.rest.env.clock.now()
+        self.members.now()
     }
 
     /// Works off everything that changes what the members should have.

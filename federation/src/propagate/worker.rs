@@ -175,7 +175,8 @@ async fn watch_copies(link: &Link, kind: Arc<Kind>) {
             if error.is_not_found() {
                 return end_list(link, &kind, &BTreeSet::new(), Listing::Failed(error));
             }
-            let listing = if matches!(error.code, 0 | 410) { Listing::Outstanding } else { Listing::Failed(error) };
+            let listing =
+                if matches!(error.code, 0 | 410 | 429) { Listing::Outstanding } else { Listing::Failed(error) };
             let copies = &mut *link.copies.lock();
             copies.kinds.insert(Arc::clone(&kind.id), listing);
             link.report_all(copies);

@@ -43,11 +43,12 @@ pub(super) struct Failure {
     pub(super) error: Error,
     /// The member's own `Status`, which is passed on if no member succeeds.
     status: Option<Box<Status>>,
+    pub(super) retry_after: Duration,
 }
 
 impl From<String> for Failure {
     fn from(message: String) -> Self {
-        Self { error: Error { code: 0, message }, status: None }
+        Self { error: Error { code: 0, message }, status: None, retry_after: Duration::ZERO }
     }
 }
 
@@ -64,9 +65,10 @@ impl Reader {
         if code.is_success() {
             return Ok(response);
         }
+        let retry_after = crate::throttle::retry_after(code, response.headers());
         let body = routes::read_up_to(response.into_body(), ANSWER_BYTES_MAX).await?;
         let status = serde_json::from_slice::<Box<Status>>(&body).ok().filter(|status| status.code == code.as_u16());
-        Err(Failure { error: Error::response(code.as_u16(), &body), status })
+        Err(Failure { error: Error::response(code.as_u16(), &body), status, retry_after })
     }
 
     /// A member's answer and its content type.
@@ -125,7 +127,7 @@ impl Gathered {
             Some((_, failure)) if failure.error.is_not_found() => {
                 failure.status.as_deref().cloned().unwrap_or_else(Status::unknown_resource)
             }
-            Some((name, Failure { error, status })) => Status {
+            Some((name, Failure { error, status, .. })) => Status {
                 message: format!("cluster {name}: {error}"),
                 ..status.as_deref().cloned().unwrap_or_else(|| Status::service_unavailable(""))
             },

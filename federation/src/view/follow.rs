@@ -123,7 +123,13 @@ impl Watch {
 
     /// Sends every object as added, and returns the revision of the list.
     async fn list(&self, member: &Member) -> Option<String> {
-        let (mut list, _) = self.reader.get(member, &self.target.url("")).await.ok()?;
+        let mut list = match self.reader.get(member, &self.target.url("")).await {
+            Ok((list, _)) => list,
+            Err(failure) => {
+                crate::throttle::wait(failure.retry_after, &self.view.env).await;
+                return None;
+            }
+        };
         let is_table = merge::is_table(&list);
         for entry in
             merge::take(&mut list, if is_table { "rows" } else { "items" }).into_iter().filter(Value::is_object)
@@ -149,7 +155,10 @@ impl Watch {
         let mut body = match self.reader.open(member, &url).await {
             Ok(response) => response.into_body(),
             Err(failure) if failure.error.code == 410 => return Stop::Expired,
-            Err(_) => return Stop::Interrupted,
+            Err(failure) => {
+                crate::throttle::wait(failure.retry_after, &self.view.env).await;
+                return Stop::Interrupted;
+            }
         };
         let mut line = Vec::new();
         while let Some(Ok(frame)) = body.frame().await {

@@ -1,5 +1,7 @@
-//! `quorate federation join`: stores a member's kubeconfig on the hub, writes its Cluster, and waits for the hub's verdict.
+//! `quorate federation join`: stores a member's kubeconfig on the hub, writes its Cluster, and waits until the hub has
+//! accepted the member and exchanged that credential for an account of its own.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use clap::Args;
 use quorate_env::Env;
 use quorate_federation::cluster::{self, ALL, API_VERSION, CLUSTERS, Cluster, KUBECONFIG_KEY, NAMESPACE, SECRETS};
 use quorate_federation::credentials;
-use quorate_federation::rest::Rest;
+use quorate_federation::rest::{Rest, text};
 use serde_json::{Value, json};
 
 use crate::flags::cli::{Client, Output};
@@ -55,9 +57,13 @@ pub(crate) struct Description {
 pub(crate) struct Join {
     #[command(flatten)]
     description: Description,
-    /// An administrator's kubeconfig of the member, with embedded credentials. The hub keeps it in a Secret.
+    /// An administrator's kubeconfig of the member, with embedded credentials. The hub uses it to create a ServiceAccount
+    /// for itself, and keeps only that account's token, which it renews.
     #[arg(long, value_name = "FILE")]
     member_kubeconfig: PathBuf,
+    /// Keep the kubeconfig's own credential, and create no account. The hub cannot renew it.
+    #[arg(long)]
+    keep_credential: bool,
     /// The context to take from that file [default: its current context].
     #[arg(long, value_name = "NAME")]
     member_context: Option<String>,
@@ -71,7 +77,7 @@ pub(crate) struct Join {
 impl Hub {
     pub(super) async fn connect(&self) -> anyhow::Result<Rest> {
         let flags = Client { kubeconfig: self.kubeconfig.clone(), output: Output::Text };
-        let hub = Rest::new(command::token::connect(&flags).await?.0, Env::real());
+        let hub = Rest::new(command::token::connect(&flags).await?.0, Env::real()).repeating();
         let served = hub.get(&format!("/apis/{API_VERSION}")).await.context("cannot reach the hub")?;
         let serves_clusters = served.is_some_and(|served| {
             served["resources"].as_array().into_iter().flatten().any(|resource| resource["name"] == "clusters")
@@ -130,19 +136,20 @@ pub(super) fn run(flags: &Join) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(&flags.member_kubeconfig).with_context(file)?;
     let kubeconfig = credentials::minify(&text, flags.member_context.as_deref());
     let kubeconfig = kubeconfig.map_err(anyhow::Error::msg).with_context(file)?;
-    command::block_on(Box::pin(join(flags, kubeconfig.to_string())))
+    command::block_on(Box::pin(join(flags, &kubeconfig)))
 }
 
 /// Each join has a Secret of its own, so a credential that fails can be replaced by the previous one again.
-async fn join(flags: &Join, kubeconfig: String) -> anyhow::Result<()> {
+async fn join(flags: &Join, kubeconfig: &Value) -> anyhow::Result<()> {
     let name = &flags.description.name;
     let secret_name = format!("{name}-{}", Env::real().random.suffix(5));
     let object = flags.description.object(json!({"mode": "Direct", "secretRef": {"name": secret_name}}))?;
     let hub = flags.hub.connect().await?;
     cluster::ensure_namespace(&hub).await?;
+    let annotations = json!({(credentials::EXCHANGE_ANNOTATION): (!flags.keep_credential).to_string()});
     let secret = json!({
-        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret_name},
-        "data": {KUBECONFIG_KEY: STANDARD.encode(kubeconfig)},
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret_name, "annotations": annotations},
+        "data": {KUBECONFIG_KEY: STANDARD.encode(kubeconfig.to_string())},
     });
     hub.create(&SECRETS.collection(NAMESPACE), &secret).await?;
     let secret_path = SECRETS.path(NAMESPACE, &secret_name);
@@ -159,15 +166,55 @@ async fn join(flags: &Join, kubeconfig: String) -> anyhow::Result<()> {
         hub.delete(&secret_path, None).await?;
         bail!("cluster {name} was not {}: {problem}", if previous.is_some() { "changed" } else { "joined" });
     }
-    let Some(previous) = previous else { return Ok(command::print(&format!("cluster {name} joined\n"))?) };
-    if let Some(old) = previous["spec"]["secretRef"]["name"].as_str().map(|old| SECRETS.path(NAMESPACE, old)) {
+    let old = previous.as_ref().and_then(|previous| previous["spec"]["secretRef"]["name"].as_str());
+    if let Some(old) = old.map(|old| SECRETS.path(NAMESPACE, old)) {
         // A Secret that the user wrote by hand is theirs to delete.
         let owners = hub.get(&old).await?.map(|secret| secret["metadata"]["ownerReferences"].clone());
         if owners == Some(json!([cluster.owner_reference()])) {
             hub.delete(&old, None).await?;
         }
     }
-    Ok(command::print(&format!("cluster {name} updated\n"))?)
+    let account = if flags.keep_credential {
+        Err("without --keep-credential it gets an account of its own".to_owned())
+    } else {
+        account(&hub, &cluster, flags.timeout).await?
+    };
+    command::print(&format!("cluster {name} {}\n", if previous.is_some() { "updated" } else { "joined" }))?;
+    match account {
+        Ok(account) => {
+            command::print(&format!(
+                "the hub uses the ServiceAccount {NAMESPACE}/{account} there, and renews its token\n"
+            ))?;
+        }
+        Err(why) => {
+            let expiry = credentials::expiry(kubeconfig);
+            let expires = expiry.map_or("does not say when it expires".to_owned(), |time| format!("expires at {time}"));
+            warn(&format!("the hub cannot renew the given credential, which {expires}; {why}"));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn warn(text: &str) {
+    let _unheard = writeln!(std::io::stderr(), "warning: {text}");
+}
+
+/// The name of the hub's account in the member, or why it has none.
+async fn account(hub: &Rest, written: &Cluster, timeout: Duration) -> anyhow::Result<Result<String, String>> {
+    let deadline = hub.env.clock.now() + timeout;
+    while hub.env.clock.now() < deadline {
+        let object = hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
+        let cluster: Cluster = serde_json::from_value(object.clone())?;
+        match cluster.condition(credentials::CONDITION) {
+            Some(condition) if condition.reason == "Exchanging" => hub.env.clock.sleep(POLL).await,
+            Some(condition) if condition.reason == "Renewed" => {
+                return Ok(Ok(text(&object, "/status/credential/serviceAccount").to_owned()));
+            }
+            Some(condition) => return Ok(Err(condition.message.clone())),
+            None => return Ok(Err("this hub's version creates no accounts; upgrade it".to_owned())),
+        }
+    }
+    Ok(Err(format!("it has yet to create its own account; see `kubectl describe cluster {}`", written.name())))
 }
 
 /// Why the hub does not accept this generation of the Cluster, or `None` if it does.
@@ -182,8 +229,9 @@ async fn verdict(hub: &Rest, written: &Cluster, timeout: Duration) -> anyhow::Re
             hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
         let cluster: Cluster = serde_json::from_value(cluster)?;
         match cluster.condition("Ready").filter(|ready| ready.observed_generation >= written.metadata.generation) {
+            // A busy member stays Ready, but has not accepted the new credential.
+            Some(ready) if matches!(&*ready.reason, "Unreachable" | "Busy") => problem.clone_from(&ready.message),
             Some(ready) if ready.status == "True" => return Ok(None),
-            Some(ready) if ready.reason == "Unreachable" => problem.clone_from(&ready.message),
             Some(ready) => return Ok(Some(ready.message.clone())),
             None => {}
         }

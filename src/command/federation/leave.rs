@@ -1,14 +1,19 @@
-//! `quorate federation leave`: deletes a Cluster, and with it the hub's credential for the member.
+//! `quorate federation leave`: deletes a Cluster, and with it the hub's credential and account in the member.
 
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use quorate_env::clock::Instant;
 use quorate_federation::cluster::{CLUSTERS, COPIES_FINALIZER, Cluster};
+use quorate_federation::credentials::{REVOKED_REASON, account_binding};
+use quorate_federation::rest::{Rest, escape, items, text};
 use serde_json::json;
 
-use super::join::{Hub, POLL};
+use super::join::{Hub, POLL, warn};
 use crate::{command, flags};
+
+const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub(crate) struct Leave {
@@ -34,6 +39,7 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
     let found = hub.get(&path).await?;
     let found =
         found.with_context(|| format!("there is no cluster {name:?}; `kubectl get clusters` lists the members"))?;
+    let account = text(&found, "/status/credential/serviceAccount").to_owned();
     let cluster: Cluster = serde_json::from_value(found)?;
     let mut finalizers = cluster.metadata.finalizers.clone();
     finalizers.retain(|finalizer| finalizer != COPIES_FINALIZER);
@@ -54,5 +60,28 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
         }
         hub.env.clock.sleep(POLL).await;
     }
-    Ok(command::print(&format!("cluster {name} left\n"))?)
+    command::print(&format!("cluster {name} left\n"))?;
+    if !account.is_empty() && !is_revoked(&hub, &cluster, deadline).await {
+        warn(&format!(
+            "the hub has not confirmed that its account in {name} is revoked; it retries for 10 minutes. \
+             To be sure, run `kubectl delete clusterrolebinding {}` in that cluster",
+            account_binding(&account)
+        ));
+    }
+    Ok(())
+}
+
+/// Waits for the hub's Event, unless the hub does not reach the member.
+async fn is_revoked(hub: &Rest, cluster: &Cluster, deadline: Instant) -> bool {
+    let selector = escape(&format!("involvedObject.uid={},reason={REVOKED_REASON}", cluster.metadata.uid));
+    let path = format!("/api/v1/namespaces/default/events?fieldSelector={selector}");
+    let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
+    let deadline = deadline.min(hub.env.clock.now() + REVOCATION_TIMEOUT);
+    while is_ready && hub.env.clock.now() < deadline {
+        match hub.get(&path).await {
+            Ok(Some(events)) if items(&events, "/items").is_empty() => hub.env.clock.sleep(POLL).await,
+            found => return matches!(found, Ok(Some(_))),
+        }
+    }
+    false
 }

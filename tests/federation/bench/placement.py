@@ -193,7 +193,7 @@ def fill(clusters: int, objects: int) -> None:
             "users": [{"name": name, "user": {"token": name}}],
         }
         Path("member.kc").write_text(json.dumps(config))
-        run("quorate", "federation", "join", name, "--member-kubeconfig", "member.kc")
+        run("quorate", "federation", "join", name, "--member-kubeconfig", "member.kc", "--keep-credential")
     run("kubectl", "create", "namespace", "scale")
     run("quorate", "federation", "place", "scale", "--duplicate")
     hub = Api("hub")

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use quorate_env::Scope;
-use quorate_env::clock::Instant;
 use serde_json::json;
 use tokio::sync::watch;
 
 use super::Planner;
 use crate::cluster::{CLUSTERS, COPIES_FINALIZER};
+use crate::members::timers::Timers;
 use crate::members::{Member, Reach};
 use crate::placement::fleet::{Candidate, Fleet, Health, STABLE_AFTER, brakes};
 use crate::propagate::link::Link;
@@ -55,21 +55,20 @@ fn is_purging(member: &Member) -> bool {
 }
 
 /// `thresholds` are the failover times in use. Rounding down to one keeps the fleet the same from tick to tick.
-fn health(member: &Member, now: Instant, thresholds: &BTreeSet<Duration>) -> Health {
-    let elapsed = now.saturating_duration_since(member.since);
+fn health(member: &Member, timers: Timers, thresholds: &BTreeSet<Duration>) -> Health {
     let was_ready = member.cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
     match member.reach {
-        Reach::Reachable if elapsed >= STABLE_AFTER => Health::Stable,
+        Reach::Reachable if timers.steady >= STABLE_AFTER => Health::Stable,
         Reach::Reachable => Health::Reachable,
         // A new leader trusts its predecessor until its own first probe.
         Reach::Unknown if was_ready => Health::Reachable,
         Reach::Unknown => Health::Lost(None),
-        Reach::Unreachable => Health::Lost(thresholds.range(..=elapsed).next_back().copied()),
+        Reach::Unreachable => Health::Lost(timers.silent.and_then(|it| thresholds.range(..=it).next_back().copied())),
     }
 }
 
 impl Planner {
-    pub(super) fn read_members(&mut self, now: Instant) {
+    pub(super) fn read_members(&mut self) {
         let members = self.members.snapshot();
         let known = self.peers.len();
         self.peers.retain(|name, peer| {
@@ -86,25 +85,17 @@ impl Planner {
         }
         let thresholds = self.policies.values().filter_map(|policy| policy.spec.failover_after()).collect();
         let staying = members.values().filter(|member| !member.cluster.is_leaving());
-        let candidates: Vec<_> =
-            staying.map(|member| Candidate::new(&member.cluster, health(member, now, &thresholds))).collect();
+        let candidates: Vec<_> = staying
+            .map(|member| Candidate::new(&member.cluster, health(member, self.members.timers(member), &thresholds)))
+            .collect();
         // A drained cluster is down by the administrator's word, and one that never connected was not lost.
         let counted =
             candidates.iter().filter(|candidate| !candidate.is_drained()).map(|candidate| &members[&candidate.name]);
         let counted: Vec<_> = counted.filter(|member| !member.cluster.status.cluster_id.is_empty()).collect();
-        let lost: Vec<_> = counted.iter().filter_map(|member| self.lost_for(member, now)).collect();
+        let lost: Vec<_> = counted.iter().filter_map(|member| self.members.timers(member).lost).collect();
         if self.fleet.update(Fleet::new(candidates, brakes(&lost, counted.len()))) || changed {
             self.dirty_all_namespaces();
         }
-    }
-
-    /// Includes the time under earlier leaders, or a new leader would see all old losses as one.
-    fn lost_for(&self, member: &Member, now: Instant) -> Option<Duration> {
-        let ready = member.cluster.condition("Ready").filter(|ready| ready.status != "True");
-        let since = ready.and_then(|ready| ready.last_transition_time.parse::<jiff::Timestamp>().ok());
-        let recorded = since.and_then(|since| self.hub.rest.env.clock.wall().duration_since(since).try_into().ok());
-        let measured = now.saturating_duration_since(member.since);
-        (member.reach == Reach::Unreachable).then(|| measured.max(recorded.unwrap_or_default()))
     }
 
     /// Returns whether the member has begun or ceased to purge.

@@ -98,7 +98,9 @@ impl Planner {
         let next = &mut record.decision;
         next.added.retain(|cluster, _| next.clusters.iter().any(|assignment| assignment.name == *cluster));
         for new in next.clusters.iter().filter(|new| !previous.clusters.is_empty() && !previous.assigns(&new.name)) {
-            next.added.insert(new.name.clone(), self.hub.rest.env.clock.wall().as_second());
+            // Even after the clock has been set back, no existing Job may count as younger, and so move.
+            let newest = self.store.templates(namespace).iter().map(|template| template.created).max();
+            next.added.insert(new.name.clone(), self.hub.rest.env.clock.wall().as_second().max(newest.unwrap_or(0)));
         }
         if next.since == 0 && !next.retired {
             next.since = self.hub.rest.env.clock.wall().as_millisecond();
