@@ -166,7 +166,11 @@ async fn create(member: &Rest, account: &str, hub_id: &str) -> Result<(), Error>
 
 /// An overloaded member sheds service accounts first, and would stop its at-most-one workloads for want of a renewal.
 fn flow_schema(account: &str, owner: &Value) -> Value {
-    let rule = |group: &str, resource: &str, namespace: &str| json!({"apiGroups": [group], "resources": [resource], "namespaces": [namespace], "verbs": ["*"]});
+    let rule = |group: &str, resource: &str, namespace: &str| {
+        json!({
+            "apiGroups": [group], "resources": [resource], "namespaces": [namespace], "verbs": ["*"],
+        })
+    };
     json!({
         "apiVersion": FLOW_SCHEMAS.api_version, "kind": FLOW_SCHEMAS.kind,
         "metadata": {"name": format!("quorate-{account}"), "ownerReferences": [owner]},
