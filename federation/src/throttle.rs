@@ -70,6 +70,7 @@ pub(crate) async fn wait(retry_after: Duration, env: &Env) {
 
 /// A client that repeats a request after a 429, which the server has not acted on, until [`REPEAT_FOR`] has passed.
 pub(crate) fn repeating(client: kube::Client, env: Env) -> kube::Client {
+    let namespace = client.default_namespace().to_owned();
     let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
         let (client, env) = (client.clone(), env.clone());
         Box::pin(async move {
@@ -85,7 +86,7 @@ pub(crate) fn repeating(client: kube::Client, env: Env) -> kube::Client {
             }
         })
     });
-    kube::Client::new(service, "default")
+    kube::Client::new(service, namespace)
 }
 
 #[cfg(test)]

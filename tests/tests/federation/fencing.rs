@@ -264,7 +264,8 @@ pub(crate) fn restore(lab: &mut Federation) -> Result<()> {
     // Until the confirmation, the cluster that ran it last gets the Lease again.
     let review = "quorate federation confirm-restore";
     await_true("the list of changes", DEADLINE, || Ok(lab.sh(review)?.contains("to go ahead")))?;
-    referee.await_run("the moved copy", |run| run.source != first.source && run.epoch > highest)?;
+    let lapsed = Instant::now() + Duration::from_secs(10);
+    referee.await_run("the moved copy under a new grant", |run| run.source != first.source && run.last > lapsed)?;
     lab.sh(&format!("{review} $({review} | awk '/to go ahead/ {{print $NF}}')"))?;
     let restored = referee.await_run("the copy of the snapshot", |run| run.source == first.source)?;
     ensure!(highest > first.epoch && restored.epoch > highest, "epochs {}, {highest}, {}", first.epoch, restored.epoch);
