@@ -46,7 +46,6 @@ pub fn start(handle: Handle, client: Client, env: Env, scope: &Scope) {
 pub fn start_reporting(handle: Handle, client: Client, learned: watch::Sender<Vec<String>>, env: Env, scope: &Scope) {
     scope.spawn_lasting_until_cancelled("balancer-refresh", async move {
         loop {
-            env.clock.sleep(env.random.jitter(REFRESH_PAUSE, PAUSE_JITTER)).await;
             match env.clock.timeout(REFRESH_DEADLINE, members(&client)).await {
                 Ok(Ok(Some(members))) => {
                     handle.learn(&members);
@@ -60,6 +59,7 @@ pub fn start_reporting(handle: Handle, client: Client, learned: watch::Sender<Ve
                 Ok(Err(error)) => tracing::debug!(%error, "cannot refresh the list of members"),
                 Err(error) => tracing::debug!(%error, "cannot refresh the list of members"),
             }
+            env.clock.sleep(env.random.jitter(REFRESH_PAUSE, PAUSE_JITTER)).await;
         }
     });
 }
