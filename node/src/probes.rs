@@ -339,7 +339,6 @@ fn seconds(value: Option<i32>, default: i32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::SimulatedRuntime;
 
     const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -391,8 +390,11 @@ mod tests {
             Err::<::http::Response<kube::client::Body>, std::io::Error>(std::io::ErrorKind::NotConnected.into())
         });
         let events = Recorder::start("n1", kube::Client::new(nobody, "default"), &env, &scope);
-        let simulated = SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap());
-        let mut prober = Prober::new(Runtime::Simulated(simulated), events, env, scope.clone(), changed.clone());
+        // A simulated runtime would send no probe. A TCP probe never calls the runtime.
+        let directory = tempfile::tempdir().unwrap();
+        let runtime = crate::runtime::CriRuntime::connect(&directory.path().join("none"), env.clock.clone(), &scope);
+        let mut prober =
+            Prober::new(Runtime::Cri(Box::new(runtime.unwrap())), events, env, scope.clone(), changed.clone());
         // The address comes later than the container.
         prober.sync(&pod, &running("c1"), None, &|_| false);
         prober.sync(&pod, &running("c1"), Some("127.0.0.1".parse().unwrap()), &|_| false);

@@ -50,7 +50,7 @@ enum Action {
         port: u16,
         service: String,
     },
-    /// A simulated container has an address that is nobody's: only that it runs can be said of it.
+    /// A simulated container sends and receives nothing, whatever host its probe names.
     Assume,
     Impossible(String),
 }
@@ -58,13 +58,6 @@ enum Action {
 /// Whether an answer is to come from the pod itself.
 pub fn asks_the_pod(host: Option<&String>) -> bool {
     host.is_none_or(String::is_empty)
-}
-
-/// The same of all that a probe asks by the network.
-fn asks_its_pod(probe: &Probe) -> bool {
-    let http = probe.http_get.as_ref().is_some_and(|get| asks_the_pod(get.host.as_ref()));
-    let tcp = probe.tcp_socket.as_ref().is_some_and(|socket| asks_the_pod(socket.host.as_ref()));
-    probe.exec.is_none() && (http || tcp || probe.grpc.is_some())
 }
 
 impl Check {
@@ -77,7 +70,8 @@ impl Check {
         address: Option<IpAddr>,
     ) -> Self {
         let timeout = super::seconds(probe.timeout_seconds, DEFAULT_TIMEOUT_SECONDS);
-        let action = if runtime.is_simulated() && asks_its_pod(probe) {
+        let is_network = probe.http_get.is_some() || probe.tcp_socket.is_some() || probe.grpc.is_some();
+        let action = if runtime.is_simulated() && probe.exec.is_none() && is_network {
             Action::Assume
         } else if let Some(exec) = &probe.exec {
             expanded(exec, spec).map_or_else(|error| Action::Impossible(error.to_string()), Action::Exec)
@@ -243,6 +237,22 @@ pub fn http_request(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_simulated_container_connects_to_no_host() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (env, target) = (Env::real(), listener.local_addr().unwrap());
+        let runtime = crate::runtime::SimulatedRuntime::new(env.clone(), "10.244.1.0/24".parse().unwrap());
+        let runtime = Runtime::Simulated(runtime);
+        for kind in ["httpGet", "tcpSocket", "grpc"] {
+            let probe = serde_json::json!({kind: {"host": target.ip(), "port": target.port()}});
+            let probe = serde_json::from_value(probe).unwrap();
+            let check = Check::new(&runtime, &env, &ContainerSpec::default(), &probe, "c", Some(target.ip()));
+            assert_eq!(check.run().await, Verdict::Healthy, "{kind}");
+            assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "{kind}");
+        }
+    }
 
     #[test]
     fn literal_variables_are_expanded_in_a_command() {

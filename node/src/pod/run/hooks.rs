@@ -26,8 +26,8 @@ pub(super) async fn run(
         };
     }
     if let Some(get) = &hook.http_get {
-        // Nobody answers at its address.
-        if runner.runtime.is_simulated() && check::asks_the_pod(get.host.as_ref()) {
+        // A simulated pod must have no effect on a real host.
+        if runner.runtime.is_simulated() {
             return Ok(());
         }
         let request = check::http_request(spec, get, address)?;
