@@ -23,7 +23,7 @@ use crate::containerd::{self, Containerd, ContainerdError, import_archives};
 use crate::events::Recorder;
 use crate::eviction::{self, EvictionOptions};
 use crate::fencing::SimulatedWatchdog;
-use crate::images::Images;
+use crate::images::{Images, Verifier};
 use crate::logs;
 use crate::machine::{Capacity, LookError};
 use crate::network::{self, Network};
@@ -291,8 +291,11 @@ async fn start(
         logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     }
     objects.wait_for_services().await;
+    let verifier =
+        Verifier::start(options.image_verification, runtime.clone(), &config.root_dir, env.clock.clone(), &scopes.pods);
     let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone())
-        .with_credential_files(credential_files(&config));
+        .with_credential_files(credential_files(&config))
+        .with_verifier(verifier.await);
     let runner = Runner { config, env, client, runtime, images, objects, events, host, node };
     held.pods = Some(Box::pin(start_pods(runner, shared, options.eviction, listener, scopes)).await);
     network_ready_in.send_replace(true);

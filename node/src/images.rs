@@ -9,13 +9,21 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, Secret};
 use quorate_env::Env;
 use serde::Deserialize;
+use sha2::{Digest, Sha256};
 
 use crate::events::{Level, Recorder};
 use crate::objects::Objects;
 use crate::pod::memory::Cause;
 use crate::runtime::{Image, Runtime, proto::AuthConfig};
 
+mod policy;
+mod records;
 mod slots;
+mod verifier;
+
+pub use policy::VerificationPolicy;
+use records::SecretId;
+pub(crate) use verifier::{RECORDS_FILE, Verifier};
 
 /// A pull that has not ended after this long gets a warning.
 const SLOW_PULL: std::time::Duration = std::time::Duration::from_secs(60);
@@ -31,6 +39,26 @@ pub struct Images {
     pulls: Arc<slots::Slots>,
     /// Docker configuration files with credentials for every pod of the node.
     credential_files: Vec<PathBuf>,
+    /// Without it, every pod may use every image on the node.
+    verifier: Option<Arc<Verifier>>,
+}
+
+/// One way to pull an image.
+struct Login {
+    auth: Option<AuthConfig>,
+    /// `None` for the node's own credentials, and for none.
+    secret: Option<SecretId>,
+}
+
+impl Login {
+    fn of_secret(secret: &Secret, auth: AuthConfig) -> Self {
+        let login = serde_json::json!([auth.username, auth.password, auth.identity_token]).to_string();
+        let digest = crate::machine::hex(&Sha256::digest(login));
+        Self {
+            auth: Some(auth),
+            secret: Some(SecretId { uid: secret.metadata.uid.clone().unwrap_or_default(), digest }),
+        }
+    }
 }
 
 /// Why an image cannot be used, in the words of the container's waiting state.
@@ -67,11 +95,23 @@ impl PullPolicy {
 
 impl Images {
     pub fn new(runtime: Runtime, objects: Objects, events: Recorder, env: Env) -> Self {
-        Self { runtime, objects, events, env, pulls: Arc::new(slots::Slots::new()), credential_files: Vec::new() }
+        Self {
+            runtime,
+            objects,
+            events,
+            env,
+            pulls: Arc::new(slots::Slots::new()),
+            credential_files: Vec::new(),
+            verifier: None,
+        }
     }
 
     pub(crate) fn with_credential_files(self, credential_files: Vec<PathBuf>) -> Self {
         Self { credential_files, ..self }
+    }
+
+    pub(crate) fn with_verifier(self, verifier: Arc<Verifier>) -> Self {
+        Self { verifier: Some(verifier), ..self }
     }
 
     /// The image of a container, pulled if its policy asks for it.
@@ -85,7 +125,13 @@ impl Images {
             return Err(ImageError { cause: Cause::InvalidImageName, message });
         }
         let policy = PullPolicy::of(container);
-        let present = self.present(name).await?;
+        // An image that the pod has no right to is treated as absent, and the event does not reveal that it is there.
+        let present = match self.present(name).await? {
+            Some(image) if policy != PullPolicy::Always && Box::pin(self.may_use(pod, name, &image)).await => {
+                Some(image)
+            }
+            _ => None,
+        };
         match (policy, present) {
             (PullPolicy::IfNotPresent | PullPolicy::Never, Some(image)) => {
                 let message =
@@ -120,27 +166,63 @@ impl Images {
         })
     }
 
+    /// Whether the pod may use an image that is on the node without pulling it.
+    async fn may_use(&self, pod: &Pod, name: &str, image: &Image) -> bool {
+        let Some(verifier) = self.verifier.as_ref().filter(|verifier| !verifier.is_open(name, image)) else {
+            return true;
+        };
+        // A container restarts without the API, its Secret or the registry.
+        let observed = self.runtime.observe_pod(pod.metadata.uid.as_deref().unwrap_or_default()).await;
+        let is_of_image = |reference: &String| *reference == image.id || image.digests.contains(reference);
+        if observed.is_ok_and(|own| own.containers.iter().any(|container| is_of_image(&container.image_ref))) {
+            return true;
+        }
+        let secrets: Vec<_> = self.credentials(pod, name).await.into_iter().filter_map(|login| login.secret).collect();
+        verifier.admits(name, image, &secrets).await
+    }
+
+    /// Tries each login, and records the one that got the image. The error is the last one's.
+    async fn pull_with(&self, logins: Vec<Login>, name: &str) -> Result<Image, String> {
+        let pull = match self.verifier.as_ref().filter(|_| logins.iter().any(|login| login.secret.is_some())) {
+            Some(verifier) => Some(verifier.begin(name).await.map_err(|error| error.to_string())?),
+            None => None,
+        };
+        let mut outcome = Err(String::new());
+        for Login { auth, secret } in logins {
+            outcome =
+                self.runtime.pull_image(name, auth).await.map(|id| (id, secret)).map_err(|error| error.to_string());
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        let outcome = match outcome {
+            Ok((reference, secret)) => {
+                let by_reference = self.present(&reference).await.map_err(|error| error.message)?;
+                let image = by_reference.or(self.present(name).await.map_err(|error| error.message)?);
+                Ok((image.ok_or_else(|| format!("image \"{name}\" is not there after it was pulled"))?, secret))
+            }
+            Err(error) => Err(error),
+        };
+        if let Some(verifier) = &self.verifier {
+            let pulled = match &outcome {
+                Ok((image, secret)) => Some((image, secret.as_ref())),
+                Err(_) => None,
+            };
+            verifier.end(pull, name, pulled).await;
+        }
+        outcome.map(|(image, _)| image)
+    }
+
     async fn pull(&self, pod: &Pod, name: &str, field: &str) -> Result<Image, ImageError> {
         let asked = self.env.clock.now();
         self.events.container(pod, field, Level::Normal, "Pulling", format!("Pulling image \"{name}\""));
         let _slot = self.pulls.take(registry_of(name), pod.metadata.namespace.as_deref().unwrap_or_default()).await;
         let began = self.env.clock.now();
-        let mut outcome = Ok(String::new());
-        // Which of several is right shows only when it is tried.
-        for auth in self.credentials(pod, name).await {
-            outcome = self.runtime.pull_image(name, auth).await;
-            if outcome.is_ok() {
-                break;
-            }
-        }
-        let failed = |message: String| {
+        let image = self.pull_with(self.credentials(pod, name).await, name).await.map_err(|message| {
             let text = format!("Failed to pull image \"{name}\": {message}{}", next_step(&message));
             self.events.container(pod, field, Level::Warning, "Failed", text);
             ImageError { cause: Cause::ErrImagePull, message }
-        };
-        let reference = outcome.map_err(|error| failed(error.to_string()))?;
-        let image = self.present(&reference).await?.or(self.present(name).await?);
-        let image = image.ok_or_else(|| failed(format!("image \"{name}\" is not there after it was pulled")))?;
+        })?;
         let now = self.env.clock.now();
         let message = format!(
             "Successfully pulled image \"{name}\" in {} ({} including waiting). Image size: {} bytes.",
@@ -154,10 +236,10 @@ impl Images {
 
     /// What to try: the credentials for the image in the pod's pull secrets, the closest ones first, then the node's; without
     /// any, none.
-    async fn credentials(&self, pod: &Pod, image: &str) -> Vec<Option<AuthConfig>> {
+    async fn credentials(&self, pod: &Pod, image: &str) -> Vec<Login> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         let secrets = pod.spec.as_ref().and_then(|spec| spec.image_pull_secrets.as_deref()).unwrap_or_default();
-        let mut found: Vec<(usize, AuthConfig)> = Vec::new();
+        let mut found: Vec<(usize, Login)> = Vec::new();
         for reference in secrets {
             let secret = match self.objects.secret(namespace, &reference.name).await {
                 Ok(secret) => secret,
@@ -172,7 +254,11 @@ impl Images {
                 }
             };
             match credentials_in(&secret, image) {
-                Ok(matching) => found.extend(matching),
+                Ok(matching) => {
+                    found.extend(
+                        matching.into_iter().map(|(closeness, auth)| (closeness, Login::of_secret(&secret, auth))),
+                    );
+                }
                 Err(error) => {
                     let message = format!(
                         "image pull secret {} cannot be read ({error}); attempting to pull the image may not succeed. Create it again \
@@ -187,7 +273,8 @@ impl Images {
         let anonymous = found.is_empty().then_some(None);
         let of_node = self.node_credentials(pod, image).await;
         // A stale login of the node must not keep a pod from a public image.
-        found.into_iter().chain(of_node).map(|(_, auth)| Some(auth)).chain(anonymous).collect()
+        let for_all = of_node.into_iter().map(|(_, auth)| Some(auth)).chain(anonymous);
+        found.into_iter().map(|(_, login)| login).chain(for_all.map(|auth| Login { auth, secret: None })).collect()
     }
 
     /// The files are read at each pull, so that a new login counts at once.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::containerd::RuntimeHandler;
 use crate::eviction::EvictionOptions;
+use crate::images::VerificationPolicy;
 use crate::runtime::SimulatedRuntime;
 
 #[derive(Clone, Debug, Default)]
@@ -19,6 +20,8 @@ pub struct Options {
     /// With [`crate::RuntimeChoice::Simulated`]: the runtime of a simulated machine, which outlives the agent. Such a node
     /// creates no file, and enforces at-most-one Leases with a simulated watchdog.
     pub simulated_machine: Option<SimulatedRuntime>,
+    /// Which images on the node a pod may use without credentials that have pulled them.
+    pub image_verification: VerificationPolicy,
     /// Called once the container runtime answers, which needs no API server.
     pub on_runtime_started: Option<fn()>,
     /// When the node's client certificate expires. Its Lease shows this, so that no earlier one is renewed after its expiry.

@@ -155,7 +155,7 @@ impl Reset {
         let names = OWN
             .into_iter()
             .chain([VOLUMES, "volumes-created"].into_iter().filter(|_| with_volumes))
-            .chain([FOOTPRINT_FILE]);
+            .chain([crate::images::RECORDS_FILE, FOOTPRINT_FILE]);
         let paths = names.map(|name| root.join(name)).filter(|path| path.exists()).collect();
         Ok(Self { root: root.to_owned(), footprint, paths, _locks: (directory, network) })
     }

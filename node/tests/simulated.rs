@@ -14,6 +14,8 @@ mod contract;
 mod https;
 #[path = "simulated/names.rs"]
 mod names;
+#[path = "simulated/pull_credentials.rs"]
+mod pull_credentials;
 #[path = "simulated/resources.rs"]
 mod resources;
 
@@ -334,24 +336,6 @@ async fn a_status_that_met_a_conflict_is_written_again() {
     ended.unwrap();
 }
 
-/// Where a hook is answered after longer than the grace period below, and a word when it was.
-async fn slow_hook(env: Env, scope: &Scope) -> (u16, tokio::sync::oneshot::Receiver<()>) {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    let (answered, answer) = tokio::sync::oneshot::channel();
-    scope.spawn_until_cancelled("hook", async move {
-        let (mut stream, _) = listener.accept().await.unwrap();
-        let mut request = [0; 512];
-        assert!(stream.read(&mut request).await.unwrap() > 0);
-        env.clock.sleep(Duration::from_secs(2)).await;
-        // Nobody may be there any more: that is what the test is about.
-        let _left = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await;
-        answered.send(()).unwrap();
-    });
-    (port, answer)
-}
-
 /// In simulated time, which passes as soon as nothing else is to be done.
 #[tokio::test(start_paused = true)]
 async fn a_post_start_hook_may_take_longer_than_the_grace_period() {
@@ -359,16 +343,40 @@ async fn a_post_start_hook_may_take_longer_than_the_grace_period() {
     let (api, scope) = (Api::new(), Scope::root("test"));
     let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
     let agent = quorate_node::run(config(root.path()), env.clone(), scope.clone(), api.client());
-    let clock = env.clock.clone();
-    let (port, answer) = slow_hook(env, &scope).await;
     let story = async {
-        let hook = json!({"postStart": {"httpGet": {"host": "127.0.0.1", "port": port}}});
-        let containers = json!([{"name": "c", "image": "nginx:1", "lifecycle": hook}]);
-        api.put("pods", pod("web", json!({"terminationGracePeriodSeconds": 1, "containers": containers})));
-        clock.timeout(Duration::from_secs(60), answer).await.expect("the hook is called").unwrap();
-        assert!(!api.events().iter().any(|event| event.starts_with("FailedPostStartHook")), "{:#?}", api.events());
+        let hook = json!({"postStart": {"sleep": {"seconds": 2}}});
+        // The main container waits for a sidecar's hook.
+        let sidecars = json!([{"name": "s", "image": "nginx:1", "restartPolicy": "Always", "lifecycle": hook}]);
+        let containers = json!([{"name": "c", "image": "nginx:1"}]);
+        let spec = json!({"terminationGracePeriodSeconds": 1, "initContainers": sidecars, "containers": containers});
+        let began = env.clock.now();
+        api.put("pods", pod("web", spec));
         let web = api.until("web", "Running", |pod| phase(pod) == "Running").await;
-        assert_eq!(web["status"]["containerStatuses"][0]["restartCount"], 0);
+        assert!(env.clock.now() - began >= Duration::from_secs(2), "the hook was cut short");
+        assert!(!api.events().iter().any(|event| event.starts_with("FailedPostStartHook")), "{:#?}", api.events());
+        assert_eq!(web["status"]["initContainerStatuses"][0]["restartCount"], 0);
+        scope.cancel();
+    };
+    let (ended, ()) = tokio::join!(agent, story);
+    ended.unwrap();
+}
+
+#[tokio::test]
+async fn probes_and_hooks_of_a_simulated_pod_reach_no_host() {
+    let root = tempfile::tempdir().unwrap();
+    let (api, scope) = (Api::new(), Scope::root("test"));
+    let agent = quorate_node::run(config(root.path()), Env::real(), scope.clone(), api.client());
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let story = async {
+        let get = json!({"httpGet": {"host": "127.0.0.1", "port": listener.local_addr().unwrap().port()}});
+        let hooks = json!({"postStart": get, "preStop": get});
+        let containers = json!([{"name": "c", "image": "nginx:1", "readinessProbe": get, "lifecycle": hooks}]);
+        api.put("pods", pod("web", json!({"containers": containers})));
+        api.until("web", "ready", |pod| pod["status"]["containerStatuses"][0]["ready"] == true).await;
+        api.delete_pod("web", 5);
+        api.until("web", "gone", Value::is_null).await;
+        assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
         scope.cancel();
     };
     let (ended, ()) = tokio::join!(agent, story);

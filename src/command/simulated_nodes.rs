@@ -38,6 +38,11 @@ fn check_unused(flags: &Node) -> anyhow::Result<()> {
         ("--containerd-address", agent.containerd_address.is_some()),
         ("--image-archives", !agent.image_archives.is_empty()),
         ("--runtime-handlers", !agent.pods.runtime_handlers.is_empty()),
+        (
+            "--image-pull-credentials-verification-policy",
+            agent.pods.image_pull_credentials_verification_policy.is_some(),
+        ),
+        ("--preloaded-images-verification-allowlist", !agent.pods.preloaded_images_verification_allowlist.is_empty()),
         ("--cgroup-root", agent.cgroup_root.is_some()),
         ("--node-address", agent.node_address.is_some()),
         ("--node-port", agent.node_port.is_some()),

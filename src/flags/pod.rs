@@ -1,10 +1,11 @@
-//! The node's flags for eviction, image garbage collection, pod termination and RuntimeClass handlers.
+//! The node's flags for eviction, image garbage collection and verification, pod termination and RuntimeClass handlers.
 
 use std::time::Duration;
 
 use clap::Args;
 use quorate_node::containerd::RuntimeHandler;
 use quorate_node::eviction::{EvictionOptions, Signal, Thresholds};
+use quorate_node::images::VerificationPolicy;
 
 use crate::flags::duration;
 
@@ -38,6 +39,13 @@ pub(crate) struct PodFlags {
     /// How long an unused image is kept at least, unless the node is under disk pressure [default: 2m].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     minimum_image_ttl_duration: Option<Duration>,
+    /// Which images on the node a pod may use without credentials that have pulled them: NeverVerify,
+    /// NeverVerifyPreloadedImages, NeverVerifyAllowlistedImages or AlwaysVerify [default: NeverVerifyPreloadedImages].
+    #[arg(long, value_name = "POLICY")]
+    pub image_pull_credentials_verification_policy: Option<String>,
+    /// The images of NeverVerifyAllowlistedImages, such as docker.io/library/nginx or registry.example/team/*.
+    #[arg(long, value_name = "REPOSITORY", value_delimiter = ',')]
+    pub preloaded_images_verification_allowlist: Vec<String>,
     /// How long SIGTERM waits when a ready endpoint of a Service is deleted and has no preStop hook, so that no request
     /// reaches a stopped server; 0 does not wait [default: 1s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
@@ -79,12 +87,17 @@ impl PodFlags {
         Ok(options)
     }
 
+    pub(crate) fn image_verification(&self) -> anyhow::Result<VerificationPolicy> {
+        let name = self.image_pull_credentials_verification_policy.as_deref();
+        VerificationPolicy::new(name, &self.preloaded_images_verification_allowlist).map_err(anyhow::Error::msg)
+    }
+
     pub(crate) fn drain_delay(&self) -> Duration {
         self.endpoint_drain_delay.unwrap_or(DRAIN_DELAY)
     }
 
     /// Each flag, and whether it was given.
-    pub(crate) fn given(&self) -> [(&'static str, bool); 10] {
+    pub(crate) fn given(&self) -> [(&'static str, bool); 12] {
         [
             ("--eviction-soft", self.eviction_soft.is_some()),
             ("--eviction-soft-grace-period", !self.eviction_soft_grace_period.is_empty()),
@@ -94,6 +107,8 @@ impl PodFlags {
             ("--image-gc-high-threshold", self.image_gc_high_threshold.is_some()),
             ("--image-gc-low-threshold", self.image_gc_low_threshold.is_some()),
             ("--minimum-image-ttl-duration", self.minimum_image_ttl_duration.is_some()),
+            ("--image-pull-credentials-verification-policy", self.image_pull_credentials_verification_policy.is_some()),
+            ("--preloaded-images-verification-allowlist", !self.preloaded_images_verification_allowlist.is_empty()),
             ("--endpoint-drain-delay", self.endpoint_drain_delay.is_some()),
             ("--runtime-handlers", !self.runtime_handlers.is_empty()),
         ]

@@ -197,6 +197,7 @@ pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membersh
 pub(crate) fn options(flags: &NodeFlags) -> anyhow::Result<Options> {
     let mut options = Options::default();
     options.eviction = flags.pods.eviction()?;
+    options.image_verification = flags.pods.image_verification()?;
     options.dns_standby = true;
     options.drain_delay = flags.pods.drain_delay();
     options.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
