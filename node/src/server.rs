@@ -38,11 +38,13 @@ mod resource;
 mod stream;
 mod summary;
 mod tls;
+mod token_budget;
 
 pub use tls::TlsError;
 
-/// Connections open at the same time; more take a stranger's place, or wait. Each member lets one user have 384.
-const CONNECTIONS_MAX: usize = 2048;
+/// Of a request's head, which with the total in `places.rs` bounds the memory of unauthenticated clients. The command of
+/// an exec may fill a URL of 64 KiB.
+const BUFFER_MAX_BYTES: usize = 96 << 10;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// For the head of the next request: longer than scrapers usually pause.
 const IDLE_LIMIT: Duration = Duration::from_secs(90);
@@ -141,7 +143,7 @@ pub(crate) fn start_with(node: Node, host: Option<HostParts>, listener: Listener
     // A connection that fails, or what it has begun, is its client's trouble.
     let (scope, connections) = (node.scope.clone(), node.scope.part("connections"));
     let node = Node { scope: connections.clone(), ..node };
-    let mut places = places::Places::new(CONNECTIONS_MAX);
+    let places = places::Places::new(places::LIMITS);
     let collector = Collector::new(node.config.clone(), node.runtime.clone(), node.env.clock.clone(), host);
     let summaries = summary::Summaries::new(collector, node.env.clock.wall());
     let router = router(node.clone()).layer(axum::Extension(Arc::new(summaries)));
@@ -155,16 +157,13 @@ pub(crate) fn start_with(node: Node, host: Option<HostParts>, listener: Listener
                     continue;
                 }
             };
-            let Some((permit, guest)) = places.take().await else { return };
-            let router = router.clone().layer(axum::Extension(Arc::clone(&guest)));
+            let Some(place) = places.take().await else { return };
+            let router = router.clone().layer(axum::Extension(Arc::clone(&place)));
             let (acceptor, node) = (acceptor.borrow().clone(), node.clone());
             connections.spawn_until_cancelled("connection", async move {
-                let _permit = permit;
                 tokio::select! {
                     () = connection(stream, peer, acceptor, router, node) => {}
-                    () = guest.dismissed() => {
-                        tracing::debug!(%peer, "closing an unauthenticated connection to free a slot");
-                    }
+                    () = place.displaced() => tracing::debug!(%peer, "closing a connection to free a slot"),
                 }
             });
         }
@@ -184,12 +183,13 @@ async fn connection(stream: TcpStream, peer: SocketAddr, acceptor: TlsAcceptor, 
         Err(_elapsed) => return,
     };
     let identity = identity::of(&stream);
-    let router = router.layer(axum::Extension(identity));
+    let router = router.layer(axum::Extension(identity::Caller { certified: identity, address: peer.ip() }));
     let service = TowerToHyperService::new(router);
     // Streams take over the connection, which only version 1.1 allows.
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(IDLE_LIMIT)
+        .max_buf_size(BUFFER_MAX_BYTES)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     if let Err(error) = connection.await {

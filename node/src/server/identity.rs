@@ -1,12 +1,13 @@
 //! Who a client is, and whether it may do what it asks: both are the API's to say, whose answers are kept for a while.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE};
+use axum::http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, RETRY_AFTER};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
@@ -23,10 +24,13 @@ use tokio_rustls::server::TlsStream;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Refusal;
-use super::places::Guest;
+use super::places::Place;
+use super::token_budget::TokenBudget;
 
 /// Its members may do everything, also when the API cannot be asked.
 const ADMINISTRATORS: &str = "system:masters";
+/// The user of every member, whoever its request is for.
+const MEMBERS: &str = "kube-apiserver-kubelet-client";
 const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
 const REVIEW_LIMIT: Duration = Duration::from_secs(10);
@@ -40,6 +44,13 @@ const KEPT_MAX: usize = 1024;
 pub(super) struct Certified {
     user: UserInfo,
     not_after: i64,
+}
+
+/// What a connection says about its client.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) certified: Option<Certified>,
+    pub(super) address: IpAddr,
 }
 
 /// The subject of the client's certificate, if it has shown one.
@@ -62,6 +73,7 @@ pub(super) struct Gate {
     clock: Clock,
     /// By the digest of the question, so that no token lies about.
     kept: Mutex<BTreeMap<[u8; 32], (Instant, Verdict)>>,
+    tokens: Mutex<TokenBudget>,
 }
 
 #[derive(Deserialize)]
@@ -87,76 +99,126 @@ enum ReviewError {
     Late(#[from] Elapsed),
 }
 
+impl From<ReviewError> for Refusal {
+    fn from(error: ReviewError) -> Self {
+        Self::internal(format!("Authorization error: {error}"))
+    }
+}
+
 pub(super) async fn authorize(
     State(gate): State<Arc<Gate>>,
-    Extension(certified): Extension<Option<Certified>>,
-    Extension(guest): Extension<Arc<Guest>>,
+    Extension(caller): Extension<Caller>,
+    Extension(place): Extension<Arc<Place>>,
     request: Request,
     next: Next,
 ) -> Response {
     let (head, body) = request.into_parts();
-    let refusal = match gate.refusal(certified, &head).await {
-        Ok(None) => {
-            guest.welcome();
-            return next.run(Request::from_parts(head, body)).await;
+    let refusal = match gate.allowed_user(caller, &head).await.map(|user| tenant(&user, head.uri.path())) {
+        Ok(tenant) if place.assign(&tenant) => return next.run(Request::from_parts(head, body)).await,
+        Ok(tenant) => {
+            let message = format!("{tenant} has its share of the connections to node {}: close one of them", gate.node);
+            Refusal(StatusCode::TOO_MANY_REQUESTS, message)
         }
-        Ok(Some(refusal)) => refusal,
-        Err(error) => Refusal::internal(format!("Authorization error: {error}")),
+        Err(refusal) => refusal,
     };
-    // Strangers must not keep the places of connections.
-    ([(CONNECTION, "close")], refusal).into_response()
+    let retry = (refusal.0 == StatusCode::TOO_MANY_REQUESTS).then_some([(RETRY_AFTER, "2")]);
+    // Unauthenticated clients must not keep their connections.
+    ([(CONNECTION, "close")], retry, refusal).into_response()
+}
+
+/// Whose share of the connections a request counts for. A member's streams count for their pod's namespace, which is the
+/// same through every member and account. So do that namespace's service accounts.
+fn tenant(user: &str, path: &str) -> String {
+    let mut segments = path.split('/').skip(1);
+    let is_stream = matches!(segments.next(), Some("containerLogs" | "exec" | "attach" | "portForward"));
+    let of_stream = segments.next().filter(|_| is_stream && user == MEMBERS);
+    let of_account = user.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split(':').next());
+    of_stream.or(of_account).map_or_else(|| format!("user {user:?}"), |namespace| format!("namespace {namespace:?}"))
+}
+
+/// A review's body, and its key among the kept answers.
+fn question(spec: &Value) -> (Vec<u8>, [u8; 32]) {
+    let body = json!({"spec": spec}).to_string().into_bytes();
+    let key = Sha256::digest(&body).into();
+    (body, key)
 }
 
 impl Gate {
     pub(super) fn new(node: String, client: kube::Client, clock: Clock) -> Self {
-        Self { node, client, clock, kept: Mutex::default() }
+        Self { node, client, clock, kept: Mutex::default(), tokens: Mutex::default() }
     }
 
-    async fn refusal(&self, shown: Option<Certified>, head: &Parts) -> Result<Option<Refusal>, ReviewError> {
-        let mut known = shown.filter(|shown| self.clock.wall().as_second() <= shown.not_after).map(|shown| shown.user);
+    /// The name of the user, if they may make the request.
+    async fn allowed_user(&self, caller: Caller, head: &Parts) -> Result<String, Refusal> {
+        let shown = caller.certified.filter(|shown| self.clock.wall().as_second() <= shown.not_after);
         let bearer = head.headers.get(AUTHORIZATION).and_then(|line| line.to_str().ok()?.split_once(' '));
-        if let Some((_, token)) = bearer.filter(|(scheme, _)| known.is_none() && scheme.eq_ignore_ascii_case("bearer"))
-        {
-            let verdict = self.review(TOKEN_REVIEWS, json!({"token": token.trim()})).await?;
-            known = verdict.allowed.then_some(verdict.user);
-        }
-        let Some(UserInfo { username, uid, groups, extra }) = known else {
-            return Ok(Some(Refusal(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned())));
+        let UserInfo { username, uid, groups, extra } = match (shown, bearer) {
+            (Some(shown), _) => shown.user,
+            (None, Some((scheme, token))) if scheme.eq_ignore_ascii_case("bearer") => {
+                self.bearer(token.trim(), caller.address).await?
+            }
+            _ => return Err(Refusal(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned())),
         };
+        let user = username.unwrap_or_default();
         if groups.iter().flatten().any(|group| group == ADMINISTRATORS) {
-            return Ok(None);
+            return Ok(user);
         }
         let (verb, subresources) = needed(&head.method, head.uri.path());
         for subresource in subresources {
             let asked = json!({"verb": verb, "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.node});
-            let spec =
-                json!({"user": username, "uid": uid, "groups": groups, "extra": extra, "resourceAttributes": asked});
-            if self.review(ACCESS_REVIEWS, spec).await?.allowed {
-                return Ok(None);
+            let spec = json!({"user": user, "uid": uid, "groups": groups, "extra": extra, "resourceAttributes": asked});
+            if self.review(ACCESS_REVIEWS, &spec).await?.allowed {
+                return Ok(user);
             }
         }
-        let (user, tried) = (username.unwrap_or_default(), subresources.join(" "));
+        let tried = subresources.join(" ");
         let message = format!("Forbidden (user={user}, verb={verb}, resource=nodes, subresource(s)=[{tried}])");
-        Ok(Some(Refusal(StatusCode::FORBIDDEN, message)))
+        Err(Refusal(StatusCode::FORBIDDEN, message))
     }
 
-    async fn review(&self, path: &str, spec: Value) -> Result<Verdict, ReviewError> {
-        let question = json!({"spec": spec}).to_string().into_bytes();
-        let (key, now): ([u8; 32], _) = (Sha256::digest(&question).into(), self.clock.now());
+    /// Whose token it is. One that was valid at its last review is reviewed again whatever is left of the budget.
+    async fn bearer(&self, token: &str, address: IpAddr) -> Result<UserInfo, Refusal> {
+        let (spec, now) = (json!({"token": token}), self.clock.now());
+        let key = question(&spec).1;
+        let is_charged = !self.kept.lock().get(&key).is_some_and(|(until, verdict)| verdict.allowed || now < *until);
+        let refusal = if is_charged && !self.tokens.lock().charge(address, now) {
+            Refusal(StatusCode::TOO_MANY_REQUESTS, "too many invalid tokens; try again later".to_owned())
+        } else {
+            let verdict = self.review(TOKEN_REVIEWS, &spec).await?;
+            if verdict.allowed {
+                if is_charged {
+                    self.tokens.lock().refund(address);
+                }
+                return Ok(verdict.user);
+            }
+            Refusal(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned())
+        };
+        if let Some(count) = self.tokens.lock().note_refusal(now) {
+            tracing::info!(count, latest = %address, "refused bearer tokens at the node's server");
+        }
+        Err(refusal)
+    }
+
+    async fn review(&self, path: &str, spec: &Value) -> Result<Verdict, ReviewError> {
+        let ((question, key), now) = (question(spec), self.clock.now());
         if let Some((_, verdict)) = self.kept.lock().get(&key).filter(|(until, _)| now < *until) {
             return Ok(verdict.clone());
         }
         let request = http::Request::post(path).header(CONTENT_TYPE, "application/json").body(question);
         let asking = self.client.request::<Review>(request.map_err(kube::Error::HttpError)?);
         let verdict = self.clock.timeout(REVIEW_LIMIT, asking).await??.status;
-        if !verdict.allowed {
-            // Once for as long as the verdict is kept, and never with the token.
+        if !verdict.allowed && path == ACCESS_REVIEWS {
+            // Once for as long as the verdict is kept.
             let (user, subresource) = (spec["user"].as_str(), spec["resourceAttributes"]["subresource"].as_str());
             tracing::info!(review = path, user, subresource, "a caller of the node did not pass a review");
         }
         let mut kept = self.kept.lock();
+        // Refusals go first, so that invalid tokens cannot push out the memory of valid ones.
         if kept.len() >= KEPT_MAX {
-            kept.retain(|_, (until, verdict)| verdict.allowed && now < *until);
+            kept.retain(|_, (_, verdict)| verdict.allowed);
+        }
+        if kept.len() >= KEPT_MAX {
+            kept.retain(|_, (until, _)| now < *until);
         }
         if kept.len() < KEPT_MAX {
             kept.insert(key, (now + if verdict.allowed { YES_KEPT } else { NO_KEPT }, verdict.clone()));
@@ -208,6 +270,39 @@ mod tests {
         Ok(http::Response::new(json!({"status": status}).to_string().into_bytes().into()))
     }
 
+    fn caller(certified: Option<Certified>) -> Caller {
+        Caller { certified, address: IpAddr::from([10, 0, 0, 1]) }
+    }
+
+    #[test]
+    fn streams_and_service_accounts_count_for_their_namespace() {
+        for (user, path, expected) in [
+            (MEMBERS, "/exec/a/p/c", r#"namespace "a""#),
+            (MEMBERS, "/stats/summary", r#"user "kube-apiserver-kubelet-client""#),
+            ("system:serviceaccount:a:one", "/containerLogs/b/p/c", r#"namespace "a""#),
+            ("ann", "/containerLogs/b/p/c", r#"user "ann""#),
+        ] {
+            assert_eq!(tenant(user, path), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn invalid_tokens_cost_few_reviews_and_lock_no_known_token_out() {
+        static REVIEWS: AtomicUsize = AtomicUsize::new(0);
+        let counting = tower::service_fn(|request| {
+            REVIEWS.fetch_add(1, Ordering::Relaxed);
+            api(request)
+        });
+        let gate = Gate::new("n1".into(), kube::Client::new(counting, "default"), Clock::real());
+        let code = async |token: &str| gate.bearer(token, caller(None).address).await.err().map(|no| no.0.as_u16());
+        assert_eq!(code("good").await, None);
+        tokio::time::advance(YES_KEPT).await;
+        for number in 0..2000 {
+            assert_eq!(code(&format!("bad{number}")).await, Some(if number < 20 { 401 } else { 429 }));
+        }
+        assert_eq!((code("good").await, REVIEWS.load(Ordering::Relaxed)), (None, 22));
+    }
+
     #[tokio::test]
     async fn a_certificate_counts_until_its_end() {
         let gate = Gate::new("n1".into(), kube::Client::new(tower::service_fn(api), "default"), Clock::real());
@@ -215,7 +310,7 @@ mod tests {
         for (left, code) in [(3600, None), (-60, Some(StatusCode::UNAUTHORIZED))] {
             let user = UserInfo { groups: Some(vec![ADMINISTRATORS.to_owned()]), ..UserInfo::default() };
             let shown = Certified { user, not_after: gate.clock.wall().as_second() + left };
-            assert_eq!(gate.refusal(Some(shown), &head).await.unwrap().map(|refusal| refusal.0), code);
+            assert_eq!(gate.allowed_user(caller(Some(shown)), &head).await.err().map(|refusal| refusal.0), code);
         }
     }
 
@@ -250,7 +345,7 @@ mod tests {
         ] {
             tokio::time::advance(Duration::from_secs(seconds_later)).await;
             let (head, ()) = http::Request::get(path).header(AUTHORIZATION, credentials).body(()).unwrap().into_parts();
-            let told = gate.refusal(None, &head).await.unwrap().map(|refusal| refusal.1).unwrap_or_default();
+            let told = gate.allowed_user(caller(None), &head).await.err().map(|refusal| refusal.1).unwrap_or_default();
             assert_eq!((told.as_str(), REVIEWS.swap(0, Ordering::Relaxed)), (refusal, reviews), "{path}");
         }
     }

@@ -1,5 +1,6 @@
 //! Exec, attach and port-forward: the connection is handed on, byte for byte, to the runtime's own streaming server.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -13,6 +14,7 @@ use percent_encoding::percent_decode_str;
 use quorate_env::Scope;
 use tokio::net::TcpStream;
 
+use super::places::Place;
 use super::{ContainerPath, Node, Refusal, find};
 use crate::pod::PodKey;
 use crate::runtime::{ContainerState, RuntimeError, Streams};
@@ -145,7 +147,10 @@ impl Parameters {
 /// Repeat the request at `url`, and join the two connections if the other side agrees to switch protocols.
 async fn splice(node: &Node, mut request: Request, url: &str) -> Result<Response, Refusal> {
     let client_side = hyper::upgrade::on(&mut request);
-    let (parts, _no_body) = request.into_parts();
+    let (mut parts, _no_body) = request.into_parts();
+    // The upgraded connection outlives the task that accepted it, and must still be counted.
+    let place = parts.extensions.remove::<Arc<Place>>();
+    let place = place.ok_or_else(|| Refusal::internal("the connection is not counted".to_owned()))?;
     let repeated = repeat(&node.scope, &parts, url);
     let mut answer = node
         .env
@@ -171,8 +176,9 @@ async fn splice(node: &Node, mut request: Request, url: &str) -> Result<Response
             }
         };
         let (mut client, mut runtime) = (TokioIo::new(client), TokioIo::new(runtime));
-        if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut runtime).await {
-            tracing::debug!(%error, "stream ended");
+        tokio::select! {
+            ended = tokio::io::copy_bidirectional(&mut client, &mut runtime) => tracing::debug!(?ended, "stream ended"),
+            () = place.displaced() => tracing::debug!("closing a stream to free a slot"),
         }
     });
     Ok(response.body(Body::empty()).map_err(|error| failed("answer", &error))?.into_response())

@@ -1,4 +1,4 @@
-//! A member's streams, shared out by user. They hold no seat of fairness, and a node sees all of them as the member's.
+//! A member's streams, shared out by tenant: a user, or all service accounts of a namespace. They hold no seat of fairness.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,8 +10,7 @@ use super::NodeError;
 
 /// Streams that one member carries at once. A user gets another while more are free than they hold: half, if alone.
 const STREAMS_MAX: usize = 4096;
-/// Of one user to one node: enough for the logs of 110 pods of three containers, and through five members still less
-/// than the connections that a node takes.
+/// Of one user to one node: enough for the logs of 110 pods of three containers. The node limits the sum over all members.
 const TO_A_NODE_MAX: usize = 384;
 
 #[derive(Clone, Debug, Default)]
@@ -32,9 +31,15 @@ pub struct Slot {
     node: Option<SocketAddr>,
 }
 
+/// A user who may create service accounts has any number of names, so they count as their namespace.
+fn tenant(user: &str) -> &str {
+    let account = user.rsplit_once(':').filter(|_| user.starts_with("system:serviceaccount:"));
+    account.map_or(user, |(namespace, _name)| namespace)
+}
+
 impl Shares {
     pub(super) fn take(&self, user: &str, node: Option<SocketAddr>) -> Result<Slot, NodeError> {
-        let mut held = self.0.lock();
+        let (user, mut held) = (tenant(user), self.0.lock());
         let own = held.by_user.get(user).map(Vec::as_slice).unwrap_or_default();
         let to_node = own.iter().filter(|to| to.is_some() && **to == node).count();
         if own.len() >= STREAMS_MAX - held.count || to_node >= TO_A_NODE_MAX {
@@ -64,6 +69,15 @@ impl Drop for Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_service_accounts_of_a_namespace_have_one_share() {
+        let (shares, node) = (Shares::default(), Some(SocketAddr::from(([10, 0, 0, 1], 1))));
+        let take =
+            |namespace: &str, number| shares.take(&format!("system:serviceaccount:{namespace}:sa{number}"), node);
+        let taken: Vec<Slot> = (0..STREAMS_MAX).map_while(|number| take("a", number).ok()).collect();
+        assert_eq!((taken.len(), take("b", 0).is_ok()), (TO_A_NODE_MAX, true));
+    }
 
     #[test]
     fn who_takes_all_they_can_leaves_streams_for_others() {
