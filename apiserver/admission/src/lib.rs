@@ -53,6 +53,7 @@ mod toleration_restriction;
 mod tolerations;
 pub mod topology_labels;
 mod versioned_attributes;
+mod volume_deletion;
 mod volumes;
 pub mod warnings;
 mod webhook;

@@ -9,7 +9,7 @@ use super::{
     Admission, AdmissionRequest, Operation, Plugin, Turns, device_taints, escalation, exemption, forbidden,
     ingress_class, limit_ranger, mountable_secrets, namespaces, node_restriction, node_selector, optional,
     owner_references, pod_group, pod_resize, pod_security, priority, requestor, runtime_class, scheduler_name,
-    service_account, signers, taints, toleration_restriction, tolerations, topology_labels, volumes,
+    service_account, signers, taints, toleration_restriction, tolerations, topology_labels, volume_deletion, volumes,
 };
 
 /// Asks and times a plugin, if it is on and the condition holds. Its refusal is returned.
@@ -147,6 +147,9 @@ impl Admission {
         if request.subresource == "resize" {
             // NodeDeclaredFeatureValidator reads the same node, and is timed with it.
             watch.lap(Plugin::PodResizeValidator, pod_resize::validate(request, object, storage).await)?;
+        }
+        if request.row.is("", "nodes") {
+            Box::pin(volume_deletion::validate(request, object, authorizer)).await?;
         }
         escalation::validate(request, Some(object), authorizer).await
     }
