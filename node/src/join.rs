@@ -18,6 +18,7 @@ use self::ask::{Credential, FirstContact};
 pub use self::membership::Membership;
 use self::membership::{FILE, Record, Standing};
 
+mod addresses;
 mod ask;
 mod membership;
 mod renewal;

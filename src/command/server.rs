@@ -59,6 +59,7 @@ fn check_witness(flags: &Server) -> anyhow::Result<()> {
         ("--kubeconfig", flags.kubeconfig.is_some()),
         ("--advertise", flags.advertise.is_some()),
         ("--tls-san", !flags.api.tls_san.is_empty()),
+        ("--unverified-node-addresses", !flags.api.unverified_node_addresses.is_empty()),
     ];
     match flags::first_given(asked) {
         Some(flag) if flags.witness => {

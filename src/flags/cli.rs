@@ -146,6 +146,9 @@ pub(crate) struct ApiFlags {
     /// Further names or addresses for the serving certificate.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub tls_san: Vec<String>,
+    /// Address ranges that nodes get into their serving certificates without proof; for nodes that members cannot reach.
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    pub unverified_node_addresses: Vec<ipnet::IpNet>,
     /// The CAs and keys that all members share [default: DATA-DIR/pki].
     #[arg(long, value_name = "DIR")]
     pub pki_dir: Option<PathBuf>,

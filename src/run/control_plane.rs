@@ -278,6 +278,7 @@ fn server_options(flags: &ApiFlags) -> anyhow::Result<server::Options> {
     let mut options = server::Options::default();
     options.pod_groups = flags.pod_groups;
     options.memory_bytes = crate::process::memory_limit::read()?;
+    options.unverified_node_addresses.clone_from(&flags.unverified_node_addresses);
     options.binding_guards = match flags.binding_guards {
         BindingGuards::Enforce => GuardMode::Enforce,
         BindingGuards::Audit => GuardMode::Audit,

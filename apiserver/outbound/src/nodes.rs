@@ -66,7 +66,7 @@ pub struct Nodes {
 /// How the node's certificate is looked at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// It must be of the cluster's authority, name the node's address, and have the node as its subject.
+    /// It must be of the cluster's authority, and have the node as its subject.
     Verified,
     /// The caller asked not to check who answers.
     Unverified,
@@ -159,6 +159,11 @@ impl Nodes {
         let answering = self.env.clock.timeout(limit, sender.send_request(request.map(request_body)));
         let response = answering.await.map_err(|_elapsed| endpoint.late("answering", limit))?;
         Ok(Answer { response: response.map_err(|source| endpoint.broken(source))?, slot })
+    }
+
+    /// Succeeds if the node's own server answers at `endpoint`. No request is sent.
+    pub async fn verify(&self, endpoint: &Endpoint) -> Result<(), NodeError> {
+        self.connect(endpoint, Transport::Tls(Trust::Verified)).await.map(drop)
     }
 
     async fn connect(&self, endpoint: &Endpoint, transport: Transport) -> Result<Box<dyn Wire>, NodeError> {

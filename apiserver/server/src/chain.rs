@@ -4,6 +4,7 @@
 //! the audit event, warnings and headers, indentation, compression, metrics, the slow log, and the rest of the body.
 
 pub(crate) mod deadline;
+pub(crate) mod deleted_nodes;
 mod filters;
 pub(crate) mod gate;
 mod memory;
@@ -53,6 +54,7 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     gate::caught_up(call).await?;
     filters::authenticate(call).await?;
     call.audit.open(call).await?;
+    deleted_nodes::refuse(call).await?;
     gate::admit_for_recovery(call).await;
     gate::can_judge(call).await?;
     filters::impersonate(call).await?;

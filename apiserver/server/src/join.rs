@@ -1,5 +1,6 @@
 //! How machines become nodes, and how nodes find the members: the two endpoints under `/quorate/v1`.
 
+mod proof;
 mod reserved;
 pub(crate) mod returning;
 
@@ -62,12 +63,12 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
     let server = &call.server;
     if call.identity.node_name().is_none() {
         check_name_is_free(server.storage(), &request.node).await?;
-        revocation::before_issuing(server.storage(), &request.node, server.env().clock.wall().as_second()).await?;
     } else if let Some(why) =
         revocation::objection(call.server.storage(), call.parts.extensions.get(), &request.node).await?
     {
         return Err(Status::forbidden(&GroupResource::new("", "nodes"), &request.node, why));
     }
+    revocation::before_issuing(server.storage(), &request.node, server.env().clock.wall().as_second()).await?;
     let pki =
         server.pki().ok_or_else(|| Status::service_unavailable("this server has no CA to sign node certificates"))?;
     let settings = &server.config().cluster;
@@ -75,6 +76,7 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
     let asker = call.parts.extensions.get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());
     let mut reserved = Reserved::new(&server.config().served_names, &server.storage().store().status().members, asker);
     reserved.add_other_nodes(server.storage(), &request.node, &request.serving_csr, asker).await?;
+    let proof = proof::Proof::gather(server, &request.node, &request.serving_csr, asker).await?;
     let free = |name: &Name<'_>| {
         let is_reserved = reserved.has(name);
         if is_reserved {
@@ -85,7 +87,7 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
                 "a name of the API or of another node is left out of a node's certificate"
             );
         }
-        !is_reserved
+        !is_reserved && proof.admits(name)
     };
     let serving =
         pki.sign_node_server(&request.node, &request.serving_csr, settings.service_cidr, free).map_err(unsigned)?;

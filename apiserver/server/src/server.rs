@@ -137,11 +137,19 @@ pub struct Options {
     pub pod_groups: bool,
     /// The names of the schedulers that the cluster runs itself; the plugin SchedulerName takes them as live.
     pub schedulers: Vec<String>,
+    /// Addresses that a node gets into its serving certificate without showing that it has them.
+    pub unverified_node_addresses: Vec<ipnet::IpNet>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { memory_bytes: memory::DEFAULT_BYTES, binding_guards: GuardMode::default(), pod_groups: true, schedulers: Vec::new() }
+        Self {
+            memory_bytes: memory::DEFAULT_BYTES,
+            binding_guards: GuardMode::default(),
+            pod_groups: true,
+            schedulers: Vec::new(),
+            unverified_node_addresses: Vec::new(),
+        }
     }
 }
 
@@ -215,6 +223,7 @@ struct Shared {
     draining: AtomicBool,
     closing: CancellationToken,
     cut_off: Arc<Notify>,
+    node_watches: Arc<chain::deleted_nodes::NodeWatches>,
     key_services: Mutex<Option<Result<(), String>>>,
     start_checks: Mutex<Vec<(&'static str, Option<String>)>>,
 }
@@ -259,6 +268,7 @@ impl Server {
         let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;
         Ok(Self(Arc::new(Shared {
             cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
+            node_watches: chain::deleted_nodes::NodeWatches::start(storage.store(), &env.clock, &scope),
             binding_guards: BindingGuards::start(options.binding_guards, source),
             config,
             options,
@@ -380,6 +390,10 @@ impl Server {
     /// Resolves when this member is found cut off from its quorum.
     pub(crate) async fn cut_off(&self) {
         self.0.cut_off.notified().await;
+    }
+
+    pub(crate) fn node_watches(&self) -> &chain::deleted_nodes::NodeWatches {
+        &self.0.node_watches
     }
 
     pub fn config(&self) -> &Config {

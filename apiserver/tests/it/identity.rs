@@ -28,7 +28,7 @@ const READY_WITHIN: Duration = Duration::from_secs(10);
 
 pub(crate) struct Rooted {
     pub(crate) world: World,
-    env: Env,
+    pub(crate) env: Env,
     pki: Arc<Pki>,
     _home: tempfile::TempDir,
 }
@@ -66,17 +66,29 @@ impl Rooted {
     }
 
     /// As a client at `address` with a certificate.
-    async fn presenting(&self, certificate: &Value, address: &str, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn presenting(&self, certificate: &Value, address: &str, path: &str, body: &Value) -> Answer {
+        Answer::read(self.open_presenting(certificate, address, path, body).await).await
+    }
+
+    /// A POST, or a GET if `body` is null.
+    pub(crate) async fn open_presenting(
+        &self,
+        certificate: &Value,
+        address: &str,
+        path: &str,
+        body: &Value,
+    ) -> http::Response<quorate_apiserver::body::Body> {
         let certificate = CertificateDer::from_pem_slice(certificate.as_str().unwrap().as_bytes()).unwrap();
         let peer =
             Peer { address: format!("{address}:1").parse().ok(), certificate: Some(certificate), ..Peer::default() };
+        let request = if body.is_null() { Request::get(path) } else { Request::post(path) };
         let body = http_body_util::Full::new(Bytes::from(body.to_string())).map_err(|never| match never {});
-        let request = Request::post(path).header("content-type", "application/json").extension(peer);
-        Answer::read(self.world.server.handle(request.body(body.boxed_unsync()).unwrap()).await).await
+        let request = request.header("content-type", "application/json").extension(peer);
+        self.world.server.handle(request.body(body.boxed_unsync()).unwrap()).await
     }
 
     /// The answer to a join with a new token.
-    async fn join(&self, request: &Value) -> Answer {
+    pub(crate) async fn join(&self, request: &Value) -> Answer {
         let token = Token::generate(&self.env);
         let secret = token.object(&self.env, Duration::from_secs(3600));
         self.world.post("/api/v1/namespaces/kube-system/secrets", &secret).await.expect(201);
@@ -414,7 +426,7 @@ async fn a_ready_nodes_name_is_not_given_away() {
     cluster.bearing(bearer, Method::POST, join, &request).await.expect(200);
 }
 
-fn join_request(names: &[&str]) -> Value {
+pub(crate) fn join_request(names: &[&str]) -> Value {
     let asked = rcgen::CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
     let csr = asked.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap().pem().unwrap();
     json!({"node": names[0], "clientCsr": csr, "servingCsr": csr})
@@ -473,7 +485,7 @@ async fn a_node_returns_by_its_old_key_while_its_node_exists() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_serving_certificate_lacks_the_addresses_of_other_nodes() {
+async fn a_serving_certificate_lacks_the_addresses_of_other_machines() {
     let (cluster, request) = (rooted().await, join_request(&["n1", "10.0.0.2", "10.0.0.3"]));
     let other =
         json!({"metadata": {"name": "n2"}, "status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.2"}]}});
@@ -484,7 +496,7 @@ async fn a_serving_certificate_lacks_the_addresses_of_other_nodes() {
         let pem = cluster.presenting(&own, from, JOIN_PATH, &request).await.expect(200).field("/servingCert");
         let der = CertificateDer::from_pem_slice(pem.as_str().unwrap().as_bytes()).unwrap();
         let has = |last: u8| der.windows(6).any(|bytes| bytes == [0x87, 4, 10, 0, 0, last]);
-        assert_eq!((has(2), has(3)), (has_it, true), "{from}");
+        assert_eq!((has(2), has(3)), (has_it, false), "{from}");
     }
 }
 

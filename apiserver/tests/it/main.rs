@@ -28,6 +28,7 @@ mod member_certificates;
 mod members;
 mod memory;
 mod metadata;
+mod node_identity;
 mod outbound;
 mod owners;
 mod plugins;

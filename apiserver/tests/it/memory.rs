@@ -106,9 +106,7 @@ async fn responses_that_are_not_read_fill_only_their_users_share() {
 #[tokio::test]
 async fn a_body_is_weighed_by_its_tree_and_heavy_ones_take_turns() {
     let small = Small::start(100).await;
-    let revision = |objects| {
-        json!({"metadata": {"generateName": "r-"}, "revision": 1, "data": {"a": vec![json!({"a": 0}); objects]}})
-    };
+    let revision = |objects| json!({"metadata": {"generateName": "r-"}, "revision": 1, "data": {"a": vec![json!({"a": 0}); objects]}});
     let path = format!("{REVISIONS}?dryRun=All");
     for objects in [15_000, 30_000] {
         let refused = small.world.by(ann(), Method::POST, &path, &revision(objects)).await.expect(413);
@@ -116,7 +114,8 @@ async fn a_body_is_weighed_by_its_tree_and_heavy_ones_take_turns() {
     }
     // Two of them exceed a user's share.
     let heavy = revision(8_000);
-    let answers = futures::future::join_all([(); 3].map(|()| small.world.by(ann(), Method::POST, REVISIONS, &heavy))).await;
+    let answers =
+        futures::future::join_all([(); 3].map(|()| small.world.by(ann(), Method::POST, REVISIONS, &heavy))).await;
     assert!(answers.iter().all(|answer| matches!(answer.code, 201 | 429)) && answers[0].code == 201);
     small.world.post(&path, &revision(15_000)).await.expect(201);
     await_metric(&small.world, r#"quorate_apiserver_memory_used_bytes{pool="work"}"#, "0").await;
@@ -163,7 +162,8 @@ async fn an_object_beyond_the_limit_does_not_grow_and_is_never_stuck() {
     let made = json!({"metadata": {"name": "r", "finalizers": ["a.io/b"]}, "spec": {"template": template}});
     world.post(TEMPLATES, &made).await.expect(201);
     // As an earlier release stored it.
-    let (row, storage) = (world.server.registry().row("v1", "replicationcontrollers").cloned().unwrap(), world.server.storage());
+    let (row, storage) =
+        (world.server.registry().row("v1", "replicationcontrollers").cloned().unwrap(), world.server.storage());
     let stored = storage.get(&row.home, "a", "r", Consistency::Linearizable).await.unwrap().unwrap();
     let mut large = stored.object().unwrap().into_value();
     *large.pointer_mut(ARGUMENTS).unwrap() = json!(["short", "x".repeat(3_200_000)]);

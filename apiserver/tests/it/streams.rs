@@ -15,6 +15,7 @@ use hyper_util::rt::TokioIo;
 use quorate_apiserver::body::Body;
 use quorate_apiserver::pki::{Leaf, Pki};
 use quorate_apiserver::{Config, Identity, Server, bootstrap};
+use quorate_apiserver_outbound::nodes::{Endpoint, Nodes};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls::server::WebPkiClientVerifier;
@@ -68,11 +69,12 @@ fn roots(pki: &Pki) -> RootCertStore {
 }
 
 impl Node {
-    /// Listens as a node does: only clients with a certificate of the cluster get in. It has got hold of the name `n2`, too.
+    /// Listens as a node does: only clients with a certificate of the cluster get in. Its certificate names no
+    /// address, and it has got hold of the name `n2`.
     async fn start(self: Arc<Self>, pki: &Pki, scope: &Scope) -> SocketAddr {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(pki)), provider.clone());
-        let (chain, key) = pair(&pki.node_server("n1", &["127.0.0.1", "n2"].map(str::to_owned)).unwrap());
+        let (chain, key) = pair(&pki.node_server("n1", &["n2".to_owned()]).unwrap());
         let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let config = builder.with_client_cert_verifier(verifier.build().unwrap()).with_single_cert(chain, key).unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
@@ -493,5 +495,32 @@ async fn a_node_cannot_answer_for_another_whose_address_it_has() {
         cluster.world.get(&format!("{log}&insecureSkipTLSVerifyBackend=true")).await.expect(400);
         cluster.seen().await;
     }
+    cluster.scope.cancel();
+}
+
+/// The stand-in's certificate is that of `n1`. It listens at 127.0.0.1 only.
+#[tokio::test]
+async fn an_address_is_verified_only_for_the_node_that_answers_there() {
+    let cluster = Cluster::start().await;
+    let nodes = Nodes::new(cluster.world.server.pki(), cluster.env.clone(), &cluster.scope, cluster.scope.token());
+    let (nodes, mut node) = (nodes.unwrap(), cluster.world.get("/api/v1/nodes/n1").await.json());
+    for (name, address, verified) in
+        [("n1", "127.0.0.1", Some(true)), ("n2", "127.0.0.1", Some(false)), ("n1", "127.0.0.2", None)]
+    {
+        node["metadata"]["name"] = name.into();
+        let object = quorate_api::object::Object::from_value(node.clone()).unwrap();
+        let outcome = match Endpoint::listed(&object, address.parse().unwrap()) {
+            Some(endpoint) => Some(nodes.verify(&endpoint).await.is_ok()),
+            None => None,
+        };
+        assert_eq!(outcome, verified, "{name} at {address}");
+    }
+    let home = tempfile::tempdir().unwrap();
+    let foreign = Pki::create(&home.path().join("pki"), &cluster.env).unwrap();
+    let impostor = cluster.node.clone().start(&foreign, &cluster.scope).await;
+    node["status"]["daemonEndpoints"]["kubeletEndpoint"]["Port"] = impostor.port().into();
+    let endpoint = Endpoint::listed(&quorate_api::object::Object::from_value(node).unwrap(), impostor.ip()).unwrap();
+    let refusal = nodes.verify(&endpoint).await.unwrap_err().to_string();
+    assert!(refusal.contains("invalid peer certificate"), "{refusal}");
     cluster.scope.cancel();
 }

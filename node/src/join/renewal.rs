@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_env::{Backoff, Env};
 use sha2::{Digest, Sha256};
 
+use super::addresses::MissingAddresses;
 use super::ask::{self, Credential};
 use super::membership::{Membership, Standing};
 use super::{JoinError, RENEW_LIMIT};
@@ -20,6 +21,7 @@ const SKEW_PAUSE: Duration = Duration::from_hours(1);
 
 /// Runs until it is dropped.
 pub(super) async fn run(membership: Membership, env: Env) {
+    let mut missing = MissingAddresses::default();
     let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
     let mut skewed_until = env.clock.now();
     loop {
@@ -29,11 +31,13 @@ pub(super) async fn run(membership: Membership, env: Env) {
             let rest = record.due().and_then(|due| Duration::try_from(due.duration_since(now)).ok());
             // Certificates count in seconds.
             let rest = rest.unwrap_or(LOOK_PERIOD) + Duration::from_secs(1);
+            let rest = rest.min(missing.until_retry(&record.serving_cert, &record.addresses, env.clock.now()));
             env.clock.sleep(rest.min(env.random.jitter(LOOK_PERIOD, LOOK_JITTER))).await;
             let outdated = is_outdated(&membership, &env).await;
             if !outdated
                 .inspect_err(|error| tracing::debug!(%error, "cannot refresh the CA certificates"))
                 .unwrap_or(false)
+                && !missing.take_retry(env.clock.now())
             {
                 continue;
             }

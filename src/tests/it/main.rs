@@ -13,6 +13,7 @@ mod hub;
 mod identity;
 mod key_service;
 mod logs;
+mod node_address;
 mod process;
 mod profiles;
 mod refused;

@@ -20,7 +20,7 @@ const KINDS: [&str; 2] = ["InternalIP", "ExternalIP"];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     address: SocketAddr,
-    /// What its certificate must name.
+    /// What the TLS handshake asks for.
     name: ServerName<'static>,
     /// Whose own server it is.
     node: Option<String>,
@@ -42,6 +42,16 @@ impl Endpoint {
         // Nobody's certificate names a loopback address, which is everybody's: a node on this machine shows its own name.
         let own = ServerName::try_from(node.name().to_owned()).ok().filter(|_| ip.is_loopback());
         Ok(Self { address, name: own.unwrap_or(ServerName::from(ip)), node: Some(node.name().to_owned()) })
+    }
+
+    /// The node's server at `ip`, if the Node lists that address.
+    pub fn listed(node: &Object, ip: IpAddr) -> Option<Self> {
+        let own = Self::of(node).ok()?;
+        let addresses = node.get("/status/addresses")?.as_array()?;
+        let is_it =
+            |address: &Value| KINDS.contains(&text(address, "type")) && text(address, "address").parse() == Ok(ip);
+        let address = SocketAddr::new(ip, own.address.port());
+        addresses.iter().any(is_it).then(|| Self { address, name: ServerName::from(ip), ..own })
     }
 
     /// Somewhere else than a node's own server.

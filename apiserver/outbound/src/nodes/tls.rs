@@ -5,7 +5,10 @@ use std::sync::Arc;
 use quorate_apiserver_pki::possession::Possession;
 use quorate_apiserver_pki::renew::Renewed;
 use quorate_apiserver_pki::{Pki, PkiError};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use super::Trust;
 
@@ -41,10 +44,13 @@ impl Configs {
         let anybody = Arc::new(Possession::new(&provider, Vec::new()));
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(pki.cluster().trusted().iter().cloned());
+        let chain = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
+        let any_name = Arc::new(AnyName(chain.map_err(|error| tls(error.to_string()))?));
         let mut verified = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|error| tls(error.to_string()))?
-            .with_root_certificates(roots)
+            .dangerous()
+            .with_custom_certificate_verifier(any_name)
             .with_client_auth_cert(vec![certificate], key)
             .map_err(|error| tls(error.to_string()))?;
         // Streams take over the connection, which only version 1.1 allows.
@@ -52,5 +58,51 @@ impl Configs {
         let mut unverified = verified.clone();
         unverified.dangerous().set_certificate_verifier(anybody);
         Ok(Self { verified: Arc::new(verified), unverified: Arc::new(unverified) })
+    }
+}
+
+/// Verifies the chain, the validity and the key, but no name: the caller requires the node's subject instead. A node's
+/// certificate lacks an address until the node has shown that it has it.
+#[derive(Debug)]
+struct AnyName(Arc<WebPkiServerVerifier>);
+
+impl ServerCertVerifier for AnyName {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        match self.0.verify_server_cert(leaf, intermediates, name, ocsp, now) {
+            // The name is checked last.
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) => Ok(ServerCertVerified::assertion()),
+            outcome => outcome,
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls12_signature(message, leaf, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        leaf: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.0.verify_tls13_signature(message, leaf, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_verify_schemes()
     }
 }

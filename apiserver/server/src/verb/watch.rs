@@ -28,6 +28,7 @@ use super::read;
 use super::selection::Selection;
 use super::walk::{Sink, Walk};
 use crate::call::Call;
+use crate::chain::deleted_nodes::Revoked;
 use crate::chain::observe;
 use crate::fairness::Starting;
 use crate::memory::{Charge, Charged};
@@ -84,6 +85,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         options,
         scope: observe::scope(&call.info),
         deadline: call.server.env().clock.now() + limit,
+        revoked: call.parts.extensions.remove(),
         sender,
         out: Chunk::default(),
         unread: Weak::new(),
@@ -136,6 +138,8 @@ struct Stream {
     /// As metrics name it.
     scope: &'static str,
     deadline: Instant,
+    /// Present if the client is a node with a certificate.
+    revoked: Option<Revoked>,
     sender: BodySender,
     out: Chunk,
     /// The charge of the latest chunk, until the client has taken it.
@@ -163,7 +167,7 @@ impl Stream {
         let range = WatchRange { start: self.selection.start.clone(), end: self.selection.end.clone() };
         let watcher = server.storage().store().watch_only(range, self.selection.facet(), after);
         let mut watcher = watcher.map_err(|error| watch_status(error, after))?;
-        let clock = &server.env().clock;
+        let (clock, revoked) = (&server.env().clock, self.revoked.take().unwrap_or_default());
         loop {
             let bookmark_at = self.next_bookmark(clock.now());
             let (due, gone) = (bookmark_at.unwrap_or(self.deadline), self.sender.closed_owned());
@@ -175,6 +179,7 @@ impl Stream {
                     () = server.closing().cancelled() => Err(Stop::Quiet),
                     () = server.cut_off() => Err(Stop::Quiet),
                     () = selection.lifter.retired() => Err(Stop::Quiet),
+                    () = revoked.0.cancelled() => Err(Stop::Quiet),
                     () = gone => Err(Stop::Quiet),
                 }
             }]);

@@ -1,56 +1,165 @@
-//! Deleting a Node ends the renewal of the certificates that it had then. The machine may still register again with them,
-//! as a kubelet does, so the Node's existence proves nothing: the time of the deletion is recorded instead.
+//! Deleting a Node revokes the certificates that it had then.
+//!
+//! An agent that is still running registers its Node again, and a mistaken deletion must not take its machine down. So if
+//! the Node was still reporting, its certificates may register it again for a short time, which makes them usable again.
+//! They are never renewed. Three records, each with a time in seconds, hold this state:
+//!
+//! | record | meaning |
+//! |---|---|
+//! | `node-deleted` | certificates issued until then are not renewed |
+//! | `node-revoked` | certificates issued until then are refused |
+//! | `node-returning` | the Node may register again; holds what `node-revoked` was before, and becomes again |
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_pki::authority::{BACKDATE, LEAF_VALIDITY};
 use quorate_apiserver_pki::identity::Peer;
 use quorate_apiserver_storage::record::{FORMAT, Record};
-use quorate_apiserver_storage::{Storage, key, read_status, stored_status};
-use quorate_raft_store::{Consistency, Numbering, Op, Seconds, Transaction};
+use quorate_apiserver_storage::{Home, Storage, key, read_status, stored_status};
+use quorate_raft_store::{Compare, Consistency, KeyValue, Numbering, Op, Seconds, Transaction, WatchRange, prefix_end};
 
+use crate::display::items_at;
 use crate::guard::{GuardRequest, Guards};
 
-fn record_key(node: &str) -> Bytes {
-    key::internal("node-deleted", node)
+const DELETED: &str = "node-deleted";
+const REVOKED: &str = "node-revoked";
+const RETURNING: &str = "node-returning";
+/// Counted by the store, so no member's wall clock shortens it. Long enough for a reboot.
+const RETURN_WITHIN: Seconds = Seconds(600);
+/// A Node that is deleted with this taint cannot register again. A node cannot change its own taints.
+const REVOKE_TAINT: &str = "quorate.io/revoke";
+/// In a record: no certificate is that old.
+const NEVER: i64 = 0;
+
+/// What a node's certificate may be used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Validity {
+    Valid,
+    /// Only to register the deleted Node again.
+    Registration,
+    Revoked,
+}
+
+fn put(area: &str, node: &str, second: i64, ttl: Seconds) -> Op {
+    Op::Put { key: key::internal(area, node), value: format!("{FORMAT} {second}").into(), ttl: Some(ttl) }
 }
 
 /// The record expires with the last certificate that it concerns.
-fn record(node: &str, second: i64) -> Op {
-    let ttl = Seconds(u32::try_from(LEAF_VALIDITY.as_secs()).unwrap_or(u32::MAX));
-    Op::Put { key: record_key(node), value: format!("{FORMAT} {second}").into(), ttl: Some(ttl) }
+fn record(area: &str, node: &str, second: i64) -> Op {
+    put(area, node, second, Seconds(u32::try_from(LEAF_VALIDITY.as_secs()).unwrap_or(u32::MAX)))
 }
 
-async fn deleted_at(storage: &Storage, node: &str) -> Result<Option<i64>, Status> {
-    let (found, _) = storage.store().get(record_key(node), Consistency::Linearizable).await.map_err(read_status)?;
-    let second = |record: Record| record.read(record.words::<1>()?[0]);
-    found.map(|found| second(Record::open(&found)?)).transpose().map_err(stored_status)
+fn second_of(found: &KeyValue) -> Result<i64, Status> {
+    Record::open(found).and_then(|record| record.read(record.words::<1>()?[0])).map_err(stored_status)
 }
 
-/// The guards of a Node: those of its pod range, and the record of its deletion.
+async fn find(storage: &Storage, area: &str, node: &str) -> Result<Option<KeyValue>, Status> {
+    let found = storage.store().get(key::internal(area, node), Consistency::Linearizable).await;
+    Ok(found.map_err(read_status)?.0)
+}
+
+async fn read(storage: &Storage, area: &str, node: &str) -> Result<Option<i64>, Status> {
+    find(storage, area, node).await?.as_ref().map(second_of).transpose()
+}
+
+/// When the certificate that `peer` has presented was issued.
+fn issued_at(peer: &Peer) -> Option<i64> {
+    let (_, certificate) = x509_parser::parse_x509_certificate(peer.certificate.as_ref()?).ok()?;
+    Some(certificate.validity().not_before.timestamp().saturating_add_unsigned(BACKDATE.as_secs()))
+}
+
+fn may_return(node: &Object) -> bool {
+    let conditions = items_at(node, "/status/conditions");
+    let is_silent = conditions.iter().any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown");
+    !is_silent && !items_at(node, "/spec/taints").iter().any(|taint| taint["key"] == REVOKE_TAINT)
+}
+
+/// The guards of a Node: those of its pod range, and the records of its deletion.
 pub(crate) fn guards(request: GuardRequest<'_>) -> BoxFuture<'_, Result<Guards, Status>> {
-    let deleted = request.old.filter(|_| request.new.is_none());
-    let ops = deleted.map(|node| record(node.name(), request.env.clock.wall().as_second())).into_iter().collect();
-    Box::pin(async move { Ok(crate::pod_cidr::guards(request).await?.and(Guards { ops, ..Guards::default() })) })
+    Box::pin(async move {
+        let ops = match request.old.filter(|_| request.new.is_none()) {
+            Some(node) => deletion(request.storage, node, request.env.clock.wall().as_second()).await?,
+            None => Vec::new(),
+        };
+        Ok(crate::pod_cidr::guards(request).await?.and(Guards { ops, ..Guards::default() }))
+    })
+}
+
+async fn deletion(storage: &Storage, node: &Object, second: i64) -> Result<Vec<Op>, Status> {
+    let name = node.name();
+    let returning = if may_return(node) {
+        let before = match read(storage, RETURNING, name).await? {
+            Some(before) => before,
+            None => read(storage, REVOKED, name).await?.unwrap_or(NEVER),
+        };
+        put(RETURNING, name, before, RETURN_WITHIN)
+    } else {
+        Op::Delete { key: key::internal(RETURNING, name) }
+    };
+    Ok(vec![record(DELETED, name, second), record(REVOKED, name, second), returning])
+}
+
+/// The keys that are written when a node's certificates are revoked: `start` followed by the node's name.
+pub fn revoked_range() -> WatchRange {
+    let start: Bytes = key::internal(REVOKED, "");
+    WatchRange { end: prefix_end(&start), start }
+}
+
+/// What `node`, which is connected as `peer`, may use its certificate for. Only a certificate that this member's own state
+/// revokes needs a quorum.
+pub async fn validity(storage: &Storage, peer: &Peer, node: &str) -> Result<Validity, Status> {
+    let local = storage.store().get_unconfirmed(key::internal(REVOKED, node)).await.map_err(read_status)?;
+    let Some(revoked) = local.as_ref().map(second_of).transpose()? else { return Ok(Validity::Valid) };
+    match issued_at(peer).filter(|issued| *issued <= revoked) {
+        Some(issued) => Box::pin(confirm(storage, node, issued)).await,
+        None => Ok(Validity::Valid),
+    }
+}
+
+async fn confirm(storage: &Storage, node: &str, issued: i64) -> Result<Validity, Status> {
+    // The order of the reads matters: a concurrent return removes this record and lowers the next in one transaction.
+    let returning = find(storage, RETURNING, node).await?;
+    if let Some(returning) = returning
+        && let before = second_of(&returning)?
+        && before < issued
+    {
+        if storage.get(&Home::new("", "nodes"), "", node, Consistency::Linearizable).await?.is_none() {
+            return Ok(Validity::Registration);
+        }
+        let compares = vec![Compare::ModRevision { key: returning.key.clone(), revision: returning.mod_revision }];
+        let revoked = match before {
+            NEVER => Op::Delete { key: key::internal(REVOKED, node) },
+            _ => record(REVOKED, node, before),
+        };
+        let then = vec![revoked, Op::Delete { key: returning.key }];
+        storage.commit(Transaction { compares, then, numbering: Numbering::PerObject }).await?;
+    }
+    let is_revoked = read(storage, REVOKED, node).await?.is_some_and(|revoked| issued <= revoked);
+    Ok(if is_revoked { Validity::Revoked } else { Validity::Valid })
 }
 
 /// Why `node`, which is connected as `peer`, gets no further certificate.
 pub async fn objection(storage: &Storage, peer: Option<&Peer>, node: &str) -> Result<Option<String>, Status> {
-    let presented = peer.and_then(|peer| peer.certificate.as_ref());
-    let Some((_, certificate)) = presented.and_then(|der| x509_parser::parse_x509_certificate(der).ok()) else {
-        return Ok(None);
-    };
-    let issued = certificate.validity().not_before.timestamp().saturating_add_unsigned(BACKDATE.as_secs());
-    let is_revoked = deleted_at(storage, node).await?.is_some_and(|deleted| issued <= deleted);
+    let Some(issued) = peer.and_then(issued_at) else { return Ok(None) };
+    let is_revoked = read(storage, DELETED, node).await?.is_some_and(|deleted| issued <= deleted);
     Ok(is_revoked
         .then(|| format!("node {node:?} was deleted after its certificate was issued; join it with a new token")))
 }
 
 /// Keeps a certificate that is issued in the second of the deletion, or by a slower clock, from counting as an older one.
+/// The name now belongs to the new certificate's holder, so the older ones can no longer register it.
 pub async fn before_issuing(storage: &Storage, node: &str, second: i64) -> Result<(), Status> {
-    if deleted_at(storage, node).await?.is_some_and(|deleted| second <= deleted) {
-        let then = vec![record(node, second - 1)];
+    let mut then = Vec::new();
+    for area in [DELETED, REVOKED] {
+        if read(storage, area, node).await?.is_some_and(|recorded| second <= recorded) {
+            then.push(record(area, node, second - 1));
+        }
+    }
+    then.extend(find(storage, RETURNING, node).await?.map(|returning| Op::Delete { key: returning.key }));
+    if !then.is_empty() {
         storage.commit(Transaction { compares: Vec::new(), then, numbering: Numbering::PerObject }).await?;
     }
     Ok(())
