@@ -149,14 +149,21 @@ fn configured(cert: &str, key: &str, ca: Option<&str>) -> anyhow::Result<ServerC
 /// Serve until the scope is cancelled; requests in flight may then finish until the scope is closed. A connection that
 /// fails is its client's affair.
 pub async fn serve(listening: Listening, front: Front, clock: Clock, scope: Scope) {
+    let unauthenticated = Unauthenticated::new(UNAUTHENTICATED_BYTES, clock.clone());
+    accept(listening, front, unauthenticated, clock, scope).await;
+}
+
+async fn accept(listening: Listening, front: Front, unauthenticated: Unauthenticated, clock: Clock, scope: Scope) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let clients = scope.part("clients");
-    let unauthenticated = Unauthenticated::new(UNAUTHENTICATED_BYTES, clock.clone());
     let mut logged = None;
     loop {
         if slots.available_permits() == 0 && logged.is_none_or(|last| clock.now() >= last + LOG_INTERVAL) {
             logged = Some(clock.now());
-            tracing::warn!(limit = MAX_CONNECTIONS, "a client port is at its limit of connections; further clients wait");
+            tracing::warn!(
+                limit = MAX_CONNECTIONS,
+                "a client port is at its limit of connections; further clients wait"
+            );
         }
         let next = async {
             let slot = Arc::clone(&slots).acquire_owned().await;
@@ -308,6 +315,25 @@ mod tests {
         serving.spawn("another-listener", async { panic!("as this test wants") });
         assert_eq!(serving.failed().await, "serving/another-listener has panicked: as this test wants");
         assert_eq!(serving.close(Duration::from_secs(5)).await, Vec::<String>::new());
+    }
+
+    #[tokio::test]
+    async fn silent_connections_make_room_for_a_client() {
+        let (serving, clock) = (Scope::root("serving"), Clock::real());
+        let url = Url { is_tls: false, address: "127.0.0.1:0".to_owned() };
+        let listening = Listening::on("--listen", &url, &ClientTls::default()).await.unwrap();
+        let address = listening.local_addr().unwrap();
+        let front = Front::plain(Router::new().route("/livez", get(async || "ok")));
+        let total = Unauthenticated::new(8 * HEAD_BYTES, clock.clone());
+        serving.spawn_lasting("listener", accept(listening, front, total, clock.clone(), serving.clone()));
+        let mut silent = Vec::new();
+        for _ in 0..12 {
+            silent.push(TcpStream::connect(address).await.unwrap());
+        }
+        assert!(asked(address, "/livez").await.ends_with("ok"));
+        let closed = clock.timeout(Duration::from_secs(60), silent[0].read_u8()).await.expect("the oldest is closed");
+        assert_eq!(closed.unwrap_err().kind(), std::io::ErrorKind::UnexpectedEof);
+        serving.cancel();
     }
 
     fn self_signed(name: &str) -> rcgen::CertifiedKey<rcgen::KeyPair> {
