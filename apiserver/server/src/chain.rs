@@ -31,6 +31,7 @@ use tracing::Instrument;
 
 use crate::backup::SNAPSHOT_PATH;
 use crate::call::{Call, is_long_running};
+use crate::memory::offload;
 use crate::serve::Seen;
 use crate::server::Server;
 use crate::{compress, pretty, respond, router};
@@ -61,11 +62,13 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     call.memory.open(&call.identity, &call.info, &call.parts)?;
     let seat = filters::take_seat(call, deadline).await?;
     let is_watch = call.info.action == Action::Resource(Verb::Watch);
+    let account = call.memory.clone();
     let rest = async {
         filters::authorize(call).await?;
         Ok(router::dispatch(call).await?)
     };
     // On the heap: in one piece with all steps around it, it is too deep a type for the compiler.
+    let rest = offload::poll(move || account.work_bytes(), rest.boxed());
     filters::run_in_seat(seat, is_watch, rest.boxed()).await
 }
 

@@ -10,6 +10,7 @@
 mod account;
 mod frames;
 mod ledger;
+pub(crate) mod offload;
 mod pool;
 pub(crate) mod weight;
 

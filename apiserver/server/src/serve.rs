@@ -24,7 +24,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use nix::sys::socket::{setsockopt, sockopt};
+use nix::sys::socket::{Backlog, listen, setsockopt, sockopt};
 use parking_lot::Mutex;
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
@@ -48,6 +48,8 @@ use slots::{Slot, Slots};
 
 /// The default of [`crate::server::Config::max_connections`].
 pub const MAX_CONNECTIONS: u32 = 32_768;
+/// Connections that wait to be accepted. Beyond it the kernel drops them, and their clients try again only after a second.
+const BACKLOG: i32 = 1024;
 /// Streams a client may have open on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 1_000;
 /// A client may give up so many requests at once, and keep its connection.
@@ -87,6 +89,9 @@ impl Server {
             let mut tls = tls;
             tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             let acceptor = TlsAcceptor::from(Arc::new(tls));
+            if let Err(error) = Backlog::new(BACKLOG).and_then(|backlog| listen(&listener, backlog)) {
+                tracing::debug!(%error, "the backlog stays as it is");
+            }
             let scope = self.requests().child("connections");
             let most = self.config().max_connections as usize;
             let slots = Arc::new(Semaphore::new(most));
@@ -173,7 +178,12 @@ impl Seen {
     }
 
     /// Beyond a limit the connection stays an unauthenticated one, and the request is refused unless it is a health check.
-    pub(crate) fn note_credentials(&self, identity: &Identity, info: &RequestInfo, budget: &Budget) -> Result<(), Status> {
+    pub(crate) fn note_credentials(
+        &self,
+        identity: &Identity,
+        info: &RequestInfo,
+        budget: &Budget,
+    ) -> Result<(), Status> {
         let (rank, mut slot) = (Rank::of(identity, info), self.slot.lock());
         if let Some(slot) = slot.as_mut() {
             return if slot.serves(rank) { Ok(()) } else { Err(budget.refuse(Limit::Connections)) };

@@ -205,6 +205,7 @@ async fn unauthenticated_connections_share_one_total() {
     assert_eq!(get(&small.pki, small.address, Some(&small.pki.admin().unwrap()), CONFIG_MAPS).await.0, 200);
     assert!(small.gauge(r#"memory_used_bytes{pool="unauthenticated"}"#).await <= 8 << 20);
     assert_eq!(open(&mut user, CONFIG_MAPS).await.status(), 200);
+    drop(silent);
 }
 
 #[tokio::test]
@@ -225,4 +226,5 @@ async fn at_the_limit_of_connections_clients_are_told_and_the_reserves_remain() 
     assert_eq!(open(&mut lease, "/apis/coordination.k8s.io/v1/namespaces/a/leases/n").await.status(), 404);
     assert_eq!(open(&mut lease, CONFIG_MAPS).await.status(), 429);
     assert_eq!(get(pki, address, Some(&pki.admin().unwrap()), CONFIG_MAPS).await.0, 200);
+    drop(held);
 }

@@ -12,6 +12,7 @@ use quorate_api::status::Status;
 use quorate_apiserver_pki::identity::{ANONYMOUS, Identity};
 use quorate_apiserver_storage::Stored;
 
+use super::offload::HEAVY_BYTES;
 use super::weight::{self, COPIES};
 use super::{Budget, Charge, Limit, Payer, Rank, Tier, is_system};
 use crate::serve::{Arrival, STREAM_WINDOW_BYTES};
@@ -163,12 +164,20 @@ impl Account {
         budget.work.wait(self.payer(), bytes, 0, limit).await.ok_or_else(|| budget.refuse(Limit::Work))
     }
 
+    pub(crate) fn work_bytes(&self) -> usize {
+        self.0.state.lock().work.bytes()
+    }
+
     async fn raise_work(&self, level: usize) -> Result<(), Status> {
-        let (budget, held) = (&self.0.budget, self.0.state.lock().work.bytes());
+        let (budget, held) = (&self.0.budget, self.work_bytes());
         if level > held {
             let charge = budget.work.wait(self.payer(), level - held, held, WAIT).await;
             let charge = charge.ok_or_else(|| budget.refuse(Limit::Work))?;
             self.0.state.lock().work.absorb(charge);
+            if level >= HEAVY_BYTES {
+                // The next poll is offloaded.
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }

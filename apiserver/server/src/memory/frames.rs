@@ -61,8 +61,11 @@ impl http_body::Body for Metered {
             self.rest = attach(data, (self.account.clone(), charge));
         }
         // An empty rest would still keep its charge.
-        let piece =
-            if self.rest.len() > PIECE_BYTES { self.rest.split_to(PIECE_BYTES) } else { std::mem::take(&mut self.rest) };
+        let piece = if self.rest.len() > PIECE_BYTES {
+            self.rest.split_to(PIECE_BYTES)
+        } else {
+            std::mem::take(&mut self.rest)
+        };
         Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 

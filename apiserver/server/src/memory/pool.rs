@@ -48,7 +48,13 @@ impl Pool {
     }
 
     /// Waits up to `limit` for `bytes` more, for a request that has `held` already.
-    pub(super) async fn wait(self: &Arc<Self>, payer: Payer, bytes: usize, held: usize, limit: Duration) -> Option<Charge> {
+    pub(super) async fn wait(
+        self: &Arc<Self>,
+        payer: Payer,
+        bytes: usize,
+        held: usize,
+        limit: Duration,
+    ) -> Option<Charge> {
         let want = Want { payer, bytes: bytes.min(self.largest.saturating_sub(held)), held };
         if want.bytes == 0 || self.ledger.lock().take_in_turn(want) {
             return Some(self.granted(want));

@@ -54,7 +54,8 @@ pub(crate) fn of_value(value: &Value) -> usize {
     match value {
         Value::Object(fields) => of_map(fields),
         Value::Array(items) => {
-            ARRAY_BYTES + items.iter().map(|item| VALUE_BYTES + of_value(item)).sum::<usize>().saturating_sub(VALUE_BYTES)
+            ARRAY_BYTES
+                + items.iter().map(|item| VALUE_BYTES + of_value(item)).sum::<usize>().saturating_sub(VALUE_BYTES)
         }
         Value::String(text) => text.len(),
         Value::Null | Value::Bool(_) | Value::Number(_) => 0,

@@ -29,7 +29,10 @@ enum Reader {
     /// So many bytes were those of HTTP/2's preface.
     Preface(usize),
     /// Bytes since the server last wrote, and the most that these have been.
-    Http1 { turn: usize, most: usize },
+    Http1 {
+        turn: usize,
+        most: usize,
+    },
     Http2(Frames),
 }
 
@@ -84,7 +87,7 @@ impl Frames {
             if self.filled < FRAME_HEADER_BYTES {
                 self.header[self.filled] = *first;
                 self.filled += 1;
-                self.left = self.header[..3].iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
+                self.left = self.header[..3].iter().fold(0, |length, byte| (length << 8) | usize::from(*byte));
                 bytes = rest;
             } else {
                 let count = self.left.min(bytes.len());

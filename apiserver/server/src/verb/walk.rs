@@ -15,8 +15,8 @@ use quorate_apiserver_storage::{Borrowed, Stored, read_status, stored_status};
 use quorate_raft_store::{Consistency, Revision, Scan, Store, Visitor, key_after};
 
 use super::selection::Selection;
-use crate::memory::Charge;
 use crate::memory::weight::{self, LARGE_BYTES, READ_COPIES};
+use crate::memory::{Charge, offload};
 use crate::present::Presenter;
 use crate::server::Server;
 
@@ -141,7 +141,12 @@ impl Walk {
     }
 
     /// Waits up to `limit` for the memory of a step of `bytes`.
-    pub(super) async fn reserve(&self, presenter: &Presenter, bytes: usize, limit: Duration) -> Result<Reserved, Status> {
+    pub(super) async fn reserve(
+        &self,
+        presenter: &Presenter,
+        bytes: usize,
+        limit: Duration,
+    ) -> Result<Reserved, Status> {
         let memory = &self.selection.memory;
         let buffer = memory.buffer((bytes + self.next.bytes) * presenter.expansion(), limit).await?;
         Ok(Reserved { buffer, _work: memory.work(READ_COPIES * self.next.tree, limit).await? })
@@ -149,7 +154,7 @@ impl Walk {
 
     /// Gives `sink` about `bytes` of stored objects. One that reads them needs [`Walk::reserve`] first.
     pub(super) async fn step<S: Sink>(&mut self, sink: S, bytes: usize) -> Result<S, Status> {
-        let (selection, allowed) = (Arc::clone(&self.selection), std::mem::take(&mut self.next).bytes);
+        let (selection, Large { bytes: allowed, tree }) = (Arc::clone(&self.selection), std::mem::take(&mut self.next));
         let mut step = Step { selection, sink, held: Vec::new(), left: bytes, allowed, next: None, outcome: Ok(()) };
         while let Some(scan) = self.rest.clone() {
             let end = scan.end.clone();
@@ -157,7 +162,7 @@ impl Walk {
             (step, scanned) = self.store.scan(scan, self.consistency, step).await.map_err(read_status)?;
             (self.rest, self.revision, self.consistency) = (scanned.rest, scanned.revision, Consistency::Local);
             if !step.held.is_empty()
-                && let Some(start) = Box::pin(step.take_held()).await?
+                && let Some(start) = offload::poll(move || READ_COPIES * tree, Box::pin(step.take_held())).await?
             {
                 self.rest = Some(Scan { start, end, revision: Some(self.revision) });
             }
@@ -174,7 +179,7 @@ impl Walk {
 struct Step<S> {
     selection: Arc<Selection>,
     sink: S,
-    /// From the first that has to be lifted on, which the store's threads cannot wait for.
+    /// From the first that has to be lifted, or is slow to decode, on: the store's threads have other reads to serve.
     held: Vec<Stored>,
     left: usize,
     /// The length of the one large object that this step may take.
@@ -184,6 +189,10 @@ struct Step<S> {
 }
 
 impl<S: Sink> Step<S> {
+    fn is_selected(&self, key: &[u8], value: &[u8], modified: Revision) -> bool {
+        Borrowed::from_parts(key, value, modified).is_ok_and(|stored| self.selection.matches(&stored))
+    }
+
     /// Whether a large object has to wait for the next step.
     fn defers(&mut self, key: &[u8], value: &[u8], modified: Revision) -> bool {
         let Ok(stored) = Borrowed::from_parts(key, value, modified) else { return false };
@@ -218,10 +227,12 @@ impl<S: Sink> Visitor for Step<S> {
         if self.left == 0 || self.outcome.is_err() || self.sink.has_enough() {
             return ControlFlow::Break(());
         }
-        if S::READS && value.len() > LARGE_BYTES && self.defers(key, value, modified) {
+        let is_large = S::READS && value.len() > LARGE_BYTES;
+        if is_large && self.defers(key, value, modified) {
             return ControlFlow::Break(());
         }
-        if S::READS && (!self.held.is_empty() || !convert::is_current(&self.selection.lifter.row, value)) {
+        let is_slow = is_large && self.sink.decodes() && self.is_selected(key, value, modified);
+        if S::READS && (is_slow || !self.held.is_empty() || !convert::is_current(&self.selection.lifter.row, value)) {
             self.left = self.left.saturating_sub(value.len().max(self.selection.text_bytes));
             let stored = Stored::from_parts(Bytes::copy_from_slice(key), Bytes::copy_from_slice(value), modified);
             self.outcome = stored.map(|stored| self.held.push(stored)).map_err(stored_status);

@@ -57,7 +57,9 @@ async fn until_lost(user: &Target, kind: &Kind, tally: &Tally, sent: &mut u64) -
                 tally.add(kind.name, head.status.as_str());
             }
             Err(error) => {
-                let Some(Ok(status)) = error.to_string().get(..3).map(str::parse::<StatusCode>) else { return Err(error) };
+                let Some(Ok(status)) = error.to_string().get(..3).map(str::parse::<StatusCode>) else {
+                    return Err(error);
+                };
                 tally.add(kind.name, status.as_str());
                 tokio::time::sleep(PAUSE).await;
             }
@@ -79,8 +81,16 @@ pub(super) const HOARDS: [Hoard; 10] = [
     Hoard { name: "unauthenticated, long heads", connections: 2000, frames: |_| long_head(1) },
     Hoard { name: "unauthenticated, packed heads", connections: 2000, frames: |_| packed_head() },
     Hoard { name: "unauthenticated, unread answers", connections: 1000, frames: |_| unread("", "/version", 100) },
-    Hoard { name: "user, long heads", connections: 1000, frames: |user| [unread(user, "/api", 1), long_head(3)].concat() },
-    Hoard { name: "user, unread objects", connections: 20, frames: |user| unread(user, &format!("{CONFIG_MAPS}/c1"), 50) },
+    Hoard {
+        name: "user, long heads",
+        connections: 1000,
+        frames: |user| [unread(user, "/api", 1), long_head(3)].concat(),
+    },
+    Hoard {
+        name: "user, unread objects",
+        connections: 20,
+        frames: |user| unread(user, &format!("{CONFIG_MAPS}/c1"), 50),
+    },
     Hoard { name: "user, unread lists", connections: 20, frames: |user| unread(user, CONFIG_MAPS, 50) },
     Hoard {
         name: "user, unread indented JSON",
@@ -109,7 +119,9 @@ impl Hoard {
             let dialled = tokio::time::timeout(DIAL_DEADLINE, dial(&user, &frames)).await.ok().and_then(Result::ok);
             tally.add(self.name, if dialled.is_some() { "sent" } else { "broken off" });
             held.push_front(dialled);
-            held.truncate(self.connections);
+            if held.len() > self.connections {
+                held.pop_back();
+            }
             tokio::time::sleep(pause).await;
         }
     }

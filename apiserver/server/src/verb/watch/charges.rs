@@ -9,7 +9,7 @@ use quorate_raft_store::{Change, Event};
 
 use super::{CHUNK_BYTES, STALL_LIMIT, Stop, Stream};
 use crate::memory::weight::{self, LARGE_BYTES, READ_COPIES};
-use crate::memory::{Account, Charge, WAIT};
+use crate::memory::{Account, Charge, WAIT, offload};
 use crate::watch::EventKind;
 
 /// A watch that cannot send for so long keeps events that nobody else needs any more.
@@ -54,7 +54,7 @@ impl Stream {
         let decodes = stored.json_len() > LARGE_BYTES && !self.framer.presenter.is_cut_from_stored();
         let tree = if decodes { weight::of_json(stored.body()) } else { 0 };
         let work = self.selection.memory.work(READ_COPIES * tree, STALL_LIMIT).await?;
-        self.framer.push(Some(kind), stored, &mut self.out)?;
+        offload::run(work.bytes(), || self.framer.push(Some(kind), stored, &mut self.out))?;
         drop(work);
         self.unread = self.out.charge(buffer);
         self.send().await
