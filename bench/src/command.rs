@@ -12,6 +12,7 @@ mod guarded;
 mod jobs;
 mod list_pods;
 mod memory;
+mod overload;
 mod pods;
 mod schedule;
 mod start;
@@ -56,6 +57,8 @@ enum Command {
     Jobs(jobs::Flags),
     /// Pods from creation to binding, on nodes that it creates.
     Schedule(schedule::Flags),
+    /// Live nodes and endpoints through a stall and an overload of the server; it needs simulated nodes.
+    Overload(overload::Flags),
     /// Server-side applies by many clients at once.
     Applies(applies::Flags),
     /// What an admission webhook adds to a create.
@@ -132,6 +135,7 @@ async fn measure(command: Command) -> Result<Report> {
         Command::Pods(flags) => pods::run(&flags).await,
         Command::Jobs(flags) => jobs::run(&flags).await,
         Command::Schedule(flags) => schedule::run(&flags).await,
+        Command::Overload(flags) => overload::run(&flags).await,
         Command::Applies(flags) => applies::run(&flags).await,
         Command::Guarded(flags) => guarded::run(&flags).await,
         Command::Audited(flags) => audited::run(&flags).await,

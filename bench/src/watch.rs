@@ -23,7 +23,7 @@ pub(crate) struct Object<Spec, Status> {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Metadata {
     pub(crate) name: String,
-    resource_version: String,
+    pub(crate) resource_version: String,
 }
 
 #[derive(Deserialize)]
@@ -47,25 +47,30 @@ impl<'a> Watch<'a> {
     }
 
     /// The objects that have arrived, possibly none; an error if nothing comes within `limit`.
-    #[expect(clippy::disallowed_methods, reason = "it waits for a real server")]
     pub(crate) async fn next<Spec: DeserializeOwned, Status: DeserializeOwned>(
         &mut self,
         limit: Duration,
     ) -> Result<Vec<Object<Spec, Status>>> {
-        let Some(frame) = tokio::time::timeout(limit, self.events.frame()).await? else {
+        let Some(objects) = self.next_as::<Object<Spec, Status>>(limit).await? else {
             let resumed = Self::open(self.pool, format!("{}&resourceVersion={}", self.path, self.version)).await?;
             (self.events, self.unread) = (resumed.events, Vec::new());
             return Ok(Vec::new());
         };
-        self.unread.extend_from_slice(&frame?.into_data().unwrap_or_default());
-        let whole = self.unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-        let events = serde_json::Deserializer::from_slice(&self.unread[..whole]).into_iter::<Event<_>>();
-        let objects: Vec<Object<Spec, Status>> =
-            events.map(|event| Ok(event.context("a watch event")?.object)).collect::<Result<_>>()?;
-        self.unread.drain(..whole);
         if let Some(last) = objects.last() {
             self.version.clone_from(&last.metadata.resource_version);
         }
         Ok(objects)
+    }
+
+    /// Like [`Self::next`] for objects of any shape, but `None` when the server has ended the watch.
+    #[expect(clippy::disallowed_methods, reason = "it waits for a real server")]
+    pub(crate) async fn next_as<T: DeserializeOwned>(&mut self, limit: Duration) -> Result<Option<Vec<T>>> {
+        let Some(frame) = tokio::time::timeout(limit, self.events.frame()).await? else { return Ok(None) };
+        self.unread.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        let whole = self.unread.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
+        let events = serde_json::Deserializer::from_slice(&self.unread[..whole]).into_iter::<Event<T>>();
+        let objects = events.map(|event| Ok(event.context("a watch event")?.object)).collect::<Result<_>>()?;
+        self.unread.drain(..whole);
+        Ok(Some(objects))
     }
 }
