@@ -69,7 +69,7 @@ fn every_bug_on_purpose_is_caught() {
 }
 
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
-const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 7] = [
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 10] = [
     ("force-delete", Workload::StatefulSet, Check::Ordinal),
     ("unbounded-ledger", Workload::Packing, Check::Capacity),
     ("unready-pods", Workload::Rollout, Check::Converged),
@@ -77,6 +77,9 @@ const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 7] = [
     ("unguarded-eviction", Workload::Evictions, Check::Budget),
     ("owner-by-name", Workload::Owners, Check::Owners),
     ("early-lease", Workload::Federation, Check::AtMostOne),
+    ("move-deletes-claim-owner", Workload::Claims, Check::Claims),
+    ("move-empties-before-ready", Workload::Moves, Check::Moves),
+    ("stall-counts-against-nodes", Workload::Registers, Check::LiveNodes),
 ];
 /// Those of them that lack the bug's workload are not run.
 const CONTROL_PLANE_SEEDS: u64 = 100;

@@ -60,6 +60,11 @@ impl Balancer {
         Arc::new(move |request| Box::pin(Arc::clone(&balancer).send(identity.clone(), request)))
     }
 
+    pub(crate) fn reaches_majority(&self) -> bool {
+        let reached = self.members.iter().filter(|member| !self.context.network.separates(&self.host, &member.host));
+        reached.count() * 2 > self.members.len()
+    }
+
     async fn probe(self: Arc<Self>) {
         let mut silent_probes = vec![0; self.members.len()];
         loop {

@@ -2,12 +2,16 @@
 
 mod api;
 mod batch;
+mod claims;
 mod converged;
 pub(crate) mod coverage;
 mod disruption;
 mod instances;
 mod limits;
+mod moves;
+mod nodes;
 mod owners;
+mod restore;
 #[cfg(test)]
 mod tests;
 
@@ -52,6 +56,14 @@ pub enum Check {
     Converged,
     /// No task panics, no process fails by itself, and nothing runs outside the simulation's thread.
     Failure,
+    /// No claim or volume is deleted unless a user deleted the claim, its template, or the template of its owner.
+    Claims,
+    /// A move between clusters never lowers the ready replicas below those of the template.
+    Moves,
+    /// No node whose agent is alive and connected is marked NotReady.
+    LiveNodes,
+    /// Until its restore is confirmed, a hub deletes and rolls back nothing in its members.
+    Restore,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,7 +82,7 @@ impl fmt::Display for Violation {
 type OfCluster = fn(&Cluster) -> Vec<String>;
 type OfHistory = fn(&History) -> Vec<String>;
 
-const OF_EACH_CLUSTER: [(Check, OfCluster); 13] = [
+const OF_EACH_CLUSTER: [(Check, OfCluster); 12] = [
     (Check::Linearizable, api::registers),
     (Check::Linearizable, api::lists),
     (Check::Watch, api::watches),
@@ -83,15 +95,20 @@ const OF_EACH_CLUSTER: [(Check, OfCluster); 13] = [
     (Check::CronSlot, batch::cron_slots),
     (Check::Quota, limits::quota),
     (Check::Owners, owners::collected_too_early),
-    (Check::Owners, owners::orphans),
 ];
 
-const OF_THE_WHOLE: [(Check, OfHistory); 7] = [
+const OF_THE_WHOLE: [(Check, OfHistory); 13] = [
+    (Check::Owners, final_orphans),
     (Check::Owners, owners::wrongly_deleted),
     (Check::Ordinal, instances::ordinals),
     (Check::Binding, instances::bindings),
     (Check::JobCounts, batch::job_counts),
     (Check::AtMostOne, instances::at_most_one),
+    (Check::Claims, claims::lost),
+    (Check::Claims, claims::lost_volumes),
+    (Check::Moves, moves::shortfalls),
+    (Check::LiveNodes, nodes::wrongly_marked),
+    (Check::Restore, restore::unconfirmed_changes),
     (Check::Converged, converged::pending),
     (Check::Failure, |history| history.failures.clone()),
 ];
@@ -102,7 +119,7 @@ pub(crate) fn all(history: &History) -> Vec<Violation> {
         let violation = |text| Violation { check, counterexample: format!("{prefix}{text}") };
         violations.extend(found.into_iter().take(REPORTED_MAX).map(violation));
     };
-    for (name, cluster) in &history.clusters {
+    for (name, cluster) in history.all_clusters() {
         for (check, find) in OF_EACH_CLUSTER {
             report(check, &format!("in {name}, "), find(cluster));
         }
@@ -113,7 +130,13 @@ pub(crate) fn all(history: &History) -> Vec<Violation> {
     violations
 }
 
+/// A hub that was lost has no final state.
+fn final_orphans(history: &History) -> Vec<String> {
+    let of_cluster = |(name, cluster)| owners::orphans(cluster).into_iter().map(move |it| format!("in {name}, {it}"));
+    history.clusters.iter().flat_map(of_cluster).collect()
+}
+
 /// Whether the checks of the final state would pass now.
 pub(crate) fn has_converged(history: &History) -> bool {
-    converged::pending(history).is_empty() && history.clusters.values().all(|it| owners::orphans(it).is_empty())
+    converged::pending(history).is_empty() && final_orphans(history).is_empty()
 }

@@ -1,6 +1,6 @@
 //! What a run records: each store's log, what clients saw, what the runtimes ran, and the faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -8,18 +8,29 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::object::is_deleting;
 use crate::plan::FaultKind;
 
 /// Simulated time since the run began.
 pub(crate) type Time = Duration;
 
+pub(crate) const CLAIMS: &str = "core/persistentvolumeclaims";
+pub(crate) const CLUSTERS: &str = "federation.quorate.io/clusters";
 pub(crate) const CONFIG_MAPS: &str = "core/configmaps";
+pub(crate) const DATABASES: &str = "example.com/databases";
+pub(crate) const DECISIONS: &str = "federation.quorate.io/placementdecisions";
 pub(crate) const DEPLOYMENTS: &str = "apps/deployments";
 pub(crate) const JOBS: &str = "batch/jobs";
+pub(crate) const LEASES: &str = "coordination.k8s.io/leases";
 pub(crate) const NODES: &str = "core/nodes";
+pub(crate) const PLACEMENTS: &str = "federation.quorate.io/placements";
 pub(crate) const PODS: &str = "core/pods";
 pub(crate) const QUOTAS: &str = "core/resourcequotas";
 pub(crate) const REPLICA_SETS: &str = "apps/replicasets";
+pub(crate) const STATEFUL_SETS: &str = "apps/statefulsets";
+pub(crate) const VOLUMES: &str = "core/persistentvolumes";
+/// The ConfigMap in which a restored hub lists what it would change.
+pub(crate) const RESTORE_REPORT: &str = "kube-system/quorate-federation-restore";
 /// The name of the cluster that is a federation hub.
 pub(crate) const HUB: &str = "hub";
 
@@ -30,9 +41,32 @@ pub struct History {
     /// By container id.
     pub(crate) containers: BTreeMap<String, Container>,
     pub(crate) faults: Vec<Fault>,
+    /// By node: the samples at which its agent was stopped, or cut off from most members of its cluster.
+    pub(crate) outages: BTreeMap<String, Vec<Time>>,
+    /// What users of [`crate::Workload::Claims`] have asked to delete.
+    pub(crate) deletions: Vec<Deletion>,
+    pub(crate) restore: Option<Restore>,
     /// Processes that failed by themselves, and steps of the workload that were refused.
     pub(crate) failures: Vec<String>,
     pub(crate) ended: Time,
+}
+
+#[derive(Debug, Hash)]
+pub(crate) struct Deletion {
+    pub(crate) uid: String,
+    pub(crate) sent: Time,
+    /// False for `--cascade=orphan`.
+    pub(crate) cascades: bool,
+}
+
+/// A restore of the hub. From then on `History::clusters` has the new hub, whose log begins with the backup's objects.
+#[derive(Debug, Default)]
+pub(crate) struct Restore {
+    pub(crate) lost: Cluster,
+    pub(crate) backed_up: Time,
+    pub(crate) at: Time,
+    /// When the administrator first sent the confirmation.
+    pub(crate) confirmed: Option<Time>,
 }
 
 #[derive(Debug, Default)]
@@ -177,6 +211,11 @@ impl Change {
     pub(crate) fn created(&self, resource: &str) -> Option<&Value> {
         self.new.as_deref().filter(|_| self.old.is_none() && self.resource == resource)
     }
+
+    /// The object as it was, if this removes it or sets its deletion timestamp, and it had none.
+    pub(crate) fn deleted(&self) -> Option<&Value> {
+        self.old.as_deref().filter(|old| !is_deleting(old) && self.new.as_deref().is_none_or(is_deleting))
+    }
 }
 
 impl Cluster {
@@ -185,6 +224,20 @@ impl Cluster {
         let old = self.state.set(resource, key, new.clone());
         self.log.push(Change { revision, at, resource: resource.to_owned(), key: key.to_owned(), old, new });
         self.head = revision;
+    }
+
+    /// What a restore of a backup at `revision` must give, if it moves all revisions on by `bump`.
+    pub(crate) fn restored(&self, revision: u64, bump: u64, at: Time) -> Self {
+        let saved = self.log.iter().take_while(|change| change.revision <= revision);
+        let last: BTreeMap<_, _> = saved.map(|change| ((&change.resource, &change.key), change)).collect();
+        let by_revision: BTreeSet<_> = last.iter().map(|(name, change)| (change.revision, name)).collect();
+        let mut restored = Self::default();
+        for (revision, name @ (resource, key)) in by_revision {
+            if let Some(object) = last[name].new.as_deref() {
+                restored.append(revision + bump, at, resource, key, Some(object.clone()));
+            }
+        }
+        Self { head: revision + bump, ..restored }
     }
 
     /// Visits each change with the state that it leaves.
@@ -208,6 +261,21 @@ impl Container {
 }
 
 impl History {
+    /// Every cluster, after the hub that a restore has replaced.
+    pub(crate) fn all_clusters(&self) -> impl Iterator<Item = (&'static str, &Cluster)> {
+        let lost = self.restore.iter().map(|restore| (HUB, &restore.lost));
+        lost.chain(self.clusters.iter().map(|(name, cluster)| (*name, cluster)))
+    }
+
+    pub(crate) fn member_clusters(&self) -> impl Iterator<Item = (&'static str, &Cluster)> {
+        self.all_clusters().filter(|(name, _)| *name != HUB)
+    }
+
+    /// In the order of time, across a restore.
+    pub(crate) fn hub_changes(&self) -> impl Iterator<Item = &Change> {
+        self.all_clusters().filter(|(name, _)| *name == HUB).flat_map(|(_, hub)| &hub.log)
+    }
+
     /// How many faults of each kind took effect.
     pub fn hits(&self) -> BTreeMap<FaultKind, usize> {
         let mut hits = BTreeMap::new();
@@ -219,7 +287,7 @@ impl History {
 
     /// How much was recorded, in one line.
     pub fn summary(&self) -> String {
-        let sum = |count: fn(&Cluster) -> usize| self.clusters.values().map(count).sum::<usize>();
+        let sum = |count: fn(&Cluster) -> usize| self.all_clusters().map(|(_, it)| count(it)).sum::<usize>();
         format!(
             "{} s, {} changes, {} reads and writes, {} watch events, {} containers, {} faults",
             self.ended.as_secs(),
@@ -233,8 +301,8 @@ impl History {
 
     pub(crate) fn trace(&self, of_messages: u64) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (of_messages, &self.containers, &self.faults).hash(&mut hasher);
-        for cluster in self.clusters.values() {
+        (of_messages, &self.containers, &self.faults, &self.outages, &self.deletions).hash(&mut hasher);
+        for (_, cluster) in self.all_clusters() {
             (&cluster.lists, &cluster.watches, &cluster.operations).hash(&mut hasher);
             for change in &cluster.log {
                 (change.revision, change.at, &change.resource, &change.key).hash(&mut hasher);
@@ -255,7 +323,7 @@ impl fmt::Display for History {
         for Container { node, pod, uid, from, until, .. } in self.containers.values() {
             lines.push((*from, format!("container of {pod} ({uid}) on {node} until {until:.3?}")));
         }
-        for (name, cluster) in &self.clusters {
+        for (name, cluster) in self.all_clusters() {
             for change in &cluster.log {
                 let mut line = format!("{name} {} {} {} ", change.revision, change.resource, change.key);
                 match &change.new {

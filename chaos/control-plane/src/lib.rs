@@ -88,6 +88,7 @@ async fn simulate(plan: &Plan) -> anyhow::Result<Run> {
     match clock.timeout(STARTUP_LIMIT, Box::pin(started)).await {
         Ok(Ok(())) => {
             tokio::join!(Box::pin(nemesis::run(plan, &world)), Box::pin(users.run(plan)));
+            users.clean_up(plan).await;
             converge(&world).await;
         }
         Ok(Err(error)) => recorder.failure(format!("the world does not start: {error:#}")),

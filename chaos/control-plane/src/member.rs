@@ -1,6 +1,7 @@
 //! A member's machine: its disk, and the process of store and API server that runs on it.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_apiserver::{Server, bootstrap, founding};
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
+use quorate_raft_store::backup::{self, BUMP_REVISION, Restore, Restored};
 use quorate_raft_store::{Config, Disk, Network, SimulatedDisk, Store, Timers};
 
 use crate::history::HUB;
@@ -177,6 +179,24 @@ impl Member {
         store.close().await;
         self.context.network.peers.kill(&address(&self.host));
         self.await_exit(scope).await;
+    }
+
+    /// Replaces the disk of a stopped member, as `quorate snapshot restore` does.
+    pub(crate) fn restore(&self, snapshot: &Path) -> anyhow::Result<Restored> {
+        let disk = SimulatedDisk::default();
+        let restore = Restore {
+            snapshot: snapshot.to_owned(),
+            data_dir: PathBuf::new(),
+            disk: Disk::Simulated(disk.clone()),
+            name: self.host.clone(),
+            members: self.peers.clone(),
+            bump_revision: BUMP_REVISION,
+            replay: None,
+        };
+        let restored = backup::restore(&restore, &self.random)?;
+        disk.set_slow(USUAL_SYNC, self.random.clone());
+        *self.disk.lock() = disk;
+        Ok(restored)
     }
 
     async fn await_exit(&self, scope: Scope) {

@@ -1,15 +1,17 @@
 //! Injects the planned faults, undoes each, and records what shows that it took effect.
 
+mod hub;
+mod stall;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_env::{Clock, Random};
+use quorate_env::Random;
 use quorate_raft_store::{Revision, SimulatedDisk};
 
-use crate::history::{DEPLOYMENTS, Fault, JOBS, NODES, PODS, REPLICA_SETS};
+use crate::history::{DEPLOYMENTS, Fault, JOBS, LEASES, NODES, PODS, REPLICA_SETS};
 use crate::member::{Member, USUAL_SYNC};
 use crate::network::{Effect, Way};
 use crate::node::Node;
@@ -19,6 +21,8 @@ use crate::world::{Cluster, World};
 
 const SLOW_SYNC: Duration = Duration::from_millis(600);
 const CLOCK_JUMPS_MILLIS: [i64; 4] = [-70_000, -5_000, 5_000, 70_000];
+const HOUR_MILLIS: i64 = 3_600_000;
+const CLOCK_STEPS_MILLIS: [i64; 4] = [-400 * 24 * HOUR_MILLIS, -HOUR_MILLIS, HOUR_MILLIS, 400 * 24 * HOUR_MILLIS];
 const STALLED_RESOURCES: [&str; 7] = [PODS, PODS, PODS, REPLICA_SETS, DEPLOYMENTS, JOBS, NODES];
 /// For a compaction or a transfer of leadership.
 const REQUEST_LIMIT: Duration = Duration::from_secs(3);
@@ -46,6 +50,9 @@ pub(crate) async fn run(plan: &Plan, world: &World) {
         recorder.history().faults.push(fault);
     });
     join_all(faults.map(Box::pin)).await;
+    if let Err(error) = hub::undo_drains(world).await {
+        recorder.failure(format!("a drain is not undone: {error:#}"));
+    }
 }
 
 impl<'a> Nemesis<'a> {
@@ -71,7 +78,7 @@ impl<'a> Nemesis<'a> {
             FaultKind::IsolateMember => self.isolate(hosts(member, &[])).await,
             FaultKind::IsolateNode => self.isolate(hosts(&[], node)).await,
             FaultKind::Partition => self.isolate(hosts(member, &self.nodes_of_zone())).await,
-            FaultKind::IsolateCluster => self.isolate(self.cluster_of_singleton().hosts()).await,
+            FaultKind::IsolateCluster => self.isolate(self.cluster_running(AT_MOST_ONE).hosts()).await,
             FaultKind::OneWayCut => {
                 let (one, all) = (hosts(member, &[]), self.world.hosts());
                 let ways = if self.random.below(2) == 0 { ways(&one, &all) } else { ways(&all, &one) };
@@ -84,14 +91,29 @@ impl<'a> Nemesis<'a> {
                 self.disk(|disk, on| disk.set_slow(if on { SLOW_SYNC } else { USUAL_SYNC }, random.clone())).await
             }
             FaultKind::FullDisk => self.disk(SimulatedDisk::set_full).await,
-            FaultKind::ClockJump if self.random.below(3) == 0 => self.jump(&self.node.host, &self.node.env.clock).await,
-            FaultKind::ClockJump => self.jump(&self.member.host, &self.member.clock).await,
+            FaultKind::ClockJump => self.jump(&CLOCK_JUMPS_MILLIS).await,
+            FaultKind::ClockStep => self.jump(&CLOCK_STEPS_MILLIS).await,
             FaultKind::LeaderTransfer => self.transfer_leadership().await,
             FaultKind::Compaction => self.compact().await,
-            FaultKind::StalledWatch => self.stall_watch().await,
+            FaultKind::StalledWatch => {
+                let resource = *pick(&self.random, &STALLED_RESOURCES);
+                self.stall_watch(self.cluster, resource).await
+            }
+            FaultKind::StallLeaseWatch => self.stall_watch(self.cluster_of_node(), LEASES).await,
+            FaultKind::StallMembers | FaultKind::StallDisks => self.stall_members().await,
+            FaultKind::Drain | FaultKind::DrainOntoUnready => self.report(self.drain().await),
+            FaultKind::RestoreHub | FaultKind::RestoreHubUnconfirmed => self.report(self.restore_hub().await),
             FaultKind::RestartAgent | FaultKind::PauseAgent => self.stop_agent().await,
             FaultKind::CrashContainer => self.node.crash_container(&self.random),
         }
+    }
+
+    /// An administrator's step that is refused fails the run.
+    fn report(&self, injected: anyhow::Result<Evidence>) -> Evidence {
+        injected.unwrap_or_else(|error| {
+            self.world.context.recorder.failure(format!("{:?}: {error:#}", self.planned.kind));
+            None
+        })
     }
 
     async fn wait(&self) {
@@ -107,12 +129,17 @@ impl<'a> Nemesis<'a> {
         self.cluster.nodes.iter().filter(is_in_zone).cloned().collect()
     }
 
-    fn cluster_of_singleton(&self) -> &Cluster {
+    fn cluster_of_node(&self) -> &Cluster {
+        let has_node = |cluster: &&Cluster| cluster.nodes.iter().any(|node| Arc::ptr_eq(node, self.node));
+        self.world.clusters.iter().find(has_node).unwrap_or(self.cluster)
+    }
+
+    /// A member cluster that runs a pod of the namespace, or else any.
+    fn cluster_running(&self, namespace: &str) -> &Cluster {
         let history = self.world.context.recorder.history();
         let running = history.containers.values().filter(|container| container.is_running);
-        let holder =
-            running.filter(|container| container.pod.starts_with(AT_MOST_ONE)).map(|it| it.cluster).next_back();
-        let managed = &self.world.clusters[1..];
+        let holder = running.filter(|container| container.pod.starts_with(namespace)).map(|it| it.cluster).next_back();
+        let managed = self.world.managed();
         managed.iter().find(|cluster| Some(cluster.name) == holder).unwrap_or_else(|| pick(&self.random, managed))
     }
 
@@ -196,8 +223,12 @@ impl<'a> Nemesis<'a> {
         (written > 0).then(|| format!("{role}, while {written} revisions were committed"))
     }
 
-    async fn jump(&self, host: &str, clock: &Clock) -> Evidence {
-        clock.set_offset(*pick(&self.random, &CLOCK_JUMPS_MILLIS));
+    async fn jump(&self, offsets_millis: &[i64]) -> Evidence {
+        let (host, clock) = match self.random.below(3) {
+            0 => (&self.node.host, &self.node.env.clock),
+            _ => (&self.member.host, &self.member.clock),
+        };
+        clock.set_offset(*pick(&self.random, offsets_millis));
         let off = clock.wall().duration_since(self.world.context.clock.wall());
         self.wait().await;
         clock.set_offset(0);
@@ -217,16 +248,6 @@ impl<'a> Nemesis<'a> {
         let (_turn, store, head) = (leader.turn.try_lock().ok()?, leader.process()?.store, Revision(self.head()));
         self.world.context.clock.timeout(REQUEST_LIMIT, store.compact(head)).await.ok()?.ok()?;
         Some(format!("{} through revision {head}", self.cluster.name))
-    }
-
-    async fn stall_watch(&self) -> Evidence {
-        let (lag, resource) = (&self.cluster.lag, *pick(&self.random, &STALLED_RESOURCES));
-        let before = lag.held.load(Ordering::Relaxed);
-        lag.stalled.send_replace(Some(resource));
-        self.wait().await;
-        lag.stalled.send_replace(None);
-        let held = lag.held.load(Ordering::Relaxed) - before;
-        (held > 0).then(|| format!("{held} watches of {resource} in {}", self.cluster.name))
     }
 }
 

@@ -97,6 +97,11 @@ impl Network {
         met.map(|disturbance| disturbance.met += 1).is_some()
     }
 
+    /// Whether either direction is cut. Unlike `connects`, it sends nothing that a disturbance would count.
+    pub(crate) fn separates(&self, one: &str, other: &str) -> bool {
+        self.has(Effect::Cut, one, other) || self.has(Effect::Cut, other, one)
+    }
+
     /// Whether a health check gets there and back.
     pub(crate) fn connects(&self, one: &str, other: &str) -> bool {
         !self.meets(Effect::Cut, one, other) && !self.meets(Effect::Cut, other, one)

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -37,6 +38,7 @@ pub(crate) struct Node {
     runtime: SimulatedRuntime,
     balancer: Arc<Balancer>,
     agent: Mutex<Option<(Scope, Pause)>>,
+    paused: AtomicBool,
     /// Held by the fault that stops or pauses the agent.
     pub(crate) turn: tokio::sync::Mutex<()>,
 }
@@ -81,6 +83,7 @@ impl Node {
             runtime: SimulatedRuntime::new(env.clone(), pod_cidr),
             context: context.clone(),
             agent: Mutex::default(),
+            paused: AtomicBool::new(false),
             turn: tokio::sync::Mutex::default(),
             host,
             zone,
@@ -93,6 +96,7 @@ impl Node {
             loop {
                 sampled.context.clock.sleep(SAMPLE_PERIOD).await;
                 sampled.sample();
+                sampled.sample_outage();
             }
         });
         Ok(node)
@@ -130,9 +134,11 @@ impl Node {
 
     pub(crate) async fn pause_agent(&self, lasts: Duration) {
         let Some((_, pause)) = self.agent.lock().clone() else { return };
+        self.paused.store(true, Ordering::Relaxed);
         pause.stop();
         self.context.clock.sleep(lasts).await;
         pause.go_on();
+        self.paused.store(false, Ordering::Relaxed);
     }
 
     /// The runtime keeps the records of what ran, as containerd does over a reboot.
@@ -163,6 +169,13 @@ impl Node {
             .filter(|container| container.state == ContainerState::Running)
             .map(|container| container.id)
             .collect()
+    }
+
+    fn sample_outage(&self) {
+        if self.agent.lock().is_none() || self.paused.load(Ordering::Relaxed) || !self.balancer.reaches_majority() {
+            let now = self.context.recorder.now();
+            self.context.recorder.history().outages.entry(self.host.clone()).or_default().push(now);
+        }
     }
 
     fn observe(&self) -> BTreeMap<String, PodObservation> {

@@ -17,7 +17,26 @@ const FAULTS_MAX: u64 = 9;
 /// A fault lasts at least for one of these, and up to the spread longer.
 const SHORT: Duration = Duration::from_millis(200);
 const LONG: Duration = NODE_GRACE.saturating_add(Duration::from_secs(6));
+/// Long enough for a hub that gives up on a move after a minute to show it.
+const UNREADY: Duration = Duration::from_secs(64);
 const DURATION_SPREAD: Duration = Duration::from_secs(10);
+/// At least this many faults of a seed are drawn at random, however many are assigned to it.
+const DRAWN_MIN: usize = 2;
+
+/// Faults that take long or need a hub are assigned to seeds in turn, so that the first ten seeds have each of them.
+/// The lengths have no common factor, so every combination occurs.
+const STALLS: [Option<FaultKind>; 7] = {
+    use FaultKind::{StallDisks, StallLeaseWatch, StallMembers};
+    [Some(StallMembers), Some(StallLeaseWatch), None, Some(StallDisks), None, None, None]
+};
+const RESTORES: [Option<FaultKind>; 5] = {
+    use FaultKind::{RestoreHub, RestoreHubUnconfirmed};
+    [Some(RestoreHub), Some(RestoreHubUnconfirmed), None, Some(RestoreHub), None]
+};
+const DRAINS: [Option<FaultKind>; 9] = {
+    use FaultKind::{Drain, DrainOntoUnready};
+    [Some(DrainOntoUnready), Some(Drain), None, Some(Drain), Some(Drain), None, None, Some(DrainOntoUnready), None]
+};
 
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -29,7 +48,7 @@ pub struct Plan {
     pub(crate) faults: Vec<Planned>,
 }
 
-/// What users do. A seed has about half of those of a single cluster, or [`Workload::Federation`].
+/// What users do. A seed has about half of those of a single cluster, or two of those of a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Workload {
@@ -52,6 +71,10 @@ pub enum Workload {
     Owners,
     /// An at-most-one Deployment and a divided one, on a hub.
     Federation,
+    /// A Deployment on a hub, whose Placement is edited, mistyped and deleted.
+    Moves,
+    /// Beside [`Workload::Moves`]: a claim, and a custom resource and a StatefulSet that own claims in the members.
+    Claims,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -86,6 +109,22 @@ pub enum FaultKind {
     CrashContainer,
     /// A member cluster is cut off from its hub.
     IsolateCluster,
+    /// A wall clock is wrong by an hour or by more than a year.
+    ClockStep,
+    /// All members of a cluster are paused for longer than a node's grace period.
+    StallMembers,
+    /// Their disks complete no sync for as long.
+    StallDisks,
+    /// The leader's controllers get no events of Leases for as long.
+    StallLeaseWatch,
+    /// An administrator drains a member cluster, and undoes it later.
+    Drain,
+    /// The same, while the nodes of the other cluster are cordoned.
+    DrainOntoUnready,
+    /// The hub is lost and restored from a backup, and an administrator confirms the restore.
+    RestoreHub,
+    /// The same without the confirmation.
+    RestoreHubUnconfirmed,
 }
 
 #[derive(Clone, Debug)]
@@ -113,6 +152,7 @@ impl Workload {
 }
 
 impl FaultKind {
+    /// The basic kinds. [`FaultKind::all`] has every kind.
     pub const ALL: [Self; 23] = [
         Self::KillMember,
         Self::StopMember,
@@ -139,6 +179,27 @@ impl FaultKind {
         Self::IsolateCluster,
     ];
 
+    pub fn all() -> impl Iterator<Item = Self> {
+        let assigned: BTreeSet<Self> = STALLS.into_iter().chain(RESTORES).chain(DRAINS).flatten().collect();
+        Self::ALL.into_iter().chain([Self::ClockStep]).chain(assigned)
+    }
+
+    pub(crate) fn is_stall(self) -> bool {
+        STALLS.contains(&Some(self))
+    }
+
+    /// When a fault that was assigned to its seed begins, and how long it lasts. The longest begin early: they would
+    /// otherwise prolong the run.
+    fn assigned_times(self, random: &Random) -> (Duration, Duration) {
+        let (latest, least) = match self {
+            Self::IsolateNode | Self::IsolateCluster => (ACTIVE * 3 / 4, LONG),
+            Self::DrainOntoUnready => return (Duration::ZERO, UNREADY),
+            Self::Drain | Self::RestoreHub | Self::RestoreHubUnconfirmed => (ACTIVE / 2, ACTIVE / 4),
+            _ => (ACTIVE / 4, LONG),
+        };
+        (up_to(random, latest), least + up_to(random, DURATION_SPREAD))
+    }
+
     /// Half of the faults that silence a node outlast its grace and its pods' tolerations.
     fn duration(self, random: &Random) -> Duration {
         use FaultKind::{IsolateNode, Partition, PauseAgent, PowerCutNode, PowerCutZone};
@@ -153,26 +214,26 @@ impl Plan {
         let random = stream(seed, "plan");
         let is_federated = seed % FEDERATED_EVERY == FEDERATED_EVERY - 1;
         let mut workloads = BTreeSet::from([Workload::Registers]);
-        let mut kinds: Vec<FaultKind> = FaultKind::ALL.into();
-        kinds.retain(|kind| *kind != FaultKind::IsolateCluster);
         if is_federated {
-            workloads.insert(Workload::Federation);
+            let has_claims = seed / FEDERATED_EVERY % 2 == 1;
+            workloads.extend([Workload::Moves, if has_claims { Workload::Claims } else { Workload::Federation }]);
         } else {
             workloads.extend(Workload::OPTIONAL.into_iter().filter(|_| random.below(2) == 0));
         }
-        // Ordinals and Leases are tested only where a running pod is replaced elsewhere, which chance seldom brings.
-        let has_ordinals = workloads.contains(&Workload::StatefulSet);
-        let needed =
-            is_federated.then_some(FaultKind::IsolateCluster).or(has_ordinals.then_some(FaultKind::IsolateNode));
-        let count = FAULTS_MIN + random.below(FAULTS_MAX - FAULTS_MIN + 1);
-        let planned = |(number, kind): (usize, FaultKind)| {
-            let at = up_to(&random, ACTIVE * 3 / 4);
-            match needed.filter(|_| number == 0) {
-                Some(kind) => Planned { number, kind, at, lasts: LONG + up_to(&random, DURATION_SPREAD) },
-                None => Planned { number, kind, at, lasts: kind.duration(&random) },
+        let mut drawn = Vec::from(FaultKind::ALL);
+        drawn.retain(|kind| *kind != FaultKind::IsolateCluster);
+        drawn.push(FaultKind::ClockStep);
+        let assigned = assigned(seed, &workloads);
+        let count = usize::try_from(FAULTS_MIN + random.below(FAULTS_MAX - FAULTS_MIN + 1)).unwrap_or_default();
+        let planned = |number: usize| {
+            if let Some(&kind) = assigned.get(number) {
+                let (at, lasts) = kind.assigned_times(&random);
+                return Planned { number, kind, at, lasts };
             }
+            let kind = *pick(&random, &drawn);
+            Planned { number, kind, at: up_to(&random, ACTIVE * 3 / 4), lasts: kind.duration(&random) }
         };
-        let faults = (0..count).map(|_| *pick(&random, &kinds)).enumerate().map(planned).collect();
+        let faults = (0..count.max(assigned.len() + DRAWN_MIN)).map(planned).collect();
         Self { seed, workloads, watch_delay: Duration::from_millis(*pick(&random, &[0, 5, 40])), faults }
     }
 
@@ -187,12 +248,29 @@ impl Plan {
     }
 
     pub(crate) fn is_federated(&self) -> bool {
-        self.workloads.contains(&Workload::Federation)
+        self.workloads.contains(&Workload::Moves)
     }
 
     pub(crate) fn random(&self, part: &str) -> Random {
         stream(self.seed, part)
     }
+}
+
+/// The faults that a seed has for certain.
+fn assigned(seed: u64, workloads: &BTreeSet<Workload>) -> Vec<FaultKind> {
+    let turn = |cycle: &[Option<FaultKind>], number: u64| {
+        cycle[usize::try_from(number % cycle.len() as u64).unwrap_or_default()]
+    };
+    let of_hub = |cycle| turn(cycle, seed / FEDERATED_EVERY).filter(|_| workloads.contains(&Workload::Moves));
+    // Ordinals and Leases are tested only where a running pod is replaced elsewhere, which chance seldom brings.
+    let kinds = [
+        workloads.contains(&Workload::Federation).then_some(FaultKind::IsolateCluster),
+        workloads.contains(&Workload::StatefulSet).then_some(FaultKind::IsolateNode),
+        turn(&STALLS, seed),
+        of_hub(&RESTORES),
+        of_hub(&DRAINS),
+    ];
+    kinds.into_iter().flatten().collect()
 }
 
 /// Each part draws from a stream of its own, so that leaving one fault out changes as little as possible.
@@ -209,4 +287,20 @@ pub(crate) fn up_to(random: &Random, most: Duration) -> Duration {
 /// `choices` must not be empty.
 pub(crate) fn pick<'a, T>(random: &Random, choices: &'a [T]) -> &'a T {
     &choices[usize::try_from(random.below(choices.len() as u64)).unwrap_or_default()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_ten_seeds_have_every_workload_of_a_hub_every_assigned_fault_and_a_clock_step() {
+        let plans: Vec<Plan> = (0..10).map(Plan::of).collect();
+        let has = |kind: &FaultKind| plans.iter().flat_map(|plan| &plan.faults).any(|fault| fault.kind == *kind);
+        let missing: Vec<FaultKind> = FaultKind::all().skip(FaultKind::ALL.len()).filter(|kind| !has(kind)).collect();
+        assert_eq!(missing, []);
+        for workload in [Workload::Federation, Workload::Moves, Workload::Claims] {
+            assert!(plans.iter().any(|plan| plan.workloads.contains(&workload)), "{workload:?}");
+        }
+    }
 }

@@ -38,8 +38,8 @@ pub(crate) fn streamed(frames: BoxStream<'static, Result<Bytes, BoxError>>) -> B
 pub(crate) struct Lag {
     pub(crate) most: Duration,
     pub(crate) random: Random,
-    /// The resource whose events are held back.
-    pub(crate) stalled: watch::Sender<Option<&'static str>>,
+    /// The resources whose events are held back, by the number of their fault.
+    pub(crate) stalled: watch::Sender<BTreeMap<usize, &'static str>>,
     pub(crate) held: AtomicU64,
 }
 
@@ -145,7 +145,7 @@ impl Tap {
             self.context.clock.sleep(up_to(&lag.random, lag.most)).await;
         }
         let mut stalled = lag.stalled.subscribe();
-        while *stalled.borrow_and_update() == Some(resource) {
+        while stalled.borrow_and_update().values().any(|held| *held == resource) {
             lag.held.fetch_add(1, Ordering::Relaxed);
             if stalled.changed().await.is_err() {
                 return;

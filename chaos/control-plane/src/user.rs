@@ -65,4 +65,25 @@ impl User {
         }
         bail!("{path} is not created: {last:?}")
     }
+
+    /// Tries until the object is changed; returns whether there is one. Each attempt is conditional on a fresh read, so
+    /// one that the network has delayed cannot undo a later update.
+    pub(crate) async fn update(&self, path: &str, change: &dyn Fn(&mut Value)) -> anyhow::Result<bool> {
+        let mut last = None;
+        for _ in 0..ATTEMPTS_MAX {
+            last = self.send(Method::GET, path, &Value::Null).await;
+            if let Some((StatusCode::OK, object)) = &mut last {
+                change(object);
+                last = self.send(Method::PUT, path, object).await;
+            }
+            match &last {
+                Some((StatusCode::OK, _)) => return Ok(true),
+                Some((StatusCode::NOT_FOUND, _)) => return Ok(false),
+                Some((StatusCode::BAD_REQUEST | StatusCode::UNPROCESSABLE_ENTITY, _)) => break,
+                Some((StatusCode::CONFLICT, _)) => {}
+                Some(_) | None => self.clock.sleep(RETRY).await,
+            }
+        }
+        bail!("{path} is not updated: {last:?}")
+    }
 }

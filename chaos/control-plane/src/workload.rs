@@ -1,6 +1,8 @@
 //! What users deploy before the faults, and what they do while the faults last.
 
+mod claims;
 mod manifests;
+pub(crate) mod moves;
 mod registers;
 
 use std::time::Duration;
@@ -24,9 +26,11 @@ use manifests::{GANG_SIZE, collection};
 const NAMESPACE: &str = "apps";
 const SECOND_SCHEDULER: &str = "second";
 pub(crate) const LIMITED: &str = "limited";
-/// The namespaces of the hub's two Placements.
+/// The namespaces of the two Placements of [`Workload::Federation`].
 pub(crate) const AT_MOST_ONE: &str = "single";
 const DIVIDED: &str = "divided";
+/// The namespace of the Placement that users edit, and its name.
+pub(crate) const SHOP: &str = "shop";
 /// Each workload acts this often while the faults begin, at random times.
 const ROUNDS: u32 = 3;
 const SETTLED_POLL: Duration = Duration::from_millis(500);
@@ -36,8 +40,8 @@ const LARGE_PODS: u32 = 5;
 pub(crate) struct Users<'a> {
     context: &'a Context,
     cluster: &'a Cluster,
-    /// Moves to whichever member is healthy.
-    admin: User,
+    managed: &'a [Cluster],
+    admin: &'a User,
     /// One for each member.
     pinned: Vec<User>,
 }
@@ -46,7 +50,7 @@ impl<'a> Users<'a> {
     pub(crate) fn new(world: &'a World) -> Self {
         let (context, cluster) = (&world.context, &world.clusters[0]);
         let pinned = cluster.members.chunks(1).map(|member| User::new(member, context)).collect();
-        Self { context, cluster, admin: User::new(&cluster.members, context), pinned }
+        Self { context, cluster, managed: world.managed(), admin: &cluster.admin, pinned }
     }
 
     async fn create(&self, object: Value) -> anyhow::Result<Value> {
@@ -56,10 +60,19 @@ impl<'a> Users<'a> {
     /// Resolves when all that is deployed runs.
     pub(crate) async fn set_up(&self, plan: &Plan) -> anyhow::Result<()> {
         self.create(manifests::namespace(NAMESPACE)).await?;
-        for workload in &plan.workloads {
-            for object in initial_objects(*workload) {
+        if plan.is_federated() {
+            self.create(manifests::namespace(FEDERATION_NAMESPACE)).await?;
+            for object in MEMBER_CLUSTERS.into_iter().flat_map(manifests::member_cluster) {
                 self.create(object).await?;
             }
+        }
+        for workload in &plan.workloads {
+            for object in initial_objects(*workload, &plan.random(&format!("initial {workload:?}"))) {
+                self.create(object).await?;
+            }
+        }
+        if plan.workloads.contains(&Workload::Claims) {
+            self.managed.iter().for_each(|cluster| claims::start_operator(cluster, self.context));
         }
         if plan.workloads.contains(&Workload::Packing) {
             self.start_second_scheduler(plan.random("second scheduler"))?;
@@ -106,7 +119,16 @@ impl<'a> Users<'a> {
         join_all(plan.workloads.iter().copied().map(act).map(Box::pin)).await;
     }
 
-    /// Only creations are tried again. Any other request may or may not take effect, and the checks hold either way.
+    /// After the faults: corrects what cannot converge as it is.
+    pub(crate) async fn clean_up(&self, plan: &Plan) {
+        if plan.is_federated()
+            && let Err(error) = moves::correct_placement(self).await
+        {
+            self.context.recorder.failure(format!("the Placement is not corrected: {error:#}"));
+        }
+    }
+
+    /// Only creations and edits of a Placement are tried again. Any other request may or may not take effect, and the checks hold either way.
     async fn act(&self, workload: Workload, round: u32, random: &Random) -> anyhow::Result<()> {
         let update = json!({"spec": {"template": {"metadata": {"annotations": {"round": round.to_string()}}}}});
         match workload {
@@ -133,6 +155,8 @@ impl<'a> Users<'a> {
             Workload::Federation => {
                 self.patch(&manifests::divided(), &json!({"spec": {"replicas": 1 + random.below(4)}})).await;
             }
+            Workload::Moves => moves::act(self, round, random).await?,
+            Workload::Claims => claims::act(self, round, random).await?,
             _ => {}
         }
         Ok(())
@@ -195,7 +219,7 @@ fn path(object: &Value) -> String {
     format!("{}/{}", collection(object), name(object))
 }
 
-fn initial_objects(workload: Workload) -> Vec<Value> {
+fn initial_objects(workload: Workload, random: &Random) -> Vec<Value> {
     match workload {
         Workload::Registers => registers::NAMES.iter().map(|name| manifests::config_map(name, None)).collect(),
         Workload::Rollout => vec![manifests::web(), manifests::service("web")],
@@ -204,12 +228,13 @@ fn initial_objects(workload: Workload) -> Vec<Value> {
         Workload::Evictions => vec![manifests::guarded(), manifests::budget()],
         Workload::Quota => vec![manifests::namespace(LIMITED), manifests::quota()],
         Workload::Federation => {
-            let mut objects = Vec::from([FEDERATION_NAMESPACE, AT_MOST_ONE, DIVIDED].map(manifests::namespace));
-            objects.extend(MEMBER_CLUSTERS.into_iter().flat_map(manifests::member_cluster));
+            let mut objects = Vec::from([AT_MOST_ONE, DIVIDED].map(manifests::namespace));
             objects.extend(manifests::placements());
             objects.extend([manifests::singleton(), manifests::divided()]);
             objects
         }
+        Workload::Moves => moves::initial_objects(random),
+        Workload::Claims => claims::initial_objects(),
         Workload::Packing | Workload::Gang | Workload::Job | Workload::CronJob | Workload::Owners => Vec::new(),
     }
 }

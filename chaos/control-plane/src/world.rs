@@ -22,6 +22,7 @@ use crate::node::Node;
 use crate::plan::Plan;
 use crate::recorder::Recorder;
 use crate::tap::{Lag, Tap};
+use crate::user::User;
 
 /// The wall clock when a run begins: 20 s before a full minute, so that the first cron slot falls among the faults.
 const BEGINNING: i64 = 1_800_000_040;
@@ -46,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Arc<Member>>,
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) lag: Arc<Lag>,
+    /// Moves to whichever member is healthy.
+    pub(crate) admin: User,
 }
 
 pub(crate) struct World {
@@ -73,7 +76,7 @@ impl Cluster {
         let members: Vec<_> = hosts.iter().map(member).collect();
         let node = |number| Node::new(name, number, &members, context, plan.random(&format!("{name} node {number}")));
         let nodes = (0..nodes).map(node).collect::<anyhow::Result<_>>()?;
-        Ok(Self { name, members, nodes, lag })
+        Ok(Self { name, admin: User::new(&members, context), members, nodes, lag })
     }
 
     /// The member that reports itself as the leader of the newest term.
@@ -121,6 +124,11 @@ impl World {
             clusters.push(Cluster::new("main", (3, 4), plan, &context, &[])?);
         }
         Ok(Self { context, clusters })
+    }
+
+    /// The clusters that the hub manages, if there is one.
+    pub(crate) fn managed(&self) -> &[Cluster] {
+        &self.clusters[1..]
     }
 
     fn members(&self) -> impl Iterator<Item = &Arc<Member>> {

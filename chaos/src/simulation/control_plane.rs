@@ -54,7 +54,7 @@ impl Command {
             Self::Simulate(asked) => asked.run(Subject {
                 command: &["control-plane", "seed"],
                 limit: SEED_LIMIT,
-                fault_kinds: FaultKind::ALL.iter().map(|kind| format!("{kind:?}")).chain(cases()).collect(),
+                fault_kinds: FaultKind::all().map(|kind| format!("{kind:?}")).chain(cases()).collect(),
                 fault_count: |seed| Plan::of(seed).fault_count(),
             }),
         }

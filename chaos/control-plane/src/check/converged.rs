@@ -4,18 +4,20 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::history::{DEPLOYMENTS, HUB, History, JOBS, NODES, PODS, QUOTAS, State};
+use crate::history::{
+    CLAIMS, CLUSTERS, DATABASES, DEPLOYMENTS, HUB, History, JOBS, NODES, PODS, QUOTAS, STATEFUL_SETS, State,
+};
 use crate::object::{
     condition, is_active, is_available, is_deleting, is_finished, is_selected, items, key, name, namespace, number,
     text, uid,
 };
 
-const CLUSTERS: &str = "federation.quorate.io/clusters";
 const ENDPOINT_SLICES: &str = "discovery.k8s.io/endpointslices";
 
 /// What has not converged.
 pub(super) fn pending(history: &History) -> Vec<String> {
     let mut found = Vec::new();
+    let is_hub_held = super::restore::is_waiting(history);
     for (cluster, recorded) in &history.clusters {
         let state = &recorded.state;
         let running = history.containers.values().filter(|it| it.is_running && it.cluster == *cluster);
@@ -23,7 +25,13 @@ pub(super) fn pending(history: &History) -> Vec<String> {
         for (resource, object) in state.everything() {
             let is_converged = match resource {
                 _ if is_deleting(object) => false,
-                DEPLOYMENTS if *cluster == HUB => is_propagated(history, object),
+                DEPLOYMENTS if *cluster == HUB => is_hub_held || is_propagated(history, object),
+                // Where they have been, they stay.
+                CLAIMS | DATABASES | STATEFUL_SETS if *cluster == HUB => {
+                    is_hub_held
+                        || history.member_clusters().any(|(_, it)| it.state.get(resource, &key(object)).is_some())
+                }
+                DATABASES => state.all(CLAIMS).any(|claim| name(claim).starts_with(name(object))),
                 PODS if is_finished(object) => true,
                 PODS => is_available(object) && is_service(object) && running.iter().any(|it| it.uid == uid(object)),
                 _ => is_settled(state, resource, object),
@@ -58,7 +66,7 @@ fn is_settled(state: &State, resource: &str, object: &Value) -> bool {
     match resource {
         NODES => condition(object, "Ready").is_some() && items(&spec["taints"]).is_empty(),
         CLUSTERS => condition(object, "Ready").is_some(),
-        DEPLOYMENTS | "apps/statefulsets" => {
+        DEPLOYMENTS | STATEFUL_SETS => {
             has(number(&spec["replicas"]), &["replicas", "updatedReplicas", "readyReplicas", "availableReplicas"])
         }
         "apps/daemonsets" => has(state.all(NODES).count(), &["updatedNumberScheduled", "numberReady"]),
@@ -93,7 +101,7 @@ fn has_its_endpoints(state: &State, service: &Value) -> bool {
 
 /// The copies have the template's replicas and version between them, and the hub knows.
 fn is_propagated(history: &History, template: &Value) -> bool {
-    let members = history.clusters.iter().filter(|(name, _)| **name != HUB);
+    let members = history.member_clusters();
     let copies: Vec<&Value> = members.filter_map(|(_, it)| it.state.get(DEPLOYMENTS, &key(template))).collect();
     let round = |object: &Value| object["spec"]["template"]["metadata"]["annotations"]["round"].clone();
     let wanted = number(&template["spec"]["replicas"]);

@@ -3,12 +3,14 @@
 use quorate_federation::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
-use crate::history::{Cluster, History, JOBS, Outcome, PODS, REPLICA_SETS};
+use super::{claims, moves, nodes, restore};
+use crate::history::{Cluster, History, JOBS, Outcome, PLACEMENTS, PODS, REPLICA_SETS};
 use crate::object::{condition, name, namespace, node_name, owners, phase};
 
 type Count = fn(&Cluster) -> usize;
+type CountOfTheWhole = fn(&History) -> usize;
 
-const CASES: [(&str, Count); 11] = [
+const CASES: [(&str, Count); 12] = [
     ("CompareAndSwap", |it| swaps(it, |outcome| matches!(outcome, Outcome::Answered { .. }))),
     ("RefusedSwap", |it| swaps(it, |outcome| *outcome == Outcome::Conflict)),
     ("ResumedWatch", |it| {
@@ -28,6 +30,19 @@ const CASES: [(&str, Count); 11] = [
             pod["metadata"]["annotations"][WORKLOAD_ANNOTATION].is_string() && phase(pod) == "Running"
         })
     }),
+    ("PlacementDeleted", |it| it.changes_of(PLACEMENTS).filter_map(|change| change.deleted()).count()),
+];
+
+const CASES_OF_THE_WHOLE: [(&str, CountOfTheWhole); 9] = [
+    ("ClaimLeftBehind", claims::left_behind),
+    ("ClaimDeleted", claims::deleted_by_users),
+    ("ClaimAfterBackup", claims::newer_than_backup),
+    ("ReplicaMoved", moves::moved),
+    ("LiveNodeInStall", nodes::live_through_stalls),
+    ("SilentNodeMarked", nodes::rightly_marked),
+    ("CopyAfterBackup", restore::newer_than_backup),
+    ("RestoreWaiting", |it| usize::from(restore::is_waiting(it))),
+    ("RestoreConfirmed", restore::confirmed),
 ];
 
 fn swaps(cluster: &Cluster, ended: fn(&Outcome) -> bool) -> usize {
@@ -48,5 +63,6 @@ fn is_disrupted(pod: &Value) -> bool {
 
 /// Each case with how often it occurred, which may be never.
 pub fn coverage(history: &History) -> Vec<(&'static str, usize)> {
-    CASES.iter().map(|(case, count)| (*case, history.clusters.values().map(count).sum())).collect()
+    let summed = CASES.map(|(case, count)| (case, history.all_clusters().map(|(_, cluster)| count(cluster)).sum()));
+    summed.into_iter().chain(CASES_OF_THE_WHOLE.map(|(case, count)| (case, count(history)))).collect()
 }

@@ -10,17 +10,18 @@ use crate::world::MEMBER_CLUSTERS;
 const KEPT: [&str; 7] =
     ["apps/", "batch/", "policy/", "scheduling.k8s.io/", "core/services", "core/resourcequotas", "core/namespaces"];
 
-/// The workloads delete only pods and ConfigMaps, so the checks of the final state see all else that they created.
+/// The workloads delete only pods, ConfigMaps and what they record, so the checks of the final state see all else that they created.
 pub(super) fn wrongly_deleted(history: &History) -> Vec<String> {
     let is_wrong = |change: &&Change| match (change.resource.as_str(), &change.old, &change.new) {
         (REPLICA_SETS, Some(set), None) => number(&set["spec"]["replicas"]) > 0,
         (resource, Some(object), None) => {
-            owners(object).next().is_none() && KEPT.iter().any(|kept| resource.starts_with(kept))
+            let is_asked = history.deletions.iter().any(|deletion| deletion.uid == uid(object));
+            !is_asked && owners(object).next().is_none() && KEPT.iter().any(|kept| resource.starts_with(kept))
         }
         _ => false,
     };
     // A hub deletes copies in its members.
-    let clusters = history.clusters.iter().filter(|(name, _)| !MEMBER_CLUSTERS.contains(name));
+    let clusters = history.all_clusters().filter(|(name, _)| !MEMBER_CLUSTERS.contains(name));
     let wrong = clusters.flat_map(|(_, cluster)| &cluster.log).filter(is_wrong);
     wrong.map(|change| format!("{} {} is deleted at {}", change.resource, change.key, change.revision)).collect()
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use quorate_federation::fencing::WORKLOAD_ANNOTATION;
+use quorate_federation::propagate::MANAGED_LABEL;
 use serde_json::{Value, json};
 
 use super::*;
 use crate::history::{
-    CONFIG_MAPS, Container, DEPLOYMENTS, Event, EventKind, JOBS, List, NODES, Operation, Outcome, PODS, QUOTAS,
-    REPLICA_SETS, Source, Watch,
+    CLAIMS, CONFIG_MAPS, Container, DATABASES, DEPLOYMENTS, Deletion, Event, EventKind, HUB, JOBS, LEASES, List, NODES,
+    Operation, Outcome, PLACEMENTS, PODS, QUOTAS, REPLICA_SETS, Restore, Source, VOLUMES, Watch,
 };
 use crate::object::key;
 
@@ -330,4 +331,154 @@ fn what_no_user_deletes_stays() {
     assert_eq!(found(0, (REPLICA_SETS, deleted("r"))), NOTHING);
     assert_names(found(1, (REPLICA_SETS, deleted("r"))), "n/r is deleted at 3");
     assert_names(found(0, (DEPLOYMENTS, deleted("d"))), "n/d is deleted at 3");
+}
+
+/// A change at a second, in a cluster.
+type Timed = (u64, &'static str, &'static str, Value);
+
+/// The revision of each change is its second.
+fn federation(changes: Vec<Timed>) -> History {
+    let mut history = History::default();
+    for (at, cluster, resource, object) in changes {
+        let (key, object) = (key(&object), Some(object).filter(|it| it["deleted"].is_null()));
+        history.clusters.entry(cluster).or_default().append(at, seconds(at), resource, &key, object);
+    }
+    history
+}
+
+fn restore_hub(history: &mut History, backed_up: u64, at: u64) {
+    let restored = history.clusters[HUB].restored(backed_up, 1000, seconds(at));
+    let lost = history.clusters.insert(HUB, restored).unwrap_or_default();
+    history.restore = Some(Restore { lost, backed_up: seconds(backed_up), at: seconds(at), confirmed: None });
+}
+
+fn asked(uid: &str, cascades: bool) -> Deletion {
+    Deletion { uid: uid.to_owned(), sent: seconds(4), cascades }
+}
+
+/// The template `db` is created at 1, its copy at 2, and the copy's claim at 3.
+fn database_with_claim(later: Vec<Timed>) -> History {
+    let first = vec![
+        (1, HUB, DATABASES, object("db", &[])),
+        (2, "east", DATABASES, object("db", &[("/metadata/uid", json!("copy"))])),
+        (3, "east", CLAIMS, object("data", &[owner("copy")])),
+    ];
+    federation([first, later].concat())
+}
+
+#[test]
+fn a_claim_goes_only_when_a_user_has_deleted_it_or_the_template_of_its_owner() {
+    const LOST: [&str; 1] = ["in east, the claim n/data is deleted at 7, which no user asked for"];
+    let found = |template_deleted: Option<u64>, deletions| {
+        let template = template_deleted.map(|at| (at, HUB, DATABASES, deleted("db")));
+        let later = [(6, "east", DATABASES, deleted("db")), (7, "east", CLAIMS, deleted("data"))];
+        claims::lost(&History { deletions, ..database_with_claim(template.into_iter().chain(later).collect()) })
+    };
+    assert_eq!(found(Some(5), vec![asked("db", true)]), NOTHING);
+    assert_eq!(found(None, vec![asked("data", true)]), NOTHING);
+    assert_eq!(found(None, vec![]), LOST, "a move");
+    assert_eq!(found(Some(5), vec![]), LOST, "the hub deleted the template by itself");
+    assert_eq!(found(None, vec![asked("db", true)]), LOST, "the user's request failed");
+    assert_eq!(found(Some(8), vec![asked("db", true)]), LOST, "the claim went first");
+    assert_eq!(found(Some(5), vec![asked("db", false)]), LOST, "--cascade=orphan");
+    assert_eq!(found(Some(5), vec![asked("another", true)]), LOST);
+}
+
+#[test]
+fn a_deletion_that_a_restore_has_undone_excuses_no_later_claim() {
+    let later = vec![
+        (5, HUB, DATABASES, deleted("db")),
+        (11, "west", DATABASES, object("db", &[("/metadata/uid", json!("copy"))])),
+        (12, "west", CLAIMS, object("data", &[owner("copy")])),
+        (13, "west", CLAIMS, object("data", &[owner("copy"), ("/metadata/deletionTimestamp", json!("now"))])),
+    ];
+    let mut history = History { deletions: vec![asked("db", true)], ..database_with_claim(later) };
+    assert_eq!(claims::lost(&history), NOTHING);
+    restore_hub(&mut history, 3, 10);
+    assert_names(claims::lost(&history), "in west, the claim n/data is deleted at 13");
+}
+
+#[test]
+fn a_volume_goes_only_after_its_claim() {
+    let found = |claim| {
+        let volume = (4, "east", VOLUMES, object("pv", &[("/spec/claimRef/uid", json!("data"))]));
+        let later = vec![volume, (5, "east", CLAIMS, claim), (6, "east", VOLUMES, deleted("pv"))];
+        claims::lost_volumes(&database_with_claim(later))
+    };
+    assert_eq!(found(deleted("data")), NOTHING);
+    assert_eq!(found(object("data", &[])), ["in east, the volume n/pv is deleted at 6 before its claim"]);
+}
+
+#[test]
+fn a_move_removes_a_ready_pod_only_when_its_replacement_is_ready() {
+    const SHORT: [&str; 1] = ["in east, removing shop/front-a at 101 leaves 1 of 2 replicas ready"];
+    let shop = |name, fields: &[_]| object(name, &[&[("/metadata/namespace", json!("shop"))], fields].concat());
+    let copy =
+        |at, cluster, replicas: u32| (at, cluster, DEPLOYMENTS, shop("front", &[("/spec/replicas", json!(replicas))]));
+    let ready = |at, cluster, name| (at, cluster, PODS, shop(name, &[holds("Ready")]));
+    let unready = |at| (at, "west", PODS, shop("front-c", &[]));
+    let gone = || ("/deleted", json!(true));
+    let placement = |at, fields: &[_]| (at, HUB, PLACEMENTS, shop("shop", fields));
+    let selecting = |kind: &str| placement(99, &[("/spec/resources", json!([{"kind": kind}]))]);
+    let found = |between: Vec<Timed>| {
+        let first =
+            vec![placement(1, &[]), copy(2, "east", 2), ready(3, "east", "front-a"), ready(4, "east", "front-b")];
+        let last = vec![copy(100, "east", 1), (101, "east", PODS, shop("front-a", &[gone()]))];
+        moves::shortfalls(&federation([first, vec![copy(5, "west", 1)], between, last].concat()))
+    };
+    assert_eq!(found(vec![ready(6, "west", "front-c")]), NOTHING);
+    assert_eq!(found(vec![unready(6)]), SHORT);
+    assert_eq!(found(vec![ready(6, "west", "front-c"), unready(99)]), NOTHING, "the hub could not know");
+    assert_eq!(found(vec![ready(6, "west", "front-c"), unready(7)]), SHORT);
+    assert_eq!(found(vec![placement(99, &[gone()])]), NOTHING);
+    assert_eq!(found(vec![placement(6, &[gone()]), placement(7, &[])]), SHORT, "deleted long before");
+    assert_eq!(found(vec![selecting("ConfigMap")]), NOTHING);
+    assert_eq!(found(vec![selecting("Deploymnet")]), SHORT, "a mistake");
+}
+
+#[test]
+fn a_node_is_marked_only_for_an_outage_of_its_own() {
+    const WRONG: [&str; 1] = ["in main, n1 is marked NotReady at 50 (50.0s), but its agent was alive and connected"];
+    let node = |ready: &str, taints: Value| {
+        let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+        json!({"metadata": {"name": "n1"}, "spec": {"taints": taints}, "status": status})
+    };
+    let found = |renewed: u64, out: &[u64], marked: Value| {
+        let lease = |at| (at, "main", LEASES, json!({"metadata": {"namespace": "kube-node-lease", "name": "n1"}}));
+        let changes =
+            vec![(1, "main", NODES, node("True", json!([]))), lease(10), lease(renewed), (50, "main", NODES, marked)];
+        let outages = [("n1".to_owned(), out.iter().copied().map(seconds).collect())].into();
+        nodes::wrongly_marked(&History { outages, ..federation(changes) })
+    };
+    let silent = || node("Unknown", json!([]));
+    assert_eq!(found(20, &[30], silent()), NOTHING);
+    assert_eq!(found(49, &[30], silent()), NOTHING, "the renewal crossed the mark");
+    assert_eq!(found(20, &[], silent()), WRONG);
+    assert_eq!(found(20, &[25], silent()), WRONG, "no renewal was due");
+    assert_eq!(found(40, &[30], silent()), WRONG, "it has renewed since");
+    assert_eq!(found(20, &[], node("False", json!([]))), WRONG);
+    assert_eq!(found(20, &[], node("True", json!([{"key": "node.kubernetes.io/unreachable"}]))), WRONG);
+}
+
+#[test]
+fn a_restored_hub_undoes_nothing_before_the_confirmation() {
+    let managed = || ("/metadata/labels", json!({MANAGED_LABEL: "true"}));
+    let map = |name, round: &str| object(name, &[managed(), ("/data/round", json!(round))]);
+    let found = |last, confirmed: Option<u64>| {
+        let mut history = federation(vec![
+            (1, HUB, CONFIG_MAPS, map("old", "1")),
+            (3, HUB, CONFIG_MAPS, map("new", "1")),
+            (4, "east", CONFIG_MAPS, map("old", "2")),
+            (5, "east", CONFIG_MAPS, map("new", "1")),
+            (20, "east", CONFIG_MAPS, last),
+        ]);
+        restore_hub(&mut history, 2, 10);
+        history.restore.iter_mut().for_each(|restore| restore.confirmed = confirmed.map(seconds));
+        restore::unconfirmed_changes(&history)
+    };
+    assert_eq!(found(map("old", "3"), None), NOTHING);
+    assert_eq!(found(map("old", "1"), Some(15)), NOTHING);
+    assert_eq!(found(deleted("new"), Some(15)), NOTHING);
+    assert_names(found(map("old", "1"), Some(25)), "n/old is rolled back at 20, before the confirmation");
+    assert_names(found(deleted("new"), None), "n/new is deleted at 20, before the confirmation");
 }

@@ -21,7 +21,7 @@ pub(super) fn collection(object: &Value) -> String {
     }
 }
 
-fn object(api_version: &str, kind: &str, namespace: &str, name: &str, spec: Value) -> Value {
+pub(super) fn object(api_version: &str, kind: &str, namespace: &str, name: &str, spec: Value) -> Value {
     let mut object = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": name}});
     if !namespace.is_empty() {
         object["metadata"]["namespace"] = json!(namespace);
@@ -32,11 +32,11 @@ fn object(api_version: &str, kind: &str, namespace: &str, name: &str, spec: Valu
     object
 }
 
-fn selector(app: &str) -> Value {
+pub(super) fn selector(app: &str) -> Value {
     json!({"matchLabels": {"app": app}})
 }
 
-fn template(app: &str) -> Value {
+pub(super) fn template(app: &str) -> Value {
     json!({"metadata": {"labels": {"app": app}}, "spec": {
         "automountServiceAccountToken": false, "enableServiceLinks": false, "terminationGracePeriodSeconds": 2,
         "containers": [{"name": "main", "image": "app:1"}],
@@ -65,7 +65,7 @@ fn pod(namespace: &str, name: &str, template: Value) -> Value {
     pod
 }
 
-fn deployment(namespace: &str, app: &str, replicas: u32) -> Value {
+pub(super) fn deployment(namespace: &str, app: &str, replicas: u32) -> Value {
     let spec = json!({"replicas": replicas, "selector": selector(app), "template": template(app)});
     object("apps/v1", "Deployment", namespace, app, spec)
 }
