@@ -215,8 +215,11 @@ impl Plan {
         let is_federated = seed % FEDERATED_EVERY == FEDERATED_EVERY - 1;
         let mut workloads = BTreeSet::from([Workload::Registers]);
         if is_federated {
-            let has_claims = seed / FEDERATED_EVERY % 2 == 1;
-            workloads.extend([Workload::Moves, if has_claims { Workload::Claims } else { Workload::Federation }]);
+            if seed / FEDERATED_EVERY % 2 == 1 {
+                workloads = BTreeSet::from([Workload::Moves, Workload::Claims]);
+            } else {
+                workloads.extend([Workload::Moves, Workload::Federation]);
+            }
         } else {
             workloads.extend(Workload::OPTIONAL.into_iter().filter(|_| random.below(2) == 0));
         }

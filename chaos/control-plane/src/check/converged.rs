@@ -11,6 +11,7 @@ use crate::object::{
     condition, is_active, is_available, is_deleting, is_finished, is_selected, items, key, name, namespace, number,
     text, uid,
 };
+use crate::workload::AT_MOST_ONE;
 
 const ENDPOINT_SLICES: &str = "discovery.k8s.io/endpointslices";
 
@@ -25,6 +26,8 @@ pub(super) fn pending(history: &History) -> Vec<String> {
         for (resource, object) in state.everything() {
             let is_converged = match resource {
                 _ if is_deleting(object) => false,
+                // A held member keeps its copy, so there may be two, of which one cannot start.
+                _ if is_hub_held && namespace(object) == AT_MOST_ONE => true,
                 DEPLOYMENTS if *cluster == HUB => is_hub_held || is_propagated(history, object),
                 // Where they have been, they stay.
                 CLAIMS | DATABASES | STATEFUL_SETS if *cluster == HUB => {

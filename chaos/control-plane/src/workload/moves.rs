@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::manifests::{deployment, namespace, object};
 use super::{SHOP, Users, path};
-use crate::history::PLACEMENTS;
-use crate::object::{is_deleting, key, text};
+use crate::history::{DEPLOYMENTS, PLACEMENTS};
+use crate::object::{is_deleting, key, number, text};
 use crate::plan::{pick, up_to};
 
 pub(crate) const FRONT: &str = "front";
@@ -23,20 +23,28 @@ const PAUSE_MAX: Duration = Duration::from_secs(6);
 /// The annotation that is "true" on a Placement with one of the `exact_specs`.
 const EXACT: &str = "exact";
 
-/// Each places the whole namespace and every replica once.
-fn exact_specs() -> Vec<Value> {
+/// Each places the whole namespace and every replica once. With the replicas that it gives to east, unless a hash decides.
+fn exact_specs() -> [(Value, Option<usize>); 6] {
     let divided = |east: u32, west: u32| {
         let clusters = json!([{"name": "east", "weight": east}, {"name": "west", "weight": west}]);
         json!({"strategy": "Divide", "divide": {"clusters": clusters}})
     };
-    vec![
-        json!({"clusters": {"names": ["east"]}}),
-        json!({"clusters": {"names": ["west"]}}),
-        json!({"strategy": "Hashed"}),
-        divided(1, 1),
-        divided(9, 1),
-        divided(1, 9),
+    [
+        (json!({"clusters": {"names": ["east"]}}), Some(2)),
+        (json!({"clusters": {"names": ["west"]}}), Some(0)),
+        (json!({"strategy": "Hashed"}), None),
+        (divided(1, 1), Some(1)),
+        (divided(9, 1), Some(2)),
+        (divided(1, 9), Some(0)),
     ]
+}
+
+/// Those that would not leave the replicas where they are.
+fn moving_specs(users: &Users<'_>) -> Vec<Value> {
+    let east = users.context.recorder.cluster("east");
+    let now =
+        east.state.get(DEPLOYMENTS, &format!("{SHOP}/{FRONT}")).map_or(0, |copy| number(&copy["spec"]["replicas"]));
+    exact_specs().into_iter().filter(|(_, share)| *share != Some(now)).map(|(spec, _)| spec).collect()
 }
 
 fn other_specs() -> Vec<Value> {
@@ -54,8 +62,8 @@ fn placement(spec: Value, is_exact: bool) -> Value {
     placement
 }
 
-fn random_placement(is_exact: bool, random: &Random) -> Value {
-    let mut spec = pick(random, &if is_exact { exact_specs() } else { other_specs() }).clone();
+fn random_placement(specs: &[Value], is_exact: bool, random: &Random) -> Value {
+    let mut spec = pick(random, specs).clone();
     spec["moveClaims"] = json!(random.below(3) == 0);
     if random.below(2) == 0 {
         spec["failover"] = json!({"after": "5s"});
@@ -80,7 +88,7 @@ pub(super) fn initial_objects(random: &Random) -> Vec<Value> {
     // A new pod takes a while, during which the old ones must stay.
     front["spec"]["template"]["spec"]["initContainers"] =
         json!([{"name": "warm-up", "image": "app:1", "command": ["sleep", "2"]}]);
-    vec![namespace(SHOP), random_placement(true, random), settings(0), front]
+    vec![namespace(SHOP), random_placement(&exact_specs().map(|(spec, _)| spec), true, random), settings(0), front]
 }
 
 pub(super) async fn act(users: &Users<'_>, round: u32, random: &Random) -> anyhow::Result<()> {
@@ -95,14 +103,15 @@ pub(super) async fn act(users: &Users<'_>, round: u32, random: &Random) -> anyho
 }
 
 async fn change_placement(users: &Users<'_>, random: &Random) -> anyhow::Result<()> {
-    match (random.below(7), stored_placement(users)) {
+    match (random.below(8), stored_placement(users)) {
         (0, Some(stored)) => {
             let preconditions = json!({"uid": stored["metadata"]["uid"]});
             let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": preconditions});
             users.admin.send(Method::DELETE, &path(&stored), &options).await;
             Ok(())
         }
-        (choice, _) => write(users, random_placement(choice > 2, random)).await,
+        (1 | 2, _) => write(users, random_placement(&other_specs(), false, random)).await,
+        _ => write(users, random_placement(&moving_specs(users), true, random)).await,
     }
 }
 
