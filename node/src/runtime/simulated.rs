@@ -12,7 +12,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use quorate_env::Env;
+use quorate_env::clock::Instant;
+use quorate_env::{Clock, Env};
 
 use crate::pod::memory::after;
 
@@ -59,12 +60,15 @@ struct State {
     /// The CPU time of all containers that have ever run, counted up to `metered_at`.
     cpu_used: Duration,
     metered_at: Timestamp,
+    clock: Clock,
 }
 
 #[derive(Debug)]
 struct Held {
     container: Container,
     life: Option<Life>,
+    /// Its life is measured from this, since a process sleeps as long whatever the wall clock does.
+    started: Option<Instant>,
     meter: Meter,
 }
 
@@ -79,17 +83,16 @@ impl Held {
         }
     }
 
-    fn ends_at(&self) -> Option<Timestamp> {
-        let started = self.container.started_at.filter(|_| self.container.state == ContainerState::Running)?;
-        Some(after(started, self.life?.span))
+    fn life_left(&self, now: Instant) -> Option<Duration> {
+        let started = self.started.filter(|_| self.container.state == ContainerState::Running)?;
+        Some(self.life?.span.saturating_sub(now.saturating_duration_since(started)))
     }
 
     /// End it if its time has come.
-    fn advance(&mut self, now: Timestamp) {
+    fn advance(&mut self, clock: &Clock) {
         let Some((life, started)) = self.life.zip(self.container.started_at) else { return };
-        let at = after(started, life.span);
-        if at <= now {
-            self.end(at, life.exit_code);
+        if self.life_left(clock.now()) == Some(Duration::ZERO) {
+            self.end(after(started, life.span).min(clock.wall()), life.exit_code);
         }
     }
 }
@@ -104,6 +107,7 @@ impl SimulatedRuntime {
             addresses: BTreeSet::new(),
             cpu_used: Duration::ZERO,
             metered_at: env.clock.wall(),
+            clock: env.clock.clone(),
         };
         Self { state: Arc::new(Mutex::new(state)), changed: Arc::default(), env }
     }
@@ -232,7 +236,7 @@ impl SimulatedRuntime {
             log_path: String::new(),
         };
         let meter = Meter::new(config.linux.and_then(|linux| linux.resources).unwrap_or_default());
-        state.containers.insert(id.clone(), Held { container, life, meter });
+        state.containers.insert(id.clone(), Held { container, life, started: None, meter });
         Ok(id)
     }
 
@@ -242,7 +246,8 @@ impl SimulatedRuntime {
         let held = state.containers.get_mut(id).ok_or_else(|| no_container(id))?;
         held.container.state = ContainerState::Running;
         held.container.started_at = Some(now);
-        held.advance(now);
+        held.started = Some(self.env.clock.now());
+        held.advance(&self.env.clock);
         if held.life.is_some() {
             self.changed.notify_one();
         }
@@ -300,9 +305,9 @@ impl SimulatedRuntime {
 
     /// Resolves when a container has ended, or has started with a time to end.
     pub async fn changed(&self) {
-        let next_end = self.state.lock().containers.values().filter_map(Held::ends_at).min();
-        let Some(end) = next_end else { return self.changed.notified().await };
-        let left = Duration::try_from(end.duration_since(self.env.clock.wall())).unwrap_or_default();
+        let now = self.env.clock.now();
+        let next_end = self.state.lock().containers.values().filter_map(|held| held.life_left(now)).min();
+        let Some(left) = next_end else { return self.changed.notified().await };
         tokio::select! {
             () = self.changed.notified() => {}
             () = self.env.clock.sleep(left) => {}
@@ -324,7 +329,7 @@ impl State {
             if held.container.state == ContainerState::Running {
                 self.cpu_used = self.cpu_used.saturating_add(held.meter.run(passed));
             }
-            held.advance(now);
+            held.advance(&self.clock);
         }
     }
 
