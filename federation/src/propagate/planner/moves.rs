@@ -155,7 +155,18 @@ impl Planner {
             progress.is_unread |= decision.involved().iter().any(is_unknown);
             progress
         };
-        if !progress.is_leaving && unit.moving.is_none() {
+        let involved = decision.involved().into_iter().filter(|_| decision.divided);
+        let (reached, lost): (Vec<_>, Vec<_>) =
+            involved.filter_map(|name| self.peers.get(name)).partition(|peer| peer.member.is_reachable());
+        // Going back to the division of a backup is a move too, and the backup does not say so.
+        if reached.iter().any(|peer| self.hub.restore.lock().holds(&peer.link.uid)) {
+            if unit.moving.replace(now).is_none() {
+                self.dirty.namespaces.insert(Arc::clone(namespace));
+            }
+            return String::new();
+        }
+        // An unreachable cluster may be the one that has replicas to give up.
+        if !progress.is_leaving && (unit.moving.is_none() || !lost.is_empty()) {
             return String::new();
         }
         let since = *unit.moving.get_or_insert(now);
@@ -172,6 +183,17 @@ impl Planner {
         }
         self.dirty.namespaces.insert(Arc::clone(namespace));
         String::new()
+    }
+
+    /// After a member's release. The wait for the confirmation does not count towards a timeout.
+    pub(super) fn resume_moves(&mut self) {
+        let now = self.now();
+        for (namespace, units) in &mut self.units {
+            for since in units.values_mut().filter_map(|unit| unit.moving.as_mut()) {
+                *since = now;
+                self.dirty.reports.insert(Arc::clone(namespace));
+            }
+        }
     }
 
     /// Has the moves looked at again whose timeout has passed.

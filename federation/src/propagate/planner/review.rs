@@ -6,7 +6,8 @@ use super::Planner;
 use super::members::Peer;
 use super::status::settle;
 use crate::placement::stable_hash;
-use crate::propagate::link::{Copies, Listing, Step, Want};
+use crate::propagate::kinds::DEFINITION;
+use crate::propagate::link::{Copies, Listing, Step, Surplus, Want};
 use crate::propagate::outbox::Slot;
 use crate::propagate::report::State;
 use crate::propagate::restore::{self, Review};
@@ -24,6 +25,7 @@ fn changes(copies: &Copies) -> Option<Vec<(&'static str, String)>> {
         let is_unserved = matches!(copies.kinds.get(&key.kind), Some(Listing::Failed(_)));
         let action = match (&entry.want, entry.outcome.as_ref().map(|outcome| outcome.0)) {
             (Want::Apply(_) | Want::Leave(_), None) if !is_unserved => return None,
+            (Want::Apply(_), Some(State::Applied)) if entry.surplus == Some(Surplus::Moving) => "roll-back",
             (Want::Apply(_), Some(State::Applied | State::Existing | State::Foreign)) => continue,
             // Its Placement is invalid, or has no cluster.
             (Want::Undecided, _) => "unknown",
@@ -76,7 +78,8 @@ impl Planner {
                 (changes(&copies), copies.is_read() && copies.entries.values().all(|entry| entry.copy.is_none()))
             };
             let is_planned = !is_deciding && self.dirty.namespaces.is_empty() && self.hub.inbox.lock().is_planned();
-            let is_harmless = is_empty || found.iter().flatten().all(|(action, _)| *action == KEEP);
+            let only_keeps = found.iter().flatten().all(|(action, _)| *action == KEEP);
+            let is_harmless = is_empty || only_keeps && !self.keeps_copy_of_template(peer);
             match found.filter(|_| peer.member.is_reachable()) {
                 Some(_) if is_planned && is_harmless => {
                     harmless.push(peer);
@@ -103,10 +106,24 @@ impl Planner {
                 review = Review { held: review.unlisted.clone(), unlisted: review.unlisted, ..Review::default() };
             }
         }
+        let has_released = !harmless.is_empty();
         for peer in harmless {
             self.release_member(peer);
         }
+        if has_released {
+            self.resume_moves();
+        }
         self.publish(&review);
+    }
+
+    /// A kept copy is not compared with its template, and the next edit of its Placement could roll it back.
+    fn keeps_copy_of_template(&self, peer: &Peer) -> bool {
+        let kept: Vec<_> = {
+            let copies = peer.link.copies.lock();
+            let kept = copies.entries.iter().filter(|(_, it)| matches!(it.want, Want::Keep(_)) && it.copy.is_some());
+            kept.map(|(key, _)| key.clone()).collect()
+        };
+        kept.iter().any(|key| !key.is_namespace() && &*key.kind != DEFINITION && self.store.get(key).is_some())
     }
 
     fn release_member(&self, peer: &Peer) {

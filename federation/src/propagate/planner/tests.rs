@@ -107,6 +107,58 @@ async fn divided_replicas_stay_until_the_others_are_ready_also_under_a_new_leade
     assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
 }
 
+/// Six replicas of `web`, divided `eu` to one.
+async fn divide(lab: &mut Lab, eu: u32) {
+    let clusters = json!([{"name": "eu", "weight": eu}, {"name": "us"}]);
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 6}));
+    lab.place("shop", json!({"strategy": "Divide", "divide": {"clusters": clusters}})).await;
+}
+
+async fn make_web_ready(lab: &mut Lab) {
+    for _before_and_after_the_move in 0..2 {
+        make_ready(&lab.eu, "deployments", "web");
+        make_ready(&lab.us, "deployments", "web");
+        lab.settle().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_of_replicas_outlasts_the_loss_of_the_cluster_that_gives_them_up() {
+    let mut lab = Lab::new();
+    divide(&mut lab, 5).await;
+    make_web_ready(&mut lab).await;
+    divide(&mut lab, 1).await;
+    lab.depose();
+    lab.lost.insert("eu");
+    lab.settle().await;
+    lab.depose();
+    lab.lost.clear();
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(3)]);
+    make_web_ready(&mut lab).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), Some(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_confirmed_restore_moves_replicas_back_only_when_their_replacements_are_ready() {
+    let mut lab = Lab::new();
+    divide(&mut lab, 5).await;
+    make_web_ready(&mut lab).await;
+    let backup = lab.hub.backup();
+    divide(&mut lab, 1).await;
+    make_web_ready(&mut lab).await;
+    lab.hub = backup;
+    lab.depose();
+    lab.settle().await;
+    let review = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
+    assert_eq!(review.changes, ["eu roll-back shop deployment.apps/web", "us roll-back shop deployment.apps/web"]);
+    Review::confirm(&lab.hub.rest(), &review.token).await.unwrap();
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(3)]);
+    make_web_ready(&mut lab).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(1)]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn an_owner_of_claims_stays_through_a_failover_a_new_placement_and_a_relabelling() {
     let mut lab = shop().await;
@@ -284,6 +336,24 @@ async fn a_restored_hub_changes_nothing_until_it_is_confirmed_and_never_deletes_
     lab.settle().await;
     assert_eq!((replicas(&lab), lab.copies(CLAIMS, "later")), ([Some(3), None, Some(2)], [Some(1), None]));
     assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_hub_holds_a_member_whose_copies_the_backup_only_keeps() {
+    let mut lab = Lab::new();
+    let placed = || with(only("eu"), "deletionPolicy", json!("Orphan"));
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 3}));
+    lab.place("shop", placed()).await;
+    lab.hub.set("placements", "shop", "shop", None);
+    lab.settle().await;
+    let backup = lab.hub.backup();
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 5}));
+    lab.place("shop", placed()).await;
+    lab.hub = backup;
+    lab.depose();
+    lab.settle().await;
+    lab.place("shop", placed()).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(5), None]);
 }
 
 #[tokio::test(start_paused = true)]
