@@ -85,10 +85,11 @@ impl Restore {
     }
 
     pub(super) fn object(&self, review: &Review) -> Value {
+        let released: Vec<_> = self.released.iter().map(String::as_str).collect();
         let data = json!({
             "anchor": self.anchor, "restored": self.happened.to_string(), "accepted": self.accepted.to_string(),
             "noticed": self.noticed.to_string(),
-            "released": Vec::from_iter(self.released.iter().cloned()).join(","),
+            "released": released.join(","),
             "held": review.held.join(","), "unlisted": review.unlisted.join(","),
             "changes": review.changes.join("\n"), "token": review.token, "reviewed": "true",
         });

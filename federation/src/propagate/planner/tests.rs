@@ -300,7 +300,7 @@ async fn a_deletion_and_its_options_reach_a_member_that_returns_under_the_next_l
     lab.lost.clear();
     lab.settle().await;
     assert_eq!(lab.copies("databases", "orders"), [None, None]);
-    assert_eq!(Vec::from_iter(lab.eu.deletions().iter().map(|it| it["propagationPolicy"].clone())), ["Orphan"]);
+    assert_eq!(lab.eu.deletions().iter().map(|it| it["propagationPolicy"].clone()).collect::<Vec<_>>(), ["Orphan"]);
     let tombstone = format!("quorate-federation-deleted-{}", uid.as_str().unwrap());
     assert_eq!(lab.hub.get("configmaps", "kube-system", &tombstone), None);
 }

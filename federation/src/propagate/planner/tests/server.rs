@@ -117,7 +117,7 @@ impl Server {
                 let state = self.0.borrow();
                 let items = state.objects.iter().filter(|(key, it)| is_within(head, key) && is_selected(head, it));
                 let metadata = json!({"resourceVersion": state.log.len().to_string()});
-                (200, json!({"metadata": metadata, "items": Vec::from_iter(items.map(|(_, object)| object))}))
+                (200, json!({"metadata": metadata, "items": items.map(|(_, object)| object).collect::<Vec<_>>()}))
             }
             (&Method::POST, _) => (200, self.patch(plural, namespace, text(&body, "/metadata/name"), &body)),
             (_, None) if is_apply && version.is_none() => (200, self.set(plural, namespace, name, Some(body))),
