@@ -139,8 +139,10 @@ async fn make_user(pool: &Pool) -> Result<String> {
     });
     let definition = json!({"metadata": {"name": "things.bench.example.com"}, "spec": spec});
     pool.ensure("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await?;
-    let (rbac, metadata) = (format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}"), json!({"name": "user"}));
-    let rule = json!({"apiGroups": ["", "bench.example.com"], "resources": ["pods", "configmaps", "things"], "verbs": ["*"]});
+    let (rbac, metadata) =
+        (format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}"), json!({"name": "user"}));
+    let rule =
+        json!({"apiGroups": ["", "bench.example.com"], "resources": ["pods", "configmaps", "things"], "verbs": ["*"]});
     pool.ensure(&format!("{rbac}/roles"), &json!({"metadata": metadata, "rules": [rule]})).await?;
     let subjects = json!([{"kind": "ServiceAccount", "name": "user", "namespace": NAMESPACE}]);
     let binding = json!({"metadata": metadata, "roleRef": {"kind": "Role", "name": "user"}, "subjects": subjects});
@@ -149,7 +151,8 @@ async fn make_user(pool: &Pool) -> Result<String> {
     pool.ensure(&accounts, &json!({"metadata": metadata})).await?;
     await_served(pool, THINGS).await?;
     let wanted = json!({"spec": {"expirationSeconds": 86_400}});
-    let answer = pool.client(0).send(pool.prepare(Method::POST, &format!("{accounts}/user/token"), Some(&wanted))?).await?;
+    let answer =
+        pool.client(0).send(pool.prepare(Method::POST, &format!("{accounts}/user/token"), Some(&wanted))?).await?;
     let issued: Value = serde_json::from_str(&answer.text())?;
     Ok(issued["status"]["token"].as_str().with_context(|| format!("no token: {issued}"))?.to_owned())
 }
