@@ -4,7 +4,7 @@
 //! self-clocked fair queuing. A request is due, in virtual time, its own cost after the one before it in its flow; the first
 //! that is due starts, and the last is shed when the level's queue overflows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,6 +63,8 @@ struct Level {
     /// Virtual time: when the latest request to start was due.
     now: Duration,
     queued: BTreeMap<Ticket, Request>,
+    /// The first queued request of each flow. The search for the next one would otherwise pass over whole floods.
+    heads: BTreeMap<Ticket, u64>,
     executing: BTreeMap<Ticket, Request>,
     /// Those with a request in either.
     flows: BTreeMap<u64, Flow>,
@@ -80,7 +82,7 @@ pub(super) struct Request {
 struct Flow {
     used: u32,
     executing: usize,
-    queued: usize,
+    queued: BTreeSet<Ticket>,
     last_due: Duration,
 }
 
@@ -150,11 +152,24 @@ impl Dispatcher {
 impl Level {
     fn enqueue(&mut self, id: u64, request: Request) -> Ticket {
         let flow = self.flows.entry(request.flow).or_default();
-        flow.queued += 1;
         flow.last_due = flow.last_due.max(self.now) + request.cost;
         let ticket = Ticket { due: flow.last_due, id };
+        if let Some(head) = flow.queued.first() {
+            self.heads.remove(head);
+        }
+        flow.queued.insert(ticket);
+        self.heads.extend(flow.queued.first().map(|head| (*head, request.flow)));
         self.queued.insert(ticket, request);
         ticket
+    }
+
+    fn dequeue(&mut self, ticket: Ticket) -> Option<Request> {
+        let request = self.queued.remove(&ticket)?;
+        let flow = self.flows.get_mut(&request.flow)?;
+        flow.queued.remove(&ticket);
+        self.heads.remove(&ticket);
+        self.heads.extend(flow.queued.first().map(|head| (*head, request.flow)));
+        Some(request)
     }
 
     /// One free seat is enough for a request of any width, so that wide ones do not starve.
@@ -170,13 +185,12 @@ impl Level {
         let may_grow = |flow| {
             level_queue == 0 || self.flows.get(flow).is_some_and(|flow| flow.used < free && flow.executing < allowed)
         };
-        self.queued.iter().find(|(_, request)| may_grow(&request.flow)).map(|(ticket, _)| *ticket)
+        self.heads.iter().find(|(_, flow)| may_grow(*flow)).map(|(ticket, _)| *ticket)
     }
 
     fn start(&mut self, ticket: Ticket) -> Option<Verdict> {
-        let request = self.queued.remove(&ticket)?;
+        let request = self.dequeue(ticket)?;
         let flow = self.flows.get_mut(&request.flow)?;
-        flow.queued -= 1;
         flow.executing += 1;
         flow.used += seats(request.cost);
         self.used += seats(request.cost);
@@ -191,7 +205,7 @@ impl Level {
         let flow = self.flows.get(&request.flow)?;
         let (ticket, why) = if self.limits.level_queue == 0 {
             (newest, Shed::ConcurrencyLimit)
-        } else if flow.queued > self.limits.flow_queue && !request.is_own {
+        } else if flow.queued.len() > self.limits.flow_queue && !request.is_own {
             (newest, Shed::QueueFull)
         } else if self.queued.len() > self.limits.level_queue {
             (*self.queued.last_key_value()?.0, Shed::QueueFull)
@@ -203,18 +217,17 @@ impl Level {
     }
 
     fn remove(&mut self, ticket: Ticket) {
-        let queued = self.queued.remove(&ticket);
+        let queued = self.dequeue(ticket);
         let Some(request) = queued.or_else(|| self.executing.remove(&ticket)) else { return };
         let flow = self.flows.entry(request.flow).or_default();
         if queued.is_some() {
-            flow.queued -= 1;
             flow.last_due = flow.last_due.saturating_sub(request.cost);
         } else {
             flow.executing -= 1;
             flow.used -= seats(request.cost);
             self.used -= seats(request.cost);
         }
-        if flow.used == 0 && flow.queued == 0 {
+        if flow.used == 0 && flow.queued.is_empty() {
             self.flows.remove(&request.flow);
         }
     }
