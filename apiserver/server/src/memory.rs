@@ -43,6 +43,8 @@ pub(crate) const RETRY_AFTER_SECONDS: u32 = 1;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 const SYSTEM_ACCOUNT: &str = "system:serviceaccount:kube-system:";
+/// The accounts that `quorate federation join` creates for hubs.
+const HUB_ACCOUNT: &str = "system:serviceaccount:quorate-federation:";
 
 /// Who may use the reserves of memory and connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,9 +71,10 @@ impl Rank {
     }
 }
 
-/// A node or a component of the control plane.
+/// A node, a component of the control plane, or a federation's hub.
 fn is_system(identity: &Identity) -> bool {
-    identity.node_name().is_some() || [SYSTEM_ACCOUNT, "system:kube-"].iter().any(|own| identity.user.starts_with(own))
+    identity.node_name().is_some()
+        || [SYSTEM_ACCOUNT, HUB_ACCOUNT, "system:kube-"].iter().any(|own| identity.user.starts_with(own))
 }
 
 /// Whoever may edit a namespace can make any number of service accounts in it, so they share.
@@ -128,7 +131,12 @@ impl Budget {
     }
 
     pub(crate) fn payer(&self, identity: &Identity, rank: Rank) -> Payer {
-        let tier = if rank == Rank::Ordinary { Tier::Shared } else { Tier::Reserved };
+        let tier = match rank {
+            Rank::Ordinary if is_system(identity) => Tier::System,
+            Rank::Ordinary => Tier::Shared,
+            Rank::Probe => Tier::Probe,
+            Rank::Lease | Rank::Administrator => Tier::Reserved,
+        };
         // A user's other requests must not use up the share of its Leases.
         Payer { tenant: self.tenants.hash_one((tenant(&identity.user), tier)), tier }
     }
@@ -174,6 +182,7 @@ mod tests {
         let (node, user) = (Identity::node("n"), Identity::service_account("a", "b"));
         assert_eq!([rank(&node, lease), rank(&node, "/api/v1/nodes/n")], [Rank::Lease, Rank::Ordinary]);
         assert_eq!([rank(&user, lease), rank(&user, "/readyz")], [Rank::Ordinary, Rank::Probe]);
+        assert_eq!(rank(&Identity::service_account("quorate-federation", "hub"), lease), Rank::Lease);
         assert_eq!(rank(&Identity::new("ann", &[CLUSTER_ADMINS]), "/api"), Rank::Administrator);
         assert_eq!(tenant(&user.user), tenant(&Identity::service_account("a", "c").user));
         assert_ne!(tenant(&Identity::controller("a").user), tenant(&Identity::controller("b").user));

@@ -81,7 +81,11 @@ impl Account {
     pub(crate) fn open(&self, identity: &Identity, info: &RequestInfo, parts: &Parts) -> Result<(), Status> {
         let (budget, rank) = (&self.0.budget, Rank::of(identity, info));
         let payer = budget.payer(identity, rank);
-        let base = REQUEST_BYTES + head_bytes(&parts.method, &parts.uri, parts.version, &parts.headers);
+        // Load balancers share the anonymous user with every other client. Their connections pay, and can be closed.
+        let base = match rank {
+            Rank::Probe if identity.user == ANONYMOUS => 0,
+            _ => REQUEST_BYTES + head_bytes(&parts.method, &parts.uri, parts.version, &parts.headers),
+        };
         let mut buffers = budget.buffers.empty(payer);
         if !buffers.try_resize(base, Tier::Shared) {
             return Err(budget.refuse(Limit::Buffers));

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// A tenant holds at most so many times what stays free, so that it always leaves some to the others.
 const SHARE: usize = 3;
+/// One tenant's health checks hold at most this part of the reserve.
+const PROBE_PART: usize = 32;
 /// A request that waits while it holds more may be what the other waiters wait for.
 const GROWING_BYTES: usize = 1 << 20;
 
@@ -13,6 +15,10 @@ pub(crate) enum Tier {
     Shared,
     /// What an open connection needs in order to be told 429.
     Connection,
+    /// Health checks. Anybody may send them, so each tenant gets little.
+    Probe,
+    /// Nodes, controllers, the scheduler and a federation's hub.
+    System,
     Reserved,
 }
 
@@ -71,6 +77,8 @@ impl<W> Ledger<W> {
         let ceiling = match want.payer.tier {
             Tier::Shared => self.shared,
             Tier::Connection => self.shared + self.reserve / 4,
+            Tier::Probe if self.held_by(want.payer.tenant) + want.bytes > self.reserve / PROBE_PART => return false,
+            Tier::Probe | Tier::System => self.shared + self.reserve / 2,
             Tier::Reserved => self.shared + self.reserve,
         };
         let free = ceiling.checked_sub(self.used + want.bytes);
@@ -173,9 +181,16 @@ mod tests {
     #[test]
     fn each_tenant_leaves_some_and_all_leave_the_reserve() {
         let mut ledger = Ledger::<()>::new(256 * MIB, 64 * MIB);
-        let mut fill = |tenant, tier| (0..).take_while(|_| ledger.take(want(tenant, tier, 1))).count();
+        let mut fill = |tenant, tier| (0..1000).take_while(|_| ledger.take(want(tenant, tier, 1))).count();
         assert_eq!([1, 2, 3, 4, 5].map(|tenant| fill(tenant, Tier::Shared)), [192, 48, 12, 3, 0]);
-        assert_eq!([fill(6, Tier::Connection), fill(7, Tier::Reserved)], [12, 39]);
+        let tiers = [(6, Tier::Connection), (7, Tier::Probe), (8, Tier::System), (9, Tier::Reserved)];
+        assert_eq!(tiers.map(|(tenant, tier)| fill(tenant, tier)), [12, 2, 14, 27]);
+    }
+
+    #[test]
+    fn health_checks_cannot_fill_an_empty_pool() {
+        let mut ledger = Ledger::<()>::new(256 * MIB, 64 * MIB);
+        assert_eq!((0..1000).take_while(|_| ledger.take(want(1, Tier::Probe, 1))).count(), 2);
     }
 
     #[test]
