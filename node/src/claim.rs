@@ -226,7 +226,10 @@ impl Claim {
         own.is_written = holder.is_some();
         let Some(other) = holder.filter(|holder| holder.id != own.holder.id) else { return };
         let address = described(other.machine.address);
-        if self.owns_name || own.holder.prevails_over(&other) {
+        if own.holder.descends_from(&other) {
+            // A restore of the cluster, or a late write, has brought back an earlier run of this agent.
+            own.is_written = false;
+        } else if self.owns_name || own.holder.prevails_over(&other) {
             own.holder = Holder::new(self.env.random.uuid().to_string(), own.holder.machine.clone());
             own.is_written = false;
             let message = self.conflict(&address, "keeps the name");

@@ -61,6 +61,10 @@ impl Holder {
         self.restarts = previous.restarts.saturating_add(1);
     }
 
+    pub(super) fn descends_from(&self, other: &Self) -> bool {
+        other.prevails_over(self)
+    }
+
     /// Whether this running agent keeps the name that `other` has claimed since. It does if the other only took it for
     /// dead without waiting; one that has waited in vain runs the pods by now.
     pub(super) fn prevails_over(&self, other: &Self) -> bool {

@@ -85,3 +85,22 @@ async fn a_copy_that_looks_like_a_restart_exits() {
     assert!(why.contains("runs under the same name \"n1\", so this one stops"), "{why}");
     run_for(60, &mut [&mut first], &env).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn restores_that_bring_back_an_earlier_run_end_no_agent() {
+    let (api, env, scope) = world();
+    let before = scope.child("before");
+    let mut earlier = agent(&api, 1, &env, &before);
+    run_for(15, &mut [&mut earlier], &env).await;
+    let backup = api.get("leases", "kube-node-lease", "n1").unwrap();
+    before.cancel();
+    earlier.await.unwrap();
+    let mut present = agent(&api, 1, &env, &scope);
+    run_for(15, &mut [&mut present], &env).await;
+    let own = holder(&api);
+    for _restore in 0..3 {
+        api.put("leases", backup.clone());
+        run_for(45, &mut [&mut present], &env).await;
+        assert_eq!(holder(&api), own);
+    }
+}
