@@ -167,12 +167,20 @@ async fn up_to_date(kept: Record, token: Option<&Token>, joining: &Joining, env:
     if unused.is_some_and(|token| !kept.is_of(&token.ca_hash)) {
         return Err(JoinError::OtherCluster { path: shown });
     }
-    if unused.is_none() && ask::first_contact(joining, &kept, env).await == FirstContact::Foreign {
+    let contact = if unused.is_none() { Some(ask::first_contact(joining, &kept, env).await) } else { None };
+    if contact == Some(FirstContact::Foreign) {
         return Err(JoinError::OtherCluster { path: shown });
     }
+    if contact == Some(FirstContact::Ours)
+        && let Some(why) = ask::revocation(joining, &kept, env).await
+    {
+        let certified = after_deletion(&kept, why, token, joining, env).await?;
+        membership::store(&path, &certified).await?;
+        return Ok(certified);
+    }
     let certified = match (kept.standing(&joining.addresses, env.clock.wall()), unused) {
-        (Standing::Good, None) => return Ok(kept),
         (Standing::Expired(at), _) => come_back(&kept, at, token, joining, env).await?,
+        (Standing::Good, None) => return Ok(kept),
         (Standing::Good | Standing::Due, _) => match replace(&kept, unused, joining, env).await {
             Err(error @ (JoinError::Unreachable(..) | JoinError::Refused(_))) => {
                 tracing::warn!(%error, "the node goes on with the certificates that it has");
@@ -210,6 +218,21 @@ async fn come_back(
             let token = token.ok_or_else(|| JoinError::Expired { path: joining.path().display().to_string(), at })?;
             by_token_alone(kept, token, JOIN_LIMIT, joining, env).await
         }
+        outcome => outcome,
+    }
+}
+
+/// New certificates for a node whose own are revoked, if the token that it joined with is still valid.
+async fn after_deletion(
+    kept: &Record,
+    why: String,
+    token: Option<&Token>,
+    joining: &Joining,
+    env: &Env,
+) -> Result<Record, JoinError> {
+    let Some(token) = token else { return Err(JoinError::Refused(why)) };
+    match by_token_alone(kept, token, JOIN_LIMIT, joining, env).await {
+        Err(JoinError::Refused(_) | JoinError::ForeignToken { .. }) => Err(JoinError::Refused(why)),
         outcome => outcome,
     }
 }

@@ -123,7 +123,12 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     }
     let membership = match join::join(&joining, env).await {
         // A node that has joined before needs no token: none is left lying about.
-        Err(why @ (JoinError::NoToken | JoinError::Expired { .. } | JoinError::OtherCluster { .. })) => {
+        Err(
+            why @ (JoinError::NoToken
+            | JoinError::Refused(_)
+            | JoinError::Expired { .. }
+            | JoinError::OtherCluster { .. }),
+        ) => {
             // The member has found its authorities to be the cluster's, so the node has missed a step of their rotation.
             if matches!(why, JoinError::OtherCluster { .. }) {
                 join::forget(&joining)?;

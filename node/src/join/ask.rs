@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::join_all;
+use futures::future::{join_all, select_ok};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use ipnet::IpNet;
@@ -28,6 +28,8 @@ const CONTACT_LIMIT: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX_BYTES: usize = 1 << 20;
+/// In a member's refusal of a revoked certificate. Any other 403, such as a webhook's, must not end the agent.
+const REVOKED: &str = "was deleted after its certificate was issued";
 
 /// One attempt's failure; the next member may do better.
 #[derive(Debug, thiserror::Error)]
@@ -282,22 +284,30 @@ async fn connect(member: &str, tls: Arc<ClientConfig>) -> Result<TlsStream<TcpSt
     Ok(tokio_rustls::TlsConnector::from(tls).connect(name, stream).await?)
 }
 
-async fn ask(
+/// Why a member refuses the kept certificate, if its Node was deleted. One that may still register is not refused.
+pub(super) async fn revocation(joining: &Joining, kept: &Record, env: &Env) -> Option<String> {
+    let (tls, members) = (Arc::new(kept.client_config().ok()?), Credential::Kept(kept).members(joining));
+    let looks = members.iter().map(|member| {
+        let message = http::Request::get(format!("/api/v1/nodes/{}", joining.node));
+        Box::pin(send(member, Arc::clone(&tls), message, Bytes::new()))
+    });
+    let first = (!members.is_empty()).then(|| select_ok(looks))?;
+    let ((status, bytes), _slower) = env.clock.timeout(CONTACT_LIMIT, first).await.ok()?.ok()?;
+    Some(message_of(status, &bytes)).filter(|why| status == http::StatusCode::FORBIDDEN && why.contains(REVOKED))
+}
+
+async fn send(
     member: &str,
     tls: Arc<ClientConfig>,
-    credential: Credential<'_>,
+    message: http::request::Builder,
     body: Bytes,
-) -> Result<Answer, AttemptError> {
+) -> Result<(http::StatusCode, Bytes), AttemptError> {
     let stream = connect(member, tls).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut message = http::Request::post("/quorate/v1/join")
+    let message = message
         .header(http::header::HOST, member.trim_start_matches("https://"))
-        .header(http::header::CONTENT_TYPE, "application/json")
-        .header(http::header::ACCEPT, "application/json");
-    if let Credential::Token(token, _) = credential {
-        message = message.header(http::header::AUTHORIZATION, format!("Bearer {}", token.bearer));
-    }
-    let message = message.body(Full::new(body))?;
+        .header(http::header::ACCEPT, "application/json")
+        .body(Full::new(body))?;
     let exchange = async {
         let answer = sender.send_request(message).await?;
         let status = answer.status();
@@ -309,21 +319,36 @@ async fn ask(
         Ok::<_, AttemptError>((status, bytes))
     };
     let (mut exchange, mut connection) = (std::pin::pin!(exchange), std::pin::pin!(connection));
-    let (status, bytes) = tokio::select! {
+    tokio::select! {
         biased;
-        done = &mut exchange => done?,
+        done = &mut exchange => done,
         ended = &mut connection => {
             ended?;
-            exchange.await?
+            exchange.await
         }
-    };
+    }
+}
+
+fn message_of(status: http::StatusCode, body: &[u8]) -> String {
+    let parsed = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    parsed["message"].as_str().map_or_else(|| status.to_string(), str::to_owned)
+}
+
+async fn ask(
+    member: &str,
+    tls: Arc<ClientConfig>,
+    credential: Credential<'_>,
+    body: Bytes,
+) -> Result<Answer, AttemptError> {
+    let mut message = http::Request::post("/quorate/v1/join").header(http::header::CONTENT_TYPE, "application/json");
+    if let Credential::Token(token, _) = credential {
+        message = message.header(http::header::AUTHORIZATION, format!("Bearer {}", token.bearer));
+    }
+    let (status, bytes) = send(member, tls, message, body).await?;
     if status.is_success() {
         return serde_json::from_slice(&bytes).map_err(|error| AttemptError::Other(error.to_string()));
     }
-    let message = serde_json::from_slice::<serde_json::Value>(&bytes)
-        .ok()
-        .and_then(|value| value["message"].as_str().map(str::to_owned))
-        .unwrap_or_else(|| status.to_string());
+    let message = message_of(status, &bytes);
     // A bad token or a bad name will not become good; anything else may pass.
     match status.as_u16() {
         409 => Err(AttemptError::Taken(message)),

@@ -7,6 +7,7 @@ mod backup;
 mod certificates;
 mod clocks;
 mod config_files;
+mod deleted_node;
 mod etcd_certificates;
 mod etcd_listen;
 mod hub;
