@@ -4,6 +4,7 @@
 //! leader that dies between creating a Job and recording it leaves nothing that its successor would miss.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
@@ -27,6 +28,8 @@ const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 const MISSED_LIMIT: usize = 100;
 /// A recorded time that is further ahead came from a wrong clock. Anything nearer is waited out, so that no slot runs twice.
 const SKEW_MAX: SignedDuration = SignedDuration::from_mins(10);
+/// While the recorded time is that far ahead, only a slot this recent is started.
+const SKEW_WINDOW: Duration = Duration::from_mins(1);
 
 pub(crate) fn controller() -> Pure {
     Pure { name: "cronjob", account: "cronjob-controller", component: "cronjob-controller", wakes, plan }
@@ -61,7 +64,6 @@ fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
     let jobs = pass.cache.jobs.controlled_by(cron.namespace(), cron.uid());
     let mut reconciler =
         Reconciler { pass, cron: &cron, jobs: &jobs, status: cron.status.clone(), plan: Plan::nothing() };
-    reconciler.discard_future_times();
     reconciler.observe_jobs();
     // Old Jobs are pruned only once the status that records them is stored, and a refused Job must not hold up either.
     if reconciler.status == cron.status {
@@ -95,18 +97,11 @@ impl Reconciler<'_> {
         self.inform(success.0, success.1);
     }
 
-    /// After a clock that was ahead, the schedule would otherwise rest until that date.
-    fn discard_future_times(&mut self) {
-        let now = self.pass.now;
-        let last = self.status.last_schedule_time.as_ref().map_or_else(|| self.cron.created(), |time| time.0);
-        if last.duration_since(now) > SKEW_MAX {
-            self.status.last_schedule_time = Some(whole_second(now));
-            self.warn(
-                "ClockSkew",
-                format!("the schedule was followed up to {last}, which is in the future; resuming now"),
-            );
-        }
-        self.status.last_successful_time.take_if(|time| time.0.duration_since(now) > SKEW_MAX);
+    /// Replaces a recorded time that is far ahead, until a slot comes. The record is not lowered before: it may be the
+    /// clock that is behind, as at a boot, and its slot would then run again once the clock is set.
+    fn start_of_window(&self) -> i64 {
+        let window = self.pass.grace.elapsed().map_or(SKEW_WINDOW, |in_term| in_term.min(SKEW_WINDOW));
+        self.pass.now.as_second().saturating_sub_unsigned(window.as_secs() + 1)
     }
 
     fn observe_jobs(&mut self) {
@@ -123,8 +118,11 @@ impl Reconciler<'_> {
         }
         let status = &mut self.status;
         for job in jobs {
-            let completed = job.status.completion_time.clone().filter(|time| time.0.duration_since(now) <= SKEW_MAX);
-            status.last_successful_time = status.last_successful_time.take().max(completed);
+            let is_plausible = |time: &Time| time.0.duration_since(now) <= SKEW_MAX;
+            if let Some(completed) = job.status.completion_time.clone().filter(is_plausible) {
+                status.last_successful_time =
+                    status.last_successful_time.take().filter(is_plausible).max(Some(completed));
+            }
             // Jobs that users start from the CronJob by hand have no slot, and do not count as active.
             let Some(slot) = slot_of(self.cron, job) else { continue };
             status.last_schedule_time = status.last_schedule_time.take().max((slot <= now).then_some(Time(slot)));
@@ -171,8 +169,12 @@ impl Reconciler<'_> {
                 format!("invalid timeZone: {zone_name:?}: use an IANA name such as Europe/Berlin"),
             );
         };
-        let last = self.status.last_schedule_time.as_ref().map_or_else(|| cron.created(), |time| time.0).as_second();
-        let schedule = match Schedule::parse(text, zone.clone(), last) {
+        let recorded = self.status.last_schedule_time.as_ref().map_or_else(|| cron.created(), |time| time.0);
+        let is_skewed = recorded.duration_since(self.pass.now) > SKEW_MAX;
+        let last = if is_skewed { self.start_of_window() } else { recorded.as_second() };
+        // `@every` counts from this time, which must not move along with the window.
+        let origin = if is_skewed { 0 } else { last };
+        let schedule = match Schedule::parse(text, zone.clone(), origin) {
             Ok(schedule) => schedule,
             Err(why) => return self.warn("UnparseableSchedule", format!("unparseable schedule: {text:?}: {why}")),
         };
@@ -188,7 +190,12 @@ impl Reconciler<'_> {
         }
         let missed = std::iter::successors(schedule.next(earliest), |slot| schedule.next(*slot));
         let many_missed = missed.take_while(|slot| *slot <= now).nth(MISSED_LIMIT).is_some();
-        if self.start(slot, &zone) && many_missed {
+        let has_started = self.start(slot, &zone);
+        if has_started && is_skewed {
+            let text = format!("the schedule was followed up to {recorded}, which is in the future; resuming now");
+            self.warn("ClockSkew", text);
+        }
+        if has_started && many_missed {
             let advice =
                 "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
             self.warn("TooManyMissedTimes", advice.to_owned());

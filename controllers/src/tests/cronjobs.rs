@@ -132,6 +132,17 @@ async fn the_schedule_resumes_after_a_clock_that_was_ahead() {
     leader.wait(39).await;
     leader.env.clock.set_offset(0);
     leader.wait(130).await;
-    assert_eq!(slots(&leader), ["05:01:00Z", "00:03:00Z"]);
+    assert_eq!(slots(&leader), ["05:01:00Z", "00:02:00Z", "00:03:00Z"]);
     assert_eq!(leader.events("ClockSkew"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_behind_for_a_while_repeats_no_slot() {
+    let leader = start("2026-01-01T02:59:30Z", json!({"schedule": "0 3 * * *"}));
+    leader.wait(60).await;
+    let recorded = leader.status("cronjobs")["lastScheduleTime"].clone();
+    assert_eq!(recorded, "2026-01-01T03:00:00Z");
+    leader.env.clock.set_offset(-5 * 3_600_000);
+    leader.wait(300).await;
+    assert_eq!((&leader.status("cronjobs")["lastScheduleTime"], leader.events("ClockSkew")), (&recorded, 0));
 }
