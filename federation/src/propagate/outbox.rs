@@ -26,6 +26,7 @@ pub(super) enum Slot {
     /// By the UID of the template.
     Tombstone(String),
     Review,
+    Anchor,
 }
 
 #[derive(Debug)]
@@ -54,9 +55,9 @@ impl Outbox {
 
     fn line_up(&mut self, slot: Slot) {
         if matches!(slot, Slot::Decision(..) | Slot::Tombstone(_)) {
-            self.order.push_front(slot)
+            self.order.push_front(slot);
         } else {
-            self.order.push_back(slot)
+            self.order.push_back(slot);
         }
     }
 

@@ -87,6 +87,7 @@ pub(super) struct Planner {
     chores: BTreeMap<String, tombstones::Chore>,
     /// Where an administrator confirms a restore.
     confirmations: Cache,
+    anchors: Cache,
     published_review: Option<Value>,
     /// The last status written for each policy.
     policy_statuses: BTreeMap<PolicyName, Value>,
@@ -149,6 +150,7 @@ impl Planner {
             wide_mistakes: BTreeMap::new(),
             chores: BTreeMap::new(),
             confirmations: Cache::start(scope, restore::source(rest), |_| {}),
+            anchors: Cache::start(scope, restore::anchor_source(rest), |_| {}),
             published_review: None,
             policy_statuses: BTreeMap::new(),
             units,
@@ -218,6 +220,7 @@ impl Planner {
         }
         if is_tick {
             self.unblock_policies();
+            self.follow_anchor();
             self.review_restore();
         }
     }

@@ -4,18 +4,20 @@
 //! anchor, and records its version in another. That second one also carries the list of changes and the confirmation.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde_json::{Value, json};
 
 use super::FIELD_MANAGER;
 use super::deletion::CONFIG_MAPS;
 use crate::rest::{Error, Rest, text};
-use crate::watch::Source;
+use crate::watch::{Cache, Source};
 
 const NAMESPACE: &str = "kube-system";
 const ANCHOR: &str = "quorate-federation-anchor";
 const NAME: &str = "quorate-federation-restore";
 const LABEL: &str = "federation.quorate.io/restore";
+const ANCHOR_LABEL: &str = "federation.quorate.io/anchor";
 /// What a restore adds to every revision by default. It is the only sign in a backup from before the anchor.
 const DEFAULT_BUMP: u64 = 1_000_000_000;
 
@@ -41,10 +43,7 @@ impl Restore {
     pub(super) async fn load(hub: &Rest, revision: u64) -> Result<Self, Error> {
         let anchor = match hub.get(&CONFIG_MAPS.path(NAMESPACE, ANCHOR)).await? {
             Some(anchor) => anchor,
-            None => {
-                let anchor = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": ANCHOR}});
-                hub.create(&CONFIG_MAPS.collection(NAMESPACE), &anchor).await?
-            }
+            None => write_anchor(hub).await?,
         };
         let stored = hub.get(&path()).await?.unwrap_or_default();
         let restore = Self::new(text(&anchor, "/metadata/resourceVersion"), &stored, revision);
@@ -82,6 +81,20 @@ impl Restore {
 
     pub(super) fn holds(&self, cluster_uid: &str) -> bool {
         self.happened && !self.released.contains(cluster_uid)
+    }
+
+    /// Whether a copy in this member, written at `revision` of the hub, is from before the restore.
+    pub(super) fn is_later_than(&self, cluster_uid: &str, revision: u64) -> bool {
+        self.happened && (self.holds(cluster_uid) || revision <= self.accepted)
+    }
+
+    /// A write to the anchor that a running leader sees is a user's. A restore ends the leader first.
+    pub(super) fn follow(&mut self, anchor: &Value) {
+        let number = |version: &str| version.parse::<u64>().unwrap_or_default();
+        let version = text(anchor, "/metadata/resourceVersion");
+        if number(version) > number(&self.anchor) {
+            version.clone_into(&mut self.anchor);
+        }
     }
 
     pub(super) fn object(&self, review: &Review) -> Value {
@@ -148,6 +161,20 @@ fn path() -> String {
 /// Selects the one ConfigMap that carries the [`Review`].
 pub(crate) fn source(hub: &Rest) -> Source {
     Source::new(hub, CONFIG_MAPS).namespace(NAMESPACE).labels(LABEL)
+}
+
+pub(super) fn anchor_source(hub: &Rest) -> Source {
+    Source::new(hub, CONFIG_MAPS).namespace(NAMESPACE).labels(ANCHOR_LABEL)
+}
+
+pub(super) async fn write_anchor(hub: &Rest) -> Result<Value, Error> {
+    let metadata = json!({"name": ANCHOR, "labels": {ANCHOR_LABEL: "true"}});
+    let anchor = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+    hub.apply(&CONFIG_MAPS.path(NAMESPACE, ANCHOR), FIELD_MANAGER, &anchor).await
+}
+
+pub(super) fn find_anchor(anchors: &Cache) -> Option<Arc<Value>> {
+    anchors.get(NAMESPACE, ANCHOR)
 }
 
 pub(super) async fn store(hub: &Rest, object: &Value) -> Result<(), Error> {

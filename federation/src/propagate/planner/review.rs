@@ -58,15 +58,24 @@ fn lines(cluster: &str, changes: &[(&str, String)]) -> Vec<String> {
 }
 
 impl Planner {
+    /// Keeps an edit or a deletion of the anchor from looking like a restore to the next leader.
+    pub(super) fn follow_anchor(&mut self) {
+        if let Some(anchor) = restore::find_anchor(&self.anchors) {
+            self.hub.restore.lock().follow(&anchor);
+        } else if self.anchors.is_synced() {
+            let rest = self.hub.rest.clone();
+            let write = async move { settle(&rest, restore::write_anchor(&rest).await.map(drop)).await };
+            self.outbox.push(Slot::Anchor, write.boxed());
+        }
+    }
+
     /// Call it after planning.
     pub(super) fn review_restore(&mut self) {
         let seed = {
             let restore = self.hub.restore.lock();
-            if !restore.happened {
-                return;
-            }
-            format!("{} {}", restore.anchor, restore.noticed)
+            restore.happened.then(|| format!("{} {}", restore.anchor, restore.noticed))
         };
+        let Some(seed) = seed else { return self.publish(&Review::default()) };
         let (mut review, mut listed, mut harmless) = (Review::default(), Vec::new(), Vec::new());
         let is_deciding = self.units.values().flat_map(|units| units.values()).any(|unit| unit.writing);
         for (name, peer) in &self.peers {

@@ -339,6 +339,38 @@ async fn a_restored_hub_changes_nothing_until_it_is_confirmed_and_never_deletes_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_whose_manifest_is_applied_to_the_restored_hub_is_kept() {
+    let mut lab = shop().await;
+    let backup = lab.hub.backup();
+    create(&lab.hub, "Deployment", "later", json!({"replicas": 1}));
+    lab.settle().await;
+    lab.hub = backup;
+    lab.depose();
+    lab.settle().await;
+    create(&lab.hub, "Deployment", "later", json!({"replicas": 1}));
+    lab.settle().await;
+    let review = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
+    Review::confirm(&lab.hub.rest(), &review.token).await.unwrap();
+    lab.settle().await;
+    assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
+    assert_eq!((lab.copies("deployments", "later"), lab.eu.deletions()), ([Some(1), None], Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_edited_or_deleted_anchor_is_no_restore() {
+    let (mut lab, anchor) = (shop().await, "quorate-federation-anchor");
+    lab.hub.patch("configmaps", "kube-system", anchor, &json!({"metadata": {"labels": {"team": "a"}}}));
+    for replicas in [4, 5] {
+        lab.settle().await;
+        lab.depose();
+        create(&lab.hub, "Deployment", "web", json!({"replicas": replicas}));
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(replicas), None]);
+        lab.hub.set("configmaps", "kube-system", anchor, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restored_hub_holds_a_member_whose_copies_the_backup_only_keeps() {
     let mut lab = Lab::new();
     let placed = || with(only("eu"), "deletionPolicy", json!("Orphan"));

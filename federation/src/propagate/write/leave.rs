@@ -38,7 +38,12 @@ pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) 
 /// Deletes the copy of an earlier template of the same name: the new one may differ in immutable fields, and a Job is
 /// meant to run again. `None` if the copy is to be updated instead.
 pub(super) async fn replace(link: &Link, task: &Task, copy: &Observed, target: &Target) -> Result<Option<Done>, Error> {
-    let options = link.hub.deletion_of(&copy.template_uid).unwrap_or_default();
+    let deletion = link.hub.deletion_of(&copy.template_uid);
+    // The restore lost the copy's template, and the user has applied its manifest again to keep it.
+    if deletion.is_none() && link.hub.restore.lock().is_later_than(&link.uid, copy.marks.seen_revision) {
+        return Ok(None);
+    }
+    let options = deletion.unwrap_or_default();
     if kinds::is_data(&task.kind.id) || copy.marks.is_adopted(target.adopts()) {
         return Ok(None);
     }
