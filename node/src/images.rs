@@ -218,7 +218,7 @@ impl Images {
         self.events.container(pod, field, Level::Normal, "Pulling", format!("Pulling image \"{name}\""));
         let _slot = self.pulls.take(registry_of(name), pod.metadata.namespace.as_deref().unwrap_or_default()).await;
         let began = self.env.clock.now();
-        let image = self.pull_with(self.credentials(pod, name).await, name).await.map_err(|message| {
+        let image = Box::pin(self.pull_with(self.credentials(pod, name).await, name)).await.map_err(|message| {
             let text = format!("Failed to pull image \"{name}\": {message}{}", next_step(&message));
             self.events.container(pod, field, Level::Warning, "Failed", text);
             ImageError { cause: Cause::ErrImagePull, message }

@@ -94,7 +94,7 @@ async fn drain(flags: &Drain) -> anyhow::Result<()> {
             warnings.extend(running.map(|note| format!("warning: namespace {}: {}\n", spec.namespace, note.message)));
             match (spec.involved().contains(name), obstacle) {
                 (true, Some(note)) if decision.is_reported() => {
-                    stuck.push(format!("namespace {}: {}", spec.namespace, note.message))
+                    stuck.push(format!("namespace {}: {}", spec.namespace, note.message));
                 }
                 (false, _) if !spec.former.contains(name) || is_clean || !is_ready => {}
                 _ => {

@@ -48,7 +48,9 @@ impl NodeWatches {
         let Ok((_, revision)) = store.get(prefix.clone(), Consistency::Local).await else { return };
         let Ok(mut watcher) = store.watch(range, revision) else { return };
         // Revocations until now were missed. Every client resumes its watch, and is checked again.
-        std::mem::take(&mut *self.0.lock()).into_values().for_each(|revoked| revoked.0.cancel());
+        for revoked in std::mem::take(&mut *self.0.lock()).into_values() {
+            revoked.0.cancel();
+        }
         while let Ok(batch) = watcher.next().await {
             for event in batch.events.iter().filter(|event| matches!(event.change, Change::Put(_))) {
                 let node = String::from_utf8_lossy(event.key.get(prefix.len()..).unwrap_or_default());

@@ -200,7 +200,7 @@ mod tests {
             }
         }
         let mut reader = Reader::Preface(0);
-        for piece in [&b"P"[..], &[b'O'; 40_000]] {
+        for piece in [&b"P"[..], &b"O".repeat(40_000)[..]] {
             reader.read(piece);
         }
         assert_eq!(reader.buffered(), 2 * STEP_BYTES);

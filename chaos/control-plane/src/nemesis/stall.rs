@@ -25,9 +25,13 @@ impl Nemesis<'_> {
         let (members, _turns): (Vec<_>, Vec<_>) = free.unzip();
         let roles: Vec<String> = members.iter().filter_map(|member| member.role()).collect();
         if self.planned.kind == FaultKind::StallDisks {
-            members.iter().for_each(|member| member.disk.lock().set_stalled(true));
+            for member in &members {
+                member.disk.lock().set_stalled(true);
+            }
             self.wait().await;
-            members.iter().for_each(|member| member.disk.lock().set_stalled(false));
+            for member in &members {
+                member.disk.lock().set_stalled(false);
+            }
         } else {
             join_all(members.iter().map(|member| member.pause(self.planned.lasts))).await;
         }
