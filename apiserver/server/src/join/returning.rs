@@ -43,7 +43,7 @@ async fn get(storage: &Storage, home: Home, namespace: &str, name: &str) -> Resu
     found.map(|stored| stored.object().map_err(stored_status)).transpose()
 }
 
-/// The record of a deletion lasts a year only, so a successor under the same name is recognised here.
+/// Earlier releases kept the record of a deletion for a year only, so a successor under the same name is recognised here.
 fn objection(not_after: i64, node: Option<&Object>, lease: Option<&Object>) -> Option<&'static str> {
     let second = |object: Option<&Object>, pointer: &str| {
         Some(object?.get(pointer).and_then(Value::as_str)?.parse::<Timestamp>().ok()?.as_second())

@@ -26,7 +26,7 @@ use crate::guard::{GuardRequest, Guards};
 const DELETED: &str = "node-deleted";
 const REVOKED: &str = "node-revoked";
 const RETURNING: &str = "node-returning";
-/// Counted by the store, so no member's wall clock shortens it. Long enough for a reboot.
+/// Long enough for a reboot.
 const RETURN_WITHIN: Seconds = Seconds(600);
 /// A Node that is deleted with this taint cannot register again. A node cannot change its own taints.
 const REVOKE_TAINT: &str = "quorate.io/revoke";
@@ -43,13 +43,15 @@ pub enum Validity {
     Revoked,
 }
 
-fn put(area: &str, node: &str, second: i64, ttl: Seconds) -> Op {
-    Op::Put { key: key::internal(area, node), value: format!("{FORMAT} {second}").into(), ttl: Some(ttl) }
+fn put(area: &str, node: &str, second: i64, ttl: Option<Seconds>) -> Op {
+    Op::Put { key: key::internal(area, node), value: format!("{FORMAT} {second}").into(), ttl }
 }
 
-/// The record expires with the last certificate that it concerns.
+/// A revocation never expires: a clock that is ahead for a moment would make its certificates valid again. The other
+/// record expires with the last certificate that it concerns.
 fn record(area: &str, node: &str, second: i64) -> Op {
-    put(area, node, second, Seconds(u32::try_from(LEAF_VALIDITY.as_secs()).unwrap_or(u32::MAX)))
+    let ttl = Seconds(u32::try_from(LEAF_VALIDITY.as_secs()).unwrap_or(u32::MAX));
+    put(area, node, second, (area != REVOKED).then_some(ttl))
 }
 
 fn second_of(found: &KeyValue) -> Result<i64, Status> {
@@ -95,7 +97,7 @@ async fn deletion(storage: &Storage, node: &Object, second: i64) -> Result<Vec<O
             Some(before) => before,
             None => read(storage, REVOKED, name).await?.unwrap_or(NEVER),
         };
-        put(RETURNING, name, before, RETURN_WITHIN)
+        put(RETURNING, name, before, Some(RETURN_WITHIN))
     } else {
         Op::Delete { key: key::internal(RETURNING, name) }
     };
@@ -163,4 +165,15 @@ pub async fn before_issuing(storage: &Storage, node: &str, second: i64) -> Resul
         storage.commit(Transaction { compares: Vec::new(), then, numbering: Numbering::PerObject }).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_clock_ends_a_revocation() {
+        assert!(matches!(record(REVOKED, "n1", 1), Op::Put { ttl: None, .. }));
+        assert!(matches!(record(DELETED, "n1", 1), Op::Put { ttl: Some(_), .. }));
+    }
 }
