@@ -98,14 +98,17 @@ async fn the_right_to_write_a_node_deletes_no_volume() {
     });
     cluster.world.post(&format!("{RBAC}/clusterrolebindings"), &binding).await.expect(201);
     let ann = || Identity::new("ann", &[]).authenticated();
-    let with =
-        |state: &str| json!({"metadata": {"name": "n1", "annotations": {"delete.volumes.quorate.io/pv": state}}});
+    let with = |state: &str| {
+        let metadata = json!({"name": "n1", "annotations": {"delete.volumes.quorate.io/pv": state}});
+        json!({"metadata": metadata, "spec": {"podCIDR": "10.244.7.0/24", "podCIDRs": ["10.244.7.0/24"]}})
+    };
     assert_eq!(
         cluster.by(ann(), Method::POST, NODES, &with("requested")).await.expect(403).message(),
         "nodes \"n1\" is forbidden: the annotation delete.volumes.quorate.io/pv deletes a volume's data, and user \"ann\" \
          cannot delete PersistentVolume \"pv\"; leave the annotation as it is"
     );
-    cluster.by(ann(), Method::POST, NODES, &node()).await.expect(201);
+    let plain = json!({"metadata": {"name": "n1"}, "spec": with("")["spec"]});
+    cluster.by(ann(), Method::POST, NODES, &plain).await.expect(201);
     for path in [NODE, "/api/v1/nodes/n1/status"] {
         cluster.by(ann(), Method::PUT, path, &with("requested")).await.expect(403);
     }

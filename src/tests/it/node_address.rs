@@ -32,7 +32,8 @@ fn a_node_gets_its_address_signed_once_it_answers_there() {
     let member = Running::start(wrapped(home, &["unshare", "-rn", "sh", "-ec", IN_NETWORK, "sh"], up));
     member.says("ready: ");
     let pid = std::fs::read_to_string(home.join("pid")).unwrap();
-    let beside = |words: &str| wrapped(home, &["nsenter", "--preserve-credentials", "-Un", "-t", pid.trim()], words);
+    let beside =
+        |words: &str| wrapped(home, &["nsenter", "--preserve-credentials", "-U", "-n", "-t", pid.trim()], words);
     let token = said(beside("token create --kubeconfig kc"));
     let start = |name: &str, last: u8| {
         let place = format!("--name {name} --data-dir {name} --node-address 10.9.0.{last}");
