@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_env::Backoff;
 use serde_json::Value;
 
-use super::kinds::{self, Kind, ObjectKey, within};
+use super::kinds::{self, DEFINITIONS, Kind, ObjectKey, within};
 use super::link::{Link, Observed, digest};
 use super::{MANAGED_LABEL, RETRY_MAX, RETRY_MIN};
 use crate::rest::{Error, Resource, items, text};
@@ -18,6 +18,7 @@ use crate::watch::{self, Event, Source};
 
 const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
 const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
+const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
 const STATEFUL_SETS: Resource = Resource::new("apps/v1", "statefulsets", "StatefulSet");
 /// The least time between two rounds of inspections, so that a burst of claims costs few lists.
 const INSPECTION_INTERVAL: Duration = Duration::from_millis(100);
@@ -177,9 +178,12 @@ pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Hol
     let mut claims = list(link, &CLAIMS, namespace).await?;
     if namespace.is_empty() {
         claims.extend(list(link, &VOLUMES, "").await?);
-        claims.retain(is_owned);
     }
     claims.retain(|claim| claim["metadata"]["deletionTimestamp"].is_null() && !is_ephemeral(claim));
+    if namespace.is_empty() {
+        claims.extend(Box::pin(containers(link, &claims)).await?);
+        claims.retain(is_owned);
+    }
     let is_loose = |claim: &&Value| !is_owned(claim) && claim["metadata"]["labels"][MANAGED_LABEL].is_null();
     let has_loose = claims.iter().any(|claim| is_loose(&claim));
     let sets = if has_loose { list(link, &STATEFUL_SETS, namespace).await? } else { Vec::new() };
@@ -209,6 +213,21 @@ pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Hol
     Ok(holdings)
 }
 
+/// What deletes claims along with itself without owning them: their Namespaces, and the definitions of their owners.
+async fn containers(link: &Link, claims: &[Value]) -> Result<Vec<Value>, Error> {
+    let namespaces: BTreeSet<_> = claims.iter().map(|claim| text(claim, "/metadata/namespace")).collect();
+    let mut found = if claims.is_empty() { Vec::new() } else { list(link, &NAMESPACES, "").await? };
+    found.retain(|namespace| namespaces.contains(text(namespace, "/metadata/name")));
+    let (mut owners, mut definitions) = (BTreeSet::new(), BTreeSet::new());
+    for claim in claims {
+        definitions.extend(add_owners(link, claim, &mut owners).await?);
+    }
+    for name in definitions {
+        found.extend(link.rest.get(&DEFINITIONS.path("", &name)).await?);
+    }
+    Ok(found)
+}
+
 async fn list(link: &Link, resource: &Resource, namespace: &str) -> Result<Vec<Value>, Error> {
     match link.rest.list(resource, namespace, "").await {
         Ok(list) => Ok(list.items),
@@ -236,20 +255,23 @@ fn is_claim_of(claim: &str, set: &Value) -> bool {
         .any(|template| without_ordinal(claim) == Some(stem(template).as_str()))
 }
 
-/// Adds the UIDs of the object's owners, and of theirs. Each is read once, which also ends a cycle.
-async fn add_owners(link: &Link, object: &Value, found: &mut BTreeSet<String>) -> Result<(), Error> {
-    let namespace = text(object, "/metadata/namespace");
+/// Adds the UIDs of the object's owners, and of theirs. Each is read once, which also ends a cycle. Returns the names that
+/// the definitions of their kinds have, if they are custom.
+async fn add_owners(link: &Link, object: &Value, found: &mut BTreeSet<String>) -> Result<Vec<String>, Error> {
+    let (namespace, mut definitions) = (text(object, "/metadata/namespace"), Vec::new());
     let mut open = items(object, "/metadata/ownerReferences").to_vec();
     while let Some(owner) = open.pop() {
         if !found.insert(text(&owner, "/uid").to_owned()) {
             continue;
         }
         let Some(path) = path_of(link, namespace, &owner).await? else { continue };
+        let group = text(&owner, "/apiVersion").split_once('/').map(|(group, _)| group).filter(|it| it.contains('.'));
+        definitions.extend(group.zip(path.rsplit('/').nth(1)).map(|(group, plural)| format!("{plural}.{group}")));
         if let Some(object) = link.rest.get(&path).await?.filter(|object| object["metadata"]["uid"] == owner["uid"]) {
             open.extend_from_slice(items(&object, "/metadata/ownerReferences"));
         }
     }
-    Ok(())
+    Ok(definitions)
 }
 
 /// `None` if the member does not serve the owner's kind.

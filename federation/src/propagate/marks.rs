@@ -40,6 +40,8 @@ pub(super) struct Marks {
     pub scale: Option<(u32, i64)>,
     /// The newest revision that the hub had seen when the copy was written.
     pub seen_revision: u64,
+    /// How many overrides the copy was written with.
+    pub overrides: usize,
 }
 
 impl Marks {
@@ -67,6 +69,7 @@ impl Marks {
             runs_no_pods: annotation(NO_PODS_ANNOTATION) == "true",
             scale: scale.and_then(|(replicas, generation)| Some((replicas.parse().ok()?, generation.parse().ok()?))),
             seen_revision: revision(render::SEEN_REVISION).max(revision(render::REVISION)),
+            overrides: annotation(render::OVERRIDES).parse().unwrap_or_default(),
         }
     }
 

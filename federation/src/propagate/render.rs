@@ -25,8 +25,10 @@ pub(super) const SEEN_REVISION: &str = "federation.quorate.io/seen-revision";
 pub(super) const ORIGIN: &str = "federation.quorate.io/origin";
 /// `REPLICAS@GENERATION` of the template, on a copy that may lose claims when it is scaled down.
 pub(super) const SCALE: &str = "federation.quorate.io/template-replicas";
-pub(super) const ANNOTATIONS: [&str; 8] =
-    [SOURCE, TEMPLATE_UID, DECISION, HASH, REVISION, SEEN_REVISION, ORIGIN, SCALE];
+/// How many overrides the copy was written with, if any.
+pub(super) const OVERRIDES: &str = "federation.quorate.io/overrides";
+pub(super) const ANNOTATIONS: [&str; 9] =
+    [SOURCE, TEMPLATE_UID, DECISION, HASH, REVISION, SEEN_REVISION, ORIGIN, SCALE, OVERRIDES];
 const EXTERNAL_IPS: &str = "/spec/externalIPs";
 
 /// Everything that determines one copy.
@@ -41,6 +43,8 @@ pub(super) struct Target {
     pub unplaced: u32,
     /// Each with its index in the policy.
     pub overrides: Vec<(usize, Arc<Override>)>,
+    /// The policy reports a mistake, so an override that has ceased to match may be a typo.
+    pub keeps_overrides: bool,
     pub adopt: bool,
     pub at_most_one: bool,
     /// A Namespace or definition that other copies need. The member's own will do as well.

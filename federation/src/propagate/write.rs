@@ -216,6 +216,10 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
         return Ok(Done::Unsettled(State::Failed, message));
     }
     let copy = task.copy.as_deref();
+    if target.keeps_overrides && copy.is_some_and(|copy| copy.marks.overrides > target.overrides.len()) {
+        let message = "the copy would lose an override while its Placement reports a mistake; correct the Placement";
+        return Ok(Done::Unsettled(State::Pending, message.to_owned()));
+    }
     if link.is_held(copy, copy.map_or(&*target.template.uid, |copy| &*copy.template_uid)).await? {
         return Ok(held(State::Pending));
     }
@@ -230,6 +234,9 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     annotations[render::REVISION] = json!(link.hub.revision.to_string());
     annotations[render::SEEN_REVISION] = json!(link.hub.latest.load(Ordering::Relaxed).to_string());
     annotations[render::ORIGIN] = json!(if is_adopted { marks::ADOPTED } else { marks::CREATED });
+    if !target.overrides.is_empty() {
+        annotations[render::OVERRIDES] = json!(target.overrides.len().to_string());
+    }
     // Without force, a creation does not overwrite a foreign object that has appeared since the lookup.
     let path = format!("{path}?fieldManager={FIELD_MANAGER}&fieldValidation=Strict&force={}", task.copy.is_some());
     let written = link.rest.request(Method::PATCH, &path, Some(("application/apply-patch+yaml", &body))).await?;

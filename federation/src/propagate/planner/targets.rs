@@ -29,6 +29,7 @@ fn dependency(template: &Arc<Template>, decision: &Arc<str>, adopt: bool) -> Tar
         holds_replicas: false,
         unplaced: 0,
         overrides: Vec::new(),
+        keeps_overrides: false,
         adopt,
         at_most_one: false,
         dependency: true,
@@ -171,6 +172,7 @@ impl Planner {
                 holds_replicas: replicas.is_some() && decision.divided && unit.moving.is_some(),
                 unplaced: template.replicas().unwrap_or_default().saturating_sub(placed),
                 overrides: rules.map(|(index, rule)| (*index, Arc::clone(rule))).collect(),
+                keeps_overrides: unit.is_mistaken,
                 // Every namespace has a default account of the member's making.
                 adopt: policy.spec.adopt || key.is_default_account(),
                 at_most_one: decision.lease_seconds.is_some(),

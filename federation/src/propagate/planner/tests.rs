@@ -339,6 +339,48 @@ async fn a_restored_hub_changes_nothing_until_it_is_confirmed_and_never_deletes_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_typo_in_an_override_changes_no_copy_but_its_removal_does() {
+    let mut lab = Lab::new();
+    let overriding =
+        |name| with(only("eu"), "overrides", json!([{"target": {"kind": "Deployment", "name": name}, "replicas": 3}]));
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 1}));
+    lab.place("shop", overriding("web")).await;
+    lab.depose();
+    lab.place("shop", overriding("wbe")).await;
+    assert_eq!(
+        (lab.copies("deployments", "web"), lab.reasons("shop")),
+        ([Some(3), None], vec!["UnusedOverride".into()])
+    );
+    lab.place("shop", only("eu")).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(1), None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_owner_of_a_namespace_or_definition_with_claims_stays() {
+    const DEFINITIONS: &str = "customresourcedefinitions";
+    for (plural, owned) in [("namespaces", "shop"), (DEFINITIONS, "databases.example.com")] {
+        let mut lab = shop().await;
+        let mut definition = lab.hub.get(DEFINITIONS, "", "databases.example.com").unwrap();
+        definition["metadata"] = json!({});
+        definition["spec"]["scope"] = json!("Cluster");
+        definition["spec"]["names"] = json!({"kind": "Tenant", "plural": "tenants"});
+        lab.hub.patch(DEFINITIONS, "", "tenants.example.com", &definition);
+        for name in ["ann", "empty"] {
+            lab.hub.patch("tenants", "", name, &json!({"apiVersion": "example.com/v1", "kind": "Tenant"}));
+        }
+        let placed = |cluster| json!({"spec": with(only(cluster), "clusterResources", json!([{"kind": "Tenant"}]))});
+        lab.hub.set("clusterplacements", "", "tenants", Some(placed("eu")));
+        lab.settle().await;
+        let uid = lab.eu.get("tenants", "", "ann").unwrap()["metadata"]["uid"].clone();
+        let owner = json!({"apiVersion": "example.com/v1", "kind": "Tenant", "name": "ann", "uid": uid});
+        lab.eu.patch(plural, "", owned, &json!({"metadata": {"ownerReferences": [owner]}}));
+        lab.hub.set("clusterplacements", "", "tenants", None);
+        lab.settle().await;
+        assert_eq!(["ann", "empty"].map(|name| lab.eu.get("tenants", "", name).is_some()), [true, false], "{plural}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_copy_whose_manifest_is_applied_to_the_restored_hub_is_kept() {
     let mut lab = shop().await;
     let backup = lab.hub.backup();

@@ -30,6 +30,7 @@ async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
         decision: "main".into(),
         replicas: None,
         holds_replicas: false,
+        keeps_overrides: false,
         unplaced: 0,
         overrides: Vec::new(),
         adopt: false,
