@@ -239,8 +239,7 @@ async fn start(
     claim: &Arc<Claim>,
     held: &mut Held,
 ) -> Result<(), AgentError> {
-    let client = claim.gate();
-    let (network_ready_in, network_ready) = watch::channel(false);
+    let (client, (network_ready_in, network_ready)) = (claim.gate(), watch::channel(false));
     let listener = server::listen(&config.server, &scopes.node).await?;
     config.server.listen = listener.as_ref().map(|listener| listener.address);
     crate::fencing::advertise(&mut config, &options, &env).await;
@@ -251,7 +250,6 @@ async fn start(
     let capacity = Capacity::of(&config).await?;
     let rest = capacity.allocatable(&config.eviction_hard);
     let node = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
-    let simulated = matches!(config.runtime, RuntimeChoice::Simulated);
     let persistent = Persistent::start(&config, &objects, &events, &env, &scopes.node).await;
     let host = match config.runtime {
         RuntimeChoice::Simulated => None,
@@ -262,7 +260,7 @@ async fn start(
             measures: Arc::new(Semaphore::new(MEASURES_MAX)),
         }),
     };
-    held.network = (!simulated).then(take_network).transpose()?;
+    held.network = host.is_some().then(take_network).transpose()?;
     let runtime = connect_runtime(&config, &options, &env, scopes, &client, held).await?;
     held.machine =
         host.clone().map(|host| Machine { config: config.clone(), env: env.clone(), runtime: runtime.clone(), host });

@@ -154,8 +154,7 @@ impl ControlPlane {
         let audit = flags.audit.config()?;
         check_pki_is_there(flags, &membership)?;
         default_paths::create_private_dir(&membership.data_dir)?;
-        let listeners = bind(&membership.listen).await?;
-        let for_etcd = flags.etcd.bind().await?;
+        let (listeners, for_etcd) = (bind(&membership.listen).await?, flags.etcd.bind().await?);
         let pki = Arc::new(open_pki(flags, &membership, env)?);
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
         let keyring = Keyring::open(flags.at_rest.settings(), &membership.data_dir, env).await?;

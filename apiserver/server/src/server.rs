@@ -251,8 +251,6 @@ impl Server {
         let kit = Kit { env: env.clone(), scope: scope.clone(), outbound: outbound.clone(), metrics: access_metrics };
         let authenticator = Authenticator::start(&config.access, config.pki.as_deref(), source, &kit)?;
         let authorizer = Authorizer::start(&config.access, source, &kit)?;
-        let fairness = Arc::new(Fairness::start(source, config.seats, &config.metrics)?);
-        let memory = Budget::new(options.memory_bytes, &env.clock, &config.metrics)?;
         let dependencies = admission::Dependencies {
             storage: storage.clone(),
             authorizer: authorizer.clone(),
@@ -265,11 +263,13 @@ impl Server {
             config.audit.as_ref().map(|audit| Auditor::start(audit, &outbound, &env, &scope, &config.metrics));
         let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref(), metrics.aggregator.clone())?;
         let (closing, requests) = (scope.token().child_token(), scope.part("requests"));
-        let nodes = Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?;
         Ok(Self(Arc::new(Shared {
             cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
             node_watches: chain::deleted_nodes::NodeWatches::start(storage.store(), &env.clock, &scope),
             binding_guards: BindingGuards::start(options.binding_guards, source),
+            fairness: Arc::new(Fairness::start(source, config.seats, &config.metrics)?),
+            memory: Budget::new(options.memory_bytes, &env.clock, &config.metrics)?,
+            nodes: Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?,
             config,
             options,
             storage,
@@ -284,12 +284,9 @@ impl Server {
             admission,
             auditor: auditor.transpose()?,
             metrics,
-            nodes,
             outbound,
             aggregator,
             mount: OnceLock::new(),
-            fairness,
-            memory,
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
