@@ -12,7 +12,7 @@ use super::Planner;
 use crate::members::Reach;
 use crate::placement::decide::listed;
 use crate::placement::policy::PolicyName;
-use crate::propagate::kinds::{ObjectKey, within};
+use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Copies, Entry, Kept, Listing, Surplus, Want};
 use crate::propagate::merge;
 use crate::propagate::render::Target;
@@ -64,6 +64,9 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
             moving.entry(key).or_default().extend(entry.copy.as_ref().map(|copy| &copy.status));
         }
         progress.is_leaving |= leaves;
+        for (key, status) in dependents(site, namespace, decision) {
+            moving.entry(key).or_default().push(status);
+        }
         if leaves && !(is_planned && site.copies.is_read()) {
             progress.awaited.push(format!("the list of the copies in {}", site.cluster));
         }
@@ -101,6 +104,21 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
     progress
 }
 
+/// The copies that leave the site under other decisions, with their status, if this one takes something away that
+/// they may need until then, such as a Service or a Secret.
+fn dependents<'a>(site: &Site<'a>, namespace: &str, decision: &str) -> Vec<(&'a ObjectKey, &'a Value)> {
+    let (mut others, mut takes_support) = (Vec::new(), false);
+    for (key, entry) in within(&site.copies.entries, namespace) {
+        let (Want::Wait(_, successor), Some(copy)) = (&entry.want, &entry.copy) else { continue };
+        if **successor == *decision {
+            takes_support |= kinds::pod_spec(&key.kind).is_none() && copy.replicas.is_none();
+        } else {
+            others.push((key, &copy.status));
+        }
+    }
+    if takes_support { others } else { Vec::new() }
+}
+
 fn is_unserved(site: &Site<'_>, key: &ObjectKey) -> bool {
     matches!(site.copies.kinds.get(&key.kind), Some(Listing::Failed(_)))
 }
@@ -136,10 +154,12 @@ impl Planner {
     /// Ends the unit's move if it can. Returns what the move waits for.
     pub(super) fn advance_move(&mut self, namespace: &Arc<str>, name: &PolicyName) -> String {
         let (now, timeout) = (self.now(), self.safeguards.get(name).and_then(|it| it.move_timeout));
+        // A drain changes all decisions of a namespace, and this move may have to wait for one of the others.
+        let is_deciding = self.units_of(namespace).any(|unit| unit.writing);
         let Some(unit) = self.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
             return String::new();
         };
-        let Some((_, decision)) = unit.settled().filter(|_| !unit.writing) else { return String::new() };
+        let Some((_, decision)) = unit.settled().filter(|_| !is_deciding) else { return String::new() };
         let progress = {
             let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
             let sites = locked.iter().map(|(cluster, peer, copies)| Site {

@@ -339,6 +339,27 @@ async fn a_restored_hub_changes_nothing_until_it_is_confirmed_and_never_deletes_
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_secret_waits_for_the_workload_that_another_placement_moves() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 3}));
+    create(&lab.hub, "Secret", "password", Value::Null);
+    for cluster in ["eu", "us"] {
+        for (name, kind) in [("support", "Secret"), ("shop", "Deployment")] {
+            let spec = with(only(cluster), "resources", json!([{ "kind": kind }]));
+            lab.hub.set("placements", "shop", name, Some(json!({ "spec": spec })));
+        }
+        lab.settle().await;
+    }
+    assert_eq!(lab.copies("secrets", "password"), [Some(1), Some(1)]);
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(
+        [lab.copies("secrets", "password"), lab.copies("deployments", "web")],
+        [[None, Some(1)], [None, Some(3)]]
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_typo_in_an_override_changes_no_copy_but_its_removal_does() {
     let mut lab = Lab::new();
     let overriding =
