@@ -36,6 +36,8 @@ const RETRY_MAX: Duration = Duration::from_secs(7);
 const SILENCE: Duration = Duration::from_secs(40);
 /// One that was seen may only be rebooting, and has the pods' data. By then its pods are being evicted anyway.
 const SILENCE_OF_A_RIVAL: Duration = Duration::from_mins(6);
+/// An agent that overwrites a claim yields if a rival answers within so many renewals.
+const INSIST_RENEWALS: u32 = 30;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum State {
@@ -60,8 +62,8 @@ struct Own {
     holder: Holder,
     /// The Lease is known to have named it.
     is_written: bool,
-    /// It has overwritten a claim from its own machine, which may have been a late write of the agent before it.
-    has_insisted: bool,
+    /// Renewals until it may overwrite another claim again. A restore or a late write leaves one that nobody defends.
+    insists_in: u32,
 }
 
 /// What a waiting agent has seen of the holder.
@@ -103,7 +105,7 @@ impl Claim {
             owns_name: options.owns_name,
             certificate_expiry: options.certificate_expiry.clone(),
             state: watch::Sender::new(if options.owns_name { State::Held } else { State::Waiting }),
-            own: Mutex::new(Own { holder, is_written: false, has_insisted: false }),
+            own: Mutex::new(Own { holder, is_written: false, insists_in: 0 }),
         })
     }
 
@@ -224,6 +226,7 @@ impl Claim {
     pub(crate) fn renewed(&self, lease: &Lease, events: &Recorder) {
         let (holder, mut own) = (holder_of(lease), self.own.lock());
         own.is_written = holder.is_some();
+        own.insists_in = own.insists_in.saturating_sub(1);
         let Some(other) = holder.filter(|holder| holder.id != own.holder.id) else { return };
         let address = described(other.machine.address);
         if own.holder.descends_from(&other) {
@@ -235,9 +238,9 @@ impl Claim {
             let message = self.conflict(&address, "keeps the name");
             tracing::warn!("{message}");
             events.record(node_reference(&self.node), Level::Warning, "DuplicateNodeName", message);
-        } else if !own.has_insisted && other.machine.is_same(&own.holder.machine) {
+        } else if own.insists_in == 0 {
             own.holder.succeed(&other);
-            (own.is_written, own.has_insisted) = (false, true);
+            (own.is_written, own.insists_in) = (false, INSIST_RENEWALS);
         } else {
             self.state.send_replace(State::Lost(self.conflict(&address, "stops")));
         }

@@ -104,3 +104,19 @@ async fn restores_that_bring_back_an_earlier_run_end_no_agent() {
         assert_eq!(holder(&api), own);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_that_brings_back_a_replaced_machine_ends_no_agent() {
+    let (api, env, scope) = world();
+    let before = scope.child("before");
+    let mut replaced = agent(&api, 1, &env, &before);
+    run_for(15, &mut [&mut replaced], &env).await;
+    let backup = api.get("leases", "kube-node-lease", "n1").unwrap();
+    before.cancel();
+    replaced.await.unwrap();
+    let mut present = agent(&api, 2, &env, &scope);
+    run_for(90, &mut [&mut present], &env).await;
+    api.put("leases", backup);
+    run_for(90, &mut [&mut present], &env).await;
+    assert!(holder(&api).as_str().unwrap().contains("192.0.2.2"), "{}", holder(&api));
+}
