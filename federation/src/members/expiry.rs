@@ -19,6 +19,16 @@ pub(super) struct Outlook {
     pub(super) status: Value,
 }
 
+impl Outlook {
+    /// `refusal` is what the member says if it refuses the credential now.
+    pub(super) fn unless_refused(self, refusal: Option<&str>) -> Self {
+        match refusal.filter(|_| self.holds) {
+            Some(message) => Self { holds: false, reason: "Refused", message: message.to_owned(), ..self },
+            None => self,
+        }
+    }
+}
+
 /// `failure` says why the last exchange or renewal failed.
 pub(super) fn of_kubeconfig(
     cluster: &str,

@@ -98,6 +98,9 @@ impl Prober<'_> {
             let since = health.since + members.reading().skipped;
             members.update(link, |member| (member.reach, member.since, member.error) = (health.reach, since, error));
         }
+        let is_direct = member.cluster.spec.mode == Mode::Direct;
+        let refusal = problem.as_ref().filter(|problem| is_direct && problem.reason == UNAUTHORIZED);
+        let credential = self.outlook(&member.cluster).map(|it| it.unless_refused(refusal.map(|it| &*it.message)));
         let verdict = Some(Verdict {
             problem,
             is_busy,
@@ -105,7 +108,7 @@ impl Prober<'_> {
             is_flapping: health.is_flapping(members.now()),
             cluster_id: self.cluster_id.clone(),
             version: self.version.clone(),
-            credential: self.outlook(&member.cluster),
+            credential,
             recorded: Recorded { api_servers: self.direct.servers.clone(), silence: marks.silence(members) },
         });
         let mut observed = self.observed.lock();

@@ -174,12 +174,16 @@ async fn join(flags: &Join, kubeconfig: &Value) -> anyhow::Result<()> {
             hub.delete(&old, None).await?;
         }
     }
+    let joined = format!("cluster {name} {}\n", if previous.is_some() { "updated" } else { "joined" });
+    if flags.timeout.is_zero() && !flags.keep_credential {
+        return command::print(&format!("{joined}the hub will create its account there once it reaches the cluster\n"));
+    }
     let account = if flags.keep_credential {
         Err("without --keep-credential it gets an account of its own".to_owned())
     } else {
         account(&hub, &cluster, flags.timeout).await?
     };
-    command::print(&format!("cluster {name} {}\n", if previous.is_some() { "updated" } else { "joined" }))?;
+    command::print(&joined)?;
     match account {
         Ok(account) => {
             command::print(&format!(
