@@ -23,6 +23,8 @@ struct Site<'a> {
     cluster: &'a str,
     is_reachable: bool,
     copies: &'a Copies,
+    /// The workloads of other decisions that would leave the cluster but for their claims.
+    pinned: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -64,8 +66,11 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
             moving.entry(key).or_default().extend(entry.copy.as_ref().map(|copy| &copy.status));
         }
         progress.is_leaving |= leaves;
-        for (key, status) in dependents(site, namespace, decision) {
-            moving.entry(key).or_default().push(status);
+        if let Some(others) = dependents(site, namespace, decision) {
+            for (key, status) in others {
+                moving.entry(key).or_default().push(status);
+            }
+            progress.awaited.extend(site.pinned.iter().map(|object| format!("{object} to leave {}", site.cluster)));
         }
         if leaves && !(is_planned && site.copies.is_read()) {
             progress.awaited.push(format!("the list of the copies in {}", site.cluster));
@@ -106,7 +111,7 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
 
 /// The copies that leave the site under other decisions, with their status, if this one takes something away that
 /// they may need until then, such as a Service or a Secret.
-fn dependents<'a>(site: &Site<'a>, namespace: &str, decision: &str) -> Vec<(&'a ObjectKey, &'a Value)> {
+fn dependents<'a>(site: &Site<'a>, namespace: &str, decision: &str) -> Option<Vec<(&'a ObjectKey, &'a Value)>> {
     let (mut others, mut takes_support) = (Vec::new(), false);
     for (key, entry) in within(&site.copies.entries, namespace) {
         let (Want::Wait(_, successor), Some(copy)) = (&entry.want, &entry.copy) else { continue };
@@ -116,7 +121,7 @@ fn dependents<'a>(site: &Site<'a>, namespace: &str, decision: &str) -> Vec<(&'a 
             others.push((key, &copy.status));
         }
     }
-    if takes_support { others } else { Vec::new() }
+    takes_support.then_some(others)
 }
 
 fn is_unserved(site: &Site<'_>, key: &ObjectKey) -> bool {
@@ -156,6 +161,7 @@ impl Planner {
         let (now, timeout) = (self.now(), self.safeguards.get(name).and_then(|it| it.move_timeout));
         // A drain changes all decisions of a namespace, and this move may have to wait for one of the others.
         let is_deciding = self.units_of(namespace).any(|unit| unit.writing);
+        let mut pinned = self.pinned_by_others(namespace, name);
         let Some(unit) = self.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
             return String::new();
         };
@@ -166,6 +172,7 @@ impl Planner {
                 cluster,
                 is_reachable: peer.member.is_reachable(),
                 copies,
+                pinned: pinned.remove(*cluster).unwrap_or_default(),
             });
             // A limit on the replicas is the user's own choice only in the move that an edit causes.
             let mut progress =
@@ -203,6 +210,20 @@ impl Planner {
         }
         self.dirty.namespaces.insert(Arc::clone(namespace));
         String::new()
+    }
+
+    /// By cluster, the workloads that the namespace's other decisions keep there only because of their claims.
+    fn pinned_by_others(&self, namespace: &str, own: &PolicyName) -> BTreeMap<String, Vec<String>> {
+        let others = self.units.get(namespace).into_iter().flatten().filter(|(name, _)| *name != own);
+        let mut pinned: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (_, decision) in others.filter_map(|(_, unit)| unit.settled()) {
+            for (object, homes) in &decision.pinned {
+                for home in homes.iter().filter(|home| decision.clusters.iter().all(|it| it.name != home.name)) {
+                    pinned.entry(home.name.clone()).or_default().push(object.clone());
+                }
+            }
+        }
+        pinned
     }
 
     /// After a member's release. The wait for the confirmation does not count towards a timeout.

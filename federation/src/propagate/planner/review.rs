@@ -1,5 +1,7 @@
 //! Lists what a restored hub would change in each held member, and releases the members that are confirmed.
 
+use std::collections::BTreeSet;
+
 use futures::FutureExt;
 
 use super::Planner;
@@ -19,7 +21,7 @@ const LIST_BYTES_MAX: usize = 900_000;
 const KEEP: &str = "keep";
 
 /// Each action with the object's namespace and name. `None` until every copy has been compared with its template.
-fn changes(copies: &Copies) -> Option<Vec<(&'static str, String)>> {
+fn changes(copies: &Copies, fresh: &BTreeSet<String>) -> Option<Vec<(&'static str, String)>> {
     let mut changes = Vec::new();
     for (key, entry) in &copies.entries {
         let is_unserved = matches!(copies.kinds.get(&key.kind), Some(Listing::Failed(_)));
@@ -30,6 +32,7 @@ fn changes(copies: &Copies) -> Option<Vec<(&'static str, String)>> {
             // Its Placement is invalid, or has no cluster.
             (Want::Undecided, _) => "unknown",
             (Want::Apply(_), _) if entry.copy.is_none() => "create",
+            (Want::Apply(target), _) if fresh.contains(&*target.template.uid) => "update",
             (Want::Apply(_), _) => "roll-back",
             (Want::Leave(Step::Stop) | Want::Wait(Step::Stop, _), _) => "stop",
             (Want::Leave(Step::Release) | Want::Wait(Step::Release, _), _) => "hand-back",
@@ -84,7 +87,10 @@ impl Planner {
             }
             let (found, is_empty) = {
                 let copies = peer.link.copies.lock();
-                (changes(&copies), copies.is_read() && copies.entries.values().all(|entry| entry.copy.is_none()))
+                (
+                    changes(&copies, &self.hub.restore.lock().fresh),
+                    copies.is_read() && copies.entries.values().all(|entry| entry.copy.is_none()),
+                )
             };
             let is_planned = !is_deciding && self.dirty.namespaces.is_empty() && self.hub.inbox.lock().is_planned();
             let only_keeps = found.iter().flatten().all(|(action, _)| *action == KEEP);

@@ -360,6 +360,22 @@ async fn a_secret_waits_for_the_workload_that_another_placement_moves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_secret_stays_with_the_database_that_another_placement_cannot_move() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "StatefulSet", "db", stateful_set(1, "Retain"));
+    create(&lab.hub, "Secret", "password", Value::Null);
+    for cluster in ["eu", "us"] {
+        for (name, kind) in [("shop", "Secret"), ("data", "StatefulSet")] {
+            let spec = with(only(cluster), "resources", json!([{ "kind": kind }]));
+            lab.hub.set("placements", "shop", name, Some(json!({ "spec": spec })));
+        }
+        lab.settle().await;
+    }
+    assert_eq!(lab.copies("secrets", "password"), [Some(1), Some(1)]);
+    assert_eq!(lab.summary("eu"), "DeletionPending: waits for statefulset.apps/db to leave eu");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_typo_in_an_override_changes_no_copy_but_its_removal_does() {
     let mut lab = Lab::new();
     let overriding =
@@ -413,6 +429,7 @@ async fn a_copy_whose_manifest_is_applied_to_the_restored_hub_is_kept() {
     create(&lab.hub, "Deployment", "later", json!({"replicas": 1}));
     lab.settle().await;
     let review = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
+    assert_eq!(review.changes, ["eu update shop deployment.apps/later"]);
     Review::confirm(&lab.hub.rest(), &review.token).await.unwrap();
     lab.settle().await;
     assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
