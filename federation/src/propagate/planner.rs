@@ -62,6 +62,8 @@ struct Unit {
     is_mistaken: bool,
     /// Its copies stay when the policy no longer selects them.
     orphans: bool,
+    /// The policy is deleted, and only waits until `orphans` is stored.
+    is_ending: bool,
     /// Since when old copies wait for their replacements.
     moving: Option<Instant>,
     report: Report,
@@ -287,7 +289,8 @@ impl Planner {
                 Some(object) => self.safeguards.insert(name.clone(), Safeguards::of(object)),
                 None => self.safeguards.remove(&name),
             };
-            let is_same = old.map(|it| it.orphan) == self.safeguards.get(&name).map(|it| it.orphan);
+            let fate = |it: Safeguards| (it.orphan, it.is_blocked);
+            let is_same = old.map(fate) == self.safeguards.get(&name).copied().map(fate);
             let version = |policy: &Policy| (policy.uid.clone(), policy.generation, policy.rebalance.clone());
             if is_same && new.as_ref().map(version) == self.policies.get(&name).map(|old| version(old)) {
                 continue;

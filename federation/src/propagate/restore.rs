@@ -26,7 +26,7 @@ pub(super) struct Restore {
     pub anchor: String,
     /// The hub has been restored at some time, so a member is held unless it is in `released`.
     pub happened: bool,
-    /// The UIDs of Clusters.
+    /// The UIDs of Clusters, and the ids of their members, which outlast a `leave` and `join`.
     pub released: BTreeSet<String>,
     /// The highest revision from before the restore on a copy in a released member.
     pub accepted: u64,

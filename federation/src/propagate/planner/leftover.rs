@@ -77,7 +77,8 @@ impl Planner {
                 && (self.needed.contains_key(&key.name)
                     || self.units.values().flat_map(BTreeMap::values).any(|unit| made(&unit)));
         let is_fenced = winner.and_then(|unit| unit.decision.as_ref()).is_some_and(|it| it.lease_seconds.is_some());
-        let is_dropped = |unit: &Unit| unit.policy.is_none() || exists && winner.is_none() && !key.is_namespace();
+        let is_dropped =
+            |unit: &Unit| unit.policy.is_none() || unit.is_ending || exists && winner.is_none() && !key.is_namespace();
         let has_pods = kinds::pod_spec(&key.kind).is_some() || is_custom && !copy.marks.runs_no_pods;
         let was_owner =
             || maker.and_then(|unit| unit.decision.as_ref()).is_some_and(|it| it.owners.contains(&key.to_string()));

@@ -85,6 +85,11 @@ impl Planner {
             if !self.hub.restore.lock().holds(&peer.link.uid) {
                 continue;
             }
+            // It has left and joined again since its release.
+            if self.hub.restore.lock().released.contains(&peer.member.cluster.status.cluster_id) {
+                harmless.push(peer);
+                continue;
+            }
             let (found, is_empty) = {
                 let copies = peer.link.copies.lock();
                 (
@@ -115,7 +120,8 @@ impl Planner {
             review.held.push(name.clone());
         }
         if !listed.is_empty() {
-            review.token = format!("{:012x}", stable_hash(&[&seed, &review.changes.join("\n")]) >> 16);
+            let uids: String = listed.iter().map(|peer| peer.link.uid.as_str()).collect();
+            review.token = format!("{:012x}", stable_hash(&[&seed, &uids, &review.changes.join("\n")]) >> 16);
             if self.confirmations.all().iter().any(|stored| text(stored, "/data/confirm") == review.token) {
                 harmless.append(&mut listed);
                 review = Review { held: review.unlisted.clone(), unlisted: review.unlisted, ..Review::default() };
@@ -147,7 +153,8 @@ impl Planner {
         let revisions = copies.entries.values().filter_map(|entry| Some(entry.copy.as_ref()?.marks.seen_revision));
         let mut restore = self.hub.restore.lock();
         restore.accepted = revisions.fold(restore.accepted, u64::max);
-        restore.released.insert(peer.link.uid.clone());
+        let identities = [&peer.link.uid, &peer.member.cluster.status.cluster_id];
+        restore.released.extend(identities.into_iter().filter(|id| !id.is_empty()).cloned());
         for (key, entry) in &mut copies.entries {
             entry.failures = entry.failures.min(1);
             copies.queue.insert(key.clone());

@@ -32,6 +32,7 @@ impl Planner {
         for (name, unit) in units.iter_mut() {
             let recorded = unit.decision.as_ref().is_some_and(|record| record.orphan);
             unit.orphans = self.safeguards.get(name).map_or(unit.orphans || recorded, |it| it.orphan);
+            unit.is_ending = self.safeguards.get(name).is_some_and(|it| it.is_blocked);
         }
         self.dirty_policy_statuses.extend(units.keys().cloned());
         units.retain(|_, unit| unit.policy.is_some() || unit.decision.is_some() || unit.writing);

@@ -376,6 +376,18 @@ async fn a_secret_stays_with_the_database_that_another_placement_cannot_move() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_placement_that_is_being_deleted_orphans_the_copies_of_templates_that_follow_it() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "PersistentVolumeClaim", "data", json!({}));
+    lab.place("shop", with(only("eu"), "deletionPolicy", json!("Orphan"))).await;
+    let ending = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": ["federation.quorate.io/orphan"]});
+    lab.hub.patch("placements", "shop", "shop", &json!({ "metadata": ending }));
+    lab.hub.set(CLAIMS, "shop", "data", None);
+    lab.settle().await;
+    assert_eq!(lab.copies(CLAIMS, "data"), [Some(1), None]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_typo_in_an_override_changes_no_copy_but_its_removal_does() {
     let mut lab = Lab::new();
     let overriding =
