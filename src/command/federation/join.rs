@@ -176,7 +176,8 @@ async fn join(flags: &Join, kubeconfig: &Value) -> anyhow::Result<()> {
     }
     let joined = format!("cluster {name} {}\n", if previous.is_some() { "updated" } else { "joined" });
     if flags.timeout.is_zero() && !flags.keep_credential {
-        return command::print(&format!("{joined}the hub will create its account there once it reaches the cluster\n"));
+        command::print(&format!("{joined}the hub will create its account there once it reaches the cluster\n"))?;
+        return Ok(());
     }
     let account = if flags.keep_credential {
         Err("without --keep-credential it gets an account of its own".to_owned())
