@@ -24,7 +24,7 @@ mod skipped;
 /// The service account that probes and reads.
 pub(crate) const ACCOUNT: &str = "node-controller";
 const TICK: Duration = Duration::from_secs(1);
-/// A probe or a read that takes longer has failed. Nodes give up on a renewal after 5 s.
+/// A read that takes longer has failed. Nodes give up on a renewal after 5 s.
 const ANSWER_LIMIT: Duration = Duration::from_secs(4);
 /// Ticks that are further apart had a stall between them.
 const GAP_MAX: Duration = TICK.saturating_add(ANSWER_LIMIT);

@@ -5,6 +5,7 @@
 
 mod coalesce;
 mod footprint;
+mod intake;
 mod meter;
 mod shares;
 mod slots;
@@ -266,7 +267,8 @@ impl Connection {
         let mut chain = chain.iter().map(|certificate| certificate.clone().into_owned());
         let peer = Peer { address: Some(self.address), certificate: chain.next(), intermediates: chain.collect() };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        let stream = meter::Metered::new(stream, Arc::clone(&seen.footprint));
+        let intake = Arc::new(intake::Intake::default());
+        let stream = meter::Metered::new(stream, Arc::clone(&seen.footprint), Arc::clone(&intake));
         let stream = coalesce::Corked::new(stream, is_http2, open);
         let (server, socket) = (self.server.clone(), stream.clone());
         let service = service_fn(move |mut request: Request<Incoming>| {
@@ -277,7 +279,7 @@ impl Connection {
             let head = memory::head_bytes(request.method(), request.uri(), request.version(), request.headers());
             let (arrival, charged) = seen.footprint.arrive(head);
             if let Err(refusal) = charged {
-                return std::future::ready(Ok(refused(&refusal, arrival))).boxed();
+                return intake.admit(std::future::ready(Ok(refused(&refusal, arrival))).boxed());
             }
             request.extensions_mut().insert(arrival);
             let hand_over = move |mut response: Response<Body>| {
@@ -286,7 +288,7 @@ impl Connection {
                 }
                 response
             };
-            answer(server, request).map(|answered| answered.map(hand_over)).boxed()
+            intake.admit(answer(server, request).map(|answered| answered.map(hand_over)).boxed())
         });
         let builder = builder(&self.server.env().clock);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);

@@ -1,22 +1,25 @@
 //! A heartbeat of the leader's own. It takes the path of a node's: the same priority level, commit and watch.
 
+use std::time::Duration;
+
 use http::{Method, Request, header};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use quorate_env::Clock;
 use serde_json::{Value, json};
 
-use super::ANSWER_LIMIT;
 use crate::cache::{Cache, Effect, Pending, parse_revision};
 use crate::projection::{Lease, Projected};
 use crate::resource::Kind;
 
 const NAMESPACE: &str = "kube-node-lease";
 const NAME: &str = "quorate-heartbeat-probe";
+/// Nodes give up after 5 s, and their renewals also pass through a connection, which this one does not.
+const LIMIT: Duration = Duration::from_secs(2);
 
 /// Renews the probe's Lease and waits until the cache shows it. The error says which step failed.
 pub(super) async fn run(client: &kube::Client, cache: &Cache, clock: &Clock) -> Result<(), String> {
     let started = clock.now();
-    let lease = match clock.timeout(ANSWER_LIMIT, renew(client, clock)).await {
+    let lease = match clock.timeout(LIMIT, renew(client, clock)).await {
         Ok(Ok(lease)) => lease,
         // A policy that rejects this one Lease must not keep dead nodes Ready for ever.
         Ok(Err(error)) if is_refusal(&error) => {
@@ -28,7 +31,7 @@ pub(super) async fn run(client: &kube::Client, cache: &Cache, clock: &Clock) -> 
     };
     let effect = Effect::Written(parse_revision(lease.resource_version()));
     let written = Pending { kind: Kind::Lease, key: lease.key(), uid: lease.uid().to_owned(), effect };
-    let left = ANSWER_LIMIT.saturating_sub(clock.now() - started);
+    let left = LIMIT.saturating_sub(clock.now() - started);
     clock.timeout(left, cache.shown(&written)).await.map_err(|_elapsed| "the watch of Leases lags".to_owned())
 }
 

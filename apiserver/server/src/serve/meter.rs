@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::footprint::Footprint;
+use super::intake::Intake;
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
@@ -113,12 +114,13 @@ pub(super) struct Metered<S> {
     stream: S,
     reader: Reader,
     footprint: Arc<Footprint>,
+    intake: Arc<Intake>,
     charged: usize,
 }
 
 impl<S> Metered<S> {
-    pub(super) fn new(stream: S, footprint: Arc<Footprint>) -> Self {
-        Self { stream, reader: Reader::Preface(0), footprint, charged: 0 }
+    pub(super) fn new(stream: S, footprint: Arc<Footprint>, intake: Arc<Intake>) -> Self {
+        Self { stream, reader: Reader::Preface(0), footprint, intake, charged: 0 }
     }
 }
 
@@ -128,6 +130,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         if this.footprint.evicted().is_cancelled() {
             return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
         }
+        ready!(this.intake.poll_open(context));
         // HTTP/2 decodes all that it can read before it hands out a request, and only then is a complete head charged.
         if let Reader::Http2(frames) = &mut this.reader
             && frames.recent >= STEP_BYTES
