@@ -62,8 +62,10 @@ mod tests {
         let open = || std::future::poll_fn(|context| intake.poll_open(context));
         let mut requests: Vec<_> = (0..UNSTARTED_MAX).map(|_| intake.admit(std::future::pending::<()>())).collect();
         assert!(open().now_or_never().is_none());
-        let started = tokio::spawn(requests.remove(0));
-        open().await;
-        assert!(!started.is_finished());
+        tokio::select! {
+            biased;
+            () = open() => {}
+            () = requests.remove(0) => panic!("the request never ends"),
+        }
     }
 }
