@@ -37,6 +37,7 @@ fn a_node_gets_its_address_signed_once_it_answers_there() {
     let token = said(beside("token create --kubeconfig kc"));
     let start = |name: &str, last: u8| {
         let place = format!("--name {name} --data-dir {name} --node-address 10.9.0.{last}");
+        let place = format!("{place} --balancer-listen 127.0.0.1:700{last}");
         Running::start(beside(&format!(
             "node --runtime simulated --join 10.9.0.1:6443 --token {} {place}",
             token.trim()
