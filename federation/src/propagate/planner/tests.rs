@@ -426,6 +426,7 @@ async fn the_owner_of_a_namespace_or_definition_with_claims_stays() {
         lab.hub.set("clusterplacements", "", "tenants", None);
         lab.settle().await;
         assert_eq!(["ann", "empty"].map(|name| lab.eu.get("tenants", "", name).is_some()), [true, false], "{plural}");
+        lab.depose();
     }
 }
 
