@@ -113,6 +113,7 @@ impl Server {
             body["metadata"]["resourceVersion"].as_str().or(body["preconditions"]["resourceVersion"].as_str());
         let is_apply = head.headers.get("content-type").is_some_and(|it| it == "application/apply-patch+yaml");
         match (&head.method, old) {
+            _ if !parameter(head, "dryRun").is_empty() => (200, body),
             (&Method::GET, _) if name.is_empty() => {
                 let state = self.0.borrow();
                 let items = state.objects.iter().filter(|(key, it)| is_within(head, key) && is_selected(head, it));
