@@ -12,6 +12,7 @@ mod metrics;
 mod rules;
 mod schema;
 mod throttle;
+mod turnstile;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,6 +38,7 @@ use dump::Listed;
 pub(crate) use rules::Class;
 use rules::{Objects, Rules};
 use throttle::Throttle;
+pub(crate) use turnstile::Turnstile;
 
 /// Upstream's `--max-requests-inflight` and `--max-mutating-requests-inflight` together.
 pub(crate) const DEFAULT_SEATS: u32 = 600;
@@ -51,6 +53,7 @@ pub struct Fairness {
     objects: Arc<Objects>,
     seating: Mutex<Seating>,
     throttle: Mutex<Throttle>,
+    turnstile: Turnstile,
     costs: Costs,
     clock: Clock,
 }
@@ -82,13 +85,17 @@ impl Seating {
 impl Fairness {
     pub(crate) fn start(source: Source<'_>, seats: u32, registry: &prometheus::Registry) -> Result<Self, MetricsError> {
         let objects = Objects::follow(source, seats, metrics::Families::register(registry)?);
-        let (seating, throttle) = Default::default();
-        Ok(Self { objects, seating, throttle, costs: Costs::default(), clock: source.env.clock.clone() })
+        let (seating, throttle, turnstile) = Default::default();
+        Ok(Self { objects, seating, throttle, turnstile, costs: Costs::default(), clock: source.env.clock.clone() })
     }
 
     /// Resolves when a schema or a level has changed since it last did. For one caller.
     pub async fn changed(&self) {
         self.objects.changed.notified().await;
+    }
+
+    pub(crate) fn turnstile(&self) -> &Turnstile {
+        &self.turnstile
     }
 
     /// Waits for the request's turn, and notes its class in `call`.
@@ -138,7 +145,8 @@ impl Fairness {
             return;
         }
         tokio::task::yield_now().await;
-        let delay = self.clock.now() - start;
+        // When refusals fall behind, they get processor time from the requests that are served.
+        let delay = (self.clock.now() - start).max(self.turnstile.take_longest_wait());
         let mut seating = self.seating.lock();
         let limit = self.throttle.lock().record(delay, seating.dispatcher.busiest());
         let verdicts = seating.dispatcher.throttle(limit);

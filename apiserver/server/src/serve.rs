@@ -151,6 +151,8 @@ impl Server {
 pub(crate) struct Seen {
     request: AtomicBool,
     credentials: AtomicBool,
+    /// It has carried a Lease or an administrator's request, so it is never paced.
+    is_reserved: AtomicBool,
     shares: Shares,
     /// In the share of the first user who has asked.
     place: OnceLock<Place>,
@@ -167,6 +169,7 @@ impl Seen {
         Arc::new(Self {
             request: AtomicBool::new(false),
             credentials: AtomicBool::new(false),
+            is_reserved: AtomicBool::new(false),
             shares,
             place: OnceLock::new(),
             slots,
@@ -186,6 +189,7 @@ impl Seen {
         budget: &Budget,
     ) -> Result<(), Status> {
         let (rank, mut slot) = (Rank::of(identity, info), self.slot.lock());
+        self.is_reserved.fetch_or(rank >= Rank::Lease, Ordering::Relaxed);
         if let Some(slot) = slot.as_mut() {
             return if slot.serves(rank) { Ok(()) } else { Err(budget.refuse(Limit::Connections)) };
         }
@@ -223,6 +227,8 @@ impl Seen {
         }
     }
 }
+
+type Socket = coalesce::Corked<meter::Metered<tokio_rustls::server::TlsStream<TcpStream>>>;
 
 struct Connection {
     server: Server,
@@ -270,25 +276,9 @@ impl Connection {
         let intake = Arc::new(intake::Intake::default());
         let stream = meter::Metered::new(stream, Arc::clone(&seen.footprint), Arc::clone(&intake));
         let stream = coalesce::Corked::new(stream, is_http2, open);
-        let (server, socket) = (self.server.clone(), stream.clone());
-        let service = service_fn(move |mut request: Request<Incoming>| {
-            let (server, socket) = (server.clone(), socket.clone());
+        let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(peer.clone());
-            request.extensions_mut().insert(Arc::clone(seen));
-            seen.request.store(true, Ordering::Relaxed);
-            let head = memory::head_bytes(request.method(), request.uri(), request.version(), request.headers());
-            let (arrival, charged) = seen.footprint.arrive(head);
-            if let Err(refusal) = charged {
-                return intake.admit(std::future::ready(Ok(refused(&refusal, arrival))).boxed());
-            }
-            request.extensions_mut().insert(arrival);
-            let hand_over = move |mut response: Response<Body>| {
-                if let Some(upgraded) = response.extensions_mut().remove() {
-                    socket.keep(upgraded);
-                }
-                response
-            };
-            intake.admit(answer(server, request).map(|answered| answered.map(hand_over)).boxed())
+            intake.admit(self.begin(request, seen, stream.clone(), Arc::clone(&intake)))
         });
         let builder = builder(&self.server.env().clock);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
@@ -299,12 +289,19 @@ impl Connection {
                 () = seen.enough.notified() => {}
             }
         };
-        let ended = tokio::select! {
-            ended = stream.drive(connection.as_mut()) => ended,
-            () = farewell => {
-                connection.as_mut().graceful_shutdown();
-                stream.drive(connection).await
+        let served = async {
+            tokio::select! {
+                ended = stream.drive(connection.as_mut()) => ended,
+                () = farewell => {
+                    connection.as_mut().graceful_shutdown();
+                    stream.drive(connection).await
+                }
             }
+        };
+        let ended = tokio::select! {
+            biased;
+            never = intake.take_turns(self.server.fairness().turnstile(), &self.server.env().clock) => match never {},
+            ended = served => ended,
         };
         if let Err(error) = ended {
             if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
@@ -312,6 +309,37 @@ impl Connection {
             }
             tracing::debug!(address = %self.address, %error, "connection ended");
         }
+    }
+
+    fn begin(
+        &self,
+        mut request: Request<Incoming>,
+        seen: &Arc<Seen>,
+        socket: Socket,
+        intake: Arc<intake::Intake>,
+    ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        request.extensions_mut().insert(Arc::clone(seen));
+        seen.request.store(true, Ordering::Relaxed);
+        let (version, clock) = (request.version(), self.server.env().clock.clone());
+        let head = memory::head_bytes(request.method(), request.uri(), version, request.headers());
+        let (arrival, charged) = seen.footprint.arrive(head);
+        let seen = Arc::clone(seen);
+        let finish = move |mut response: Response<Body>| {
+            if let Some(upgraded) = response.extensions_mut().remove() {
+                socket.keep(upgraded);
+            }
+            // HTTP/1.1 has one request at a time, and may be upgraded and outlive the task that takes its turns.
+            let floods = version == Version::HTTP_2 && response.status() == StatusCode::TOO_MANY_REQUESTS;
+            if floods && !seen.is_reserved.load(Ordering::Relaxed) {
+                intake.pace(clock.now());
+            }
+            response
+        };
+        if let Err(refusal) = charged {
+            return std::future::ready(Ok(finish(refused(&refusal, arrival)))).boxed();
+        }
+        request.extensions_mut().insert(arrival);
+        answer(self.server.clone(), request).map(|answered| answered.map(finish)).boxed()
     }
 }
 

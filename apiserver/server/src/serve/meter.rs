@@ -141,6 +141,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+        this.intake.note_read();
         this.reader.read(&buffer.filled()[before..]);
         if this.reader.buffered() != this.charged {
             this.charged = this.footprint.change(this.charged, this.reader.buffered());
