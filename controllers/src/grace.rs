@@ -3,7 +3,7 @@
 //! A grace period counts only time in which this leader ran and a heartbeat would have got through. A new term starts at zero,
 //! and a late tick reveals a stall. A running process may still be unable to commit or to deliver a write, so while any grace
 //! period is close to mattering, each tick must be confirmed by the [`probe`]. Before acting on an expired grace period, a
-//! controller reads the evidence again from the API with [`Grace::read`].
+//! controller reads the evidence again from the API with [`Grace::read`]. Tolerations outlast terms through the [`ledger`].
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,11 +13,13 @@ use quorate_env::clock::Instant;
 use quorate_env::{Clock, GraceClock, Scope};
 use serde::de::DeserializeOwned;
 
+use self::ledger::Ledger;
 use self::skipped::Skipped;
 use crate::action::{Plan, Target};
 use crate::cache::Cache;
 use crate::execute::object_path;
 
+mod ledger;
 mod probe;
 mod skipped;
 
@@ -48,6 +50,8 @@ struct State {
     is_listening: bool,
     probe_until: Instant,
     skipped: Skipped,
+    /// Read from the cache at its first use.
+    ledger: Option<Ledger>,
 }
 
 /// The API did not answer a read in time.
@@ -69,6 +73,7 @@ impl Grace {
             is_listening: true,
             probe_until: now,
             skipped: Skipped::new(now, clock.wall()),
+            ledger: None,
         };
         Self(Some(Arc::new(Shared { clock, client, state: Mutex::new(state) })))
     }
@@ -96,6 +101,14 @@ impl Grace {
     /// [`Self::elapsed`] as a timestamp, which is comparable only to others from here.
     pub(crate) fn now(&self, wall: Timestamp) -> Timestamp {
         self.elapsed().and_then(|elapsed| Timestamp::UNIX_EPOCH.checked_add(elapsed).ok()).unwrap_or(wall)
+    }
+
+    /// The time that this leader and earlier ones have counted since the store was at `revision`, or less.
+    pub(crate) fn counted_since(&self, cache: &Cache, revision: u64) -> Duration {
+        let Some(shared) = self.shared() else { return Duration::ZERO };
+        let mut state = shared.state();
+        let now = state.counted.elapsed();
+        state.ledger(cache).counted_since(revision, now)
     }
 
     /// Declares that the plan's next pass is the end of a grace period, so that the time until then is probed.
@@ -141,25 +154,47 @@ impl Grace {
     }
 }
 
+impl State {
+    fn ledger(&mut self, cache: &Cache) -> &mut Ledger {
+        self.ledger.get_or_insert_with(|| Ledger::inherit(&probe::marks(cache)))
+    }
+}
+
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    async fn probe(&self, cache: &Cache, late: Duration) -> Result<Option<u64>, String> {
+        let marks = {
+            let mut state = self.state();
+            if state.probe_until <= self.clock.now() {
+                return Ok(None);
+            }
+            let now = state.counted.elapsed();
+            state.ledger(cache).annotation(now)
+        };
+        probe::run(&self.client, cache, &self.clock, &marks, probe::limit(late)).await
+    }
+
     async fn count(self: Arc<Self>, cache: Arc<Cache>) {
         loop {
+            let due = self.clock.now() + TICK;
             self.clock.sleep(TICK).await;
-            let is_wanted = self.state().probe_until > self.clock.now();
-            let probed = if is_wanted { probe::run(&self.client, &cache, &self.clock).await } else { Ok(()) };
+            let probed = self.probe(&cache, self.clock.now().saturating_duration_since(due)).await;
             let (now, mut state) = (self.clock.now(), self.state());
             match (&probed, state.is_listening) {
                 (Err(why), true) => tracing::warn!(why, "grace periods are paused: heartbeats may not get through"),
-                (Ok(()), false) => tracing::info!("grace periods are running again"),
+                (Ok(_), false) => tracing::info!("grace periods are running again"),
                 _ => {}
             }
             let was_listening = std::mem::replace(&mut state.is_listening, probed.is_ok());
             state.counted.tick(now, was_listening && probed.is_ok());
             state.last_tick = now;
+            if let Ok(Some(revision)) = probed {
+                let counted = state.counted.elapsed();
+                state.ledger(&cache).reached(revision, counted);
+            }
             state.skipped.observe(now, self.clock.wall());
         }
     }

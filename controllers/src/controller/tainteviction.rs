@@ -12,7 +12,7 @@ use serde_json::json;
 use super::nodefit::tolerates;
 use super::{reference, seconds};
 use crate::action::{Action, Delete, Note, Patch, PatchKind, Plan, Target};
-use crate::cache::{Cache, Change, Delta};
+use crate::cache::{Cache, Change, Delta, parse_revision};
 use crate::census::Census;
 use crate::grace::Grace;
 use crate::projection::{Node, Pod, Projected, Taint, Toleration};
@@ -39,7 +39,7 @@ pub struct TaintEviction {
     census: Mutex<Census>,
 }
 
-/// When this leader first saw a pod beside each of its node's taints, by [`Grace::now`].
+/// When a leader first saw a pod beside each of its node's taints, by [`Grace::now`].
 #[derive(Debug, Default)]
 struct Seen {
     uid: String,
@@ -52,11 +52,13 @@ impl TaintEviction {
     }
 
     /// Since when the pod has tolerated each taint, as times on the scale of `now`.
-    fn tolerated_since(&self, pod: &Pod, taints: &[Taint], now: Timestamp) -> Vec<(Taint, Timestamp)> {
-        let counted = self.time.now(now);
+    fn tolerated_since(&self, pass: &Pass, pod: &Pod, node: &Node, taints: &[Taint]) -> Vec<(Taint, Timestamp)> {
+        let (now, counted) = (pass.now, self.time.now(pass.now));
+        let written = parse_revision(pod.resource_version()).max(parse_revision(node.resource_version()));
+        let unchanged = counted.checked_sub(self.time.counted_since(&pass.cache, written)).unwrap_or(counted);
         let mut all = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let before = all.remove(&pod.key()).filter(|seen| seen.uid == pod.uid()).unwrap_or_default().taints;
-        let first = |taint: &Taint| before.iter().find(|(known, _)| known == taint).map_or(counted, |(_, at)| *at);
+        let first = |taint: &Taint| before.iter().find(|(known, _)| known == taint).map_or(unchanged, |(_, at)| *at);
         let seen: Vec<_> = taints.iter().map(|taint| (taint.clone(), first(taint))).collect();
         all.insert(pod.key(), Seen { uid: pod.uid().to_owned(), taints: seen.clone() });
         let is_counted = self.time.elapsed().is_some();
@@ -146,7 +148,7 @@ impl Controller for TaintEviction {
                 self.seen.lock().unwrap_or_else(PoisonError::into_inner).remove(&key);
                 return Ok(Plan::nothing());
             };
-            let since = self.tolerated_since(&pod, &taints, pass.now);
+            let since = self.tolerated_since(&pass, &pod, &node, &taints);
             let is_lost =
                 self.fails_over && waits_by_default(&pod, &taints) && self.census().is_lost(&node.failure_domain());
             let plan = if is_lost { Plan::of(evict(&pod, pass.now)) } else { decide(&pod, &since, pass.now) };

@@ -7,32 +7,55 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use quorate_env::Clock;
 use serde_json::{Value, json};
 
+use super::ANSWER_LIMIT;
+use super::ledger::ANNOTATION;
 use crate::cache::{Cache, Effect, Pending, parse_revision};
 use crate::projection::{Lease, Projected};
 use crate::resource::Kind;
 
 const NAMESPACE: &str = "kube-node-lease";
 const NAME: &str = "quorate-heartbeat-probe";
-/// Nodes give up after 5 s, and their renewals also pass through a connection, which this one does not.
-const LIMIT: Duration = Duration::from_secs(2);
+/// A tick that comes later than this has waited for a processor.
+const LATE: Duration = Duration::from_millis(250);
+const BUSY_LIMIT: Duration = Duration::from_secs(2);
 
-/// Renews the probe's Lease and waits until the cache shows it. The error says which step failed.
-pub(super) async fn run(client: &kube::Client, cache: &Cache, clock: &Clock) -> Result<(), String> {
+/// A slow disk or network delays the probe as much as a node's renewal. Busy processors delay the renewal more, since it also
+/// passes through a connection.
+pub(super) fn limit(late: Duration) -> Duration {
+    if late > LATE { BUSY_LIMIT } else { ANSWER_LIMIT }
+}
+
+/// The ledger as the last probe stored it.
+pub(super) fn marks(cache: &Cache) -> String {
+    let lease = cache.leases.find(NAMESPACE, NAME);
+    lease.and_then(|lease| lease.metadata.annotations.as_ref()?.get(ANNOTATION).cloned()).unwrap_or_default()
+}
+
+/// Renews the probe's Lease, waits until the cache shows it, and returns its revision. The error says which step failed.
+pub(super) async fn run(
+    client: &kube::Client,
+    cache: &Cache,
+    clock: &Clock,
+    marks: &str,
+    limit: Duration,
+) -> Result<Option<u64>, String> {
     let started = clock.now();
-    let lease = match clock.timeout(LIMIT, renew(client, clock)).await {
+    let lease = match clock.timeout(limit, renew(client, clock, marks)).await {
         Ok(Ok(lease)) => lease,
         // A policy that rejects this one Lease must not keep dead nodes Ready for ever.
         Ok(Err(error)) if is_refusal(&error) => {
             tracing::debug!(%error, "the heartbeat probe was refused");
-            return Ok(());
+            return Ok(None);
         }
         Ok(Err(error)) => return Err(format!("renewing the Lease {NAMESPACE}/{NAME}: {error}")),
         Err(elapsed) => return Err(format!("renewing the Lease {NAMESPACE}/{NAME}: {elapsed}")),
     };
-    let effect = Effect::Written(parse_revision(lease.resource_version()));
+    let revision = parse_revision(lease.resource_version());
+    let effect = Effect::Written(revision);
     let written = Pending { kind: Kind::Lease, key: lease.key(), uid: lease.uid().to_owned(), effect };
-    let left = LIMIT.saturating_sub(clock.now() - started);
-    clock.timeout(left, cache.shown(&written)).await.map_err(|_elapsed| "the watch of Leases lags".to_owned())
+    let left = limit.saturating_sub(clock.now() - started);
+    clock.timeout(left, cache.shown(&written)).await.map_err(|_elapsed| "the watch of Leases lags".to_owned())?;
+    Ok(Some(revision))
 }
 
 /// Whether the API understood the request and rejected it for a reason other than load.
@@ -40,12 +63,12 @@ pub(super) fn is_refusal(error: &kube::Error) -> bool {
     matches!(error, kube::Error::Api(status) if (400..500).contains(&status.code) && !matches!(status.code, 408 | 429))
 }
 
-async fn renew(client: &kube::Client, clock: &Clock) -> Result<Lease, kube::Error> {
+async fn renew(client: &kube::Client, clock: &Clock, marks: &str) -> Result<Lease, kube::Error> {
     let leases = Kind::Lease.resource().path(Some(NAMESPACE));
     let lease = json!({
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
-        "metadata": {"name": NAME},
+        "metadata": {"name": NAME, "annotations": {ANNOTATION: marks}},
         "spec": {"renewTime": MicroTime(clock.wall())},
     });
     match send(client, Method::PATCH, format!("{leases}/{NAME}"), &lease).await {

@@ -140,9 +140,9 @@ async fn a_toleration_outlasts_stalls_clock_steps_and_time_without_a_leader() {
     let mut leader = started(Fake::client).await;
     add_pod(&leader);
     set_taints(&leader, &json!([{"key": "k", "effect": "NoExecute", "timeAdded": "2025-01-01T00:00:00Z"}]));
-    live(&leader, 50).await;
+    live(&leader, 20).await;
     leader.replace(i64::MAX).await;
-    live(&leader, 30).await;
+    live(&leader, 10).await;
     stall(600).await;
     leader.env.clock.set_offset(YEAR_MILLIS);
     live(&leader, 30).await;
@@ -151,6 +151,42 @@ async fn a_toleration_outlasts_stalls_clock_steps_and_time_without_a_leader() {
     assert_eq!(leader.running(), ["p"]);
     live(&leader, 20).await;
     assert_eq!(leader.running(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn frequent_elections_do_not_postpone_an_eviction() {
+    let mut leader = started(Fake::client).await;
+    add_pod(&leader);
+    set_taints(&leader, &json!([{"key": "k", "effect": "NoExecute"}]));
+    for _ in 0..3 {
+        live(&leader, 30).await;
+        leader.replace(i64::MAX).await;
+    }
+    assert_eq!(leader.running(), ["p"]);
+    live(&leader, 30).await;
+    assert_eq!(leader.running(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_commits_that_nodes_wait_for_do_not_keep_a_dead_node_ready() {
+    let slow = |fake: &Fake| {
+        let client = fake.client();
+        let service = tower::service_fn(move |request: Request<Body>| {
+            let client = client.clone();
+            async move {
+                if request.method() != Method::GET && request.uri().path().contains("/leases/") {
+                    quorate_env::Clock::real().sleep(Duration::from_secs(3)).await;
+                }
+                Ok::<_, Infallible>(client.send(request).await.unwrap())
+            }
+        });
+        kube::Client::new(service, "default")
+    };
+    let leader = started(slow).await;
+    leader.wait(25).await;
+    assert!(!was_marked(&leader));
+    leader.wait(15).await;
+    assert!(was_marked(&leader));
 }
 
 #[tokio::test(start_paused = true)]
