@@ -122,6 +122,11 @@ pub(super) fn is_data(kind: &str) -> bool {
     matches!(kind, NAMESPACE | DEFINITION | "persistentvolumeclaim" | "persistentvolume")
 }
 
+/// Whether a workload in the same namespace may need objects of the kind. An export would only bring it traffic.
+pub(super) fn is_support(kind: &Kind) -> bool {
+    pod_spec(&kind.id).is_none() && kind.replicas.is_none() && &*kind.id != "serviceexport.multicluster.x-k8s.io"
+}
+
 /// The JSON pointer of the pod spec, for the built-in kinds that run pods.
 pub fn pod_spec(kind: &str) -> Option<&'static str> {
     match kind {

@@ -59,6 +59,8 @@ pub(super) enum Kept {
     Stopped,
     /// It holds data, and runs beside its replacement by this decision.
     Running(Arc<str>),
+    /// This decision has moved it, but a copy that is `Running` may need it.
+    Needed(Arc<str>),
     Orphaned,
     /// The hub does not have the decision that made it.
     Unrecorded,
@@ -188,6 +190,8 @@ pub(super) struct Copies {
     /// The target of each HorizontalPodAutoscaler, by the autoscaler's key; `None` until they are listed.
     pub autoscalers: Option<BTreeMap<ObjectKey, ObjectKey>>,
     pub claims: Claims,
+    /// The copies that are kept as [`Kept::Running`].
+    running: BTreeSet<ObjectKey>,
 }
 
 impl Copies {
@@ -255,8 +259,17 @@ pub(super) struct Link {
     pub inspect: Notify,
 }
 
-/// Decides on a copy without a target, given the claims of its namespace if they are known.
-pub(super) type Otherwise<'a> = &'a dyn Fn(&Observed, Option<&Holdings>) -> Want;
+/// What else a member has in the namespace of a copy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Neighbours<'a> {
+    /// `None` while the claims are unknown.
+    pub holdings: Option<&'a Holdings>,
+    /// A retained copy still runs there.
+    pub has_running: bool,
+}
+
+/// Decides on a copy without a target.
+pub(super) type Otherwise<'a> = &'a dyn Fn(&Observed, Neighbours<'_>) -> Want;
 
 impl Link {
     pub(super) fn new(name: &str, uid: &str, rest: Rest, hub: &Arc<Hub>) -> Self {
@@ -265,18 +278,34 @@ impl Link {
     }
 
     /// Sets what is wanted. A wait that has ended starts again only if the member is lost before the step is taken.
-    pub(super) fn want(&self, key: &ObjectKey, target: Option<Target>, is_reachable: bool, otherwise: Otherwise<'_>) {
+    /// Returns whether [`Neighbours::has_running`] has changed for the namespace.
+    pub(super) fn want(
+        &self,
+        key: &ObjectKey,
+        target: Option<Target>,
+        is_reachable: bool,
+        otherwise: Otherwise<'_>,
+    ) -> bool {
         let copies = &mut *self.copies.lock();
         let entry = match copies.entries.get_mut(key) {
             Some(entry) => entry,
             None if target.is_some() => copies.entries.entry(key.clone()).or_default(),
-            None => return,
+            None => return false,
         };
+        let runs_in = |running: &BTreeSet<ObjectKey>| running.iter().any(|other| other.namespace == key.namespace);
+        let has_running = runs_in(&copies.running);
         let want = match (target, &entry.copy) {
             (Some(target), _) => Want::Apply(Arc::new(target)),
-            (None, Some(copy)) => otherwise(copy, copies.claims.of(&key.namespace).as_deref()),
+            (None, Some(copy)) => {
+                otherwise(copy, Neighbours { holdings: copies.claims.of(&key.namespace).as_deref(), has_running })
+            }
             (None, None) => Want::Undecided,
         };
+        if matches!(want, Want::Keep(Kept::Running(_))) {
+            copies.running.insert(key.clone());
+        } else {
+            copies.running.remove(key);
+        }
         let has_waited = matches!((&want, &entry.want), (Want::Wait(step, _), Want::Leave(taken)) if step == taken);
         if entry.want != want && !(has_waited && is_reachable) {
             (entry.want, entry.outcome, entry.failures, entry.surplus) = (want, None, 0, None);
@@ -288,6 +317,7 @@ impl Link {
                 self.inspect.notify_one();
             }
         }
+        runs_in(&copies.running) != has_running
     }
 
     /// Lets the copies leave that wait for the replacements of this decision.
@@ -358,6 +388,9 @@ impl Link {
     pub(super) fn forget(&self, copies: &mut Copies, key: &ObjectKey) {
         let Some(entry) = copies.entries.get_mut(key).filter(|entry| entry.copy.is_some()) else { return };
         (entry.copy, entry.verified, entry.unverified, entry.outcome) = (None, None, None, None);
+        if copies.running.remove(key) {
+            self.hub.mark(|dirty| dirty.namespaces.extend([Arc::clone(&key.namespace)]));
+        }
         copies.queue.insert(key.clone());
         copies.tidy(key);
         self.wake.notify_one();

@@ -21,6 +21,8 @@ use crate::placement::record::{Record, Stateful};
 use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, DRAIN_TAINT, PLACEMENTS, REBALANCE_ANNOTATION};
 use crate::rest::{Error, Rest, escape, text};
 
+const BOTH_RUN: &str = "holds data; both copies run";
+
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Preview {
@@ -107,11 +109,15 @@ impl World {
                 let notes = self.decide(&mut after, index, &templates);
                 preview.notes.extend(notes.into_iter().map(|note| format!("namespace {namespace}: {note}")));
             }
+            let (mut running, mut support) = (BTreeSet::new(), Vec::new());
             for template in templates.iter().filter(|template| !template.key.is_namespace()) {
                 let (old, new) = (winner(&before, template), winner(&after, template));
                 let maker = old.and_then(|old| after.iter().find(|unit| unit.policy.name == old.policy.name));
                 let shown = if namespace.is_empty() { "-" } else { &namespace };
                 for (cluster, action, details) in changes(template, old, new, maker) {
+                    running.extend((details == BOTH_RUN).then(|| cluster.clone()));
+                    let is_moved = action == "stop" && new.is_some_and(|unit| unit.record.lease_seconds.is_none());
+                    support.extend((is_moved && kinds::is_support(&template.kind)).then_some(preview.rows.len()));
                     preview.rows.push([
                         shown.to_owned(),
                         template.key.to_string(),
@@ -119,6 +125,12 @@ impl World {
                         action.to_owned(),
                         details,
                     ]);
+                }
+            }
+            for row in support {
+                let [_, _, cluster, action, details] = &mut preview.rows[row];
+                if running.contains(cluster.as_str()) {
+                    (*action, *details) = ("keep".to_owned(), "a retained copy still runs there".to_owned());
                 }
             }
         }
@@ -254,6 +266,6 @@ fn retained(template: &Template, successor: Option<&Unit>, loses_claims: bool) -
         None => ("keep", "holds data"),
         Some(_) if marks::stop_field(&template.kind).is_some() && !loses_claims => ("stop", "kept with its data"),
         Some(unit) if unit.record.lease_seconds.is_some() => ("keep", "holds data; loses its Lease"),
-        Some(_) => ("keep", "holds data; both copies run"),
+        Some(_) => ("keep", BOTH_RUN),
     }
 }

@@ -125,6 +125,7 @@ fn kept(why: &Kept) -> &'static str {
         Kept::Data => "kept with its data",
         Kept::Stopped => "stopped and kept with its data",
         Kept::Running(_) => "kept with its data, and still running",
+        Kept::Needed(_) => "kept for a retained copy that still runs there",
         Kept::Orphaned => "kept because the deletionPolicy is Orphan",
         Kept::Unrecorded => "kept because the hub has no record of it",
     }

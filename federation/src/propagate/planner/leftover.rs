@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Planner, Unit};
-use crate::propagate::claims::Holdings;
 use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey};
-use crate::propagate::link::{Kept, Observed, Step, Want};
+use crate::propagate::link::{Kept, Neighbours, Observed, Step, Want};
 use crate::propagate::template::Template;
 
 /// The object on the hub.
@@ -37,6 +36,8 @@ struct Case {
     holds_data: bool,
     /// It would have pods beside those of its successor.
     runs: bool,
+    /// A retained copy that still runs beside it may depend on it.
+    is_needed: bool,
     can_stop: bool,
     was_stopped: bool,
 }
@@ -53,6 +54,9 @@ impl Case {
             (Some(_), _) if self.is_adopted => return Want::Leave(Step::Release),
             (Some(options), _) => return Want::Leave(Step::Delete(options)),
             _ if self.is_adopted => Step::Release,
+            (None, Some(successor)) if self.is_needed && !self.holds_data && !self.is_fenced => {
+                return Want::Keep(Kept::Needed(Arc::clone(successor)));
+            }
             _ if !self.holds_data => Step::Remove,
             (None, Some(_)) if self.can_stop && !self.was_stopped => Step::Stop,
             (None, Some(successor)) if self.runs => return Want::Keep(Kept::Running(Arc::clone(successor))),
@@ -68,7 +72,8 @@ impl Case {
 }
 
 impl Planner {
-    pub(super) fn leftover(&self, subject: &Subject<'_>, copy: &Observed, holdings: Option<&Holdings>) -> Want {
+    pub(super) fn leftover(&self, subject: &Subject<'_>, copy: &Observed, neighbours: Neighbours<'_>) -> Want {
+        let Neighbours { holdings, has_running } = neighbours;
         let Subject { key, template, winner, is_custom, exists } = *subject;
         let made = |unit: &&Unit| *unit.name == *copy.decision && unit.decision.is_some();
         let maker = self.units_of(&key.namespace).find(made);
@@ -98,6 +103,7 @@ impl Planner {
                 // At-most-one makes no replacement for it.
                 || is_fenced && template.is_some_and(Template::escapes_fencing),
             runs: has_pods && !copy.marks.is_idle && !(is_fenced && copy.marks.is_fenced),
+            is_needed: has_running && template.is_some_and(|template| kinds::is_support(&template.kind)),
             can_stop: copy.marks.is_stoppable && holdings.is_none_or(|it| !it.pod_owners.contains(&*copy.uid)),
             was_stopped: copy.marks.was_stopped,
         }

@@ -48,7 +48,7 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
         for (key, entry) in within(&site.copies.entries, namespace) {
             match &entry.want {
                 Want::Wait(_, successor) if **successor == *decision => leaves = true,
-                Want::Keep(Kept::Running(successor)) if **successor == *decision => {}
+                Want::Keep(Kept::Running(successor) | Kept::Needed(successor)) if **successor == *decision => {}
                 Want::Apply(target) if target.holds_replicas && *target.decision == *decision => {
                     progress.is_unread |= entry.outcome.is_none() && !is_unserved(site, key)
                         || matches!(entry.outcome, Some((State::Pending, _))) && entry.copy.is_some();
@@ -71,6 +71,9 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
                 moving.entry(key).or_default().push(status);
             }
             progress.awaited.extend(site.pinned.iter().map(|object| format!("{object} to leave {}", site.cluster)));
+            // A copy of another decision may turn out to stay, and to need what this one takes away.
+            is_planned &= within(&site.copies.entries, namespace)
+                .all(|(_, entry)| entry.want != Want::Undecided || entry.copy.is_none());
         }
         if leaves && !(is_planned && site.copies.is_read()) {
             progress.awaited.push(format!("the list of the copies in {}", site.cluster));

@@ -9,7 +9,7 @@ use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey, within};
-use crate::propagate::link::{Step, Want};
+use crate::propagate::link::{Otherwise, Step, Want};
 use crate::propagate::render::Target;
 use crate::propagate::template::Template;
 
@@ -83,14 +83,15 @@ impl Planner {
         let is_custom = self.hub.catalog.borrow().get(&key.kind).is_some_and(|kind| kind.definition.is_some());
         let exists = template.is_some() || withheld;
         let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
+        let mut concerns_neighbours = false;
         for (name, peer) in &self.peers {
             let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
             if peer.is_purging() {
                 let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
                 link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
             } else if !held {
-                let leftover = &|copy: &_, holdings: Option<&_>| self.leftover(&subject, copy, holdings);
-                link.want(key, targets.remove(name), is_reachable, leftover);
+                let leftover: Otherwise<'_> = &|copy, neighbours| self.leftover(&subject, copy, neighbours);
+                concerns_neighbours |= link.want(key, targets.remove(name), is_reachable, leftover);
             }
         }
 
@@ -118,6 +119,10 @@ impl Planner {
         };
         if needs_decision || template.is_none() && self.units_of(&key.namespace).any(lists) {
             self.dirty.namespaces.insert(Arc::clone(&key.namespace));
+        }
+        // In this round, before a move can end and take them away.
+        if concerns_neighbours {
+            self.dirty_objects_of(&key.namespace);
         }
     }
 

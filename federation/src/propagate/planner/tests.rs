@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use self::lab::Lab;
 use self::server::Server;
 use crate::propagate::MANAGED_LABEL;
+use crate::propagate::preview::Preview;
 use crate::propagate::restore::Review;
 
 const CLAIMS: &str = "persistentvolumeclaims";
@@ -232,6 +233,73 @@ async fn with_move_claims_the_old_copy_is_stopped_if_that_deletes_no_claim() {
     assert_eq!(lab.copies("statefulsets", "kept")[0], Some(2));
 }
 
+/// The shop with a Secret and a Service, moved to `us`, while its Database still runs in `eu`.
+async fn both_run() -> Lab {
+    let mut lab = shop().await;
+    create(&lab.hub, "Secret", "password", Value::Null);
+    create(&lab.hub, "Service", "orders", json!({}));
+    lab.settle().await;
+    let moved = with(only("us"), "moveClaims", json!(true));
+    let placement = json!({"metadata": {"namespace": "shop", "name": "shop"}, "spec": moved});
+    let preview = Preview::place(&lab.hub.rest(), "test", &placement).await.unwrap();
+    let stopped = preview.rows.iter().filter(|row| row[3] == "stop").map(|row| &row[1]);
+    assert_eq!(stopped.collect::<Vec<_>>(), ["deployment.apps/web"]);
+    lab.place("shop", moved).await;
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!((lab.copies("deployments", "web"), lab.reasons("shop")), ([None, Some(3)], vec!["BothRun".into()]));
+    lab
+}
+
+fn support(lab: &Lab) -> [[Option<u64>; 2]; 2] {
+    [lab.copies("secrets", "password"), lab.copies("services", "orders")]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retained_copy_keeps_its_secrets_and_services_for_as_long_as_it_runs() {
+    let mut lab = both_run().await;
+    lab.depose();
+    lab.pass(LONG).await;
+    assert_eq!(support(&lab), [[Some(1); 2]; 2]);
+    assert_eq!(lab.summary("eu"), "Retained: ", "a drain does not wait for them");
+    lab.eu.set("databases", "shop", "orders", None);
+    lab.settle().await;
+    assert_eq!(support(&lab), [[None, Some(1)]; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_is_kept_for_a_retained_copy_goes_with_its_template_or_its_placement() {
+    let mut lab = both_run().await;
+    lab.hub.set("secrets", "shop", "password", None);
+    lab.settle().await;
+    assert_eq!(support(&lab), [[None; 2], [Some(1); 2]]);
+    lab.hub.set("placements", "shop", "shop", None);
+    lab.settle().await;
+    assert_eq!((support(&lab), lab.copies("databases", "orders")[0]), ([[None; 2]; 2], Some(1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_secret_of_another_placement_stays_with_a_copy_that_runs_but_not_with_one_that_is_stopped() {
+    for (when_scaled, kept) in [("Delete", Some(1)), ("Retain", None)] {
+        let mut lab = Lab::new();
+        create(&lab.hub, "StatefulSet", "db", stateful_set(1, when_scaled));
+        create(&lab.hub, "Secret", "password", Value::Null);
+        for cluster in ["eu", "us"] {
+            for (name, kind) in [("shop", "Secret"), ("data", "StatefulSet")] {
+                let spec = with(only(cluster), "resources", json!([{ "kind": kind }]));
+                lab.hub.set("placements", "shop", name, Some(json!({"spec": with(spec, "moveClaims", json!(true))})));
+            }
+            lab.settle().await;
+        }
+        make_ready(&lab.us, "statefulsets", "db");
+        lab.settle().await;
+        assert_eq!(lab.copies("secrets", "password"), [kept, Some(1)], "{when_scaled}");
+        lab.eu.patch("statefulsets", "shop", "db", &json!({"spec": {"replicas": 0}}));
+        lab.settle().await;
+        assert_eq!(lab.copies("secrets", "password"), [None, Some(1)], "{when_scaled}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn no_edit_of_a_placement_scales_claims_away() {
     let mut lab = Lab::new();
@@ -447,6 +515,43 @@ async fn a_copy_whose_manifest_is_applied_to_the_restored_hub_is_kept() {
     lab.settle().await;
     assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
     assert_eq!((lab.copies("deployments", "later"), lab.eu.deletions()), ([Some(1), None], Vec::new()));
+}
+
+/// A hub that was restored from a backup in which `web` has 3 replicas, and not 5. Also returns the list's token.
+async fn restored() -> (Lab, String) {
+    let mut lab = shop().await;
+    let backup = lab.hub.backup();
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 5}));
+    lab.settle().await;
+    lab.hub = backup;
+    lab.depose();
+    lab.settle().await;
+    let token = Review::read(&lab.hub.rest()).await.unwrap().unwrap().token;
+    (lab, token)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_joins_again_after_a_confirmed_restore_is_not_held() {
+    let (mut lab, token) = restored().await;
+    Review::confirm(&lab.hub.rest(), &token).await.unwrap();
+    lab.settle().await;
+    lab.rejoin();
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 4}));
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), None]);
+    assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_confirms_nothing_for_another_cluster_of_the_same_name() {
+    let (mut lab, token) = restored().await;
+    let before = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
+    lab.rejoin();
+    Review::confirm(&lab.hub.rest(), &token).await.unwrap();
+    lab.settle().await;
+    let after = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
+    assert_eq!((after.changes, lab.copies("deployments", "web")), (before.changes, [Some(5), None]));
+    assert_ne!(after.token, token);
 }
 
 #[tokio::test(start_paused = true)]

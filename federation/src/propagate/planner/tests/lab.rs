@@ -24,6 +24,8 @@ pub(super) struct Lab {
     pub us: Server,
     /// The members that the hub cannot reach.
     pub lost: BTreeSet<&'static str>,
+    /// Part of the UID of each Cluster.
+    joins: u32,
     leader: Option<Planner>,
 }
 
@@ -40,7 +42,7 @@ impl Lab {
         });
         let status = json!({"conditions": [{"type": "Established", "status": "True"}]});
         hub.patch("customresourcedefinitions", "", "databases.example.com", &json!({"spec": spec, "status": status}));
-        Self { hub, eu: Server::default(), us: Server::default(), lost: BTreeSet::new(), leader: None }
+        Self { hub, eu: Server::default(), us: Server::default(), lost: BTreeSet::new(), joins: 0, leader: None }
     }
 
     /// Ends the leader's term. The next one starts when time next passes.
@@ -48,6 +50,12 @@ impl Lab {
         if let Some(leader) = self.leader.take() {
             leader.scope.cancel();
         }
+    }
+
+    /// Replaces the Clusters by new ones for the same members.
+    pub(super) fn rejoin(&mut self) {
+        self.depose();
+        self.joins += 1;
     }
 
     async fn elect(&self) -> Planner {
@@ -61,8 +69,10 @@ impl Lab {
         let mut candidates = Vec::new();
         for (name, server) in [("eu", &self.eu), ("us", &self.us)] {
             let (rest, is_lost) = (server.rest(), self.lost.contains(name));
+            let metadata = json!({"name": name, "uid": format!("{name}-{}", self.joins)});
+            let cluster = json!({"metadata": metadata, "status": {"clusterID": name}});
             let member = Member {
-                cluster: Arc::new(Cluster::deserialize(&json!({"metadata": {"name": name, "uid": name}})).unwrap()),
+                cluster: Arc::new(Cluster::deserialize(&cluster).unwrap()),
                 since: rest.env.clock.now(),
                 client: rest.client,
                 reach: if is_lost { Reach::Unreachable } else { Reach::Reachable },
