@@ -272,7 +272,7 @@ impl Members {
         let id = observed.lock().cluster_id().filter(|_| !self.0.scope.is_cancelled());
         link.close("it has left the federation");
         if let Some((id, client)) = id.zip(link.last_client()) {
-            let account = observed.lock().proven.as_ref().map(|proven| account::name(&link, &proven.stored));
+            let account = observed.lock().account(&link);
             Box::pin(withdrawal::run(&self, &link, &id, (&Rest::new(client, rest.env.clone()), account))).await;
         }
         drop(closing);

@@ -103,7 +103,12 @@ impl Link {
         *state = Ok(Open { client, broken });
     }
 
-    /// The client that last reached the member, even if the link is closed. Its server may have changed since.
+    /// Keeps a client that is about to be probed, unless there is one already.
+    pub(super) fn remember(&self, client: &kube::Client) {
+        self.last_client.lock().get_or_insert_with(|| client.clone());
+    }
+
+    /// The client that last reached the member, or else the first that tried. Check which cluster answers it.
     pub(super) fn last_client(&self) -> Option<kube::Client> {
         self.last_client.lock().clone()
     }

@@ -144,6 +144,9 @@ impl Prober<'_> {
                 vec![Route { server: String::new(), client }]
             }
         };
+        if let Some(route) = routes.first() {
+            self.link.remember(&route.client);
+        }
         let found = Box::pin(ask::identity(routes, (cluster, &self.cluster_id), &env)).await;
         let (route, id) = found.inspect_err(|problem| {
             if problem.reason != BUSY {

@@ -8,12 +8,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Members;
-use super::account::Proven;
+use super::account::{self, Proven};
 use super::capacity::Capacity;
 use super::expiry::Outlook;
 use super::health::{FLAP_LOSSES, FLAP_WINDOW, Problem};
 use super::link::Link;
 use super::timers::Silence;
+use super::withdrawal::Account;
 use crate::cluster::{self, API_VERSION, CLUSTERS, COPIES_FINALIZER, Cluster, DeletionPolicy};
 use crate::credentials;
 use crate::rest::{Error, Rest, condition, items, text};
@@ -51,6 +52,14 @@ impl Observed {
     /// `None` unless the hub has ever accepted the cluster under this name.
     pub(super) fn cluster_id(&self) -> Option<String> {
         self.verdict.as_ref().map(|verdict| verdict.cluster_id.clone()).filter(|id| !id.is_empty())
+    }
+
+    /// The account to revoke when the cluster leaves. The Secret names it even if this leader never reached the member.
+    pub(super) fn account(&self, link: &Link) -> Option<Account> {
+        let outlook = self.verdict.as_ref().and_then(|verdict| verdict.credential.as_ref());
+        let used = outlook.and_then(|outlook| outlook.status["serviceAccount"].as_str());
+        let name = self.proven.as_ref().map(|proven| account::name(link, &proven.stored));
+        Some(Account { name: name.or(used.map(str::to_owned))?, is_in_use: used.is_some() })
     }
 }
 

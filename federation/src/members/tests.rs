@@ -141,6 +141,66 @@ async fn the_credential_is_exchanged_renewed_by_the_lifetime_granted_and_revoked
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_account_in_an_unreachable_member_is_reported_and_revoked_when_the_member_returns() {
+    for has_new_leader in [false, true] {
+        let fake = Fake::new(true);
+        let (mut members, mut scope) = fake.lead().await;
+        pass(3).await;
+        fake.state().refusal = Some((0, "connection refused"));
+        if has_new_leader {
+            scope.cancel();
+            (members, scope) = fake.lead().await;
+        }
+        pass(20).await;
+        fake.state().events.clear();
+        members.remove("eu");
+        pass(3600).await;
+        let events = std::mem::take(&mut fake.state().events);
+        let command = "`kubectl delete clusterrolebinding quorate:federation:hub-eu-12345678`";
+        assert!(
+            matches!(&events[..], [it] if it.starts_with("AccountNotRevoked") && it.contains(command)),
+            "{events:?}"
+        );
+        fake.state().refusal = None;
+        pass(61).await;
+        assert!(!fake.state().is_bound);
+        assert!(matches!(&fake.state().events[..], [it] if it.starts_with("AccountRevoked")));
+        scope.cancel();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hub_stops_asking_a_former_member_that_has_no_account_or_has_revoked_it() {
+    for (is_marked, code) in [(false, 503), (true, 401)] {
+        let fake = Fake::new(is_marked);
+        let (members, scope) = fake.lead().await;
+        pass(3).await;
+        fake.state().refusal = Some((code, ""));
+        members.remove("eu");
+        pass(700).await;
+        fake.state().probes = 0;
+        pass(700).await;
+        assert_eq!(fake.state().probes, 0);
+        scope.cancel();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_credential_is_reported_as_refused_only_while_the_member_refuses_it() {
+    for (is_marked, valid) in [(false, "True Kept"), (true, "True Renewed")] {
+        let fake = Fake::new(is_marked);
+        let (_, scope) = fake.lead().await;
+        pass(3).await;
+        for (refusal, expected) in [(Some((401, "")), "False Refused"), (Some((503, "")), valid), (None, valid)] {
+            fake.state().refusal = refusal;
+            pass(10).await;
+            assert_eq!(fake.condition("CredentialValid"), expected);
+        }
+        scope.cancel();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hub_that_was_down_or_restored_still_has_a_valid_token() {
     let fake = Fake::new(true);
     let (_, first) = fake.lead().await;

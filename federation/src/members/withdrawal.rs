@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use quorate_env::Backoff;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::link::Link;
 use super::{Members, account};
 use crate::cluster::{API_VERSION, NAMESPACE};
-use crate::credentials::REVOKED_REASON;
+use crate::credentials::{REVOKED_REASON, account_binding};
 use crate::rest::{Error, Rest};
 use crate::{cluster, services};
 
@@ -19,33 +19,54 @@ use crate::{cluster, services};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(90);
 const RETRY_MIN: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// How long the hub keeps the credential of a cluster that has left.
+/// How long the hub keeps the credential of a cluster that has left, unless it has an account there.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(600);
+/// The pause between later attempts to revoke an account, which go on until the leader's term ends.
+const RETRY_LATE: Duration = Duration::from_secs(60);
+
+/// The hub's ServiceAccount in the member.
+pub(super) struct Account {
+    pub(super) name: String,
+    /// Otherwise the hub uses the given credential, and the account may never have been created.
+    pub(super) is_in_use: bool,
+}
 
 /// `id` is the cluster's identity. If it joins again, under any name, its services stay.
-pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, account): (&Rest, Option<String>)) {
+pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, account): (&Rest, Option<Account>)) {
+    let mut unreported = account.as_ref().filter(|account| account.is_in_use);
+    let mut must_revoke = unreported.is_some();
     let (clock, name) = (&member.env.clock, link.name.as_str());
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, member.env.random.clone());
     let deadline = members.now() + GIVE_UP_AFTER;
     let has_rejoined = || members.0.claims.lock().contains_key(id);
     while account.is_some() || !has_rejoined() {
-        let is_last = members.now() >= deadline;
+        let is_late = members.now() >= deadline;
         let attempt = async {
             // Another cluster may answer at that address by now.
             if cluster::identity(member).await? != id {
-                return Ok(());
+                return if must_revoke {
+                    Err(Error { code: 409, message: "another cluster answers at its address".to_owned() })
+                } else {
+                    Ok(())
+                };
             }
             let withdrawn = if has_rejoined() { Ok(()) } else { services::withdraw(member).await };
             // A cluster that leaves right after joining does not serve the kinds.
             let withdrawn = withdrawn.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) });
-            if let Some(account) = account.as_ref().filter(|_| withdrawn.is_ok() || is_last) {
-                revoke(members, link, member, account).await?;
+            if let Some(account) = account.as_ref().filter(|_| withdrawn.is_ok() || is_late) {
+                revoke(members, link, member, &account.name).await?;
+                (must_revoke, unreported) = (false, None);
             }
             withdrawn
         };
         let outcome = clock.timeout(ATTEMPT_TIMEOUT, Box::pin(attempt)).await;
         let Err(error) = outcome.unwrap_or_else(|elapsed| Err(Error::transport(&elapsed))) else { return };
-        if is_last {
+        if let Some(account) = unreported.take() {
+            report_unrevoked(members, link, &account.name, &error).await;
+        }
+        // A credential that is refused, or that reaches another cluster, revokes nothing.
+        if is_late && (!must_revoke || matches!(error.code, 401 | 403 | 409)) {
+            let account = account.as_ref().map(|account| account.name.as_str());
             return tracing::warn!(
                 cluster = name,
                 %error,
@@ -55,17 +76,30 @@ pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, accou
             );
         }
         tracing::info!(cluster = name, %error, "retrying to withdraw from a cluster that has left");
-        clock.sleep(backoff.next_delay()).await;
+        clock.sleep(if is_late { RETRY_LATE } else { backoff.next_delay() }).await;
     }
 }
 
 /// `quorate federation leave` waits for the Event.
 async fn revoke(members: &Members, link: &Link, member: &Rest, account: &str) -> Result<(), Error> {
     if account::revoke(member, account).await? {
-        let cluster =
-            json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": {"name": link.name, "uid": link.uid}});
         let message = format!("the hub has revoked its ServiceAccount {NAMESPACE}/{account} in the member");
-        members.0.hub.event(&cluster, "Normal", REVOKED_REASON, &message).await;
+        members.0.hub.event(&subject(link), "Normal", REVOKED_REASON, &message).await;
     }
     Ok(())
+}
+
+/// For a user who deleted the Cluster with kubectl. The next leader has no credential with which to go on.
+async fn report_unrevoked(members: &Members, link: &Link, account: &str, error: &Error) {
+    let message = format!(
+        "the hub's ServiceAccount {NAMESPACE}/{account} is not revoked, and is still a cluster-admin in the member; \
+         run `kubectl delete clusterrolebinding {}` there. The hub retries only while its present leader runs: {error}",
+        account_binding(account)
+    );
+    tracing::warn!(cluster = link.name, "{message}");
+    members.0.hub.event(&subject(link), "Warning", "AccountNotRevoked", &message).await;
+}
+
+fn subject(link: &Link) -> Value {
+    json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": {"name": link.name, "uid": link.uid}})
 }

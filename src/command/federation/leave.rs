@@ -63,8 +63,9 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
     command::print(&format!("cluster {name} left\n"))?;
     if !account.is_empty() && !is_revoked(&hub, &cluster, deadline).await {
         warn(&format!(
-            "the hub has not confirmed that its account in {name} is revoked; it retries for 10 minutes. \
-             To be sure, run `kubectl delete clusterrolebinding {}` in that cluster",
+            "the hub has not revoked its account in {name}, which is still a cluster-admin there, and retries only \
+             until the hub restarts or its leader changes. To revoke it, run this in that cluster:\n  \
+             kubectl delete clusterrolebinding {} --ignore-not-found",
             account_binding(&account)
         ));
     }

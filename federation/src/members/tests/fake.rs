@@ -43,6 +43,8 @@ pub(super) struct State {
     pub(super) skew: i64,
     pub(super) probes: u32,
     pub(super) tokens: u32,
+    /// The reason and message of each Event on the hub.
+    pub(super) events: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -142,6 +144,10 @@ impl State {
                 json!({})
             }
             ["eu", "secrets"] => self.secret.clone(),
+            ["events", _] => {
+                self.events.push(format!("{}: {}", text(&body, "/reason"), text(&body, "/message")));
+                json!({})
+            }
             _ => json!({}),
         };
         (200, answer)
