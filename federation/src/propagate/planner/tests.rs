@@ -241,7 +241,11 @@ async fn both_run() -> Lab {
     lab.settle().await;
     let moved = with(only("us"), "moveClaims", json!(true));
     let placement = json!({"metadata": {"namespace": "shop", "name": "shop"}, "spec": moved});
-    let preview = Preview::place(&lab.hub.rest(), "test", &placement).await.unwrap();
+    let (hub, ready) = (lab.hub.backup(), json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
+    for cluster in ["eu", "us"] {
+        hub.patch("clusters", "", cluster, &ready);
+    }
+    let preview = Preview::place(&hub.rest(), "test", &placement).await.unwrap();
     let stopped = preview.rows.iter().filter(|row| row[3] == "stop").map(|row| &row[1]);
     assert_eq!(stopped.collect::<Vec<_>>(), ["deployment.apps/web"]);
     lab.place("shop", moved).await;
@@ -297,6 +301,7 @@ async fn a_secret_of_another_placement_stays_with_a_copy_that_runs_but_not_with_
         lab.eu.patch("statefulsets", "shop", "db", &json!({"spec": {"replicas": 0}}));
         lab.settle().await;
         assert_eq!(lab.copies("secrets", "password"), [None, Some(1)], "{when_scaled}");
+        lab.depose();
     }
 }
 
