@@ -32,7 +32,7 @@ use tokio::sync::oneshot;
 use crate::call::Call;
 use crate::metrics::MetricsError;
 use crate::respond;
-use cost::{Costs, Likeness};
+use cost::{Costs, Likeness, Stopwatch};
 use dispatcher::{Dispatcher, Request, Shed, Ticket, Verdict};
 use dump::Listed;
 pub(crate) use rules::Class;
@@ -117,6 +117,7 @@ impl Fairness {
             expected: self.costs.expected(likeness, announced.unwrap_or(0)),
             scans: matches!(call.info.action.verb(), Some(Verb::List | Verb::Watch | Verb::DeleteCollection)),
             busy: Duration::ZERO,
+            waited: Duration::ZERO,
             since: self.clock.now(),
             stage: Stage::Queued,
         };
@@ -225,6 +226,8 @@ pub(crate) struct Seat {
     /// Most of the work is done by the store's threads or while the answer is sent, where `busy` does not see it.
     scans: bool,
     busy: Duration,
+    /// For turns. It is no cost: else a heavy request would make those like it heavier.
+    waited: Duration,
     since: Instant,
     stage: Stage,
 }
@@ -254,13 +257,15 @@ impl Seat {
         loop {
             let mut turn = None;
             if let Some(turns) = turns {
+                let asked = self.fairness.clock.now();
                 turn = turns.acquire().await.ok();
                 // The runtime looks at its sockets before it comes back to a task that has yielded.
                 tokio::task::yield_now().await;
+                self.waited += self.fairness.clock.now() - asked;
             }
-            let start = self.fairness.clock.now();
+            let stopwatch = Stopwatch::start(&self.fairness.clock);
             let polled = futures::poll!(&mut work);
-            self.busy += self.fairness.clock.now() - start;
+            self.busy += stopwatch.busy(&self.fairness.clock);
             drop(turn);
             match polled {
                 std::task::Poll::Ready(output) => return output,
@@ -277,7 +282,8 @@ impl Drop for Seat {
             Stage::Executing => {
                 let held = self.fairness.clock.now() - self.since;
                 self.class.metrics.finished(held, cost::seats(self.expected));
-                self.fairness.costs.record(self.likeness, if self.scans { held } else { self.busy });
+                let cost = if self.scans { held.saturating_sub(self.waited) } else { self.busy };
+                self.fairness.costs.record(self.likeness, cost);
             }
             Stage::Shed => {}
         }

@@ -4,6 +4,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use nix::time::{ClockId, clock_gettime};
+use quorate_env::Clock;
+use quorate_env::clock::Instant;
+
 use crate::call::Call;
 
 /// Kinds of request that are remembered; one whose slot another has taken is measured anew.
@@ -24,6 +28,30 @@ pub(super) fn seats(cost: Duration) -> u32 {
 
 pub(super) fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+/// Times one poll. On a busy machine the thread is preempted in most polls that wake another, and by the clock alone every
+/// heartbeat would look heavy.
+pub(super) struct Stopwatch {
+    started: Instant,
+    processor: Option<Duration>,
+}
+
+impl Stopwatch {
+    pub(super) fn start(clock: &Clock) -> Self {
+        Self { started: clock.now(), processor: thread_time() }
+    }
+
+    /// Never more than `clock` shows, which keeps simulations deterministic.
+    pub(super) fn busy(&self, clock: &Clock) -> Duration {
+        let elapsed = clock.now() - self.started;
+        let used = self.processor.filter(|_| elapsed > LEAST).and_then(|before| thread_time()?.checked_sub(before));
+        used.map_or(elapsed, |used| used.min(elapsed))
+    }
+}
+
+fn thread_time() -> Option<Duration> {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).ok().map(Duration::from)
 }
 
 /// Equal for requests of one flow that are expected to cost the same.
@@ -75,6 +103,15 @@ impl Costs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn time_off_the_processor_is_no_cost() {
+        let clock = Clock::real();
+        let stopwatch = Stopwatch::start(&clock);
+        assert_eq!(stopwatch.busy(&clock), Duration::ZERO);
+        clock.sleep(Duration::from_secs(3600)).await;
+        assert!(stopwatch.busy(&clock) < Duration::from_secs(60));
+    }
 
     #[test]
     fn seats_follow_what_was_measured() {
