@@ -38,7 +38,7 @@ pub type Handler = Box<
 >;
 
 /// Amends any object whose deletion begins, given the grace period that the request asks for.
-pub type OnDelete = fn(&mut Object, Option<i64>);
+type OnDelete = fn(&mut Object, Option<i64>);
 
 /// Every subresource of one custom resource, except `status` and `scale`.
 pub struct Mount {
