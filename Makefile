@@ -6,19 +6,34 @@ TARGET = $(or $(CARGO_TARGET_DIR),target)
 BUILT = $(TARGET)/release
 # Tests and edits: our own crates with little or no optimisation, on the same compiled dependencies.
 QUICK = $(TARGET)/quick/release
-quick = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) $(1) --release --config .cargo/quick.toml --target-dir $(TARGET)/quick
+quick = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) $(1) --release --config .cargo/quick.toml $(call config,$(shell .cargo/prebuilt-rocksdb)) --target-dir $(TARGET)/quick
+config = $(if $(1),--config '$(1)')
 # Selected beside other packages, this one keeps cargo from compiling the dependencies again with fewer features.
 FEATURES = -p quorate-features
 # Tests whose clusters run the programs of the folder named.
 tests_on = QUORATE_BIN=$(abspath $(1))/quorate $(call quick,test) --no-fail-fast
 TEST = $(call tests_on,$(QUICK)) --workspace
 TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
+UNIT_TESTS = --lib --bins --test it --test simulated --test containerd --test architecture --test released
+CLUSTER_TESTS = --test demo --test clients --test api_clients --test cluster --test federation
+# Compiles the tests of $(1), and runs them by tests/make/steps.py with the words of $(2).
+define steps
+$(call quick,test) --workspace --no-run --message-format json-render-diagnostics $(1) >$(TARGET)/quick/$@.json
+QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARGET)/quick/$@.json $(2)
+endef
+PEER_TIERS = peer-servers peer-clients peer-node peer-federation
+SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
+  test-machine test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
+BENCHMARKS = bench bench-api bench-schedule bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
+  bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
 
 .PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(firstword $(MAKEFILE_LIST)))
 
-help: ## What can be made
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
+help:
+	@sed -nE 's/^##@ (.*)/\n\1/p; s/^([a-z0-9-]+):.*## /  \1\t/p' $(MAKEFILE_LIST) | expand -t 33
+
+##@ Build
 
 setup: ## Install the Debian packages that building, demo and tests need (as root)
 	@tests/setup
@@ -38,6 +53,20 @@ tools: setup ## Build all programs optimised, those of benchmarks and long tests
 programs: setup ## Build all programs quickly, for the demo and the tests
 	$(call quick,build) --workspace --bins
 
+# `make verify` runs every tier on the optimised programs.
+ifdef OPTIMISED
+QUICK = $(BUILT)
+programs: tools
+endif
+
+flags: ## Generate docs/flags.md from the code
+	QUORATE_WRITE_FLAGS=1 $(call quick,test) $(FEATURES) -p quorate --bins --quiet -- the_flag_reference
+
+clean: ## Remove what was built
+	$(CARGO) clean
+
+##@ Try
+
 demo: programs ## Bring up a cluster, run the main job end to end, clean up
 	$(QUICK)/quorate-demo
 	$(QUICK)/quorate-demo federation
@@ -45,32 +74,20 @@ demo: programs ## Bring up a cluster, run the main job end to end, clean up
 demo-federation: programs ## The demo's second act alone: a hub, three clusters, and one of them killed under load
 	$(QUICK)/quorate-demo federation
 
-test: root lint-and-unit cluster-tests zone-loss simulation simulation-control-plane chaos-short scenarios-short ## What must pass before a change lands
-
-test-all: test cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade test-machine test-browser scenarios scenarios-long chaos-federation test-peers diff-api ## Also the slow tiers (hours; needs Go)
-
-test-install: root dist ## Install from the package, from the tarball and by `cargo install`, and run the main job (compiles everything again)
-	tests/install package $(TARGET)/dist/quorate_*.deb
-	tests/install tarball $(TARGET)/dist/quorate-*-linux-*.tar.gz
-	tests/install cargo
-
-test-upgrade: root programs ## Data directories, a snapshot and three running members of the last release go on with this version
-	tests/upgrade/run $(QUICK)/quorate
-
-test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld and a reboot; CASES='A B' picks some
-	tests/machine/run $(TARGET)/dist/quorate_*.deb $(CASES)
+##@ Test
 
 check: PACKAGE = $(if $(filter src quorate,$(CRATE)),quorate,quorate-$(CRATE:quorate-%=%))
+# The cluster harnesses of the crate `tests` need the programs, and each fails if the filter selects none of its tests.
+check: CHECK_TESTS = $(if $(FILTER),make cluster-tests,$(call quick,test) $(FEATURES) -p $(PACKAGE) --lib --bins --test architecture --test released --quiet)
 check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_a_test_name
 	@[ -n "$(CRATE)" ] || { echo 'make check: name a crate, as in CRATE=controllers' >&2; exit 1; }
 	$(call quick,clippy) $(FEATURES) -p $(PACKAGE) --all-targets --quiet -- -D warnings
-	$(call tests_on,$(QUICK)) $(FEATURES) -p $(PACKAGE) --quiet -- $(FILTER)
+	$(if $(filter quorate-tests,$(PACKAGE)),$(CHECK_TESTS),$(call tests_on,$(QUICK)) $(FEATURES) -p $(PACKAGE) --quiet -- $(FILTER))
 
-flags: ## Generate docs/flags.md from the code
-	QUORATE_WRITE_FLAGS=1 $(call quick,test) $(FEATURES) -p quorate --bins --quiet -- the_flag_reference
+lint: clippy lint-scripts ## Formatting and Clippy; the public surface; shellcheck, go vet, ruff and mypy
 
-root:
-	@[ "$$(id -u)" = 0 ] || { echo 'make test: needs root, for containers and network namespaces; make lint does not' >&2; exit 1; }
+lint-scripts:
+	tests/lint/run
 
 format: setup ## Check the formatting
 	$(CARGO) fmt --all --check
@@ -79,38 +96,49 @@ format: setup ## Check the formatting
 clippy: format
 	$(call quick,clippy) --workspace --all-targets --quiet -- -D warnings
 
-lint: clippy ## Clippy; shellcheck, go vet, ruff and mypy
-	tests/lint/run
+root:
+	@[ "$$(id -u)" = 0 ] || { echo 'make test: needs root, for containers and network namespaces; make lint does not' >&2; exit 1; }
 
-# The first `go vet` takes minutes, and the unit tests leave the CPU mostly idle. The pipe runs both at once and awaits both.
-lint-and-unit: clippy
-	set -o pipefail; chrt --idle 0 tests/lint/run >&2 | $(MAKE) --no-print-directory unit
+test: root format programs ## What must pass before a change lands: lint and every target of the next group
+	$(call steps,$(UNIT_TESTS) $(CLUSTER_TESTS))
 
-unit: setup ## Unit, property, contract and architecture tests
-	$(TEST) --lib --bins --test it --test simulated --test containerd --test architecture
+test-all: test $(SLOW_TIERS) ## Also the slow tiers and the peers (hours; needs Go)
 
-cluster-tests: root programs ## Scenarios on real clusters with unmodified clients
-	$(TEST) --test demo --test clients --test api_clients --test cluster --test federation
+verify: root ## test-all, conformance, e2e and the benchmarks on this commit, optimised; resumes; TIERS='A B' picks some, AGAIN=1 repeats
+	@python3 -B tests/make/verify.py test $(SLOW_TIERS) conformance e2e $(BENCHMARKS)
+
+##@ Parts of `make test`
+
+unit: setup ## Unit, property, contract and architecture tests, and the programs written against the releases
+	$(TEST) $(UNIT_TESTS)
+
+cluster-tests: export PATTERN = $(value FILTER)
+cluster-tests: root programs ## Real clusters with unmodified clients; FILTER='part of a name' picks some, also of FLAGS=--long or --peers
+	$(call steps,$(CLUSTER_TESTS),$${PATTERN:+$(FLAGS) "$$PATTERN"})
+
+zone-loss: root programs ## Three zones in routed subnets, 20 ms apart: one is lost under load, and returns
+	$(ZONE_LOSS)
+
+simulation: programs ## Three simulated members under the faults of 500 seeds
+	$(QUICK)/quorate-chaos simulate --seeds 500
+
+simulation-control-plane: programs ## The whole control plane, simulated under the faults of 10 seeds
+	$(QUICK)/quorate-chaos control-plane simulate --seeds 10
+
+chaos-short: root programs ## Three real members of the store, each fault once under load
+	$(QUICK)/quorate-chaos run --minutes 0.75
+
+scenarios-short: root programs ## Two ready scenarios pass, one that is too strict fails, and bad input is refused
+	python3 -B tests/chaos/short.py $(QUICK)
+
+##@ Slow tiers
 
 cluster-tests-long: root programs ## The same scenarios with their long forms
 	$(TEST) --test cluster -- --long
 	$(ZONE_LOSS) --long
 
-zone-loss: root programs ## Three zones in routed subnets, 20 ms apart: one is lost under load, and returns
-	$(ZONE_LOSS)
-
-test-browser: root programs ## The console and a scenario's report in headless Chromium, which it installs; CASES='A B' picks cases of the console
-	tests/browser/run $(QUICK) $(CASES)
-	$(if $(CASES),,python3 -B tests/chaos/browser.py $(QUICK))
-
-simulation: programs ## Three simulated members under the faults of 500 seeds
-	$(QUICK)/quorate-chaos simulate --seeds 500
-
 simulation-long: build ## The same, optimised, with SEEDS=N (2,000)
 	$(BUILT)/quorate-chaos simulate --seeds $(or $(SEEDS),2000)
-
-simulation-control-plane: programs ## The whole control plane, simulated under the faults of 10 seeds
-	$(QUICK)/quorate-chaos control-plane simulate --seeds 10
 
 simulation-control-plane-long: build ## The same, optimised, with SEEDS=N (2,000)
 	$(BUILT)/quorate-chaos control-plane simulate --seeds $(or $(SEEDS),2000)
@@ -119,15 +147,9 @@ simulation-control-plane-long: build ## The same, optimised, with SEEDS=N (2,000
 seeded-bugs: setup ## Bugs seeded on purpose, which the checks of the simulations must find
 	$(CARGO) test --release $(FEATURES) -p quorate-chaos --features quorate-chaos/seeded-bugs --test seeded_bugs
 
-chaos-short: root programs ## Three real members of the store, each fault once under load
-	$(QUICK)/quorate-chaos run --minutes 0.75
-
 chaos: root build seeded-bugs scenarios ## The ready scenarios, then the same for MINUTES=N or HOURS=N, drawn from SEED=N
 	$(BUILT)/quorate-chaos run \
 	  --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),10)) --seed $(or $(SEED),$$RANDOM)
-
-scenarios-short: root programs ## Two ready scenarios pass, one that is too strict fails, and bad input is refused
-	python3 -B tests/chaos/short.py $(QUICK)
 
 scenarios: root build ## The scenarios of examples/chaos/, with reports in the target directory; the upgrade is from UPGRADE_FROM=FILE
 	images/build "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
@@ -145,27 +167,31 @@ scenarios-long: root programs ## Every other fault of scenarios, interrupted run
 chaos-federation: root build ## The long forms of the federation scenarios
 	$(TEST_OPTIMISED) --test federation -- --long
 
-bench-federation: root build ## The figures of federation: placement, 100 simulated clusters, services, at-most-one (needs openssl)
-	$(TEST_OPTIMISED) --test federation -- --bench
+fuzz: setup ## Every fuzz target, or TARGETS="A B", for SECONDS_EACH=N (compiles cargo-fuzz once)
+	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
 
-ALL_ROUND_TRIPS := 0,2,20,40,80
-failover: root build ## Write outage after losing the leader, beside etcd: TIMES=N of each fault, KILLS=N, ETCD_EVERY=N, ROUND_TRIPS=MS,MS (needs Go)
-	$(BUILT)/quorate-chaos failover --etcd --round-trips $(or $(ROUND_TRIPS),$(ALL_ROUND_TRIPS)) --times $(or $(TIMES),20) $(if $(KILLS),--kills $(KILLS)) $(if $(ETCD_EVERY),--etcd-every $(ETCD_EVERY))
+deny: ## Bans, licences and sources of the dependencies (compiles cargo-deny once)
+	@command -v cargo-deny >/dev/null || $(CARGO) install --locked cargo-deny
+	$(CARGO) deny check bans licenses sources
 
-calm: root build ## Needless elections in MINUTES=N under twofold CPU overload, beside etcd
-	$(BUILT)/quorate-chaos calm --etcd --minutes $(or $(MINUTES),1)
+test-install: root dist ## Install from the package, from the tarball and by `cargo install`, and run the main job (compiles everything again)
+	tests/install package $(TARGET)/dist/quorate_*.deb
+	tests/install tarball $(TARGET)/dist/quorate-*-linux-*.tar.gz
+	tests/install cargo
 
-test-peers: peer-servers peer-clients peer-node peer-federation ## Upstream's own programs against and beside ours (needs Go; compiles them once)
+test-upgrade: root programs ## Data directories, a snapshot and three running members of each release go on with this version (compiles each once)
+	tests/upgrade/run $(QUICK)/quorate
 
-peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
-	$(TEST_OPTIMISED) --test api_clients -- --peers
+test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld and a reboot; CASES='A B' picks some
+	tests/machine/run $(TARGET)/dist/quorate_*.deb $(CASES)
 
-peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd
-	tests/node/run differential $(BUILT)/quorate
-	tests/node/run migration $(BUILT)/quorate
+test-browser: root programs ## The console and a scenario's report in headless Chromium, which it installs; CASES='A B' picks cases of the console
+	tests/browser/run $(QUICK) $(CASES)
+	$(if $(CASES),,python3 -B tests/chaos/browser.py $(QUICK))
 
-peer-federation: root build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite
-	$(TEST_OPTIMISED) --test federation -- --peers
+##@ Beside upstream's programs
+
+test-peers: $(PEER_TIERS) ## Upstream's own programs against and beside ours (needs Go; compiles them once)
 
 peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, etcd beside it; encodings, discovery and OpenAPI
 	tests/peers/build
@@ -176,6 +202,16 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 	tests/recovery $(BUILT)/quorate "$$(tests/peers/build --held kubectl)/kubectl"
 	python3 -B tests/peers/feasible.py $(BUILT)/quorate "$$(tests/peers/build kube-scheduler)/kube-scheduler"
 	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
+
+peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
+	$(TEST_OPTIMISED) --test api_clients -- --peers
+
+peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd
+	tests/node/run differential $(BUILT)/quorate
+	tests/node/run migration $(BUILT)/quorate
+
+peer-federation: root build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite
+	$(TEST_OPTIMISED) --test federation -- --peers
 
 diff-api: tools ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
@@ -188,6 +224,8 @@ conformance: root tools ## Upstream's conformance tests, or those of FOCUS='PATT
 e2e: root tools ## The same for upstream's tests of tests/conformance/e2e.tsv; writes docs/e2e.md
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
 	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
+
+##@ Benchmarks
 
 bench: root tools ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
 	bench/run $(if $(PEER),--peer)
@@ -219,12 +257,12 @@ bench-node: root build ## Pod start and exit beside the kubelet; memory and the 
 bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd once)
 	bench/store $(TARGET)/bench-store.md
 
-fuzz: setup ## Every fuzz target, or TARGETS="A B", for SECONDS_EACH=N (compiles cargo-fuzz once)
-	tests/fuzz/run $(or $(SECONDS_EACH),60) $(TARGETS)
+bench-federation: root build ## The figures of federation: placement, 100 simulated clusters, services, at-most-one (needs openssl)
+	$(TEST_OPTIMISED) --test federation -- --bench
 
-deny: ## Bans, licences and sources of the dependencies (compiles cargo-deny once)
-	@command -v cargo-deny >/dev/null || $(CARGO) install --locked cargo-deny
-	$(CARGO) deny check bans licenses sources
+ALL_ROUND_TRIPS := 0,2,20,40,80
+failover: root build ## Write outage after losing the leader, beside etcd: TIMES=N of each fault, KILLS=N, ETCD_EVERY=N, ROUND_TRIPS=MS,MS (needs Go)
+	$(BUILT)/quorate-chaos failover --etcd --round-trips $(or $(ROUND_TRIPS),$(ALL_ROUND_TRIPS)) --times $(or $(TIMES),20) $(if $(KILLS),--kills $(KILLS)) $(if $(ETCD_EVERY),--etcd-every $(ETCD_EVERY))
 
-clean: ## Remove what was built
-	$(CARGO) clean
+calm: root build ## Needless elections in MINUTES=N under twofold CPU overload, beside etcd
+	$(BUILT)/quorate-chaos calm --etcd --minutes $(or $(MINUTES),1)

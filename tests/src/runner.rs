@@ -1,4 +1,5 @@
-//! Tests in a row, in one process; those wanted whose name contains the first word of the command line.
+//! Tests in a row, in one process: those whose name contains the first word of the command line, and not the text of
+//! `--skip=TEXT`.
 #![expect(clippy::print_stdout, reason = "it reports to a person")]
 
 use std::path::{Path, PathBuf};
@@ -7,10 +8,14 @@ use std::time::Instant;
 
 use anyhow::Result;
 
+/// The exit status of a run that has no test to run. `tests/make/steps.py` then tries the other harnesses.
+pub const NO_MATCH: u8 = 3;
+
 /// See the module.
 #[derive(Debug)]
 pub struct Runner {
     wanted: Option<String>,
+    skipped: Option<String>,
     /// What the tests write is below it. Removed at the end, unless `QUORATE_KEEP` is set.
     pub directory: PathBuf,
     passed: usize,
@@ -22,11 +27,13 @@ impl Runner {
     pub fn new(name: &str) -> Self {
         let wanted = std::env::args().skip(1).find(|word| !word.starts_with('-'));
         let directory = std::env::temp_dir().join(format!("quorate-{name}-{}", std::process::id()));
-        Self { wanted, directory, passed: 0, failed: 0 }
+        let skipped = std::env::args().find_map(|word| word.strip_prefix("--skip=").map(str::to_owned));
+        Self { wanted, skipped, directory, passed: 0, failed: 0 }
     }
 
     pub fn wants(&self, name: &str) -> bool {
         self.wanted.as_ref().is_none_or(|wanted| name.contains(wanted))
+            && self.skipped.as_ref().is_none_or(|skipped| !name.contains(skipped))
     }
 
     /// The test is given a directory of its own, which it makes.
@@ -65,6 +72,10 @@ impl Runner {
             self.fail("everything can be removed", &error.into());
         }
         println!("\n{} passed, {} failed", self.passed, self.failed);
-        if self.failed == 0 && self.passed > 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        match (self.passed, self.failed) {
+            (0, 0) => ExitCode::from(NO_MATCH),
+            (_, 0) => ExitCode::SUCCESS,
+            _ => ExitCode::FAILURE,
+        }
     }
 }

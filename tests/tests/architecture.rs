@@ -45,12 +45,12 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
     let mut edges = BTreeMap::from([
         ("quorate-env", BTreeSet::new()),
         ("quorate-api", BTreeSet::new()),
-        ("quorate-reflector", BTreeSet::new()),
+        ("quorate-reflector", BTreeSet::from(["quorate-api", "quorate-env"])),
         (FEATURES, BTreeSet::new()),
         ("base2histogram", BTreeSet::new()),
         ("quorate-validation", BTreeSet::from(["quorate-api", "quorate-cel"])),
         ("quorate-lab", BTreeSet::from(["quorate-env"])),
-        ("quorate-scenario", BTreeSet::from(["quorate-api", "quorate-env", "quorate-lab"])),
+        ("quorate-scenario", BTreeSet::from(["quorate-api", "quorate-env", "quorate-lab", "quorate-reflector"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
         ("quorate-raft-store-server", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         (
@@ -128,6 +128,14 @@ fn crates_depend_only_on_what_the_design_allows() {
         }
     }
     assert_eq!(forbidden, Vec::<String>::new(), "edges that ARCHITECTURE.md forbids");
+}
+
+#[test]
+fn modules_keep_their_order_and_product_code_stays_out_of_compat() {
+    let script = repository().join("tests/lint/module_order.py");
+    let output = std::process::Command::new("python3").arg("-B").arg(script).output().unwrap();
+    let [cycles, findings] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{findings}{cycles}");
 }
 
 #[test]

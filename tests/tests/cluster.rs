@@ -1,7 +1,8 @@
 //! Scenarios on real clusters with real clients. One process, one cluster at a time: it lives in a network namespace
 //! of its own, which the usual test harness with its threads could not enter.
 //!
-//! `cargo test --workspace --test cluster -- NAME` runs the scenarios whose name contains NAME.
+//! `make cluster-tests FILTER=NAME` runs the scenarios whose name contains NAME. `--shared` selects those that may run
+//! beside another cluster, and `--apart` all others.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -10,6 +11,7 @@ use anyhow::{Result, ensure};
 use quorate_tests::cluster::{Cluster, Runtime};
 use quorate_tests::interrupt;
 use quorate_tests::lab::{Lab, leftovers};
+use quorate_tests::runner::NO_MATCH;
 use quorate_tests::scenario::{self, Scenario};
 use quorate_tests::tools::Tools;
 
@@ -18,6 +20,10 @@ fn main() -> ExitCode {
     let wanted = std::env::args().skip(1).find(|word| !word.starts_with('-'));
     let outcome = run_all(wanted.as_deref());
     match outcome {
+        Ok((0, 0)) => {
+            println!("\n0 passed, 0 failed");
+            ExitCode::from(NO_MATCH)
+        }
         Ok((passed, failed)) => {
             println!("\n{passed} passed, {failed} failed");
             if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -35,26 +41,37 @@ fn scenarios(runtime: Runtime) -> Vec<(&'static str, Scenario)> {
     all.extend(scenario::volumes::scenarios(runtime));
     all.extend(scenario::workload_scripts::scenarios(runtime));
     all.extend(scenario::further(runtime));
+    let is_given = |flag: &str| std::env::args().any(|word| word == flag);
+    all.retain(|(name, _)| !is_given(if can_share(name, runtime) { "--apart" } else { "--shared" }));
     all
+}
+
+/// Whether a scenario neither asserts timing nor measures load.
+fn can_share(name: &str, runtime: Runtime) -> bool {
+    let patient = [scenario::manifests::scenarios(runtime), scenario::volumes::scenarios(runtime)].concat();
+    patient.iter().any(|(other, _)| *other == name) || name.starts_with("up with a containerd")
 }
 
 #[expect(clippy::print_stdout, clippy::disallowed_methods, reason = "this is the test runner, in real time")]
 fn run_all(wanted: Option<&str>) -> Result<(usize, usize)> {
     let tools = Tools::prepare()?;
-    let needs_python =
-        |name: &str| name.contains(scenario::volumes::NEEDS_PYTHON) && wanted.is_none_or(|part| name.contains(part));
-    if scenarios(Runtime::available(&tools).0).iter().any(|(name, _)| needs_python(name)) {
+    let (runtime, reason) = Runtime::available(&tools);
+    if let Some(reason) = reason {
+        ensure!(!nix::unistd::geteuid().is_root(), "root, but no real containers: {reason}");
+        println!("cluster: {reason}, so the scenarios that need real containers are not run");
+    }
+    let mut chosen = scenarios(runtime);
+    chosen.retain(|(name, _)| wanted.is_none_or(|wanted| name.contains(wanted)));
+    if chosen.is_empty() {
+        return Ok((0, 0));
+    }
+    if chosen.iter().any(|(name, _)| name.contains(scenario::volumes::NEEDS_PYTHON)) {
         quorate_tests::etcd::python::clients()?;
     }
     scenario::workload_scripts::programs()?;
     let lab = Lab::enter(std::env::var_os("QUORATE_KEEP").is_some())?;
     interrupt::watch()?;
     let dir = lab.dir.clone();
-    let (runtime, reason) = Runtime::available(&tools);
-    ensure!(!lab.has_namespaces() || reason.is_none(), "root, but no real containers: {}", reason.unwrap_or_default());
-    let mut chosen = scenarios(runtime);
-    chosen.retain(|(name, _)| wanted.is_none_or(|wanted| name.contains(wanted)));
-    ensure!(!chosen.is_empty(), "no scenario's name contains {wanted:?}");
     let mut cluster = Cluster::start_with(tools, lab, runtime, 3, &["--load-balancer", "nodes"])?;
     cluster.add_nodes(2)?;
     let (mut passed, mut failed) = (0, 0);

@@ -1,4 +1,4 @@
-"""`cases.py RELEASED QUORATE`, in network and PID namespaces of its own."""
+"""`cases.py RELEASED QUORATE FEATURE_LEVEL`, in network and PID namespaces of its own."""
 
 import itertools
 import json
@@ -9,7 +9,7 @@ import tempfile
 import threading
 import time
 
-OLD, NEW = sys.argv[1:]
+OLD, NEW, NEW_LEVEL = sys.argv[1:]
 DEADLINE = 120
 KINDS = "configmaps,secrets,services,deployments,customresourcedefinitions,widgets"
 # kubectl takes a text that starts with a brace for JSON.
@@ -146,7 +146,7 @@ def rolling_upgrade():
         assert feature_level() == level
         member.stop()
         member.start(NEW).await_ready()
-    until("a higher feature level", lambda: feature_level() > level)
+    until("the feature level of this version", lambda: feature_level() == int(NEW_LEVEL))
     await_writes()
     done.set()
     writer.join()

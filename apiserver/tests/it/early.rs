@@ -99,13 +99,11 @@ async fn an_answer_before_the_end_of_the_request_arrives() {
     scope.cancel();
 }
 
-/// Old curls take a stream that was reset for an error whatever the answer; where there is none this shows nothing.
+/// Old curls take a stream that was reset for an error whatever the answer.
 #[tokio::test]
 async fn curl_gets_to_see_an_answer_before_the_end_of_its_request() {
-    let has_http2 = std::process::Command::new("curl").arg("--version").output();
-    if !has_http2.is_ok_and(|out| String::from_utf8_lossy(&out.stdout).contains("HTTP2")) {
-        return;
-    }
+    let version = std::process::Command::new("curl").arg("--version").output().expect("curl is missing: make setup");
+    assert!(String::from_utf8_lossy(&version.stdout).contains("HTTP2"), "this test needs a curl with HTTP/2");
     let home = tempfile::tempdir().unwrap();
     let (pki, address, scope, _world) = ready(home.path()).await;
     let admin = pki.break_glass().unwrap();

@@ -1,6 +1,6 @@
 //! What a program written against 4ed1652 can name. The test is that these files compile; do not edit them to make it so.
 //!
-//! Generic types and methods are named by path only. `tests/lint/released_types.py` checks that no type has grown.
+//! Generic types and methods are named by path only. `tests/lint/public_api.py` checks the signatures.
 #![expect(unused_imports, deprecated, reason = "items are only named")]
 
 mod apiserver;

@@ -214,7 +214,11 @@ fn cgroups_named(wanted: &str) -> Result<Vec<PathBuf>> {
     let mut candidates = below(top)?;
     // Version 1 has a directory for each hierarchy; in version 2 the first level holds cgroups already.
     for hierarchy in candidates.clone() {
-        candidates.extend(below(&hierarchy)?);
+        match below(&hierarchy) {
+            // Another run has removed its cgroup meanwhile.
+            Err(_) if !hierarchy.exists() => {}
+            found => candidates.extend(found?),
+        }
     }
     let is_wanted = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(wanted));
     Ok(candidates.into_iter().filter(is_wanted).collect())
@@ -386,12 +390,16 @@ pub fn leftovers(dir: &Path) -> Result<Vec<String>> {
     let mut found = Vec::new();
     let text = dir.to_string_lossy().into_owned();
     let mounts = std::fs::read_to_string("/proc/thread-self/mounts")?;
-    found.extend(mounts.lines().filter(|line| line.contains(&text)).map(|line| format!("mount {line}")));
+    // Another run's number may begin with this one's.
+    let is_ours = |line: &str| line.split(&text).skip(1).any(|rest| !rest.starts_with(|c: char| c.is_ascii_digit()));
+    found.extend(mounts.lines().filter(|line| is_ours(line)).map(|line| format!("mount {line}")));
     let own = format!("{NAMESPACE_PREFIX}{}-", std::process::id());
     found.extend(
         namespaces().unwrap_or_default().into_iter().filter(|n| n.starts_with(&own)).map(|n| format!("namespace {n}")),
     );
-    found.extend(processes_with(&text)?.into_values().map(|line| format!("process {line}")));
+    found.extend(
+        processes_with(&text)?.into_values().filter(|line| is_ours(line)).map(|line| format!("process {line}")),
+    );
     found.extend(cgroups("-")?.into_iter().map(|path| format!("cgroup {}", path.display())));
     Ok(found)
 }

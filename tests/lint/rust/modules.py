@@ -159,6 +159,7 @@ def resolve(module: Module, path: Sequence[str], namespace: str, visited: Visite
             target = {"crate": module.crate.root, "super": target.parent, "self": target}[name]
             continue
         target = lookup(target, name, namespace if index == len(path) - 1 else "type", visited)
-        if target is None and index == 0:
+        # `use anyhow::anyhow` imports a macro, which does not hide the crate.
+        if index == 0 and target in (None, (name, name)):
             target = crates[name].root if name in crates else (name,)
     return None if isinstance(target, Module) and namespace != "type" else target

@@ -1,7 +1,7 @@
 //! Unmodified clients of the Kubernetes API, each on one member and on three, also while members are killed. Most are
 //! led by the scripts of `tests/clients/scripts`; `tests/clients/tried.tsv` sums them up.
 //!
-//! `cargo test --workspace --test api_clients -- [--peers] NAME` runs the tests whose name contains NAME: with `--peers`
+//! `make cluster-tests FILTER=NAME` runs the tests whose name contains NAME: with `FLAGS=--peers`
 //! those of the programs that `tests/peers/build` compiles, else those that come as packages. `QUORATE_KEEP=1` keeps the logs.
 
 mod kube_rs;
@@ -131,13 +131,13 @@ fn compiled() -> Vec<Suite> {
 }
 
 fn addons() -> Result<PathBuf> {
-    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests/addons/build"));
+    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests/peers/addons/build"));
     Ok(quorate_tests::process::run(build)?.trim().into())
 }
 
-/// The folder that this script below `tests` fills and prints.
+/// The folder that this script below `tests/peers` fills and prints.
 fn built(script: &str) -> Result<Vec<PathBuf>> {
-    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests").join(script));
+    let build = std::process::Command::new(quorate_tests::tools::repository().join("tests/peers").join(script));
     Ok(vec![quorate_tests::process::run(build)?.trim().into()])
 }
 

@@ -2,7 +2,7 @@
 //! two Python packages, and the Rust crate. What one member tells them is compared with what etcd tells them; three go on
 //! serving them without their leader.
 //!
-//! `cargo test --workspace --test clients -- NAME` runs the tests whose name contains NAME.
+//! `make cluster-tests FILTER=NAME` runs the tests whose name contains NAME.
 
 mod by_rust;
 

@@ -1,6 +1,6 @@
 //! Federations of real processes: the scripts in `tests/federation` and the scenarios below, each in a lab of its own.
 //!
-//! `cargo test --workspace --test federation -- [--long | --peers | --bench] NAME` runs the tests whose name contains
+//! `make cluster-tests FILTER=NAME [FLAGS=--long | --peers | --bench]` runs the tests whose name contains
 //! NAME, or the script at that path. A flag selects the folder of that name instead of the short forms.
 //! `QUORATE_KEEP=1` keeps the logs.
 //!

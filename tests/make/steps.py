@@ -1,0 +1,210 @@
+"""Runs what `make test` has compiled, overlapping the steps that can share the machine, and prints the time of each.
+
+    steps.py test MESSAGES                  every step
+    steps.py cluster-tests MESSAGES [WORD...]   the cluster tests, or those that the words select
+
+MESSAGES is the JSON output of `cargo test --no-run`. The test programs are started directly, because cargo would wait for
+the lock that Clippy holds. QUORATE_SIDE_BY_SIDE=1 runs one cluster at a time.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import IO
+
+#: Steps that run at once. A cluster test keeps most of a core busy, and CI has two.
+SIDE_BY_SIDE = 2
+#: The exit status of a harness whose filter selects no test (tests/src/runner.rs).
+NO_MATCH = 3
+#: A process that a step has leaked may keep its output open.
+OUTPUT_SECONDS = 5
+HARNESSES = ("api_clients", "clients", "cluster", "federation")
+#: What a simulation prints about a seed that exceeded its limit in real time.
+STARVED = "stands still"
+
+
+@dataclass
+class Step:
+    name: str
+    command: list[str]
+    folder: Path = Path()
+
+
+@dataclass
+class Result:
+    name: str
+    status: int
+    seconds: float
+    starved: bool = False
+
+
+@dataclass
+class Plan:
+    #: One at a time: these load the CPU or assert timing.
+    unit: list[Step] = field(default_factory=list)
+    apart: list[Step] = field(default_factory=list)
+    #: Side by side, in this order: these mostly wait, with generous deadlines.
+    shared: list[Step] = field(default_factory=list)
+    #: At idle priority from the start.
+    linters: list[Step] = field(default_factory=list)
+    #: At idle priority once the unit tests, which would starve them, are over.
+    simulations: list[Step] = field(default_factory=list)
+
+
+def raise_priority(process: int) -> None:
+    """Of every thread of a process and its descendants, any of which may exit meanwhile."""
+    with suppress(OSError):
+        for thread in Path(f"/proc/{process}/task").iterdir():
+            with suppress(OSError):
+                os.sched_setscheduler(int(thread.name), os.SCHED_OTHER, os.sched_param(0))
+                for child in (thread / "children").read_text().split():
+                    raise_priority(int(child))
+
+
+class Runner:
+    def __init__(self) -> None:
+        self.results: list[Result] = []
+        self.interrupted = False
+        self._running: set[subprocess.Popen[bytes]] = set()
+        self._idle_is_over = False
+        self._starting = threading.RLock()
+
+    def interrupt(self, number: int, _frame: object) -> None:
+        """Starts nothing more. The terminal has sent SIGINT to the steps too, and they clean up before they exit."""
+        self.interrupted = True
+        for process in list(self._running) if number != signal.SIGINT else []:
+            process.terminate()
+
+    def run(self, step: Step, idle: bool = False) -> Result | None:
+        began, starved = time.monotonic(), threading.Event()
+        with self._starting:
+            if self.interrupted:
+                return None
+            process = subprocess.Popen(
+                ["chrt", "--idle", "0", *step.command] if idle and not self._idle_is_over else step.command,
+                cwd=step.folder,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+            )
+            self._running.add(process)
+
+        def forward(output: IO[bytes]) -> None:
+            with output:
+                for line in output:
+                    print(f"[{step.name}] {line.decode(errors='replace').rstrip()}\n", end="", flush=True)
+                    if idle and STARVED.encode() in line:
+                        starved.set()
+
+        reader = threading.Thread(target=forward, args=[process.stdout], daemon=True)
+        reader.start()
+        status = process.wait()
+        self._running.discard(process)
+        reader.join(OUTPUT_SECONDS)
+        result = Result(step.name, status, time.monotonic() - began, starved.is_set())
+        self.results.append(result)
+        return result
+
+    def run_idle(self, steps: Sequence[Step]) -> list[tuple[Step, Result]]:
+        """Returns those that failed for lack of CPU time."""
+        ran = [(step, self.run(step, idle=True)) for step in steps]
+        return [(step, result) for step, result in ran if result and result.status and result.starved]
+
+    def execute(self, plan: Plan, side_by_side: int) -> None:
+        with ThreadPoolExecutor(2) as background:
+            linters = background.submit(self.run_idle, plan.linters)
+            for step in plan.unit:
+                self.run(step)
+            simulations = background.submit(self.run_idle, plan.simulations)
+            for step in plan.apart:
+                self.run(step)
+            with ThreadPoolExecutor(side_by_side) as lanes:
+                list(lanes.map(self.run, plan.shared))
+            # Otherwise any other load on the machine could hold up the rest for ever.
+            with self._starting:
+                self._idle_is_over = True
+                for process in list(self._running):
+                    raise_priority(process.pid)
+        linters.result()
+        # A simulation is deterministic: a violation or a hang fails again.
+        for step, result in simulations.result():
+            self.results.remove(result)
+            self.run(replace(step, name=f"{step.name}, again at normal priority"))
+
+
+def programs(messages: Path) -> dict[str, Step]:
+    """Each test program, by package and target."""
+    found = {}
+    for message in map(json.loads, messages.read_text().splitlines()):
+        if message.get("executable") and message["profile"]["test"]:
+            folder, target = Path(message["manifest_path"]).parent, message["target"]
+            kind = target["kind"][0]
+            name = {"test": target["name"], "bin": f"bin {target['name']}"}.get(kind, kind)
+            name = f"{os.path.relpath(folder)} {name}"
+            found[name] = Step(name, [message["executable"]], folder)
+    return dict(sorted(found.items()))
+
+
+def make(target: str) -> Step:
+    done = [f"--assume-old={name}" for name in ("setup", "format", "programs")]
+    return Step(target, ["make", "--no-print-directory", *done, target])
+
+
+def plan_of(goal: str, compiled: dict[str, Step], words: list[str]) -> Plan:
+    def part(harness: str, *arguments: str) -> Step:
+        step = compiled[f"tests {harness}"]
+        return Step(" ".join([harness, *arguments]), [*step.command, *arguments], step.folder)
+
+    if words:
+        return Plan(apart=[replace(part(harness, *words), name=harness) for harness in HARNESSES])
+    # The federation harness runs three labs at once by itself.
+    plan = Plan(apart=[part("cluster", "--apart"), part("demo"), part("federation")])
+    plan.shared = [part("api_clients", "--skip=one member"), part("api_clients", "one member")]
+    plan.shared += [part("clients"), part("cluster", "--shared")]
+    if goal == "test":
+        plan.unit = [step for name, step in compiled.items() if name.removeprefix("tests ") not in (*HARNESSES, "demo")]
+        plan.apart += [make("chaos-short"), make("scenarios-short")]
+        plan.shared += [make("zone-loss")]
+        plan.linters = [make("clippy"), make("lint-scripts")]
+        plan.simulations = [make("simulation"), make("simulation-control-plane")]
+    return plan
+
+
+def conclude(results: Sequence[Result], filtered: bool, seconds: float) -> bool:
+    ran = [result for result in results if not (filtered and result.status == NO_MATCH)]
+    print()
+    for result in ran:
+        print(f"{'FAILED' if result.status else 'ok':6} {result.seconds:7.1f} s  {result.name}")
+    failed = sum(result.status != 0 for result in ran)
+    print(f"{len(ran) - failed} steps passed, {failed} failed, in {seconds:.0f} s" if ran else "no test has such a name")
+    return bool(ran) and not failed
+
+
+def main() -> int:
+    if len(sys.argv) < 3 or sys.argv[1] not in ("test", "cluster-tests"):
+        sys.exit(__doc__)
+    goal, messages, *words = sys.argv[1:]
+    side_by_side = os.environ.get("QUORATE_SIDE_BY_SIDE") or str(SIDE_BY_SIDE)
+    if not side_by_side.isdecimal() or int(side_by_side) < 1:
+        sys.exit(f"QUORATE_SIDE_BY_SIDE={side_by_side}: expected a positive number")
+    began, runner = time.monotonic(), Runner()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(number, runner.interrupt)
+    runner.execute(plan_of(goal, programs(Path(messages)), words), int(side_by_side))
+    passed = conclude(runner.results, bool(words), time.monotonic() - began)
+    if runner.interrupted:
+        print("interrupted: the other steps were not run")
+    return 0 if passed and not runner.interrupted else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

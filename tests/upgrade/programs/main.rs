@@ -1,0 +1,6 @@
+//! Programs that were written against each release. `make test` runs them on this version, and `make test-upgrade` on
+//! the release itself. Do not edit them to make them compile or pass.
+#![expect(deprecated, reason = "released items that the product has outgrown")]
+
+mod at_4ed1652;
+mod at_f5889dea;
