@@ -1,17 +1,27 @@
-//! One list-and-watch loop for every kind, shared by the scheduler, the controllers and the node.
+//! How components talk to the API: one list-and-watch loop, one untyped client and one event recorder.
 //!
-//! Knows nothing of any kind. kube's own watcher is generic throughout, so each kind that it watches costs a copy of the
-//! whole loop in machine code and compile time, and one object that fails to decode fails its whole list.
+//! Knows nothing of any kind but Event. kube's own watcher is generic throughout, so each kind that it watches costs a copy
+//! of the whole loop in machine code and compile time, and one object that fails to decode fails its whole list.
 //!
-//! Start at [`watcher`], which takes the place of `kube::runtime::watcher`.
+//! Start at [`watcher`], which takes the place of `kube::runtime::watcher`, at [`client`] for requests and their rules
+//! (timeouts, escaping, Retry-After, transient errors), or at [`events`].
 //!
 //! Flow: `raw` lists and watches, and yields each object as JSON bytes → [`watcher`] decodes them at the edge.
 //!
-//! Invariants (`tests`): a watch resumes from the last version seen and lists again only after 410 Gone; an object
-//! that fails to decode is logged and skipped, and its deletion is still delivered.
+//! Invariants (`tests`): a watch resumes from the last version seen and lists again only after 410 Gone; after a 429 it
+//! waits for Retry-After; an object that fails to decode is logged and skipped, and its deletion is still delivered.
+//! A request whose outcome is unknown is never repeated (`client::tests`).
 //!
-//! Bounds: one page of a list in memory (`Config::page_size`); `raw::IDLE_MARGIN` for a silent connection.
+//! Bounds: one page of a list in memory (`Config::page_size`); `raw::IDLE_MARGIN` for a silent connection; a deadline on
+//! every request of the client; a minute for Retry-After; `events::queue::QUEUED_MAX`.
+//!
+//! # Module order
+//! A module imports only from the lines above its own.
+//! 1. `client`, `page`
+//! 2. `events`, `raw`
 
+pub mod client;
+pub mod events;
 mod page;
 mod raw;
 #[cfg(test)]
@@ -24,7 +34,8 @@ use kube::{Api, Resource};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// Lists, then watches, for ever. Errors are items of the stream; the caller backs off and polls on.
+/// Lists, then watches, for ever. Errors are items of the stream; the caller backs off and polls on. After a 429,
+/// the next poll first waits for the server's Retry-After, so the caller's back-off adds the jitter.
 ///
 /// Of `config`, the selectors, `timeout` and `page_size` apply.
 pub fn watcher<K>(api: Api<K>, config: Config) -> BoxStream<'static, Result<Event<K>, Error>>

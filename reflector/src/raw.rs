@@ -5,11 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{AsyncBufRead, AsyncBufReadExt, StreamExt};
+use futures::{AsyncBufRead, AsyncBufReadExt, StreamExt, TryStreamExt};
+use http_body_util::BodyExt;
 use kube::api::{ListParams, WatchParams};
 use kube::core::{Request, Status};
 use kube::runtime::watcher::{Config, Error, Event};
+use quorate_env::Clock;
 
+use crate::client::typed;
 use crate::page::{self, Page};
 
 /// What kube asks the server for unless the caller chooses.
@@ -34,6 +37,8 @@ struct Source {
     request: Request,
     config: Config,
     metadata_only: bool,
+    /// Only its monotonic time is used, which is tokio's in a simulation too.
+    clock: Clock,
 }
 
 pub(crate) fn watch(
@@ -42,16 +47,30 @@ pub(crate) fn watch(
     config: Config,
     metadata_only: bool,
 ) -> BoxStream<'static, Item> {
-    let source = Source { client, request: Request::new(path), config, metadata_only };
-    let next = |(source, mut state): (Source, State)| async move {
+    let source = Source { client, request: Request::new(path), config, metadata_only, clock: Clock::real() };
+    let next = |(source, mut state, delay): (Source, State, Option<Duration>)| async move {
+        if let Some(delay) = delay {
+            source.clock.sleep(delay).await;
+        }
         loop {
             match source.step(state).await {
-                (Some(item), next) => return Some((item, (source, next))),
+                (Some(item), next) => {
+                    let delay = item.as_ref().err().and_then(retry_after);
+                    return Some((item, (source, next, delay)));
+                }
                 (None, next) => state = next,
             }
         }
     };
-    futures::stream::unfold((source, State::Start), next).boxed()
+    futures::stream::unfold((source, State::Start, None), next).boxed()
+}
+
+fn retry_after(error: &Error) -> Option<Duration> {
+    match error {
+        Error::InitialListFailed(error) | Error::WatchStartFailed(error) => typed::retry_after(error),
+        Error::WatchError(status) => typed::throttled_for(status),
+        Error::WatchFailed(_) | Error::NoResourceVersion => None,
+    }
 }
 
 impl Source {
@@ -103,8 +122,8 @@ impl Source {
             ..ListParams::default()
         };
         let request = if self.metadata_only { self.request.list_metadata(&params) } else { self.request.list(&params) };
-        let body = self.client.request_text(request.map_err(kube::Error::BuildRequest)?).await?;
-        page::list(body.into()).map_err(kube::Error::SerdeError)
+        let body = typed::send(&self.client, request.map_err(kube::Error::BuildRequest)?).await?;
+        page::list(body.collect_bytes().await?).map_err(kube::Error::SerdeError)
     }
 
     async fn open(&self, version: &str) -> kube::Result<Lines> {
@@ -122,15 +141,15 @@ impl Source {
         let mut request = request.map_err(kube::Error::BuildRequest)?;
         // The client's decompression stops after the first of a watch's gzip members.
         request.headers_mut().insert(http::header::ACCEPT_ENCODING, http::HeaderValue::from_static("identity"));
-        Ok(Box::pin(self.client.request_stream(request).await?))
+        let body = typed::send(&self.client, request).await?;
+        Ok(Box::pin(body.into_data_stream().map_err(std::io::Error::other).into_async_read()))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "a simulated clock is tokio's paused time, so this follows it")]
     async fn read(&self, version: String, mut lines: Lines) -> (Option<Item>, State) {
         let idle = Duration::from_secs(self.config.timeout.unwrap_or(WATCH_SECONDS).into()) + IDLE_MARGIN;
         let mut line = Vec::new();
         let failed = |error, version| (Some(Err(Error::WatchFailed(error))), State::Resuming(version));
-        match tokio::time::timeout(idle, lines.read_until(b'\n', &mut line)).await {
+        match self.clock.timeout(idle, lines.read_until(b'\n', &mut line)).await {
             Ok(Ok(_)) if line.ends_with(b"\n") => {}
             Ok(Err(error)) => return failed(kube::Error::ReadEvents(error), version),
             // The server ended the watch, or the connection is dead.

@@ -79,3 +79,19 @@ async fn an_undecodable_object_is_skipped_and_its_deletion_delivered() {
     ];
     assert_eq!(observed(answers, 5).await.0, ["Init", "InitApply(b)", "InitDone", "Apply(c)", "Delete(b)"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_list_and_a_watch_wait_for_the_retry_after_of_a_429() {
+    let (_, listed) = list(json!({"resourceVersion": "3"}), json!([]));
+    let (_, ended) = watch(&[("ERROR", json!({"code": 429, "details": {"retryAfterSeconds": 3}}))]);
+    let (client, seen) = client::tests::served(&[
+        (429, "7", "busy"),
+        (200, "", &listed),
+        (429, "5", "busy"),
+        (200, "", &ended),
+        (503, "9", ""),
+        (503, "9", ""),
+    ]);
+    assert_eq!(watcher(Api::<ConfigMap>::all(client.kube().clone()), Config::default()).take(8).count().await, 8);
+    assert_eq!(seen().iter().map(|seen| seen.at.as_secs()).collect::<Vec<_>>(), [0, 7, 7, 12, 15, 15]);
+}

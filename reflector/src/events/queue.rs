@@ -1,0 +1,84 @@
+//! Events off the caller's path: a bounded queue, optionally rate-limited per object.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use quorate_env::clock::Instant;
+use quorate_env::{Clock, Scope};
+use tokio::sync::mpsc;
+
+use super::{Event, Recorder, Severity};
+
+/// Events that wait to be written; more are dropped.
+const QUEUED_MAX: usize = 1024;
+/// The token bucket of one object: its size, and the time in which it gains a token.
+const BURST: u32 = 25;
+const REFILL: Duration = Duration::from_secs(300);
+const BUCKETS_MAX: usize = 4096;
+
+/// Accepts events without waiting. Clones share the queue and the rate limits.
+#[derive(Clone, Debug)]
+pub struct Queue {
+    sender: mpsc::Sender<(Event, Timestamp)>,
+    clock: Clock,
+    buckets: Option<Arc<Mutex<Buckets>>>,
+}
+
+/// Warnings have a bucket of their own, so that routine events cannot crowd them out.
+type Buckets = BTreeMap<(String, Severity), Bucket>;
+
+#[derive(Debug)]
+struct Bucket {
+    tokens: u32,
+    since: Instant,
+}
+
+impl Queue {
+    pub(super) fn start(recorder: Recorder, task: &str, scope: &Scope) -> Self {
+        let (sender, mut events) = mpsc::channel(QUEUED_MAX);
+        let clock = recorder.client.env().clock.clone();
+        scope.spawn_until_cancelled(task, async move {
+            while let Some((event, at)) = events.recv().await {
+                recorder.publish_at(event, at).await;
+            }
+        });
+        Self { sender, clock, buckets: None }
+    }
+
+    /// Accepts 25 events of one type about one object at once, then one every five minutes, as client-go does.
+    pub fn rate_limited(self) -> Self {
+        Self { buckets: Some(Arc::default()), ..self }
+    }
+
+    /// Queues the event with the current time, or drops it if the queue is full.
+    pub fn record(&self, event: Event) {
+        if self.admits(&event)
+            && let Err(error) = self.sender.try_send((event, self.clock.wall()))
+        {
+            tracing::debug!(%error, "dropped an event");
+        }
+    }
+
+    fn admits(&self, event: &Event) -> bool {
+        let Some(buckets) = &self.buckets else { return true };
+        let mut buckets = buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        if buckets.len() >= BUCKETS_MAX {
+            buckets.clear();
+        }
+        let object = event.regarding.uid.clone().or_else(|| event.regarding.name.clone()).unwrap_or_default();
+        let now = self.clock.now();
+        let bucket = buckets.entry((object, event.severity)).or_insert(Bucket { tokens: BURST, since: now });
+        while bucket.since + REFILL <= now && bucket.tokens < BURST {
+            bucket.tokens += 1;
+            bucket.since += REFILL;
+        }
+        if bucket.tokens == BURST {
+            bucket.since = now;
+        }
+        let is_admitted = bucket.tokens > 0;
+        bucket.tokens = bucket.tokens.saturating_sub(1);
+        is_admitted
+    }
+}

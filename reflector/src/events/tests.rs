@@ -1,0 +1,107 @@
+use k8s_openapi::api::{core, events};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
+
+use super::*;
+use crate::client::tests::served;
+
+fn pod() -> ObjectReference {
+    reference(&json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "n", "name": "web", "uid": "u"}}))
+}
+
+fn failed(message: &str) -> Event {
+    Event::new(pod(), Severity::Warning, "Failed", message).action("Start")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_core_event_is_counted_until_it_expires() {
+    let (client, seen) = served(&[(201, "", ""), (200, "", ""), (404, "", "")]);
+    let (now, recorder) = (client.env().clock.wall(), Recorder::core(client, "kubelet").host("n1").aggregating(8));
+    for message in ["a", "a", "a", "b"] {
+        recorder.publish(failed(message)).await;
+    }
+    let (seen, name) = (seen(), format!("web.{:x}", now.as_nanosecond()));
+    let (create, patch) = ("POST /api/v1/namespaces/n/events", format!("PATCH /api/v1/namespaces/n/events/{name}"));
+    assert_eq!(seen.iter().map(|seen| &seen.line).collect::<Vec<_>>(), [create, &patch, &patch, create, create]);
+    let expected = json!({
+        "apiVersion": "v1", "kind": "Event", "metadata": {"name": name, "namespace": "n"}, "involvedObject": pod(),
+        "type": "Warning", "reason": "Failed", "message": "a", "source": {"component": "kubelet", "host": "n1"},
+        "reportingComponent": "kubelet", "reportingInstance": "n1",
+        "firstTimestamp": Time(now), "lastTimestamp": Time(now), "count": 1,
+    });
+    assert_eq!(seen[0].body, expected);
+    assert_eq!(json!(serde_json::from_value::<core::v1::Event>(expected).unwrap()), seen[0].body);
+    assert_eq!(seen[1].body, json!({"count": 2, "lastTimestamp": Time(now)}));
+    assert_ne!(seen[3].body["metadata"], seen[4].body["metadata"], "the clock has not moved");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_series_is_written_as_kubes_recorder_writes_it() {
+    let (client, seen) = served(&[(500, "", "")]);
+    let (clock, kube) = (client.env().clock.clone(), client.kube().clone());
+    let reporter = kube::runtime::events::Reporter { controller: "c".into(), instance: Some("i".into()) };
+    let event = kube::runtime::events::Event {
+        type_: kube::runtime::events::EventType::Warning,
+        reason: "Failed".into(),
+        note: Some("a".into()),
+        action: "Start".into(),
+        secondary: None,
+    };
+    kube::runtime::events::Recorder::new(kube, reporter).publish(&event, &pod()).await.unwrap_err();
+    let (now, recorder) = (clock.wall(), Recorder::series(client, "c", "i").aggregating(8));
+    recorder.publish(failed("a")).await;
+    recorder.publish(failed("b")).await;
+    recorder.publish(failed("a").unique().reported_by("other".into())).await;
+    clock.sleep(Duration::from_secs(360)).await;
+    recorder.publish(failed("a")).await;
+    let seen = seen();
+    let mut expected = seen[0].body.clone();
+    expected["metadata"]["name"] = json!(format!("web.{:x}", now.as_nanosecond()));
+    expected["eventTime"] = json!(MicroTime(now));
+    assert_eq!(seen[1].body, expected);
+    expected["series"] = json!(events::v1::EventSeries { count: 2, last_observed_time: MicroTime(now) });
+    assert_eq!(seen[2].body, expected);
+    assert_eq!(seen[3].body["reportingController"], "other");
+    for index in [1, 3, 4] {
+        assert_eq!(seen[index].line, "POST /apis/events.k8s.io/v1/namespaces/n/events");
+    }
+}
+
+#[tokio::test]
+async fn names_and_messages_follow_the_recorder() {
+    let (client, seen) = served(&[]);
+    let role = reference(&json!({"kind": "ClusterRole", "metadata": {"name": ":System:x"}}));
+    let random = Recorder::core(client.clone(), "c").naming(Naming::Random).message_max(2);
+    random.publish(Event::new(role, Severity::Normal, "R", "äöü")).await;
+    let generated = Recorder::core(client, "c").naming(Naming::Generated);
+    generated.publish(failed("a")).await;
+    generated.publish(failed("a").named("once".into())).await;
+    let seen = seen();
+    assert_eq!(seen[0].line, "POST /api/v1/namespaces/default/events");
+    assert!(text(&seen[0].body, "/metadata/name").starts_with("system-x."));
+    assert_eq!((&seen[0].body["message"], &seen[0].body["source"]), (&json!("äö"), &json!({"component": "c"})));
+    assert_eq!(seen[1].body["metadata"], json!({"namespace": "n", "generateName": "web-"}));
+    assert_eq!(seen[2].body["metadata"], json!({"namespace": "n", "name": "once"}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_throttled_event_is_sent_again() {
+    let (client, seen) = served(&[(429, "", ""), (429, "", ""), (429, "20", ""), (429, "", ""), (503, "", "")]);
+    let recorder = Recorder::core(client, "c").attempts(4);
+    recorder.publish(failed("a")).await;
+    recorder.publish(failed("b")).await;
+    let gaps: Vec<_> = seen().windows(2).map(|pair| pair[1].at.saturating_sub(pair[0].at).as_millis()).collect();
+    assert!(matches!(gaps[..], [500..=1001, 1000..=2001, 20_000..=24_001, 4000..=8001]), "{gaps:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_limits_the_rate_per_object_and_type() {
+    let ((client, seen), scope) = (served(&[]), Scope::root("test"));
+    let clock = client.env().clock.clone();
+    let queue = Recorder::core(client, "c").spawn("events", &scope).rate_limited();
+    for expected in [26, 28] {
+        (0..30).for_each(|_| queue.record(Event::new(pod(), Severity::Normal, "Routine", "")));
+        queue.record(failed("a"));
+        clock.sleep(Duration::from_secs(300)).await;
+        assert_eq!(seen().len(), expected);
+    }
+}
