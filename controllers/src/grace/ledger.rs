@@ -42,9 +42,10 @@ impl Ledger {
         self.marks.insert(revision, seconds(now) + 1);
         if self.marks.len() > MARKS_MAX {
             // Objects of the dropped mark fall to the next one, so drop where they lose the smallest part of their time.
-            let pairs = self.marks.iter().zip(self.marks.values().skip(1));
-            let lost =
-                pairs.map(|((revision, own), next)| (next.abs_diff(*own) * 1000 / (age(*own, now) + 1), *revision));
+            let marks: Vec<_> = self.marks.iter().collect();
+            let lost = marks.array_windows().map(|[(_, before), (revision, _), (_, after)]| {
+                (after.abs_diff(**before) * 1000 / (age(**before, now) + 1), **revision)
+            });
             if let Some((_, revision)) = lost.min() {
                 self.marks.remove(&revision);
             }
