@@ -1,12 +1,14 @@
 //! Configuration files that users write by hand. A byte order mark, CRLF and empty documents are fine in all of them.
 
-mod outline;
+mod reader;
+mod tree;
 
 use std::fmt::Display;
 
 use serde_json::Value;
 
-use self::outline::Outline;
+use self::reader::Reader;
+pub use self::tree::{Cause, Content, Entry, Error, Node};
 
 pub const SECOND_DOCUMENT: &str = "more than one YAML document; merge them, or remove all but one";
 
@@ -17,10 +19,10 @@ const RETRIES_MAX: usize = 64;
 /// on a name that YAML takes for a number or a boolean, such as `007` or `no`, the error gains its line and key.
 pub fn load<T, E: Display>(text: &str, read: impl Fn(&str) -> Result<T, E>) -> Result<T, String> {
     let text = without_bom(text);
-    let outline = Outline::of(text)?;
+    let not_strings = Reader::read(text).map_err(|error| error.to_string())?.not_strings;
     let attempt = |text: &str| read(text).map_err(|error| format!("{error:#}"));
     attempt(text).map_err(|error| {
-        let culprit = outline.not_strings.iter().take(RETRIES_MAX).find(|scalar| {
+        let culprit = not_strings.iter().take(RETRIES_MAX).find(|scalar| {
             let quoted = format!("\"{}\"", &text[scalar.bytes.clone()]);
             let mut changed = text.to_owned();
             changed.replace_range(scalar.bytes.clone(), &quoted);
@@ -38,12 +40,18 @@ pub fn load<T, E: Display>(text: &str, read: impl Fn(&str) -> Result<T, E>) -> R
 /// secrets.
 pub fn document(text: &str) -> Result<Value, String> {
     let text = without_bom(text);
-    Outline::of(text)?;
+    Reader::read(text).map_err(|error| error.to_string())?;
     let documents: Vec<Value> = serde_saphyr::from_multiple(text).map_err(|error| match error.location() {
         Some(at) => format!("invalid YAML at line {}, column {}", at.line(), at.column()),
         None => "invalid YAML".to_owned(),
     })?;
     Ok(documents.into_iter().find(|document| !document.is_null()).unwrap_or_default())
+}
+
+/// The file's only document that is not empty, with aliases and `<<` resolved, and scalars as they were typed.
+pub fn tree(text: &str) -> Result<Option<Node>, Error> {
+    let reader = Reader::read(without_bom(text))?;
+    reader.failure.map_or(Ok(reader.root), Err)
 }
 
 pub fn without_bom(text: &str) -> &str {

@@ -19,7 +19,7 @@ use self::expectation::Expectation;
 use self::load::Load;
 use self::step::Step;
 use self::topology::Topology;
-use crate::yaml::{self, Checked, Node};
+use crate::yaml::{self, Checked, Node, Typed};
 
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_LOADS: usize = 16;

@@ -1,14 +1,11 @@
-//! YAML as a tree in which every value has its line. Scalars stay as typed, so a zone may be named `no` or `007`.
+//! The types of a scenario's values, read from the tree of its YAML file.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput};
+use quorate_api::config_file::{self, Cause, Content};
+pub(crate) use quorate_api::config_file::{Entry, Node};
 
-const MAX_DEPTH: usize = 24;
-/// Counts the copies that aliases make, too.
-const MAX_NODES: usize = 50_000;
 const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
 
 /// A mistake in a file. The message names the cause and the next step.
@@ -24,191 +21,87 @@ pub(crate) fn refuse<T>(line: usize, message: impl Into<String>) -> Checked<T> {
     Err(Problem { line, message: message.into() })
 }
 
-#[derive(Debug, Clone)]
-pub(crate) struct Node {
-    pub(crate) line: usize,
-    value: Value,
-}
-
-#[derive(Debug, Clone)]
-enum Value {
-    Null,
-    Scalar(String),
-    List(Vec<Node>),
-    Map(Vec<Entry>),
-}
-
-#[derive(Debug, Clone)]
-pub(crate) struct Entry {
-    pub(crate) key: String,
-    pub(crate) line: usize,
-    pub(crate) value: Node,
-}
-
 /// The only document of `text` that is not empty.
 pub(crate) fn parse(text: &str) -> Checked<Node> {
-    let mut reader = Reader { parser: Parser::new_from_str(text), line: 1, anchors: BTreeMap::new(), nodes: 0 };
-    let mut found = None;
-    loop {
-        let node = match reader.next()? {
-            Event::StreamEnd => break,
-            Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd => continue,
-            event => reader.node(event, 0)?,
-        };
-        match node.value {
-            Value::Null => {}
-            _ if found.is_some() => {
-                return refuse(
-                    node.line,
-                    "a second YAML document; give each scenario, and the manifests, a file of their own",
-                );
+    let root = config_file::tree(text).or_else(|error| {
+        let message = match &error.cause {
+            Cause::Syntax(detail) => format!("invalid YAML: {detail}; check the indentation and quotes"),
+            Cause::SecondDocument => {
+                "a second YAML document; give each scenario, and the manifests, a file of their own".to_owned()
             }
-            _ => found = Some(node),
-        }
-    }
-    found.map_or_else(|| refuse(1, "the file is empty; start from a scenario in examples/chaos/"), Ok)
+            Cause::RepeatedKey { key, first_line, .. } => {
+                format!("{key:?} is already set on line {first_line}; remove one")
+            }
+            Cause::TooLarge => format!("{}; split the scenario", error.cause),
+            Cause::NotAKey => "expected a key, as in `for: 5s`".to_owned(),
+            other => other.to_string(),
+        };
+        refuse(error.line, message)
+    })?;
+    root.map_or_else(|| refuse(1, "the file is empty; start from a scenario in examples/chaos/"), Ok)
 }
 
-struct Reader<'a> {
-    parser: Parser<'a, StrInput<'a>>,
-    line: usize,
-    /// Each with its number of nodes.
-    anchors: BTreeMap<usize, (Node, usize)>,
-    nodes: usize,
-}
-
-impl<'a> Reader<'a> {
-    fn next(&mut self) -> Checked<Event<'a>> {
-        for next in self.parser.by_ref() {
-            let (event, span) = next.or_else(|error| {
-                refuse(
-                    error.marker().line(),
-                    format!("invalid YAML: {}; check the indentation and quotes", error.info()),
-                )
-            })?;
-            self.line = span.start.line();
-            if !matches!(event, Event::Comment(..) | Event::Anchor(..)) {
-                return Ok(event);
-            }
-        }
-        Ok(Event::StreamEnd)
-    }
-
-    fn node(&mut self, event: Event<'a>, depth: usize) -> Checked<Node> {
-        let (line, anchor, before) = (self.line, event.anchor_id(), self.nodes);
-        self.nodes += match &event {
-            Event::Alias(anchor) => self.anchors.get(anchor).map_or(1, |(_, size)| *size),
-            _ => 1,
-        };
-        if self.nodes > MAX_NODES || depth > MAX_DEPTH {
-            return refuse(line, format!("more than {MAX_NODES} values or {MAX_DEPTH} levels; split the scenario"));
-        }
-        let value = match event {
-            Event::Scalar(text, ScalarStyle::Plain, ..) if matches!(&*text, "" | "~" | "null") => Value::Null,
-            Event::Scalar(text, ..) => Value::Scalar(text.into_owned()),
-            Event::SequenceStart(..) => self.list(depth)?,
-            Event::MappingStart(..) => self.map(depth)?,
-            Event::Alias(anchor) if self.anchors.contains_key(&anchor) => return Ok(self.anchors[&anchor].0.clone()),
-            _ => return refuse(line, "expected a value, a list or a mapping"),
-        };
-        let node = Node { line, value };
-        if let Some(anchor) = anchor {
-            self.anchors.insert(anchor, (node.clone(), self.nodes - before));
-        }
-        Ok(node)
-    }
-
-    fn list(&mut self, depth: usize) -> Checked<Value> {
-        let mut items = Vec::new();
-        loop {
-            match self.next()? {
-                Event::SequenceEnd => return Ok(Value::List(items)),
-                event => items.push(self.node(event, depth + 1)?),
-            }
-        }
-    }
-
-    fn map(&mut self, depth: usize) -> Checked<Value> {
-        let (mut entries, mut merged): (Vec<Entry>, Vec<Entry>) = (Vec::new(), Vec::new());
-        loop {
-            let key = match self.next()? {
-                Event::MappingEnd => break,
-                Event::Scalar(key, ..) => key.into_owned(),
-                _ => return refuse(self.line, "expected a key, as in `for: 5s`"),
-            };
-            let line = self.line;
-            if let Some(first) = entries.iter().find(|entry| entry.key == key) {
-                return refuse(line, format!("{key:?} is already set on line {}; remove one", first.line));
-            }
-            let event = self.next()?;
-            let mut value = self.node(event, depth + 1)?;
-            match value.value {
-                Value::Map(more) if key == "<<" => merged.extend(more),
-                _ => {
-                    // The parser places a missing value at whatever follows it.
-                    value.line = if matches!(value.value, Value::Null) { line } else { value.line };
-                    entries.push(Entry { key, line, value });
-                }
-            }
-        }
-        merged.retain(|entry| entries.iter().all(|own| own.key != entry.key));
-        entries.extend(merged);
-        Ok(Value::Map(entries))
+impl Typed for Node {
+    fn node(&self) -> &Node {
+        self
     }
 }
 
-impl Node {
-    pub(crate) fn refuse<T>(&self, message: impl Into<String>) -> Checked<T> {
-        refuse(self.line, message)
+/// What a node may be read as.
+pub(crate) trait Typed {
+    fn node(&self) -> &Node;
+
+    fn refuse<T>(&self, message: impl Into<String>) -> Checked<T> {
+        refuse(self.node().line, message)
     }
 
-    pub(crate) fn text(&self) -> Checked<&str> {
-        match &self.value {
-            Value::Scalar(text) => Ok(text),
-            Value::Null => self.refuse("the value is missing; give one, or remove the key"),
+    fn text(&self) -> Checked<&str> {
+        match &self.node().content {
+            Content::Scalar(text) => Ok(text),
+            Content::Null => self.refuse("the value is missing; give one, or remove the key"),
             _ => self.refuse("expected a single value, not a list or a mapping"),
         }
     }
 
-    pub(crate) fn is_scalar(&self) -> bool {
-        matches!(self.value, Value::Scalar(_))
+    fn is_scalar(&self) -> bool {
+        matches!(self.node().content, Content::Scalar(_))
     }
 
     /// A single value counts as a list of one.
-    pub(crate) fn list(&self) -> Checked<&[Node]> {
-        match &self.value {
-            Value::List(items) => Ok(items),
-            Value::Null => Ok(&[]),
-            Value::Scalar(_) => Ok(std::slice::from_ref(self)),
-            Value::Map(_) => self.refuse("expected a list; begin each item with `- `"),
+    fn list(&self) -> Checked<&[Node]> {
+        match &self.node().content {
+            Content::List(items) => Ok(items),
+            Content::Null => Ok(&[]),
+            Content::Scalar(_) => Ok(std::slice::from_ref(self.node())),
+            _ => self.refuse("expected a list; begin each item with `- `"),
         }
     }
 
-    pub(crate) fn texts(&self) -> Checked<Vec<String>> {
+    fn texts(&self) -> Checked<Vec<String>> {
         self.list()?.iter().map(|item| item.text().map(str::to_owned)).collect()
     }
 
-    pub(crate) fn entries(&self) -> Checked<&[Entry]> {
-        match &self.value {
-            Value::Map(entries) => Ok(entries),
-            Value::Null => Ok(&[]),
+    fn entries(&self) -> Checked<&[Entry]> {
+        match &self.node().content {
+            Content::Map(entries) => Ok(entries),
+            Content::Null => Ok(&[]),
             _ => self.refuse("expected a mapping of `key: value`"),
         }
     }
 
     /// The mapping `what`, which may have no other keys than `known`.
-    pub(crate) fn fields<'a>(&'a self, what: &'a str, known: &[&str]) -> Checked<Fields<'a>> {
+    fn fields<'a>(&'a self, what: &'a str, known: &[&str]) -> Checked<Fields<'a>> {
         let entries = self.entries()?;
         match entries.iter().find(|entry| !known.contains(&entry.key.as_str())) {
             Some(Entry { key, line, .. }) => {
                 refuse(*line, format!("unknown key {key:?} in {what}; use one of: {}", known.join(", ")))
             }
-            None => Ok(Fields { what, line: self.line, entries }),
+            None => Ok(Fields { what, line: self.node().line, entries }),
         }
     }
 
     /// The one entry whose key is among `kinds`: it says which kind of `what` this mapping is.
-    pub(crate) fn kind(&self, what: &str, kinds: &[&str], options: &[&str]) -> Checked<&Entry> {
+    fn kind(&self, what: &str, kinds: &[&str], options: &[&str]) -> Checked<&Entry> {
         let entries = if self.is_scalar() { &[] } else { self.entries()? };
         let mut found = entries.iter().filter(|entry| kinds.contains(&entry.key.as_str()));
         let unknown = entries.iter().find(|entry| !options.contains(&entry.key.as_str()));
@@ -225,7 +118,7 @@ impl Node {
         }
     }
 
-    pub(crate) fn number(&self, range: RangeInclusive<usize>) -> Checked<usize> {
+    fn number(&self, range: RangeInclusive<usize>) -> Checked<usize> {
         let text = self.text()?;
         // `3.0` and `1e3` are whole numbers too. Up to 2^53, the shortest form of a float has all its digits.
         let exact = || decimal(text).filter(|number| number.abs() < 9e15)?.to_string().parse().ok();
@@ -241,7 +134,7 @@ impl Node {
         )
     }
 
-    pub(crate) fn boolean(&self) -> Checked<bool> {
+    fn boolean(&self) -> Checked<bool> {
         match self.text()?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Ok(true),
             "false" | "no" | "off" => Ok(false),
@@ -250,7 +143,7 @@ impl Node {
     }
 
     /// In nanoseconds, with its sign.
-    pub(crate) fn offset(&self) -> Checked<i64> {
+    fn offset(&self) -> Checked<i64> {
         let text = self.text()?;
         // `3 s` is clear, but `1 5s` is not.
         let joined = match text.trim().split_once(' ') {
@@ -261,11 +154,11 @@ impl Node {
             .or_else(|_| self.refuse(format!("invalid duration {text:?} (examples: 500ms, 30s, 1m30s)")))
     }
 
-    pub(crate) fn duration(&self) -> Checked<Duration> {
+    fn duration(&self) -> Checked<Duration> {
         self.duration_in(Duration::ZERO..=MAX_DURATION)
     }
 
-    pub(crate) fn duration_in(&self, range: RangeInclusive<Duration>) -> Checked<Duration> {
+    fn duration_in(&self, range: RangeInclusive<Duration>) -> Checked<Duration> {
         match u64::try_from(self.offset()?).map(Duration::from_nanos) {
             Ok(duration) if range.contains(&duration) => Ok(duration),
             _ => self.refuse(format!("{} is out of range; use {:?} to {:?}", self.text()?, range.start(), range.end())),
@@ -273,7 +166,7 @@ impl Node {
     }
 
     /// As a share of 1. The sign is required, because `0.5` could be either.
-    pub(crate) fn percentage(&self) -> Checked<f64> {
+    fn percentage(&self) -> Checked<f64> {
         let text = self.text()?;
         match text.trim().strip_suffix('%').and_then(decimal) {
             Some(percent) if (0.0..=100.0).contains(&percent) => Ok(percent / 100.0),
@@ -282,7 +175,7 @@ impl Node {
     }
 
     /// A DNS label, which is safe in paths, flags and object names.
-    pub(crate) fn name(&self, longest: usize) -> Checked<String> {
+    fn name(&self, longest: usize) -> Checked<String> {
         let text = self.text()?;
         let is_allowed = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
         if text.is_empty() || text.len() > longest || !text.chars().all(is_allowed) || text.trim_matches('-') != text {

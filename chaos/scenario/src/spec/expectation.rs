@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_api::selector::LabelSelector;
 
 use super::target;
-use crate::yaml::{Checked, Node, decimal, percent};
+use crate::yaml::{Checked, Node, Typed, decimal, percent};
 
 const KINDS: [&str; 6] =
     ["noAcknowledgedWriteLost", "oneLeaderPerTerm", "recovery", "errorRate", "latency", "readyReplicas"];

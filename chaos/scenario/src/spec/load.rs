@@ -6,7 +6,7 @@ use http::Uri;
 use quorate_api::selector::LabelSelector;
 
 use super::target::{self, Target};
-use crate::yaml::{Checked, Node, decimal};
+use crate::yaml::{Checked, Node, Typed, decimal};
 
 const KINDS: [&str; 4] = ["http", "tcp", "exec", "apiWrites"];
 const RATES: std::ops::RangeInclusive<f64> = 0.001..=200.0;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use nix::unistd::User;
 
-use crate::yaml::{Checked, Node};
+use crate::yaml::{Checked, Node, Typed};
 
 /// Other text stays as it is.
 pub(super) fn read(node: &Node) -> Checked<String> {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::target::Target;
-use crate::yaml::{Checked, Entry, Fields, Node, percent};
+use crate::yaml::{Checked, Entry, Fields, Node, Typed, percent};
 
 const MAX_PARALLEL: usize = 16;
 const MAX_DRAWS: usize = 1000;

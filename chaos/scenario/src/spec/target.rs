@@ -5,7 +5,7 @@ use std::fmt;
 use quorate_api::selector::LabelSelector;
 
 use super::topology::{HUB, Role, Topology};
-use crate::yaml::{Checked, Node};
+use crate::yaml::{Checked, Node, Typed};
 
 const FORMS: &str = "leader, follower, member, node, leader-zone, hub, all, member/NAME, node/NAME, zone/NAME, \
                      cluster/NAME, leader/CLUSTER, follower/CLUSTER, pod/SELECTOR, pods/SELECTOR";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::yaml::{Checked, Fields, Node};
+use crate::yaml::{Checked, Fields, Node, Typed};
 
 pub(crate) const HUB: &str = "hub";
 const MAX_MEMBERS: usize = 7;
