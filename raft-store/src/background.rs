@@ -1,6 +1,7 @@
 //! The work that goes on beside requests. Each task does one thing, on every member unless its name says leader.
 
 pub(crate) mod checkpoints;
+pub(crate) mod clearance;
 pub(crate) mod compaction;
 pub(crate) mod comparison;
 pub(crate) mod expiry;

@@ -21,7 +21,8 @@
 //! - a reply follows durability on a quorum, visibility here and the watchers' ring, in this order (`engine::apply`);
 //! - the log is cut only up to a flushed state (`machine::build_snapshot`, `tests/it/rocks.rs`);
 //! - a member that lost its directory, or brings another cluster's, takes no part in raft (`membership_check`, `tests/it/strangers.rs`);
-//! - a member whose log ends before what it acknowledged neither votes nor counts (`rollback`, `tests/it/distance.rs`);
+//! - a member whose log ends before what it acknowledged neither votes, counts nor serves reads (`rollback`,
+//!   `background::clearance`, `tests/it/distance.rs`);
 //! - members come and go while the others serve; one votes only once it has caught up, and no number is used twice
 //!   (`membership`, `tests/it/membership.rs`);
 //! - nobody who cannot win deposes a leader that the quorum hears (`tests/it/membership.rs`);

@@ -352,15 +352,21 @@ impl Store {
         Err(format!("no quorum: {met} of {all} members reachable from {}; missed: {missed}", self.0.config.name))
     }
 
+    /// Wait until a read that asks no quorum cannot show less than this member has served before its start.
+    async fn caught_up(&self, limit: Duration) -> Result<(), ReadError> {
+        self.0.reader.cleared().await?;
+        self.0.readiness.regained(&self.0.machine, limit).await
+    }
+
     /// Wait until a read here is as fresh as asked; returns a revision that it will at least see.
     pub fn confirm(&self, consistency: Consistency) -> BoxFuture<'_, Result<Revision, ReadError>> {
         Box::pin(async move {
             self.0.reader.expect_sound()?;
             let limit = self.0.config.timers.read_deadline;
             match consistency {
-                Consistency::Local => self.0.readiness.regained(&self.0.machine, limit).await?,
+                Consistency::Local => self.caught_up(limit).await?,
                 Consistency::AtLeast(revision) => {
-                    self.0.readiness.regained(&self.0.machine, limit).await?;
+                    self.caught_up(limit).await?;
                     self.wait_for_revision(revision, limit).await?;
                 }
                 #[cfg(feature = "seeded-bugs")]

@@ -97,22 +97,10 @@ fn sessions(history: &History, report: &mut Report) {
         if let Some((last, since)) = before
             && revision < last
             && !is_replaced(history, &operation.member, (since, operation.returned))
-            && !is_on_older_disk(history, operation)
         {
             report.add(Promise::Sessions, format!("revision {last} was reported before {}", told(operation)));
         }
     }
-}
-
-/// A member that starts on an older copy of its disk learns of that only from a peer, and local reads wait for none.
-fn is_on_older_disk(history: &History, operation: &Operation) -> bool {
-    history.faults.iter().any(|fault| {
-        fault.kind == FaultKind::Corruption
-            && fault.evidence.as_ref().is_some_and(|evidence| evidence.contains("it is an older copy"))
-            && fault.members.contains(&operation.member)
-            && operation.invoked < fault.end
-            && fault.start < operation.returned
-    })
 }
 
 /// Whether another member may have come to this one's place between these times.

@@ -164,11 +164,14 @@ impl Meeting {
             match members::judge(&own, &meeting, &self.path) {
                 Err(removed @ OpenError::Removed { .. }) => return Round { complaint: Some(removed), ..round },
                 Err(error) => round.complaint = Some(error),
-                // Somebody else may have been given the address of a member that is gone.
-                Ok(()) => meeting.member.into_iter().filter(|member| member.id == id).for_each(|member| {
-                    self.routes.answered(id, address);
-                    self.changer.group.members.met(member);
-                }),
+                Ok(()) => {
+                    self.elections.acknowledged.check_meeting(&meeting);
+                    // Somebody else may have been given the address of a member that is gone.
+                    if let Some(member) = meeting.member.filter(|member| member.id == id) {
+                        self.routes.answered(id, address);
+                        self.changer.group.members.met(member);
+                    }
+                }
             }
         }
         round

@@ -19,6 +19,7 @@ use crate::cluster::routes::Routes;
 use crate::disk::rocks_state::io_error;
 use crate::error::OpenError;
 use crate::raft::Peer;
+use crate::raft::election::Elections;
 use crate::raft::leader::LeaderLink;
 use crate::status::MemberId;
 
@@ -56,6 +57,7 @@ pub(crate) struct Forming {
     pub(crate) routes: Routes,
     pub(crate) leader: LeaderLink,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) elections: Arc<Elections>,
     /// The other members that have this directory on record.
     pub(crate) recorded_by: BTreeSet<MemberId>,
     pub(crate) clock: Clock,
@@ -299,6 +301,7 @@ impl Forming {
                 self.group.members.met(member.clone());
                 self.routes.answered(member.id, address);
             }
+            self.elections.acknowledged.check_meeting(&meeting);
             meetings.push(meeting);
         }
         // Who called this member may have gone since, with the answer it needed.

@@ -1,10 +1,11 @@
 //! Detects a member whose disk was rolled back: its log ends before an entry that it has acknowledged.
 //!
 //! Raft is safe only if members keep what they acknowledge, so such a member must neither vote nor count for a commit. The
-//! leader tells every follower how far each member has acknowledged committed entries, and appends and vote requests name that
-//! index for their receiver. A receiver that is short of it refuses them, marks its directory and exits.
+//! leader tells every follower how far each member has acknowledged committed entries, and appends, vote requests and the
+//! answers to a handshake name that index for their receiver. A receiver that is short of it refuses them and all reads, marks its
+//! directory and exits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,10 +22,12 @@ use crate::raft::Vote;
 use crate::raft::election::Elections;
 use crate::raft::log::{LogStore, Writer};
 use crate::raft::machine::StateMachine;
+use crate::state::fence::Fence;
 use crate::status::MemberId;
 
 /// Beside the log, so that a restart while the others are unreachable does not forget it.
 const MARK: &str = "rolled-back";
+pub(crate) const ROLLED_BACK: &str = "this member's disk was rolled back";
 
 /// What members have acknowledged, as far as this one knows since its start.
 pub(crate) struct Acknowledged {
@@ -33,6 +36,8 @@ pub(crate) struct Acknowledged {
     known: Mutex<Known>,
     /// How this member itself was found behind.
     behind: watch::Sender<Option<String>>,
+    /// The peers whose answer to a handshake has been checked.
+    compared: watch::Sender<BTreeSet<MemberId>>,
 }
 
 #[derive(Default)]
@@ -54,7 +59,13 @@ impl Known {
 
 impl Acknowledged {
     pub(crate) fn new(log: LogStore, machine: StateMachine) -> Self {
-        Self { log, machine, known: Mutex::default(), behind: watch::Sender::new(None) }
+        Self {
+            log,
+            machine,
+            known: Mutex::default(),
+            behind: watch::Sender::new(None),
+            compared: watch::Sender::default(),
+        }
     }
 
     /// Take note of this leader's replication progress.
@@ -101,6 +112,21 @@ impl Acknowledged {
         self.check(if is_current { request.acknowledged } else { 0 })
     }
 
+    /// Compares the log with what a peer of this cluster knows of it.
+    pub(crate) fn check_meeting(&self, meeting: &proto::Meeting) {
+        if let (Some(peer), Some(acknowledged)) = (&meeting.member, meeting.acknowledged)
+            && self.check(acknowledged).is_ok()
+        {
+            self.compared.send_if_modified(|compared| compared.insert(peer.id));
+        }
+    }
+
+    /// Resolves once `peer` has answered a handshake without showing this member behind.
+    pub(crate) async fn compared_with(&self, peer: MemberId) {
+        // The sender lives as long as `self`.
+        self.compared.subscribe().wait_for(|compared| compared.contains(&peer)).await.ok();
+    }
+
     /// Refuses if this member has never held the entry at `acknowledged` since its start, or was found behind before.
     pub(crate) fn check(&self, acknowledged: u64) -> Result<(), tonic::Status> {
         let held = self.log.highest().max(self.machine.applied_index());
@@ -110,7 +136,7 @@ impl Acknowledged {
             );
             self.behind.send_replace(Some(detail));
         }
-        if self.is_behind() { Err(tonic::Status::unavailable("this member's disk was rolled back")) } else { Ok(()) }
+        if self.is_behind() { Err(tonic::Status::unavailable(ROLLED_BACK)) } else { Ok(()) }
     }
 }
 
@@ -121,12 +147,13 @@ pub(crate) fn expect_unmarked(log: &dyn LogDisk, path: &Path) -> Result<(), Open
     Err(OpenError::Damaged { path: path.to_owned(), detail: envelope::open(&sealed).map_err(disk)? })
 }
 
-/// Once this member is found behind, mark its directory and dismiss it.
+/// Once this member is found behind, mark its directory, refuse reads and dismiss it.
 pub(crate) async fn dismiss_when_behind(
     elections: Arc<Elections>,
     admission: Arc<Admission>,
     writer: Writer,
     members: Arc<Members>,
+    fence: Fence,
     path: PathBuf,
 ) {
     let mut behind = elections.acknowledged.behind.subscribe();
@@ -135,5 +162,7 @@ pub(crate) async fn dismiss_when_behind(
     if let Err(error) = writer.put_meta(MARK, envelope::seal(&detail)).await {
         tracing::warn!(%error, "the data directory was not marked as rolled back");
     }
-    members.dismiss(OpenError::Damaged { path, detail });
+    let why = OpenError::Damaged { path, detail };
+    fence.refuse(why.to_string());
+    members.dismiss(why);
 }

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use super::disks::Disks;
 use super::{Opening, Parts};
 use crate::background::checkpoints::Checkpoints;
+use crate::background::clearance::Clearance;
 use crate::background::comparison::Comparison;
 use crate::background::fenced::Fenced;
 use crate::background::handshake::Meeting;
@@ -85,7 +86,7 @@ impl Parts {
         self.lane.spawn(&self.scope, "campaign", fatal::or_abort("campaign", Box::pin(campaign.run())));
         let (elections, admission) = (self.elections.clone(), self.admission.clone());
         let (writer, members, path) = (self.writer.clone(), self.members.clone(), self.config.data_dir.clone());
-        let dismissal = rollback::dismiss_when_behind(elections, admission, writer, members, path);
+        let dismissal = rollback::dismiss_when_behind(elections, admission, writer, members, self.fence.clone(), path);
         self.lane.spawn(&self.scope, "rollback", dismissal);
     }
 
@@ -104,6 +105,7 @@ impl Parts {
             routes: self.routes.clone(),
             leader: self.leader.clone(),
             admission: self.admission.clone(),
+            elections: self.elections.clone(),
             recorded_by: BTreeSet::new(),
             clock: self.clock.clone(),
             scope: self.scope.clone(),
@@ -175,6 +177,14 @@ impl Parts {
         let Self { group, leader, points, fence, writer, metrics, .. } = self;
         let (group, leader, fence) = (group.clone(), leader.clone(), fence.clone());
         let (points, metrics) = (points.clone(), metrics.clone());
+        let clearance = Clearance {
+            routes: self.routes.clone(),
+            elections: self.elections.clone(),
+            readiness: self.readiness.clone(),
+            fence: fence.clone(),
+            clock: self.clock.clone(),
+        };
+        spawn("clearance", Box::pin(clearance.run()));
         let fenced = Fenced {
             path: self.config.data_dir.clone(),
             fence: fence.clone(),

@@ -1,6 +1,8 @@
 //! Keeps a member whose state is not what it should be from answering. It goes on to vote and to keep the log, so that
 //! the others lose no more than its answers, but it does not lead. The mark outlasts restarts, until the state has been
 //! taken anew.
+//!
+//! It also holds reads after a start, until it is known that the disk is no older copy.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -10,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::disk::log::LogDisk;
 use crate::disk::{DiskError, envelope};
+use crate::error::ReadError;
 use crate::raft::log::Writer;
 use crate::state::hash::Divergence;
 
@@ -26,12 +29,38 @@ struct Inner {
     raised: CancellationToken,
     /// What a read found damaged last.
     suspected: watch::Sender<Option<String>>,
+    /// Nothing while reads are held; then whether they are served, or why not.
+    clearance: watch::Sender<Option<Result<(), String>>>,
 }
 
 impl Fence {
     /// `raised` is cancelled when the fence is raised.
     pub(crate) fn new(raised: CancellationToken) -> Self {
-        Self(Arc::new(Inner { reason: OnceLock::new(), raised, suspected: watch::Sender::new(None) }))
+        let (suspected, clearance) = (watch::Sender::new(None), watch::Sender::new(None));
+        Self(Arc::new(Inner { reason: OnceLock::new(), raised, suspected, clearance }))
+    }
+
+    /// Serve the reads that are held, and later ones, unless they are refused.
+    pub(crate) fn release(&self) {
+        self.0.clearance.send_modify(|clearance| {
+            clearance.get_or_insert(Ok(()));
+        });
+    }
+
+    /// Fail the reads that are held, and later ones.
+    pub(crate) fn refuse(&self, why: String) {
+        self.0.clearance.send_replace(Some(Err(why)));
+    }
+
+    /// Waits while reads are held.
+    pub(crate) async fn cleared(&self) -> Result<(), ReadError> {
+        if self.0.clearance.borrow().is_none() {
+            let mut clearance = self.0.clearance.subscribe();
+            // Boxed: every read's future would carry it.
+            Box::pin(self.0.raised.run_until_cancelled(clearance.wait_for(Option::is_some))).await;
+        }
+        let clearance = self.0.clearance.borrow().clone();
+        clearance.unwrap_or_else(|| Err("the store is closing".to_owned())).map_err(ReadError::Unavailable)
     }
 
     /// Cancelled when it is raised, or with what it was made from.

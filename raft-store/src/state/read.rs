@@ -51,6 +51,13 @@ impl Reader {
         }
     }
 
+    /// The same, once reads are no longer held after the start.
+    pub(crate) async fn cleared(&self) -> Result<(), ReadError> {
+        let Some(fence) = &self.fence else { return Ok(()) };
+        let cleared = fence.cleared().await;
+        self.expect_sound().and(cleared)
+    }
+
     /// Damage is told to whoever reads and to whoever can do something about it.
     fn noted<T>(&self, answer: Result<T, ReadError>) -> Result<T, ReadError> {
         if let (Err(ReadError::Damaged(detail)), Some(fence)) = (&answer, &self.fence) {
@@ -69,7 +76,7 @@ impl Reader {
         &self,
         read: impl FnOnce(&dyn View) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        self.expect_sound()?;
+        self.cleared().await?;
         let disk = Arc::clone(&self.disk);
         let answer = self.pool.run(move || view_once(&*disk, read)).await?;
         self.noted(answer)
@@ -77,7 +84,7 @@ impl Reader {
 
     /// The key's record, which is at least as new as `at_least`, and a revision at which it stood so.
     pub(crate) async fn get(&self, key: Bytes, at_least: Revision) -> Result<(Option<KeyValue>, Revision), ReadError> {
-        self.expect_sound()?;
+        self.cleared().await?;
         // A look at what is in memory never waits for the disk, and is what nearly every point read needs. A key that is not
         // there may have gone a moment ago: only a whole picture tells the revision of that.
         let cached = self.disk.get_cached(Family::Current, &key).transpose().map(Option::flatten);

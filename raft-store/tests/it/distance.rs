@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate_env::{Clock, Env, Random, Scope};
-use quorate_raft_store::{Config, Consistency, LinkFaults, Store, Timers};
+use quorate_raft_store::{Config, Consistency, LinkFaults, Revision, Store, Timers, WatchEnd, WatchRange};
 
-use crate::support::{Group, create, within};
+use crate::support::{Group, create, in_memory, within};
 
 const MS: Duration = Duration::from_millis(1);
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -119,6 +119,70 @@ async fn a_rolled_back_member_is_dismissed_even_after_the_leaders_death() {
     group.restart(&leader).await;
     within(10_000 * MS, "a write", async || group.stores[&leader].commit(create("after", "x")).await.is_ok()).await;
     group.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolled_back_member_serves_no_local_read_and_no_watch() {
+    // At the longer round trip, the store opens before a peer has answered.
+    for (round_trip, leader_dies) in [(2, false), (2, true), (400, false), (400, true)] {
+        let mut group = apart(&NAMES, round_trip * MS).await;
+        let (leader, others) = settled(&group).await;
+        let member = &others[0];
+        time_of_a_write(&group.stores[member], "copied").await;
+        // Closed in order, so that the copy has nothing to replay and could answer at once.
+        group.stores.remove(member).unwrap().close().await;
+        let older = group.disks[member].after_power_cut();
+        group.restart(member).await;
+        time_of_a_write(&group.stores[member], "acknowledged").await;
+        Clock::real().sleep(2000 * MS).await;
+        group.kill(member).await;
+        if leader_dies {
+            group.network.unplug(&Group::address(&leader));
+            group.kill(&leader).await;
+        }
+        group.disks.insert(member.clone(), older);
+        group.restart(member).await;
+
+        let store = &group.stores[member];
+        let mut watcher = store.watch(WatchRange::key("copied"), Revision(0)).unwrap();
+        let (read, events) = tokio::join!(store.get("acknowledged", Consistency::Local), watcher.next());
+        let refusal = read.unwrap_err().to_string();
+        assert!(refusal.contains("it is an older copy"), "{refusal}");
+        assert!(matches!(events, Err(WatchEnd::Closed)), "{events:?}");
+        drop(watcher);
+        group.close().await;
+    }
+}
+
+async fn time_of_a_local_read(store: &Store) -> Duration {
+    let started = Clock::real().now();
+    store.get("key", Consistency::Local).await.unwrap();
+    Clock::real().now() - started
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_silent_peers_hold_local_reads_after_a_start_and_only_briefly() {
+    let alone = in_memory().await;
+    assert_eq!(time_of_a_local_read(&alone).await, Duration::ZERO);
+    alone.close().await;
+
+    // How many peers are down, whether their hosts are silent, and the time of the first read in milliseconds.
+    for (down, silent, expected) in [(0, false, 0..1), (2, false, 0..10), (1, true, 0..1000), (2, true, 1900..2100)] {
+        let mut group = apart(&NAMES, 2 * MS).await;
+        let (_leader, others) = settled(&group).await;
+        let member = &others[0];
+        group.stores.remove(member).unwrap().close().await;
+        for peer in NAMES.iter().filter(|name| *name != member).take(down) {
+            if silent {
+                group.network.unplug(&Group::address(peer));
+            }
+            group.kill(peer).await;
+        }
+        group.restart(member).await;
+        let took = time_of_a_local_read(&group.stores[member]).await;
+        assert!(expected.contains(&took.as_millis()), "{down} down, silent: {silent}: {took:?}");
+        group.close().await;
+    }
 }
 
 #[tokio::test]

@@ -329,11 +329,23 @@ impl PeerService {
         let same_directory = incarnation == 0 || incarnation == caller.incarnation;
         let is_self = if own.formed { id == own.id } else { caller.name == own.name };
         let places = if caller.formed || !own.formed { Vec::new() } else { group.places() };
-        if belongs && same_cluster && same_directory && !is_self {
+        let is_peer = belongs && same_cluster && same_directory && !is_self;
+        let is_on_record = is_peer && id == caller.id && incarnation == caller.incarnation;
+        let acknowledged = Some(if is_on_record { self.elections.acknowledged.by(id) } else { 0 });
+        if is_peer {
             group.members.met(if own.formed { proto::Member { id, ..caller } } else { caller });
         }
         let feature_level = group.machine.scalars().feature_level;
-        Ok(proto::Meeting { member: Some(own), incarnation, id, committed, removed, places, feature_level })
+        Ok(proto::Meeting {
+            member: Some(own),
+            incarnation,
+            id,
+            committed,
+            removed,
+            places,
+            feature_level,
+            acknowledged,
+        })
     }
 }
 

@@ -213,6 +213,7 @@ impl Watcher {
 
     /// A step towards the head: join the live watchers if near it, else read from the ring, else from the disk.
     async fn catch_up(&mut self) -> Result<Option<Batch>, WatchEnd> {
+        self.reader.cleared().await.map_err(|_refused| WatchEnd::Closed)?;
         if self.pending.is_none() {
             match self.hub.join(&self.interest, self.cursor) {
                 Joined::Live(queue) => {
