@@ -1,9 +1,18 @@
-//! Compiles the runtime interface without needing `protoc` on the machine.
+//! Compiles the gRPC interfaces without needing `protoc` on the machine.
+
+use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
-    let files = ["cri", "events", "health", "csi", "registration"].map(|name| format!("proto/{name}.proto"));
-    let descriptors = protox::compile(files, ["proto"])?;
-    tonic_prost_build::configure().build_server(false).btree_map(".").compile_fds(descriptors)?;
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    compile(&["cri", "events", "health", "snapshots", "csi", "registration"], out.clone())?;
+    // The released subset of the CRI has the same package name, so it needs a directory of its own.
+    compile(&["compat/cri"], out.join("compat"))
+}
+
+fn compile(names: &[&str], out: PathBuf) -> Result<(), Box<dyn std::error::Error>> {
+    std::fs::create_dir_all(&out)?;
+    let descriptors = protox::compile(names.iter().map(|name| format!("proto/{name}.proto")), ["proto"])?;
+    tonic_prost_build::configure().build_server(false).btree_map(".").out_dir(out).compile_fds(descriptors)?;
     Ok(())
 }

@@ -14,27 +14,30 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::Api;
 use quorate_env::{Backoff, Env, Scope, blocking};
+use quorate_reflector::client::typed::keeping_retry_after;
 use tokio::sync::{Semaphore, watch};
 
-use crate::cgroup::CgroupError;
+use crate::agent_config::AgentConfig;
+use crate::cgroup::{CgroupError, Cgroups};
 use crate::claim::Claim;
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::agent::{run, run_with};
 use crate::config::{Config, RuntimeChoice};
 use crate::containerd::{self, Containerd, ContainerdError, import_archives};
 use crate::events::Recorder;
 use crate::eviction::{self, EvictionOptions};
-use crate::fencing::SimulatedWatchdog;
+use crate::fencing::{self, Enforcement};
+use crate::footprint::Footprint;
 use crate::images::{Images, Verifier};
 use crate::logs;
 use crate::machine::{Capacity, LookError};
 use crate::network::{self, Network};
 use crate::objects::Objects;
-use crate::options::Options;
 use crate::pod::fields::Allocatable;
 use crate::pod::manager;
-use crate::pod::run::{HostParts, MEASURES_MAX, Runner};
+use crate::pod::run::{HostParts, MEASURES_MAX, PodRunner};
 use crate::pod::shared::Shared;
 use crate::registration::Registration;
-use crate::reset::Footprint;
 use crate::runtime::{CriRuntime, PodObservation, Runtime, RuntimeError, RuntimeHealth, SimulatedRuntime};
 use crate::server::{self, ServeError};
 use crate::volumes::Volumes;
@@ -148,27 +151,21 @@ struct Machine {
 /// Run the agent until `scope` is cancelled, or a part of the agent or of `scope` fails. Returns once everything it
 /// started is stopped, within [`stop_limit`]; to be awaited to its end. After a failure pods go on, for the next start to
 /// find them.
-pub fn run(config: Config, env: Env, scope: Scope, client: kube::Client) -> BoxFuture<'static, Result<(), AgentError>> {
-    run_with(config, Options::default(), env, scope, client)
-}
-
-/// [`run`] with other than the default options.
-pub fn run_with(
-    config: Config,
-    options: Options,
+pub fn run_agent(
+    settings: AgentConfig,
     env: Env,
     scope: Scope,
     client: kube::Client,
 ) -> BoxFuture<'static, Result<(), AgentError>> {
     Box::pin(async move {
-        let directory = config.root_dir.clone();
-        let has_files = options.simulated_machine.is_none();
+        let directory = settings.node.root_dir.clone();
+        let has_files = settings.simulated_machine.is_none();
         let _alone = blocking(move || has_files.then(|| take(&directory)).transpose()).await?;
-        let scopes = Scopes::new(&config.name);
+        let scopes = Scopes::new(&settings.node.name);
         let mut held = Held::default();
-        let claim = Claim::new(&config, &options, &client, &env).await;
+        let claim = Claim::new(&settings, &keeping_retry_after(client), &env).await;
         let life = async {
-            Box::pin(start(config, options, env, &scopes, &claim, &mut held)).await?;
+            Box::pin(start(settings, env, &scopes, &claim, &mut held)).await?;
             std::future::pending().await
         };
         let mut has_yielded = false;
@@ -232,21 +229,19 @@ async fn leave(scopes: &Scopes) {
 }
 
 async fn start(
-    mut config: Config,
-    options: Options,
+    mut settings: AgentConfig,
     env: Env,
     scopes: &Scopes,
     claim: &Arc<Claim>,
     held: &mut Held,
 ) -> Result<(), AgentError> {
     let (client, (network_ready_in, network_ready)) = (claim.gate(), watch::channel(false));
-    let listener = server::listen(&config.server, &scopes.node).await?;
-    config.server.listen = listener.as_ref().map(|listener| listener.address);
-    crate::fencing::advertise(&mut config, &options, &env).await;
-    let config = Arc::new(config);
+    let listener = server::listen(&settings.node.server, &scopes.node).await?;
+    settings.node.server.listen = listener.as_ref().map(|listener| listener.address);
+    fencing::advertise(&mut settings, &env).await;
+    let config = Arc::new(settings.node.clone());
     let events = Recorder::start(&config.name, client.clone(), &env, &scopes.node);
-    let mut objects = Objects::start(client.clone(), &scopes.node);
-    objects.watchdog = SimulatedWatchdog::start(&config, &options, &client, &env, &scopes.node).await;
+    let objects = Objects::start(client.clone(), &scopes.node);
     let capacity = Capacity::of(&config).await?;
     let rest = capacity.allocatable(&config.eviction_hard);
     let node = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
@@ -256,19 +251,21 @@ async fn start(
         RuntimeChoice::External { .. } | RuntimeChoice::Private => Some(HostParts {
             volumes: Volumes::new(config.pods_dir(), objects.clone(), env.clone(), node.clone())
                 .with_persistent(persistent),
-            cgroups: crate::fencing::start(&config, &client, &events, &env, &scopes.node).await?,
+            cgroups: Cgroups::find(&config.cgroup_root, env.clock.clone()).await?,
             measures: Arc::new(Semaphore::new(MEASURES_MAX)),
         }),
     };
+    let cgroups = host.as_ref().map(|host| &host.cgroups);
+    let fencing = Enforcement::start(&settings, cgroups, &client, &events, &env, &scopes.node).await;
     held.network = host.is_some().then(take_network).transpose()?;
-    let runtime = connect_runtime(&config, &options, &env, scopes, &client, held).await?;
+    let runtime = connect_runtime(&settings, &env, scopes, &client, held).await?;
     held.machine =
         host.clone().map(|host| Machine { config: config.clone(), env: env.clone(), runtime: runtime.clone(), host });
     launch_runtime(&config, &runtime, scopes, held).await?;
-    options.on_runtime_started.inspect(|notify| notify());
+    settings.on_runtime_started.inspect(|notify| notify());
     let health = Arc::new(RuntimeHealth::new(&config));
     let seen = (runtime.clone(), health.clone(), capacity);
-    let shared = Arc::new(Shared::new(options.drain_delay));
+    let shared = Arc::new(Shared::new(settings.drain_delay));
     let registration =
         Registration::new(config.clone(), env.clone(), client.clone(), seen, events.clone(), network_ready)
             .with_pressure(shared.pressure.subscribe())
@@ -282,20 +279,25 @@ async fn start(
             host.cgroups.use_systemd();
         }
         Footprint::of(&config, &network).save(&config.root_dir).await;
-        let handle = Network::start_with(network, options.dns_standby, &env, &scopes.network, client.clone()).await?;
+        let handle = Network::launch(network, settings.dns_standby, &env, &scopes.network, client.clone()).await?;
         if let Err(error) = handle.loaded().await {
             tracing::debug!(%error, "the network has stopped while it was loading");
         }
         logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     }
     objects.wait_for_services().await;
-    let verifier =
-        Verifier::start(options.image_verification, runtime.clone(), &config.root_dir, env.clock.clone(), &scopes.pods);
+    let verifier = Verifier::start(
+        settings.image_verification,
+        runtime.clone(),
+        &config.root_dir,
+        env.clock.clone(),
+        &scopes.pods,
+    );
     let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone())
         .with_credential_files(credential_files(&config))
         .with_verifier(verifier.await);
-    let runner = Runner { config, env, client, runtime, images, objects, events, host, node };
-    held.pods = Some(Box::pin(start_pods(runner, shared, options.eviction, listener, scopes)).await);
+    let runner = PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing };
+    held.pods = Some(Box::pin(start_pods(runner, shared, settings.eviction, listener, scopes)).await);
     network_ready_in.send_replace(true);
     // The channel's end lives as long as the node reports.
     scopes.node.spawn_until_cancelled("network-ready", async move { network_ready_in.closed().await });
@@ -312,7 +314,7 @@ fn credential_files(config: &Config) -> Vec<PathBuf> {
 
 /// Starts eviction, the pods' workers and the node's server.
 async fn start_pods(
-    runner: Runner,
+    runner: PodRunner,
     shared: Arc<Shared>,
     eviction: EvictionOptions,
     listener: Option<server::Listener>,
@@ -322,28 +324,28 @@ async fn start_pods(
     while let Err(error) = eviction::start(runner.clone(), shared.clone(), eviction.clone(), &scopes.pods).await {
         patience.wait(error.to_string()).await;
     }
-    let (pods, control) = manager::start_with(runner.clone(), shared, &scopes.pods);
-    let Runner { config, env, client, runtime, host, .. } = runner;
+    let (pods, control) = manager::spawn(runner.clone(), shared, None, &scopes.pods);
+    let PodRunner { config, env, client, runtime, host, .. } = runner;
     tracing::info!(node = %config.name, "node agent started");
     if let Some(listener) = listener {
         let node = server::Node { config, env, scope: scopes.node.clone(), client, runtime, pods };
-        server::start_with(node, host, listener);
+        server::serve(node, host, listener);
     }
     control
 }
 
 /// A handle to the runtime. A private one need not run yet.
 async fn connect_runtime(
-    config: &Config,
-    options: &Options,
+    settings: &AgentConfig,
     env: &Env,
     scopes: &Scopes,
     client: &kube::Client,
     held: &mut Held,
 ) -> Result<Runtime, AgentError> {
+    let config = &settings.node;
     let address = match &config.runtime {
         RuntimeChoice::Simulated => {
-            if let Some(runtime) = &options.simulated_machine {
+            if let Some(runtime) = &settings.simulated_machine {
                 return Ok(Runtime::Simulated(runtime.clone()));
             }
             let cidr = match config.network.pod_cidr {
@@ -354,7 +356,7 @@ async fn connect_runtime(
         }
         RuntimeChoice::External { address } => address.clone(),
         RuntimeChoice::Private => {
-            held.private = Some(Containerd::prepare_with(config, &options.runtime_handlers, &env.clock).await?);
+            held.private = Some(Containerd::configure(config, &settings.runtime_handlers, &env.clock).await?);
             containerd::socket(config)
         }
     };

@@ -10,9 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use quorate_env::{Clock, blocking};
 
-use crate::fencing::Fencing;
-use crate::pod::config::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
-use crate::pod::{ContainerKind, PodKey, Qos, containers, qos};
+use crate::pod_spec::resources::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
+use crate::pod_spec::{ContainerKind, PodKey, Qos, containers, qos};
 
 mod fencing;
 mod systemd;
@@ -45,8 +44,6 @@ pub struct Cgroups {
     hierarchies: Vec<Hierarchy>,
     ends_whole: bool,
     clock: Clock,
-    /// Decides whether the cgroup of an at-most-one pod may have processes.
-    fencing: Option<Fencing>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +69,7 @@ impl Cgroups {
             }
             _ => false,
         };
-        Ok(Self { root, is_systemd: Arc::default(), hierarchies, ends_whole, clock, fencing: None })
+        Ok(Self { root, is_systemd: Arc::default(), hierarchies, ends_whole, clock })
     }
 
     /// Whether a container can be ended as a whole for want of memory: where version 2 counts it.
@@ -381,10 +378,11 @@ impl PodLimits {
             quota = quota.zip(amounts.cpu_limit_milli).map(|(sum, limit)| sum + limit);
             memory = memory.zip(amounts.memory_limit).map(|(sum, limit)| sum + limit);
         }
-        let whole = Amounts::of(crate::pod::spec(pod).resources.as_ref());
+        let whole = Amounts::of(crate::pod_spec::spec(pod).resources.as_ref());
         let request = whole.cpu_request_milli.or(whole.cpu_limit_milli).unwrap_or(request.max(init_request));
         // The overhead of its RuntimeClass runs in the pod's cgroup too.
-        let overhead = ResourceRequirements { limits: crate::pod::spec(pod).overhead.clone(), ..Default::default() };
+        let overhead =
+            ResourceRequirements { limits: crate::pod_spec::spec(pod).overhead.clone(), ..Default::default() };
         let overhead = Amounts::of(Some(&overhead));
         let with = |limit: Option<i64>, overhead: Option<i64>| {
             limit.filter(|limit| *limit > 0).map(|limit| limit.saturating_add(overhead.unwrap_or(0)))

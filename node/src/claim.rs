@@ -21,9 +21,8 @@ use tokio::sync::watch;
 use tower::BoxError;
 
 use self::holder::{Holder, Machine};
-use crate::config::Config;
+use crate::agent_config::AgentConfig;
 use crate::events::{Level, Recorder, node_reference};
-use crate::options::Options;
 
 const HOLDER: &str = "quorate.io/agent";
 const CERTIFICATE_EXPIRY: &str = "quorate.io/certificate-expiry";
@@ -91,9 +90,10 @@ impl Observed {
 }
 
 impl Claim {
-    pub(crate) async fn new(config: &Config, options: &Options, client: &kube::Client, env: &Env) -> Arc<Self> {
+    pub(crate) async fn new(settings: &AgentConfig, client: &kube::Client, env: &Env) -> Arc<Self> {
+        let config = &settings.node;
         let (address, directory) = (config.addresses.first().copied(), config.root_dir.clone());
-        let machine = match options.simulated_machine {
+        let machine = match settings.simulated_machine {
             Some(_) => Machine::of(address, None),
             None => blocking(move || Machine::of(address, Some(&directory))).await,
         };
@@ -102,9 +102,9 @@ impl Claim {
             node: config.name.clone(),
             env: env.clone(),
             client: client.clone(),
-            owns_name: options.owns_name,
-            certificate_expiry: options.certificate_expiry.clone(),
-            state: watch::Sender::new(if options.owns_name { State::Held } else { State::Waiting }),
+            owns_name: settings.owns_name,
+            certificate_expiry: settings.certificate_expiry.clone(),
+            state: watch::Sender::new(if settings.owns_name { State::Held } else { State::Waiting }),
             own: Mutex::new(Own { holder, is_written: false, insists_in: 0 }),
         })
     }
@@ -148,9 +148,14 @@ impl Claim {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.clone());
         let (mut observed, mut logged, mut is_reported) = (Observed::default(), String::new(), false);
         loop {
-            let looked = match clock.timeout(LOOK_LIMIT, Box::pin(self.look(&mut observed))).await {
-                Ok(Err(kube::Error::Api(status))) => Err(status.message),
-                Ok(looked) => looked.map_err(|error| error.to_string()),
+            let looked = clock.timeout(LOOK_LIMIT, Box::pin(self.look(&mut observed))).await;
+            let mut throttled = Duration::ZERO;
+            let looked = match looked {
+                Ok(Ok(other)) => Ok(other),
+                Ok(Err(error)) => {
+                    throttled = crate::outage::lease_delay(&error, throttled, RETRY_MAX, &self.env.random);
+                    Err(if let kube::Error::Api(status) = error { status.message } else { error.to_string() })
+                }
                 Err(elapsed) => Err(elapsed.to_string()),
             };
             let pause = match looked {
@@ -175,7 +180,7 @@ impl Claim {
                         tracing::warn!(error, "the node is not registered yet; trying on");
                     }
                     logged = error;
-                    backoff.next_delay()
+                    backoff.next_delay().max(throttled)
                 }
             };
             clock.sleep(pause).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use tokio::sync::watch;
 
-use crate::eviction::Thresholds;
+use crate::thresholds::Thresholds;
 
 /// The port of the node's own HTTPS server, as clients of the Kubernetes API expect it.
 pub const SERVER_PORT: u16 = 10250;
@@ -146,6 +146,10 @@ impl Config {
 
     pub fn containerd_dir(&self) -> PathBuf {
         self.root_dir.join("containerd")
+    }
+
+    pub(crate) fn containerd_socket(&self) -> PathBuf {
+        self.containerd_dir().join("c.sock")
     }
 
     /// Directory of the CNI plugins that containerd calls.

@@ -76,17 +76,13 @@ pub struct Containerd {
 }
 
 pub fn socket(config: &Config) -> PathBuf {
-    config.containerd_dir().join("c.sock")
+    config.containerd_socket()
 }
 
 impl Containerd {
     /// Its files are written; nothing runs yet. Whoever has the value can stop what [`Containerd::launch`] starts, also
     /// when that is cut off.
-    pub async fn prepare(config: &Config, clock: &Clock) -> Result<Self, ContainerdError> {
-        Self::prepare_with(config, &[], clock).await
-    }
-
-    pub(crate) async fn prepare_with(
+    pub(crate) async fn configure(
         config: &Config,
         handlers: &[RuntimeHandler],
         clock: &Clock,

@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use quorate_env::{Clock, blocking};
+use quorate_reflector::client::{self, Client, Request, Resource, items};
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -19,7 +20,6 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use self::proto::node_client::NodeClient;
 use self::proto::registration::{self, RegistrationStatus, registration_client::RegistrationClient};
 use self::proto::{Empty, Feature, NodeInfo};
-use crate::volumes::rest::Rest;
 
 pub(crate) mod proto;
 
@@ -29,7 +29,32 @@ const RETRY: Duration = Duration::from_secs(5);
 const REGISTER_LIMIT: Duration = Duration::from_secs(10);
 /// Upstream's limit for one call; staging may have to format a disk.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(120);
-const CSI_NODES: &str = "/apis/storage.k8s.io/v1/csinodes";
+const NODES: Resource = Resource::new("v1", "nodes", "Node");
+const CSI_NODES: Resource = Resource::new("storage.k8s.io/v1", "csinodes", "CSINode");
+
+/// A failed call to a driver, or a failed registration. The messages appear in events and in the registrar's log.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CsiError {
+    #[error("{method}: rpc error: code = {code:?} desc = {message}")]
+    Rpc { method: &'static str, code: tonic::Code, message: String },
+    #[error("{method}: the driver did not answer within {} s", .limit.as_secs())]
+    Timeout { method: &'static str, limit: Duration },
+    #[error(
+        "driver name {name} not found in the list of registered CSI drivers; its node plugin must put a socket into \
+         {registry}"
+    )]
+    NotRegistered { name: String, registry: PathBuf },
+    #[error("plugins of type {0:?} are not supported, only CSIPlugin")]
+    PluginType(String),
+    #[error("driver {name:?} supports CSI {versions:?}, but version 1 is required")]
+    Version { name: String, versions: Vec<String> },
+    #[error("the driver name {0:?} is not a DNS subdomain")]
+    InvalidName(String),
+    #[error("topology collision: the driver reports {key}={reported}, but the node has {key}={own}")]
+    TopologyCollision { key: String, reported: String, own: String },
+    #[error(transparent)]
+    Api(#[from] client::Error),
+}
 
 #[derive(Clone, Debug)]
 pub(crate) struct Driver {
@@ -53,7 +78,7 @@ impl Driver {
 pub(crate) struct Drivers {
     node: String,
     registry: PathBuf,
-    rest: Rest,
+    api: Client,
     clock: Clock,
     registered: Mutex<BTreeMap<String, Driver>>,
     is_published: AtomicBool,
@@ -65,13 +90,13 @@ type Identity = (u64, i64, i64);
 /// The outcome of a gRPC call, with its name in the error.
 pub(crate) async fn call<T>(
     clock: &Clock,
-    (name, limit): (&str, Duration),
+    (method, limit): (&'static str, Duration),
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-) -> Result<T, String> {
+) -> Result<T, CsiError> {
     match clock.timeout(limit, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(format!("{name}: rpc error: code = {:?} desc = {}", status.code(), status.message())),
-        Err(_) => Err(format!("{name}: the driver did not answer within {} s", limit.as_secs())),
+        Ok(Err(status)) => Err(CsiError::Rpc { method, code: status.code(), message: status.message().to_owned() }),
+        Err(_) => Err(CsiError::Timeout { method, limit }),
     }
 }
 
@@ -94,19 +119,14 @@ fn sockets(directory: &Path) -> std::io::Result<BTreeMap<PathBuf, Identity>> {
 }
 
 impl Drivers {
-    pub(crate) fn new(node: String, root: &Path, rest: Rest, clock: Clock) -> Self {
+    pub(crate) fn new(node: String, root: &Path, api: Client, clock: Clock) -> Self {
         let registry = root.join("plugins_registry");
-        Self { node, registry, rest, clock, registered: Mutex::default(), is_published: AtomicBool::new(false) }
+        Self { node, registry, api, clock, registered: Mutex::default(), is_published: AtomicBool::new(false) }
     }
 
-    pub(crate) fn get(&self, name: &str) -> Result<Driver, String> {
-        self.registered.lock().get(name).cloned().ok_or_else(|| {
-            format!(
-                "driver name {name} not found in the list of registered CSI drivers; its node plugin must put a socket \
-                 into {}",
-                self.registry.display()
-            )
-        })
+    pub(crate) fn get(&self, name: &str) -> Result<Driver, CsiError> {
+        let driver = self.registered.lock().get(name).cloned();
+        driver.ok_or_else(|| CsiError::NotRegistered { name: name.to_owned(), registry: self.registry.clone() })
     }
 
     /// A Node object that was created anew has lost the drivers' labels and its CSINode.
@@ -140,46 +160,43 @@ impl Drivers {
                 }
                 let outcome = Box::pin(self.register(&path)).await;
                 if let (Err(why), None) = (&outcome, before) {
-                    tracing::warn!(socket = %path.display(), why, "plugin registration failed; retrying");
+                    tracing::warn!(socket = %path.display(), %why, "plugin registration failed; retrying");
                 }
                 known.insert(path, (identity, outcome.err().map(|_| self.clock.now() + RETRY)));
             }
             let published = if self.is_published.load(Ordering::Acquire) { Ok(()) } else { self.publish().await };
             if let Err(why) = &published {
-                tracing::debug!(why, "the CSINode was not written");
+                tracing::debug!(%why, "the CSINode was not written");
             }
             self.clock.sleep(if published.is_ok() { SCAN_PERIOD } else { RETRY }).await;
         }
     }
 
-    async fn register(&self, socket: &Path) -> Result<(), String> {
+    async fn register(&self, socket: &Path) -> Result<(), CsiError> {
         let mut plugin = RegistrationClient::new(connect(socket.to_owned()));
         let info = call(&self.clock, ("GetInfo", REGISTER_LIMIT), plugin.get_info(registration::Empty {})).await?;
         let outcome = self.add(socket, &info).await;
-        let status =
-            RegistrationStatus { plugin_registered: outcome.is_ok(), error: outcome.clone().err().unwrap_or_default() };
+        let error = outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let status = RegistrationStatus { plugin_registered: outcome.is_ok(), error };
         call(&self.clock, ("NotifyRegistrationStatus", REGISTER_LIMIT), plugin.notify_registration_status(status))
             .await?;
         outcome
     }
 
-    async fn add(&self, socket: &Path, plugin: &registration::PluginInfo) -> Result<(), String> {
+    async fn add(&self, socket: &Path, plugin: &registration::PluginInfo) -> Result<(), CsiError> {
         let name = &plugin.name;
         if plugin.kind != "CSIPlugin" {
-            return Err(format!("plugins of type {:?} are not supported, only CSIPlugin", plugin.kind));
+            return Err(CsiError::PluginType(plugin.kind.clone()));
         }
         if !plugin
             .supported_versions
             .iter()
             .any(|version| version.trim_start_matches('v').split('.').next() == Some("1"))
         {
-            return Err(format!(
-                "driver {name:?} supports CSI {:?}, but version 1 is required",
-                plugin.supported_versions
-            ));
+            return Err(CsiError::Version { name: name.clone(), versions: plugin.supported_versions.clone() });
         }
         if !quorate_api::validate::dns1123_subdomain(&name.to_lowercase()).is_empty() {
-            return Err(format!("the driver name {name:?} is not a DNS subdomain"));
+            return Err(CsiError::InvalidName(name.clone()));
         }
         let endpoint = plugin.endpoint.trim_start_matches("unix://");
         let mut client =
@@ -197,26 +214,25 @@ impl Drivers {
         published
     }
 
-    async fn publish(&self) -> Result<(), String> {
+    async fn publish(&self) -> Result<(), CsiError> {
         self.is_published.store(true, Ordering::Release);
         let drivers = self.registered.lock().clone();
         self.write(&drivers).await.inspect_err(|_| self.publish_again())
     }
 
-    async fn write(&self, drivers: &BTreeMap<String, Driver>) -> Result<(), String> {
-        let node_path = format!("/api/v1/nodes/{}", self.node);
-        let node = self.rest.get(&node_path).await?;
+    async fn write(&self, drivers: &BTreeMap<String, Driver>) -> Result<(), CsiError> {
+        let node_path = NODES.path("", &self.node);
+        let node = self.api.request(&Request::get(&node_path)).await?;
         let labels: BTreeMap<&String, &String> = drivers.values().flat_map(Driver::topology).collect();
         for (key, value) in &labels {
             if let Some(own) = node["metadata"]["labels"][key.as_str()].as_str().filter(|own| own != value) {
-                return Err(format!(
-                    "topology collision: the driver reports {key}={value}, but the node has {key}={own}"
-                ));
+                let (key, reported) = ((*key).clone(), (*value).clone());
+                return Err(CsiError::TopologyCollision { key, reported, own: own.to_owned() });
             }
         }
         let ids: BTreeMap<&String, &String> = drivers.iter().map(|(name, own)| (name, &own.info.node_id)).collect();
         let annotations = json!({"csi.volume.kubernetes.io/nodeid": (!ids.is_empty()).then(|| json!(ids).to_string())});
-        self.rest.patch(&node_path, &json!({"metadata": {"labels": labels, "annotations": annotations}})).await?;
+        self.api.patch(&node_path, &json!({"metadata": {"labels": labels, "annotations": annotations}})).await?;
 
         let entries: Vec<Value> = drivers.iter().map(|(name, driver)| entry(name, driver)).collect();
         let owner = json!({"apiVersion": "v1", "kind": "Node", "name": self.node, "uid": node["metadata"]["uid"]});
@@ -226,23 +242,25 @@ impl Drivers {
                 "metadata": {"name": self.node, "ownerReferences": [owner]}, "spec": {"drivers": entries},
             })
         };
-        let path = format!("{CSI_NODES}/{}", self.node);
-        let known = self.rest.find(&path).await?;
+        let path = CSI_NODES.path("", &self.node);
+        let known = self.api.get(&path).await?;
         // A CSINode without drivers is served with `drivers: null`, which the Python client cannot read.
         if entries.is_empty() {
-            return if known.is_some() { self.rest.delete(&path).await } else { Ok(()) };
+            return if known.is_some() { Ok(self.api.delete(&path, None).await?) } else { Ok(()) };
         }
         let Some(known) = known else {
-            return self.rest.create(CSI_NODES, &object(&entries)).await;
+            self.api.create(&CSI_NODES.collection(""), &object(&entries)).await?;
+            return Ok(());
         };
         // An entry is immutable, so one that has changed is removed first.
-        let known = known["spec"]["drivers"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let known = items(&known, "/spec/drivers");
         let is_changed = |new: &Value| known.iter().any(|old| old["name"] == new["name"] && !is_same(old, new));
         let kept: Vec<Value> = entries.iter().filter(|new| !is_changed(new)).cloned().collect();
         if kept.len() < entries.len() {
-            self.rest.patch(&path, &object(&kept)).await?;
+            self.api.patch(&path, &object(&kept)).await?;
         }
-        self.rest.patch(&path, &object(&entries)).await
+        self.api.patch(&path, &object(&entries)).await?;
+        Ok(())
     }
 }
 

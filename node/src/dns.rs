@@ -28,7 +28,7 @@ use self::handler::Handler;
 use self::sockets::Sockets;
 use self::upstream::Upstream;
 use self::zone::Zone;
-use crate::network::catalog::SharedCatalog;
+use crate::catalog::SharedCatalog;
 
 pub mod handler;
 mod sockets;

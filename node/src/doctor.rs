@@ -7,7 +7,7 @@ use nix::sched::{CloneFlags, unshare};
 use quorate_env::{Env, Scope, blocking};
 use rtnetlink::{LinkVeth, LinkVxlan};
 
-use crate::network::netlink::{self, Doing};
+use crate::netlink::{self, Doing};
 use crate::network::{firewalld, host_firewall, routes};
 use crate::proxy::ruleset::{self, Constants, Reload};
 use crate::proxy::{Delta, nft};

@@ -1,17 +1,12 @@
 //! Events about pods and the node, as `kubectl describe` shows them: repeated ones are counted, not written again.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
 
-use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use quorate_env::{Env, Scope};
-use tokio::sync::mpsc;
+use quorate_reflector::client::Client;
+use quorate_reflector::events::{self, Event, Queue, Severity};
 
-/// Events waiting to be written; more are dropped, since they must never hold up a pod.
-const QUEUE_MAX: usize = 1024;
 /// Different events whose repetition is recognised.
 const REMEMBERED_MAX: usize = 4096;
 /// How often an event is sent to a member that sheds it.
@@ -25,51 +20,23 @@ pub enum Level {
     Warning,
 }
 
-impl Level {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Normal => "Normal",
-            Self::Warning => "Warning",
-        }
-    }
-}
-
 #[derive(Clone, Debug)]
-pub struct Recorder {
-    queue: mpsc::Sender<Entry>,
-    env: Env,
-}
-
-#[derive(Clone, Debug)]
-struct Entry {
-    about: ObjectReference,
-    level: Level,
-    reason: Reason,
-    message: String,
-    at: Timestamp,
-}
+pub struct Recorder(Queue);
 
 type Reason = Cow<'static, str>;
-type Identity = (String, String, Level, Reason, String);
-
-struct Written {
-    name: String,
-    count: i32,
-}
 
 impl Recorder {
     pub fn start(node: &str, client: kube::Client, env: &Env, scope: &Scope) -> Self {
-        let (queue, entries) = mpsc::channel(QUEUE_MAX);
-        let writer = Writer { node: node.to_owned(), client, known: BTreeMap::new(), order: VecDeque::new() };
-        scope.spawn_until_cancelled("events", writer.run(entries, env.clone()));
-        Self { queue, env: env.clone() }
+        let recorder = events::Recorder::core(Client::new(client, env.clone()), COMPONENT).host(node);
+        Self(recorder.aggregating(REMEMBERED_MAX).attempts(ATTEMPTS_MAX).spawn("events", scope))
     }
 
     pub fn record(&self, about: ObjectReference, level: Level, reason: impl Into<Reason>, message: String) {
-        let entry = Entry { about, level, reason: reason.into(), message, at: self.env.clock.wall() };
-        if let Err(error) = self.queue.try_send(entry) {
-            tracing::debug!(%error, "event dropped");
-        }
+        let severity = match level {
+            Level::Normal => Severity::Normal,
+            Level::Warning => Severity::Warning,
+        };
+        self.0.record(Event::new(about, severity, reason, message));
     }
 
     pub fn pod(&self, pod: &Pod, level: Level, reason: impl Into<Reason>, message: impl Into<String>) {
@@ -113,96 +80,14 @@ pub fn node_reference(node: &str) -> ObjectReference {
     }
 }
 
-struct Writer {
-    node: String,
-    client: kube::Client,
-    known: BTreeMap<Identity, Written>,
-    order: VecDeque<Identity>,
-}
-
-impl Writer {
-    async fn run(mut self, mut entries: mpsc::Receiver<Entry>, env: Env) {
-        while let Some(entry) = entries.recv().await {
-            for failures in 0..ATTEMPTS_MAX {
-                let Err(error) = self.write(entry.clone()).await else { break };
-                tracing::debug!(%error, "event not written");
-                if !crate::outage::is_shed(&error) {
-                    break;
-                }
-                env.clock.sleep(crate::outage::write_delay(failures, &env.random)).await;
-            }
-        }
-    }
-
-    async fn write(&mut self, entry: Entry) -> Result<(), kube::Error> {
-        let namespace = entry.about.namespace.clone().unwrap_or_else(|| "default".into());
-        let api: Api<Event> = Api::namespaced(self.client.clone(), &namespace);
-        let identity = (
-            entry.about.uid.clone().unwrap_or_default(),
-            entry.about.field_path.clone().unwrap_or_default(),
-            entry.level,
-            entry.reason.clone(),
-            entry.message.clone(),
-        );
-        if let Some(written) = self.known.get_mut(&identity) {
-            written.count += 1;
-            let patch = serde_json::json!({"count": written.count, "lastTimestamp": Time(entry.at)});
-            let outcome = api.patch(&written.name, &PatchParams::default(), &Patch::Merge(patch)).await;
-            written.count -= i32::from(outcome.as_ref().is_err_and(crate::outage::is_shed));
-            match outcome {
-                Ok(_) => return Ok(()),
-                // It has expired: written anew below.
-                Err(kube::Error::Api(status)) if status.is_not_found() => {}
-                Err(error) => return Err(error),
-            }
-        }
-        let event = self.event(&namespace, entry);
-        let name = event.metadata.name.clone().unwrap_or_default();
-        api.create(&PostParams::default(), &event).await?;
-        self.remember(identity, Written { name, count: 1 });
-        Ok(())
-    }
-
-    fn event(&self, namespace: &str, entry: Entry) -> Event {
-        let stamp = entry.at.as_nanosecond();
-        Event {
-            metadata: ObjectMeta {
-                name: Some(format!("{}.{stamp:x}", entry.about.name.clone().unwrap_or_default())),
-                namespace: Some(namespace.to_owned()),
-                ..Default::default()
-            },
-            involved_object: entry.about,
-            reason: Some(entry.reason.into_owned()),
-            message: Some(entry.message),
-            type_: Some(entry.level.as_str().to_owned()),
-            source: Some(EventSource { component: Some(COMPONENT.into()), host: Some(self.node.clone()) }),
-            reporting_component: Some(COMPONENT.into()),
-            reporting_instance: Some(self.node.clone()),
-            first_timestamp: Some(Time(entry.at)),
-            last_timestamp: Some(Time(entry.at)),
-            count: Some(1),
-            ..Default::default()
-        }
-    }
-
-    fn remember(&mut self, identity: Identity, written: Written) {
-        if self.known.insert(identity.clone(), written).is_none() {
-            self.order.push_back(identity);
-        }
-        if self.order.len() > REMEMBERED_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.known.remove(&oldest);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
     use std::time::Duration;
 
+    use jiff::Timestamp;
     use kube::client::Body;
+    use tokio::sync::mpsc;
 
     use super::*;
 

@@ -21,16 +21,16 @@ use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope};
 use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
 
 use self::holder::{Holder, Name};
-pub(crate) use self::simulated::SimulatedWatchdog;
+use self::simulated::SimulatedWatchdog;
 use self::watchdog::{Permit, Table, boottime};
-use crate::cgroup::{CgroupError, Cgroups};
+use crate::agent_config::AgentConfig;
+use crate::cgroup::Cgroups;
 use crate::config::{Config, RuntimeChoice};
 use crate::events::{Level, Recorder};
-use crate::options::Options;
-use crate::pod::run::{Runner, Situation};
-use crate::runtime::proto;
+use crate::proto;
 
 /// Set to `true` on a node that enforces Leases.
 pub const NODE_LABEL: &str = "federation.quorate.io/fencing";
@@ -116,10 +116,11 @@ impl Shared {
 }
 
 /// Labels the node if it can enforce Leases, and only then, whatever labels it was configured with.
-pub(crate) async fn advertise(config: &mut Config, options: &Options, env: &Env) {
+pub(crate) async fn advertise(settings: &mut AgentConfig, env: &Env) {
+    let config = &mut settings.node;
     config.labels.remove(NODE_LABEL);
     let enforces = if config.runtime == RuntimeChoice::Simulated {
-        options.simulated_machine.is_some()
+        settings.simulated_machine.is_some()
     } else {
         !has_systemd_cgroups(config, env).await
             && Cgroups::find(&config.cgroup_root, env.clock.clone()).await.is_ok_and(|found| found.limits_processes())
@@ -140,28 +141,6 @@ async fn has_systemd_cgroups(config: &Config, env: &Env) -> bool {
     }
 }
 
-/// Finds the node's cgroups, and starts fencing on them if the machine can enforce it.
-pub(crate) async fn start(
-    config: &Config,
-    client: &kube::Client,
-    events: &Recorder,
-    env: &Env,
-    scope: &Scope,
-) -> Result<Cgroups, CgroupError> {
-    let cgroups = Cgroups::find(&config.cgroup_root, env.clock.clone()).await?;
-    if !cgroups.limits_processes() {
-        return Ok(cgroups);
-    }
-    let shared = Shared::new(env, None);
-    let supervisor = supervise::Supervisor::new(shared.clone(), cgroups.clone(), config);
-    supervisor.fence_leftovers().await;
-    scope.spawn_lasting_until_cancelled("fencing-watchdog", supervisor.run());
-    scope.spawn_lasting_until_cancelled("fencing-backstop", supervise::backstop(shared.clone(), events.clone()));
-    let renewal = renew::run(shared.clone(), client.clone(), config.name.clone());
-    scope.spawn_lasting_until_cancelled("fencing-renewal", renewal);
-    Ok(cgroups.with_fencing(Fencing(shared)))
-}
-
 /// The right to start something of one pod.
 pub(crate) struct Admission(Option<(Fencing, PathBuf, u64)>);
 
@@ -170,7 +149,9 @@ impl Admission {
     pub(crate) fn set_epoch(&self, container: &mut proto::ContainerConfig) {
         if let Some((_, _, epoch)) = &self.0 {
             container.envs.retain(|variable| variable.key != EPOCH_VARIABLE);
-            container.envs.push(proto::KeyValue { key: EPOCH_VARIABLE.to_owned(), value: epoch.to_string() });
+            container
+                .envs
+                .push(proto::KeyValue { key: EPOCH_VARIABLE.to_owned(), value: epoch.to_string().into_bytes() });
         }
     }
 
@@ -180,36 +161,86 @@ impl Admission {
     }
 }
 
-/// Waits until the pod may start a sandbox or a container; `None` if it ends first. Unmarked pods pass at once.
-pub(crate) async fn admit(runner: &Runner, at: &Situation) -> Option<Admission> {
-    let annotation = |key: &str| at.pod.metadata.annotations.as_ref()?.get(key).cloned();
-    let Some(workload) = annotation(WORKLOAD_ANNOTATION) else { return Some(Admission(None)) };
-    let namespace = at.pod.metadata.namespace.clone().unwrap_or_default();
-    let name = Name { namespace, workload, decision: annotation(DECISION_ANNOTATION).unwrap_or_default() };
-    let cgroups = runner.host.as_ref().map(|host| &host.cgroups);
-    let enforced = cgroups.and_then(|cgroups| cgroups.fencing().zip(cgroups.process_directory(&at.pod)));
-    let refusal = match enforced.or_else(|| Some(runner.objects.watchdog.as_ref()?.enroll(at))) {
-        _ if name.workload.len().max(name.decision.len()) > NAME_MAX => {
-            format!("{WORKLOAD_ANNOTATION} and {DECISION_ANNOTATION} must have at most {NAME_MAX} bytes")
-        }
-        None => "this node cannot enforce at-most-one, which needs real containers, the pids cgroup controller and a \
-             containerd without SystemdCgroup = true"
-            .into(),
-        Some((fencing, cgroup)) => {
-            return at.ending.run_until_cancelled(Box::pin(fencing.acquire(cgroup, name, at, &runner.events))).await;
-        }
-    };
-    runner.events.pod(&at.pod, Level::Warning, "FencingUnavailable", refusal);
-    at.ending.cancelled().await;
-    None
+/// How a node ends the pods whose Lease has expired.
+#[derive(Clone)]
+pub(crate) enum Enforcement {
+    /// It cannot, and starts no marked pod.
+    Unavailable,
+    Cgroups(Fencing, Arc<Cgroups>),
+    Simulated(SimulatedWatchdog),
+}
+
+impl Enforcement {
+    /// Starts fencing if the machine can enforce it. A simulated node has no `cgroups`.
+    pub(crate) async fn start(
+        settings: &AgentConfig,
+        cgroups: Option<&Cgroups>,
+        client: &kube::Client,
+        events: &Recorder,
+        env: &Env,
+        scope: &Scope,
+    ) -> Self {
+        let config = &settings.node;
+        let cgroups = match (cgroups, &settings.simulated_machine) {
+            (Some(cgroups), _) if cgroups.limits_processes() => cgroups,
+            (None, Some(runtime)) => {
+                return Self::Simulated(
+                    SimulatedWatchdog::start(&config.name, runtime.clone(), client, env, scope).await,
+                );
+            }
+            _ => return Self::Unavailable,
+        };
+        let shared = Shared::new(env, None);
+        let supervisor = supervise::Supervisor::new(shared.clone(), cgroups.clone(), config);
+        supervisor.fence_leftovers().await;
+        scope.spawn_lasting_until_cancelled("fencing-watchdog", supervisor.run());
+        scope.spawn_lasting_until_cancelled("fencing-backstop", supervise::backstop(shared.clone(), events.clone()));
+        let renewal = renew::run(shared.clone(), client.clone(), config.name.clone());
+        scope.spawn_lasting_until_cancelled("fencing-renewal", renewal);
+        Self::Cgroups(Fencing(shared), Arc::new(cgroups.clone()))
+    }
+
+    /// Waits until the pod may start a sandbox or a container; `None` if it ends first. Unmarked pods pass at once.
+    pub(crate) async fn admit(
+        &self,
+        pod: &Arc<Pod>,
+        ending: &CancellationToken,
+        events: &Recorder,
+    ) -> Option<Admission> {
+        let annotation = |key: &str| pod.metadata.annotations.as_ref()?.get(key).cloned();
+        let Some(workload) = annotation(WORKLOAD_ANNOTATION) else { return Some(Admission(None)) };
+        let namespace = pod.metadata.namespace.clone().unwrap_or_default();
+        let name = Name { namespace, workload, decision: annotation(DECISION_ANNOTATION).unwrap_or_default() };
+        let enforced = match self {
+            Self::Unavailable => None,
+            Self::Cgroups(fencing, cgroups) => cgroups.process_directory(pod).map(|cgroup| (fencing, cgroup)),
+            Self::Simulated(watchdog) => Some(watchdog.enroll(pod, ending)),
+        };
+        let refusal = match enforced {
+            _ if name.workload.len().max(name.decision.len()) > NAME_MAX => {
+                format!("{WORKLOAD_ANNOTATION} and {DECISION_ANNOTATION} must have at most {NAME_MAX} bytes")
+            }
+            None => {
+                "this node cannot enforce at-most-one, which needs real containers, the pids cgroup controller and a \
+                     containerd without SystemdCgroup = true"
+                    .into()
+            }
+            Some((fencing, cgroup)) => {
+                return ending.run_until_cancelled(Box::pin(fencing.acquire(cgroup, name, pod, events))).await;
+            }
+        };
+        events.pod(pod, Level::Warning, "FencingUnavailable", refusal);
+        ending.cancelled().await;
+        None
+    }
 }
 
 impl Fencing {
-    async fn acquire(&self, cgroup: PathBuf, name: Name, at: &Situation, events: &Recorder) -> Admission {
+    async fn acquire(&self, cgroup: PathBuf, name: Name, pod: &Arc<Pod>, events: &Recorder) -> Admission {
         let shared = &self.0;
         let mut armed = shared.armed.subscribe();
         shared.change_pods(|pods| {
-            pods.entry(cgroup.clone()).or_insert_with(|| (name.clone(), at.pod.clone()));
+            pods.entry(cgroup.clone()).or_insert_with(|| (name.clone(), pod.clone()));
         });
         let (began, mut reported) = (shared.env.clock.now(), String::new());
         loop {
@@ -224,7 +255,7 @@ impl Fencing {
             };
             if cause != reported && shared.env.clock.now() - began >= REPORT_AFTER {
                 let message = format!("Waiting for the at-most-one Lease of {}: {cause}", name.workload);
-                events.pod(&at.pod, Level::Warning, "WaitingForLease", message);
+                events.pod(pod, Level::Warning, "WaitingForLease", message);
                 cause.clone_into(&mut reported);
             }
             drop(shared.env.clock.timeout(REPORT_AFTER, armed.changed()).await);

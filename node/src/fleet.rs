@@ -18,18 +18,22 @@ use kube::runtime::reflector::Store;
 use kube::runtime::watcher::Event;
 use kube::runtime::{WatchStreamExt, reflector, watcher};
 use quorate_env::{Env, Scope};
+use quorate_reflector::client::typed::keeping_retry_after;
 use tokio::sync::{Semaphore, mpsc, watch};
 
 use crate::agent::AgentError;
+use crate::agent_config::AgentConfig;
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::agent::run_fleet as run;
 use crate::config::{Config, RuntimeChoice, pods_that_fit};
 use crate::events::{Level, Recorder, node_reference};
+use crate::fencing::Enforcement;
 use crate::images::Images;
 use crate::machine::Capacity;
 use crate::objects::Objects;
-use crate::options::Options;
 use crate::pod::fields::Allocatable;
 use crate::pod::manager::{self, Feed};
-use crate::pod::run::Runner;
+use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
 use crate::registration::Registration;
 use crate::runtime::{Runtime, RuntimeHealth, SimulatedRuntime};
@@ -54,15 +58,14 @@ type Route = mpsc::Sender<Box<Event<Pod>>>;
 
 /// Runs one simulated node for each of `configs` until `scope` is cancelled. Their runtime, addresses and server
 /// settings are not used. `client` must be allowed to act for all of them.
-pub fn run(
-    configs: Vec<Config>,
-    options: Options,
+pub fn run_agents(
+    configs: Vec<AgentConfig>,
     env: Env,
     scope: Scope,
     client: kube::Client,
 ) -> BoxFuture<'static, Result<(), AgentError>> {
     Box::pin(async move {
-        let parts = Scope::root("nodes");
+        let (parts, client) = (Scope::root("nodes"), keeping_retry_after(client));
         let life = async {
             let pod_client = limited(&client, POD_REQUESTS_IN_FLIGHT);
             let fleet = Fleet {
@@ -70,7 +73,6 @@ pub fn run(
                 nodes: watch_nodes(&client, &parts),
                 heartbeat_client: limited(&client, HEARTBEATS_IN_FLIGHT),
                 pod_client,
-                options,
                 env,
                 scope: parts.clone(),
                 awaits_ranges: AtomicBool::new(true),
@@ -100,7 +102,6 @@ struct Fleet {
     nodes: Store<Node>,
     heartbeat_client: kube::Client,
     pod_client: kube::Client,
-    options: Options,
     env: Env,
     scope: Scope,
     /// Off once a Node has come with its range, or one wait was in vain.
@@ -109,7 +110,7 @@ struct Fleet {
 
 impl Fleet {
     /// Returns where the pods of each node that has a range go.
-    async fn start_all(&self, configs: Vec<Config>) -> Result<BTreeMap<String, Route>, AgentError> {
+    async fn start_all(&self, configs: Vec<AgentConfig>) -> Result<BTreeMap<String, Route>, AgentError> {
         let count = configs.len();
         let starts = futures::stream::iter(configs).map(|config| self.start(config));
         let started: Vec<_> = starts.buffer_unordered(REGISTRATIONS_IN_FLIGHT).try_collect().await?;
@@ -142,7 +143,8 @@ impl Fleet {
         None
     }
 
-    fn start(&self, mut config: Config) -> BoxFuture<'_, Result<Option<(String, Route)>, AgentError>> {
+    fn start(&self, settings: AgentConfig) -> BoxFuture<'_, Result<Option<(String, Route)>, AgentError>> {
+        let AgentConfig { node: mut config, eviction, drain_delay, .. } = settings;
         Box::pin(async move {
             (config.runtime, config.addresses, config.server.listen) = (RuntimeChoice::Simulated, Vec::new(), None);
             let capacity = Capacity::of(&config).await?;
@@ -163,12 +165,12 @@ impl Fleet {
                 return Ok(None);
             };
             config.max_pods = config.max_pods.min(pods_that_fit(range));
-            let (config, shared) = (Arc::new(config), Arc::new(Shared::new(self.options.drain_delay)));
+            let (config, shared) = (Arc::new(config), Arc::new(Shared::new(drain_delay)));
             let runtime = Runtime::Simulated(SimulatedRuntime::new(self.env.clone(), range));
             registration(&config, &runtime).with_pressure(shared.pressure.subscribe()).start(node.status, &self.scope);
 
             let rest = capacity.allocatable(&config.eviction_hard);
-            let runner = Runner {
+            let runner = PodRunner {
                 images: Images::new(runtime.clone(), self.objects.clone(), events.clone(), self.env.clone()),
                 config: config.clone(),
                 env: self.env.clone(),
@@ -177,12 +179,13 @@ impl Fleet {
                 objects: self.objects.clone(),
                 events,
                 host: None,
+                fencing: Enforcement::Unavailable,
                 node: Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes },
             };
             let scope = self.scope.child(&config.name);
-            crate::eviction::start(runner.clone(), shared.clone(), self.options.eviction.clone(), &scope).await?;
+            crate::eviction::start(runner.clone(), shared.clone(), eviction, &scope).await?;
             let (route, pods) = mpsc::channel(QUEUED_EVENTS);
-            manager::start_fed(runner, shared, Some(Feed { pods, nodes: self.nodes.clone() }), &scope);
+            manager::spawn(runner, shared, Some(Feed { pods, nodes: self.nodes.clone() }), &scope);
             Ok(Some((config.name.clone(), route)))
         })
     }

@@ -13,8 +13,9 @@ use sha2::{Digest, Sha256};
 
 use crate::events::{Level, Recorder};
 use crate::objects::Objects;
-use crate::pod::memory::Cause;
-use crate::runtime::{Image, Runtime, proto::AuthConfig};
+use crate::pod_spec::state::Cause;
+use crate::proto::AuthConfig;
+use crate::runtime::{Image, Runtime};
 
 mod policy;
 mod records;
@@ -53,7 +54,7 @@ struct Login {
 impl Login {
     fn of_secret(secret: &Secret, auth: AuthConfig) -> Self {
         let login = serde_json::json!([auth.username, auth.password, auth.identity_token]).to_string();
-        let digest = crate::machine::hex(&Sha256::digest(login));
+        let digest = crate::hex::encode(&Sha256::digest(login));
         Self {
             auth: Some(auth),
             secret: Some(SecretId { uid: secret.metadata.uid.clone().unwrap_or_default(), digest }),
@@ -189,8 +190,7 @@ impl Images {
         };
         let mut outcome = Err(String::new());
         for Login { auth, secret } in logins {
-            outcome =
-                self.runtime.pull_image(name, auth).await.map(|id| (id, secret)).map_err(|error| error.to_string());
+            outcome = self.runtime.pull(name, auth).await.map(|id| (id, secret)).map_err(|error| error.to_string());
             if outcome.is_ok() {
                 break;
             }

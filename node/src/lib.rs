@@ -3,7 +3,7 @@
 //! Knows nothing of the scheduler, of controllers or of how the API server stores objects: it reads and writes through
 //! a [`kube::Client`] only, and reaches containers through the CRI only.
 //!
-//! Start at [`agent::run`] (what is started, in which order), then `pod::step` (the pure heart: what a pod needs
+//! Start at [`run_agent`] (what is started, in which order), then `pod::step` (the pure heart: what a pod needs
 //! next), then `pod::worker` (who carries it out).
 //!
 //! Flow: watch of pods with `spec.nodeName` = this node → one worker per pod uid → `pod::step` (desired, observed,
@@ -14,16 +14,34 @@
 //! - what runs is rebuilt from the runtime's labels after a restart of the agent; no container is restarted for it;
 //! - a pod object is removed only once its containers are gone and its volumes are unmounted.
 //!
-//! Tasks: in a scope for each part, all of them ended, one part after the other, before [`agent::run`] returns. A part
+//! Tasks: in a scope for each part, all of them ended, one part after the other, before [`run_agent`] returns. A part
 //! that fails ends the agent (`tests/simulated.rs`: `a_part_that_panics_ends_the_agent_and_is_named`); a pod's worker and
 //! a connection fail alone (`a_panic_over_one_pod_leaves_the_others_alone_and_its_worker_begins_again`). Files are read
 //! and written off the runtime's workers. Bounds: named constants beside each queue.
+//!
+//! # Module order
+//! A module imports only from the lines above its own.
+//! 1. `hex`, `proto`, `outage`, `events`, `thresholds`, `pod_spec`, `netlink`, `catalog`, `balancer`
+//! 2. `config`, `trust`, `objects`, `cgroup`, `csi`, `proxy`
+//! 3. `runtime`, `join`, `cni`, `dns`, `policy`
+//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`
+//! 5. `containerd`, `footprint`, `doctor`
+//! 6. `agent_config`
+//! 7. `claim`, `fencing`
+//! 8. `pod`, `registration`
+//! 9. `stats`
+//! 10. `eviction`, `server`
+//! 11. `agent`
+//! 12. `fleet`, `reset`
 
 pub mod agent;
+mod agent_config;
 pub mod balancer;
+mod catalog;
 pub mod cgroup;
 mod claim;
 pub mod cni;
+mod compat;
 pub mod config;
 pub mod containerd;
 mod csi;
@@ -33,26 +51,33 @@ pub mod events;
 pub mod eviction;
 pub mod fencing;
 pub mod fleet;
+mod footprint;
+mod hex;
 pub mod images;
 pub mod join;
 pub mod logs;
 pub mod machine;
+mod netlink;
 pub mod network;
 pub mod objects;
-pub mod options;
 mod outage;
 pub mod pod;
+mod pod_spec;
 mod policy;
 pub mod probes;
+mod proto;
 pub mod proxy;
 pub mod registration;
 pub mod reset;
 pub mod runtime;
 pub mod server;
 mod stats;
+mod thresholds;
 mod trust;
 pub mod volumes;
 
-pub use agent::{run, run_with};
+pub use agent::run_agent;
+pub use agent_config::AgentConfig;
+#[expect(deprecated, reason = "released path")]
+pub use compat::agent::{options, options::Options, run, run_with};
 pub use config::{Config, RuntimeChoice};
-pub use options::Options;

@@ -7,7 +7,7 @@ use quorate_env::blocking;
 
 use crate::cgroup::Cgroups;
 use crate::config::{Config, RuntimeChoice};
-use crate::eviction::{Signal, Thresholds};
+use crate::thresholds::{Signal, Thresholds};
 
 /// What a simulated node says that it has.
 const SIMULATED: Capacity = Capacity { cpu_milli: 64_000, memory_bytes: 256 << 30, disk_bytes: 1 << 40 };
@@ -209,12 +209,6 @@ fn memory(key: &str) -> Result<i64, LookError> {
 
 fn read(path: &str) -> Result<String, LookError> {
     std::fs::read_to_string(path).map_err(|source| LookError::new(Path::new(path), source))
-}
-
-/// Lower-case hexadecimal digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let halves = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    halves.filter_map(|half| char::from_digit(u32::from(half), 16)).collect()
 }
 
 /// The architecture as images and labels name it.

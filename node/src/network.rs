@@ -1,12 +1,12 @@
 //! The node's network: pods get addresses and cables, other nodes' pods get routes, Services get rules and names.
 //!
-//! Start reading at [`Network::start`], then [`dataplane`] (the one task that writes rules and routes) and [`pods`]
+//! Start reading at `Network::launch`, then [`dataplane`] (the one task that writes rules and routes) and [`pods`]
 //! (what a call of the CNI plugin does).
 //!
 //! Flow: watches of Services, EndpointSlices, Endpoints and Nodes ([`feed`]) → the owner task ([`dataplane`]) → the
-//! [`catalog`], which DNS reads → plans of the touched services → one nftables transaction → [`dataplane::Progress`].
+//! `catalog`, which DNS reads → plans of the touched services → one nftables transaction → [`dataplane::Progress`].
 //!
-//! NetworkPolicies have a task and a table of their own (`policy`).
+//! NetworkPolicies have a task and a table of their own (`enforcer`).
 //!
 //! Everything happens in the network namespace of the calling process (or thread, in tests): a node that lives in a
 //! namespace of its own is started inside it.
@@ -21,37 +21,41 @@ use kube::Client;
 use quorate_env::{Env, Scope, blocking};
 use tokio::sync::Mutex;
 
-use self::catalog::SharedCatalog;
 use self::dataplane::{Dataplane, Parts, Progress, Stopped};
+use self::enforcer::Enforcer;
 use self::ipam::{Ipam, IpamError};
-use self::netlink::NetlinkError;
 use self::pods::PodNetwork;
-use crate::cni;
+use crate::catalog::SharedCatalog;
 use crate::dns::standby::{self, Standby};
 use crate::dns::{self, DnsError};
 use crate::events::Recorder;
-use crate::policy::{self, Enforcer};
+use crate::netlink::{
+    NetlinkError, add_host_address, delete_link, index_of, interface_of, remove_host_address, set_up,
+};
 use crate::proxy::nft::{self, NftError};
 use crate::proxy::ruleset::{self, Constants};
 use crate::proxy::{Viewpoint, source_ranges};
+use crate::{cni, policy};
 
-pub mod catalog;
+pub(crate) mod cni_server;
 pub mod dataplane;
-mod details;
+mod enforcer;
 pub mod feed;
 pub(crate) mod firewalld;
 pub(crate) mod host_firewall;
 pub mod ipam;
 pub mod link;
 mod liveness;
-pub mod netlink;
+pub(crate) mod nodes;
 mod paths;
 pub mod pods;
 pub mod reach;
 pub mod routes;
 mod tunnel_check;
 mod vxlan;
-pub(crate) mod watch;
+mod watch;
+
+pub use crate::compat::network::{catalog, netlink};
 
 /// What the network is told when it starts.
 #[derive(Debug, Clone)]
@@ -96,7 +100,7 @@ pub enum StartError {
     #[error(transparent)]
     CniInstall(#[from] cni::InstallError),
     #[error(transparent)]
-    CniSocket(#[from] cni::server::SocketError),
+    CniSocket(#[from] cni_server::SocketError),
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -109,7 +113,7 @@ pub enum RemoveError {
 
 impl Config {
     /// The network's part of the node's configuration.
-    pub fn of(node: &crate::Config) -> Self {
+    pub fn of(node: &crate::config::Config) -> Self {
         let v4 = |net: IpNet| match net {
             IpNet::V4(net) => Some(net),
             IpNet::V6(_) => None,
@@ -159,12 +163,8 @@ pub struct Handle {
 impl Network {
     /// Make the node ready for pods, and start the tasks in `scope`. Returns when the CNI plugin is installed and
     /// answered and names are served; rules follow when the watches have delivered ([`Handle::loaded`]).
-    pub async fn start(config: Config, env: &Env, scope: &Scope, client: Client) -> Result<Handle, StartError> {
-        Self::start_with(config, false, env, scope, client).await
-    }
-
     /// With `dns_standby`, a process is left that serves DNS after the scope has ended.
-    pub(crate) async fn start_with(
+    pub(crate) async fn launch(
         config: Config,
         dns_standby: bool,
         env: &Env,
@@ -173,10 +173,10 @@ impl Network {
     ) -> Result<Handle, StartError> {
         let main_address = *config.addresses.first().ok_or(StartError::NoAddress)?;
         forward_packets()?;
-        let netlink = netlink::open(scope)?;
-        let lo = netlink::index_of(&netlink, "lo").await?;
-        netlink::set_up(&netlink, lo).await?;
-        let uplink = netlink::interface_of(&netlink, main_address).await?;
+        let netlink = crate::netlink::open(scope)?;
+        let lo = index_of(&netlink, "lo").await?;
+        set_up(&netlink, lo).await?;
+        let uplink = interface_of(&netlink, main_address).await?;
         // A veth pair can have neither the MTU nor an address of the loopback interface.
         let uplink = uplink.filter(|_| !main_address.is_loopback());
         if uplink.is_none() {
@@ -203,11 +203,11 @@ impl Network {
         let events = Recorder::start(&config.node, client.clone(), env, scope);
         let policy = Enforcer::start(&config, &running, client.clone(), events.clone(), env, scope);
         let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
-        let (dataplane, peers) = dataplane::start_with(parts, updates, Some(events), env, scope);
+        let (dataplane, peers) = dataplane::spawn(parts, updates, Some(events), env, scope);
         let check = tunnel_check::run(config.node.clone(), kube::Api::all(client), peers, env.clock.clone());
         scope.spawn_lasting_until_cancelled("tunnel-check", check);
         if let Some(dns) = config.dns.clone() {
-            netlink::add_host_address(&netlink, lo, dns.address).await?;
+            add_host_address(&netlink, lo, dns.address).await?;
             if dns_standby {
                 let (binary, directory) = (config.cni.binary.clone(), config.state_dir.clone());
                 Standby { config: dns, binary, directory, catalog }.start(dataplane.progress(), env, scope).await?;
@@ -233,16 +233,16 @@ impl Network {
     pub async fn remove(config: &Config, env: &Env, scope: &Scope) -> Result<(), RemoveError> {
         standby::dismiss(&config.state_dir).await;
         let connection = scope.child("removal");
-        let netlink = netlink::open(&connection)?;
+        let netlink = crate::netlink::open(&connection)?;
         let _ended_before_its_handle = connection.token().drop_guard();
         for (range, next_hop, error) in routes::sync(&netlink, routes::Owner::Node, &BTreeMap::new()).await? {
             tracing::warn!(%range, %next_hop, %error, "a route stays");
         }
         if let Some(dns) = &config.dns {
-            let lo = netlink::index_of(&netlink, "lo").await?;
-            netlink::remove_host_address(&netlink, lo, dns.address).await?;
+            let lo = index_of(&netlink, "lo").await?;
+            remove_host_address(&netlink, lo, dns.address).await?;
         }
-        netlink::delete_link(&netlink, vxlan::DEVICE).await?;
+        delete_link(&netlink, vxlan::DEVICE).await?;
         let tables = [ruleset::TABLE, source_ranges::TABLE, vxlan::TABLE, policy::TABLE];
         nft::run(&env.clock, &tables.map(nft::removal).concat()).await?;
         // Last, since firewall-cmd can take longer than a shutdown allows.
@@ -262,12 +262,12 @@ fn open_ipam(directory: &Path, range: Option<Ipv4Net>) -> Result<Ipam, IpamError
 async fn serve_cni(config: CniConfig, pods: Arc<PodNetwork>, env: &Env, scope: &Scope) -> Result<(), StartError> {
     let offer = move || {
         // The socket first: as soon as the configuration is there, the runtime may call.
-        let listener = cni::server::bind(&config.socket)?;
+        let listener = cni_server::bind(&config.socket)?;
         cni::install(&config.binary, &config.bin_dir, &config.conf_dir, &config.socket)?;
         Ok::<_, StartError>(listener)
     };
     let listener = blocking(offer).await?;
-    scope.spawn_lasting("cni", cni::server::serve(listener, pods, env.clock.clone(), scope.clone()));
+    scope.spawn_lasting("cni", cni_server::serve(listener, pods, env.clock.clone(), scope.clone()));
     Ok(())
 }
 

@@ -15,7 +15,6 @@ use tokio::sync::Notify;
 
 use self::followed::{Followed, Interest};
 pub use self::service::PlainService;
-use crate::fencing::SimulatedWatchdog;
 
 pub mod followed;
 mod service;
@@ -54,8 +53,6 @@ pub struct Objects {
     client: kube::Client,
     services: Store<PlainService>,
     followed: Followed,
-    /// The at-most-one Leases of a simulated machine. A real one keeps them with its cgroups.
-    pub(crate) watchdog: Option<SimulatedWatchdog>,
 }
 
 impl std::fmt::Debug for Objects {
@@ -79,7 +76,7 @@ impl Objects {
             }
         });
         let followed = Followed::new(client.clone(), scope.child("followed"));
-        Self { client, services, followed, watchdog: None }
+        Self { client, services, followed }
     }
 
     pub(crate) fn client(&self) -> kube::Client {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kube::runtime::utils::{Backoff, ResetTimerBackoff};
 use kube::runtime::watcher;
 use quorate_env::Random;
+use quorate_reflector::client::typed;
 
 const WATCH_RETRY_INITIAL: Duration = Duration::from_millis(800);
 const WATCH_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -43,6 +44,12 @@ impl Backoff for WatchBackoff {
 /// random, so that the nodes that an overloaded member has turned away do not return together.
 pub(crate) fn write_delay(failures: u32, random: &Random) -> Duration {
     random.jitter(WRITE_RETRY_INITIAL.saturating_mul(2_u32.saturating_pow(failures)).min(WRITE_RETRY_MAX), 1.0)
+}
+
+/// The caller's `own` delay, or the Retry-After of a 429 if that is longer. Of the latter only `most` counts: the node's
+/// Lease must not expire while it waits.
+pub(crate) fn lease_delay(error: &kube::Error, own: Duration, most: Duration, random: &Random) -> Duration {
+    typed::backoff(error, own, random).min(most).max(own)
 }
 
 /// Whether the member has shed the request.

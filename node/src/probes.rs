@@ -14,8 +14,8 @@ use quorate_env::{Env, Scope};
 use tokio::sync::Notify;
 
 use crate::events::{Level, Recorder};
-use crate::pod::container;
-use crate::pod::step::ProbeState;
+use crate::pod_spec::container;
+use crate::pod_spec::state::ProbeState;
 use crate::runtime::{Container, ContainerState, PodObservation, Runtime};
 
 pub mod check;
@@ -118,7 +118,7 @@ impl Prober {
     ) {
         let ip =
             observed.sandboxes.iter().find(|sandbox| sandbox.ready).and_then(|sandbox| sandbox.ips.first().copied());
-        *self.address.lock() = if crate::pod::host_network(pod) { host } else { ip };
+        *self.address.lock() = if crate::pod_spec::host_network(pod) { host } else { ip };
         let live = self.drop_ended(observed);
         for observed in observed.containers.iter().filter(|container| live.contains(container.id.as_str())) {
             if !self.running.contains_key(&observed.id)
@@ -175,7 +175,7 @@ impl Prober {
                 runtime: self.runtime.clone(),
                 address: self.address.clone(),
                 pod: pod.clone(),
-                field: crate::pod::field_path(pod, &observed.name),
+                field: crate::pod_spec::field_path(pod, &observed.name),
                 id: observed.id.clone(),
                 started_at: observed.started_at,
                 has_startup: spec.startup_probe.is_some(),
@@ -193,7 +193,7 @@ impl Prober {
 
 fn inherited(pod: &Pod, observed: &Container) -> ProbeState {
     let mut state = ProbeState::default();
-    let reported = crate::pod::step::reported_status(pod, &observed.name);
+    let reported = crate::pod_spec::state::reported_status(pod, &observed.name);
     let same = reported.filter(|status| status.container_id.as_deref().is_some_and(|id| id.ends_with(&observed.id)));
     if let Some(status) = same {
         state.startup = status.started.filter(|started| *started);
@@ -232,7 +232,7 @@ impl Task {
             if self.kind == Kind::Startup && self.state().startup == Some(true) {
                 return;
             }
-            let (verdict, warning) = self.check().run_with_warning().await;
+            let (verdict, warning) = self.check().perform().await;
             if let Some(warning) = warning {
                 let message = format!("{} probe warning: {warning}", self.kind.title());
                 self.events.container(&self.pod, &self.field, Level::Warning, "ProbeWarning", message);

@@ -4,7 +4,7 @@
 //! *pool*; a pool maps to the chain for its number of endpoints; that chain picks a slot at random; the slot holds the
 //! endpoint's id, and that leads to its address. So every change of a Service is a handful of map elements, whatever else is loaded.
 //!
-//! Start reading at [`plan::plan`] (what one service wants), then [`Model`] (what the kernel has, and the difference),
+//! Start reading at `plan::plan_service` (what one service wants), then [`Model`] (what the kernel has, and the difference),
 //! then [`ruleset`] (the constant rules and the text of a transaction). All of that is pure; [`nft`] runs a transaction
 //! and [`conntrack`] forgets UDP flows to endpoints that went away. The owner task that drives them is
 //! `network::dataplane`.
@@ -18,13 +18,13 @@
 
 pub mod conntrack;
 pub mod element;
-pub(crate) mod exposure;
 pub mod firewall;
 pub(crate) mod health;
 pub mod model;
 pub mod nft;
 pub mod plan;
 pub(crate) mod presence;
+pub(crate) mod progress;
 pub mod ruleset;
 pub(crate) mod source_ranges;
 pub(crate) mod sysctls;
@@ -32,4 +32,7 @@ pub(crate) mod topology;
 
 pub use element::{Backend, Chain, Key, Value, Verdict};
 pub use model::{Delta, Model, Owner};
-pub use plan::{Plan, Viewpoint, plan};
+pub use plan::{Plan, Viewpoint};
+
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::network::plan;

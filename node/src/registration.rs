@@ -15,11 +15,13 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use kube::runtime::reflector::{ObjectRef, Store};
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env, Scope};
+use quorate_reflector::client::typed;
 
 use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
 use crate::events::{Level, Recorder, node_reference};
 use crate::machine::{self, Capacity, Levels, Pressure};
+use crate::outage::lease_delay;
 use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion};
 use crate::volumes::persistent::node_object;
 
@@ -31,6 +33,9 @@ const REPORT_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 const REPORT_LIMIT: Duration = Duration::from_secs(40);
 const LEASE_PERIOD: Duration = Duration::from_secs(10);
 const LEASE_SECONDS: i32 = 40;
+const LEASE_DURATION: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs() as u64);
+/// Retry-After delays a renewal until the Lease is this old at most, which leaves time for three more attempts.
+const THROTTLED_AGE_MAX: Duration = Duration::from_secs(25);
 /// A renewal that takes longer is begun again, perhaps at another member.
 const LEASE_LIMIT: Duration = Duration::from_secs(5);
 const LEASE_NAMESPACE: &str = "kube-node-lease";
@@ -141,20 +146,20 @@ impl Registration {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.clone());
         let mut told = String::new();
         loop {
-            match self.try_register().await {
+            let error = match self.try_register().await {
                 Ok(node) => return node,
-                Err(error) => {
-                    let error = match error {
-                        kube::Error::Api(status) => status.message,
-                        error => error.to_string(),
-                    };
-                    if error != told {
-                        tracing::warn!(error, "the node is not registered yet; trying on");
-                    }
-                    told = error;
-                }
+                Err(error) => error,
+            };
+            let delay = lease_delay(&error, backoff.next_delay(), throttle_limit(None), &self.env.random);
+            let error = match error {
+                kube::Error::Api(status) => status.message,
+                error => error.to_string(),
+            };
+            if error != told {
+                tracing::warn!(error, "the node is not registered yet; trying on");
             }
-            self.env.clock.sleep(backoff.next_delay()).await;
+            told = error;
+            self.env.clock.sleep(delay).await;
         }
     }
 
@@ -237,6 +242,9 @@ impl Registration {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) if !crate::outage::explains(&error) => {
                     tracing::warn!(%error, "the node's status is not written");
+                    if typed::retry_after(&error).is_some() {
+                        self.env.clock.sleep(typed::backoff(&error, Duration::ZERO, &self.env.random)).await;
+                    }
                 }
                 Ok(Err(error)) => tracing::debug!(%error, "the node's status is not written"),
                 Err(error) => tracing::debug!(%error, "the node's status is not written"),
@@ -457,13 +465,21 @@ impl Registration {
     async fn lease_loop(&self) {
         let mut interval = self.env.clock.interval(LEASE_PERIOD);
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.clone());
+        let (clock, mut renewed_at) = (&self.env.clock, None);
         loop {
-            let renewed = self.env.clock.timeout(LEASE_LIMIT, Box::pin(self.renew())).await;
+            let began = clock.now();
+            let renewed = clock.timeout(LEASE_LIMIT, Box::pin(self.renew())).await;
             if !matches!(renewed, Ok(Ok(()))) {
                 tracing::debug!(?renewed, "the node's lease is not renewed");
-                self.env.clock.sleep(backoff.next_delay()).await;
+                let mut delay = backoff.next_delay();
+                if let Ok(Err(error)) = renewed {
+                    let limit = throttle_limit(renewed_at.map(|at| clock.now().duration_since(at)));
+                    delay = lease_delay(&error, delay, limit, &self.env.random);
+                }
+                clock.sleep(delay).await;
                 continue;
             }
+            renewed_at = Some(began);
             backoff.reset();
             interval.tick().await;
         }
@@ -515,6 +531,12 @@ impl Registration {
         }
         Ok(())
     }
+}
+
+/// How much of a Retry-After is honoured when the Lease has this age. One that has expired, or that an earlier agent may
+/// have left, is tried as often as after any other failure.
+fn throttle_limit(age: Option<Duration>) -> Duration {
+    age.filter(|age| *age < LEASE_DURATION).map_or(RETRY_MAX, |age| THROTTLED_AGE_MAX.saturating_sub(age))
 }
 
 /// Labels that an earlier start put on the node because it was told to, and that this one would not.

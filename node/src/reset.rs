@@ -1,24 +1,22 @@
 //! Removes what a node has left on a machine: pods, mounts, cgroups, rules, routes and its own files.
 
 use std::fs::File;
-use std::net::Ipv4Addr;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
 use quorate_env::{Env, Scope, blocking};
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cgroup::Cgroups;
 use crate::cni::protocol::Response;
-use crate::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
+use crate::config::Config;
 use crate::containerd::{self, Containerd};
-use crate::network::{self, Network};
+use crate::footprint::{FOOTPRINT_FILE, Footprint};
+use crate::network::{self, Network, cni_server};
 use crate::runtime::CriRuntime;
 use crate::volumes::tmpfs;
-use crate::{agent, cni};
+use crate::{agent, netlink};
 
-const FOOTPRINT_FILE: &str = "footprint.json";
 /// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
 const OWN: [&str; 10] = [
     "pods",
@@ -43,90 +41,6 @@ pub struct ResetError {
 
 fn failed<E: Into<Box<dyn std::error::Error + Send + Sync>>>(doing: impl ToString) -> impl FnOnce(E) -> ResetError {
     move |source| ResetError { doing: doing.to_string(), source: source.into() }
-}
-
-/// What a node with real containers uses outside its directory, so that a reset needs none of its flags.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Footprint {
-    node: String,
-    containerd_address: Option<PathBuf>,
-    cgroup_root: String,
-    dns: Option<Ipv4Addr>,
-    cni_bin_dir: PathBuf,
-    cni_conf_dir: PathBuf,
-}
-
-impl Footprint {
-    pub(crate) fn of(config: &Config, network: &network::Config) -> Self {
-        Self {
-            node: config.name.clone(),
-            containerd_address: match &config.runtime {
-                RuntimeChoice::External { address } => {
-                    Some(std::path::absolute(address).unwrap_or_else(|_| address.clone()))
-                }
-                RuntimeChoice::Private | RuntimeChoice::Simulated => None,
-            },
-            cgroup_root: config.cgroup_root.clone(),
-            dns: network.dns.as_ref().map(|dns| dns.address),
-            cni_bin_dir: network.cni.bin_dir.clone(),
-            cni_conf_dir: network.cni.conf_dir.clone(),
-        }
-    }
-
-    pub(crate) async fn save(&self, root: &Path) {
-        if let Err(error) =
-            tokio::fs::write(root.join(FOOTPRINT_FILE), serde_json::to_vec(self).unwrap_or_default()).await
-        {
-            tracing::warn!(%error, "cannot write {FOOTPRINT_FILE}, which `quorate reset` needs");
-        }
-    }
-
-    async fn load(root: &Path) -> Option<Self> {
-        serde_json::from_slice(&tokio::fs::read(root.join(FOOTPRINT_FILE)).await.ok()?).ok()
-    }
-
-    /// Ours in the directories of the machine's containerd.
-    fn cni_files(&self) -> Vec<PathBuf> {
-        let is_external = self.containerd_address.is_some();
-        if is_external { cni::install::installed(&self.cni_bin_dir, &self.cni_conf_dir) } else { Vec::new() }
-    }
-
-    pub(crate) async fn remove_cni_files(root: &Path) {
-        for file in Self::load(root).await.iter().flat_map(Self::cni_files) {
-            if let Err(error) = tokio::fs::remove_file(&file).await {
-                tracing::warn!(%error, file = %file.display(), "a CNI file stays");
-            }
-        }
-    }
-
-    /// As much of the node's configuration as names places.
-    fn config(&self, root: &Path) -> std::io::Result<Config> {
-        let dns = self.dns.unwrap_or(Ipv4Addr::UNSPECIFIED).into();
-        Ok(Config {
-            name: self.node.clone(),
-            addresses: Vec::new(),
-            zone: None,
-            labels: std::collections::BTreeMap::new(),
-            root_dir: root.to_owned(),
-            runtime: RuntimeChoice::Private,
-            image_archives: Vec::new(),
-            network: ClusterNetwork {
-                pod_cidr: None,
-                service_cidr: ipnet::IpNet::default(),
-                dns,
-                domain: String::new(),
-            },
-            server: ServerConfig { listen: None, or_any_port: false, tls: None },
-            cgroup_root: self.cgroup_root.clone(),
-            binary: std::env::current_exe()?,
-            max_pods: 0,
-            run_proxy: true,
-            run_dns: self.dns.is_some(),
-            shutdown_grace: std::time::Duration::ZERO,
-            eviction_hard: crate::eviction::Thresholds::default(),
-        })
-    }
 }
 
 /// A reset that has not begun. No agent can start while it exists.
@@ -200,8 +114,8 @@ impl Reset {
             blocking(move || logs.try_for_each(|path| remove(&path).map_err(failed(path.display())))).await?;
             Box::pin(remove_pods(footprint, &config, env, &scope)).await?;
             // A sandbox whose creation was cut off is unknown to the runtime, and keeps its interface.
-            let netlink = network::netlink::open(&scope).map_err(failed("netlink"))?;
-            let removed = network::netlink::delete_links_with_prefix(&netlink, network::link::HOST_PREFIX).await;
+            let netlink = netlink::open(&scope).map_err(failed("netlink"))?;
+            let removed = netlink::delete_links_with_prefix(&netlink, network::link::HOST_PREFIX).await;
             removed.map_err(failed("the pods' interfaces"))?;
             Network::remove(&network::Config::of(&config), env, &scope).await.map_err(failed("rules and routes"))?;
             Cgroups::find(&config.cgroup_root, env.clock.clone()).await.map_err(failed("cgroups"))?.remove_all().await;
@@ -216,7 +130,7 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
     let (supervision, is_shared) = (scope.child("containerd"), footprint.containerd_address.is_some());
     let mut private = None;
     if !is_shared {
-        let containerd = Containerd::prepare(config, &env.clock).await.map_err(failed("containerd"))?;
+        let containerd = Containerd::configure(config, &[], &env.clock).await.map_err(failed("containerd"))?;
         if let Err(error) = containerd.launch(&supervision).await {
             containerd.stop().await;
             return Err(failed("containerd")(error));
@@ -225,7 +139,7 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
     }
     let address = footprint.containerd_address.clone().unwrap_or_else(|| containerd::socket(config));
     let removed = async {
-        let listener = cni::server::bind(&config.cni_socket()).map_err(failed("the CNI socket"))?;
+        let listener = cni_server::bind(&config.cni_socket()).map_err(failed("the CNI socket"))?;
         scope.spawn_until_cancelled("cni", approve_calls(listener));
         let runtime = CriRuntime::connect(&address, env.clock.clone(), scope).map_err(failed("containerd"))?;
         let pods =

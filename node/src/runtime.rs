@@ -9,14 +9,18 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use crate::proto::{AuthConfig, ContainerConfig, LinuxContainerResources, PodSandboxConfig};
+
 pub mod cri;
 pub mod health;
-pub mod proto;
 pub mod simulated;
 
 pub use cri::CriRuntime;
 pub use health::RuntimeHealth;
 pub use simulated::SimulatedRuntime;
+
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::runtime::proto;
 
 /// Labels by which everything in the runtime is found again after a restart of the agent.
 pub const LABEL_POD_NAME: &str = "io.kubernetes.pod.name";
@@ -90,6 +94,20 @@ pub struct Usage {
     /// What cannot be taken from it at once.
     pub memory_bytes: u64,
     pub at: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Disk {
+    pub bytes: u64,
+    pub inodes: u64,
+}
+
+impl std::ops::Add for Disk {
+    type Output = Self;
+
+    fn add(self, other: Self) -> Self {
+        Self { bytes: self.bytes + other.bytes, inodes: self.inodes + other.inodes }
+    }
 }
 
 /// All that the runtime holds of one pod, newest first.
@@ -211,27 +229,19 @@ impl Runtime {
         Ok(all.remove(uid).unwrap_or_default())
     }
 
-    pub async fn run_sandbox(&self, config: proto::PodSandboxConfig) -> Result<String, RuntimeError> {
-        delegate!(self, runtime => runtime.run_sandbox(config).await)
-    }
-
     /// Runs the sandbox with a RuntimeClass handler. A simulated runtime has every handler.
-    pub(crate) async fn run_sandbox_with(
+    pub(crate) async fn run_pod_sandbox(
         &self,
-        config: proto::PodSandboxConfig,
+        config: PodSandboxConfig,
         handler: String,
     ) -> Result<String, RuntimeError> {
         match self {
-            Self::Cri(runtime) => runtime.run_sandbox_with(config, handler).await,
-            Self::Simulated(runtime) => runtime.run_sandbox(config).await,
+            Self::Cri(runtime) => runtime.run_pod_sandbox(config, handler).await,
+            Self::Simulated(runtime) => runtime.run_pod_sandbox(config).await,
         }
     }
 
-    pub(crate) async fn update_container(
-        &self,
-        id: &str,
-        limits: proto::LinuxContainerResources,
-    ) -> Result<(), RuntimeError> {
+    pub(crate) async fn update_container(&self, id: &str, limits: LinuxContainerResources) -> Result<(), RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.update_container(id, limits).await,
             Self::Simulated(runtime) => runtime.update_container(id, limits),
@@ -246,29 +256,13 @@ impl Runtime {
         delegate!(self, runtime => runtime.remove_sandbox(id).await)
     }
 
-    pub async fn create_container(
+    pub(crate) async fn create_in_sandbox(
         &self,
         sandbox_id: &str,
-        config: proto::ContainerConfig,
-        sandbox_config: proto::PodSandboxConfig,
+        config: ContainerConfig,
+        sandbox_config: PodSandboxConfig,
     ) -> Result<String, RuntimeError> {
-        delegate!(self, runtime => Box::pin(runtime.create_container(sandbox_id, config, sandbox_config)).await)
-    }
-
-    /// The simulated runtime runs no process that could open a device.
-    pub(crate) async fn create_with_devices(
-        &self,
-        sandbox_id: &str,
-        config: proto::ContainerConfig,
-        sandbox_config: proto::PodSandboxConfig,
-        devices: Vec<cri::Device>,
-    ) -> Result<String, RuntimeError> {
-        match self {
-            Self::Cri(runtime) if !devices.is_empty() => {
-                Box::pin(runtime.create_with_devices(sandbox_id, &config, &sandbox_config, devices)).await
-            }
-            Self::Cri(_) | Self::Simulated(_) => self.create_container(sandbox_id, config, sandbox_config).await,
-        }
+        delegate!(self, runtime => Box::pin(runtime.create_in_sandbox(sandbox_id, config, sandbox_config)).await)
     }
 
     pub async fn start_container(&self, id: &str) -> Result<(), RuntimeError> {
@@ -310,17 +304,17 @@ impl Runtime {
     }
 
     /// What each container has written into its own file system, by id.
-    pub(crate) async fn writable_layers(&self) -> Result<BTreeMap<String, crate::stats::Disk>, RuntimeError> {
+    pub(crate) async fn writable_layers(&self) -> Result<BTreeMap<String, Disk>, RuntimeError> {
         match self {
             Self::Cri(runtime) => runtime.writable_layers().await,
             Self::Simulated(_) => Ok(BTreeMap::new()),
         }
     }
 
-    /// Ids of the images that the runtime itself needs.
-    pub(crate) async fn pinned_images(&self) -> Result<BTreeSet<String>, RuntimeError> {
+    /// Ids of the images that the runtime itself needs, and of `pause_image`.
+    pub(crate) async fn pinned_images(&self, pause_image: &str) -> Result<BTreeSet<String>, RuntimeError> {
         match self {
-            Self::Cri(runtime) => runtime.pinned_images().await,
+            Self::Cri(runtime) => runtime.pinned_images(pause_image).await,
             Self::Simulated(_) => Ok(BTreeSet::new()),
         }
     }
@@ -354,8 +348,8 @@ impl Runtime {
     }
 
     /// Returns the reference under which the image is to be used.
-    pub async fn pull_image(&self, image: &str, auth: Option<proto::AuthConfig>) -> Result<String, RuntimeError> {
-        delegate!(self, runtime => runtime.pull_image(image, auth).await)
+    pub(crate) async fn pull(&self, image: &str, auth: Option<AuthConfig>) -> Result<String, RuntimeError> {
+        delegate!(self, runtime => runtime.pull(image, auth).await)
     }
 
     /// The URL at which the runtime serves one interactive command.

@@ -23,6 +23,8 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::agent::start_server as start;
 use crate::config::{Config, ServerConfig};
 use crate::pod::manager::Pods;
 use crate::pod::run::HostParts;
@@ -132,13 +134,8 @@ pub async fn listen(config: &ServerConfig, scope: &Scope) -> Result<Option<Liste
     Ok(Some(Listener { address: socket.local_addr().map_err(failed)?, socket, acceptor }))
 }
 
-/// Serve until the scope ends.
-pub fn start(node: Node, listener: Listener) {
-    start_with(node, None, listener);
-}
-
-/// With `host`, statistics include what pods have in their cgroups and directories.
-pub(crate) fn start_with(node: Node, host: Option<HostParts>, listener: Listener) {
+/// Serve until the scope ends. With `host`, statistics include what pods have in their cgroups and directories.
+pub(crate) fn serve(node: Node, host: Option<HostParts>, listener: Listener) {
     let Listener { socket: listener, acceptor, .. } = listener;
     // A connection that fails, or what it has begun, is its client's trouble.
     let (scope, connections) = (node.scope.clone(), node.scope.part("connections"));

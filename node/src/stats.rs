@@ -15,28 +15,14 @@ use crate::config::Config;
 use crate::machine::{self, Level, Levels, LookError};
 use crate::pod::PodKey;
 use crate::pod::config::log_directory;
-use crate::pod::run::{HostParts, Runner};
+use crate::pod::run::{HostParts, PodRunner};
 use crate::pod::storage::own_volumes;
-use crate::runtime::{ContainerState, Runtime, RuntimeError, Usage};
+use crate::runtime::{ContainerState, Disk, Runtime, RuntimeError, Usage};
 use crate::volumes::disk_usage;
 use crate::volumes::persistent::BuiltIn;
 
 /// A runtime that hangs must not delay the measurement of memory for longer than this.
 const IMAGES_DIR_LIMIT: Duration = Duration::from_secs(2);
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Disk {
-    pub bytes: u64,
-    pub inodes: u64,
-}
-
-impl std::ops::Add for Disk {
-    type Output = Self;
-
-    fn add(self, other: Self) -> Self {
-        Self { bytes: self.bytes + other.bytes, inodes: self.inodes + other.inodes }
-    }
-}
 
 /// A running container.
 #[derive(Clone, Debug)]
@@ -87,7 +73,7 @@ impl Collector {
         Self { config, runtime, clock, host, images_dir: OnceLock::new() }
     }
 
-    pub(crate) fn of(runner: &Runner) -> Self {
+    pub(crate) fn of(runner: &PodRunner) -> Self {
         Self::new(runner.config.clone(), runner.runtime.clone(), runner.env.clock.clone(), runner.host.clone())
     }
 

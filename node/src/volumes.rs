@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use quorate_api::quantity::{Quantity, QuantityError};
 use quorate_env::{Env, blocking};
 
-use self::persistent::{Persistent, is_persistent};
+use self::persistent::{Persistent, PersistentError, is_persistent};
 use crate::objects::{ObjectError, Objects, Token};
-use crate::pod::fields::{Addresses, Allocatable, FieldError};
-use crate::pod::{PodKey, containers};
+use crate::pod_spec::fields::{Addresses, Allocatable, FieldError};
+use crate::pod_spec::{PodKey, containers};
 
 mod atomic;
 mod certificate;
@@ -26,7 +26,6 @@ mod key;
 mod mounts;
 pub(crate) mod persistent;
 mod remove;
-pub(crate) mod rest;
 mod subpath;
 pub(crate) mod tmpfs;
 mod trust_bundle;
@@ -38,6 +37,9 @@ pub use key::KeyError;
 pub use mounts::{MountError, ReadError};
 pub use trust_bundle::TrustBundleError;
 pub(crate) use usage::{disk_bytes, disk_usage};
+
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::volumes::SetUpError;
 
 /// Permission bits of a volume's directory: any user of any container may use it.
 const DIRECTORY_MODE: u32 = 0o777;
@@ -86,15 +88,28 @@ impl VolumeError {
     }
 }
 
+/// Why a volume of any kind is not set up or torn down. A `cause` is part of the message already, so it is no source.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error(transparent)]
+    Volume(#[from] VolumeError),
+    #[error("persistentvolumeclaim {name:?}: {cause}")]
+    Claim { name: String, cause: PersistentError },
+    #[error("inline CSI volume: {0}")]
+    Inline(PersistentError),
+    #[error("UnmountVolume failed for volume {volume:?}: {cause}")]
+    Unmount { volume: String, cause: PersistentError },
+}
+
 /// Why a pod's volumes are not ready, with the volume's name.
 #[derive(Debug, thiserror::Error)]
 #[error("MountVolume.SetUp failed for volume \"{volume}\" : {}", with_causes(.source))]
-pub struct SetUpError {
-    pub volume: String,
-    pub source: VolumeError,
+pub(crate) struct SetUpFailure {
+    pub(crate) volume: String,
+    pub(crate) source: Failure,
 }
 
-fn with_causes(error: &dyn std::error::Error) -> String {
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
@@ -159,11 +174,15 @@ impl Volumes {
     }
 
     /// Make and fill all volumes of a pod. Doing it again brings their content up to date.
-    pub async fn set_up(&self, pod: &Pod, addresses: &Addresses) -> Result<(), SetUpError> {
+    pub(crate) async fn set_up_all(&self, pod: &Pod, addresses: &Addresses) -> Result<(), SetUpFailure> {
         for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
-            self.set_up_one(pod, volume, addresses)
-                .await
-                .map_err(|source| SetUpError { volume: volume.name.clone(), source })?;
+            let outcome = match self.persistent.as_ref().filter(|_| is_persistent(volume)) {
+                Some(own) => {
+                    Box::pin(own.set_up(pod, volume)).await.map_err(|cause| persistent::failure(pod, volume, cause))
+                }
+                None => self.set_up_one(pod, volume, addresses).await.map_err(Failure::from),
+            };
+            outcome.map_err(|source| SetUpFailure { volume: volume.name.clone(), source })?;
         }
         Ok(())
     }
@@ -195,10 +214,6 @@ impl Volumes {
         if volume.image.is_some() {
             return Ok(());
         }
-        if is_persistent(volume) {
-            let mounted = Box::pin(self.persistent.as_ref().ok_or(VolumeError::Unsupported)?.set_up(pod, volume)).await;
-            return mounted.map_err(|why| persistent::error(pod, volume, why));
-        }
         let Some(payload) = self.payload(pod, volume, addresses).await? else {
             return Err(VolumeError::Unsupported);
         };
@@ -220,20 +235,22 @@ impl Volumes {
     }
 
     /// Bring content that may have changed up to date: new versions of objects, and tokens that grow old.
-    pub async fn refresh(&self, pod: &Pod, addresses: &Addresses) -> Result<(), SetUpError> {
+    pub(crate) async fn refresh_all(&self, pod: &Pod, addresses: &Addresses) -> Result<(), SetUpFailure> {
         let mut outcome = Ok(());
         for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
-            let refreshed = self.refresh_one(pod, volume, addresses).await;
+            let refreshed = match self.persistent.as_ref().filter(|_| is_persistent(volume)) {
+                Some(own) => {
+                    Box::pin(own.refresh(pod, volume)).await.map_err(|cause| persistent::failure(pod, volume, cause))
+                }
+                None => self.refresh_one(pod, volume, addresses).await.map_err(Failure::from),
+            };
             // The others are not kept waiting by it.
-            outcome = outcome.and(refreshed.map_err(|source| SetUpError { volume: volume.name.clone(), source }));
+            outcome = outcome.and(refreshed.map_err(|source| SetUpFailure { volume: volume.name.clone(), source }));
         }
         outcome
     }
 
     async fn refresh_one(&self, pod: &Pod, volume: &Volume, addresses: &Addresses) -> Result<(), VolumeError> {
-        if let Some(mounted) = self.persistent.as_ref().filter(|_| is_persistent(volume)) {
-            return Box::pin(mounted.refresh(pod, volume)).await.map_err(|why| persistent::error(pod, volume, why));
-        }
         let directory = self.volume_dir(&PodKey::of(pod).uid, &volume.name);
         let Some(payload) = self.payload(pod, volume, addresses).await? else { return Ok(()) };
         let group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()).and_then(|c| c.fs_group);
@@ -272,7 +289,7 @@ impl Volumes {
     }
 
     /// Unmount and remove all volumes of a pod; what was in an `emptyDir` is lost then.
-    pub async fn tear_down(&self, uid: &str) -> Result<(), VolumeError> {
+    pub(crate) async fn tear_down_all(&self, uid: &str) -> Result<(), Failure> {
         self.tokens.lock().retain(|(pod, _, _), _| pod != uid);
         self.certificates.forget(uid);
         // They lie over what is in the volumes.
@@ -280,7 +297,7 @@ impl Volumes {
         if let Some(persistent) = &self.persistent {
             Box::pin(persistent.tear_down(uid)).await?;
         }
-        remove_tree(self.pod_dir(uid).join("volumes")).await
+        Ok(remove_tree(self.pod_dir(uid).join("volumes")).await?)
     }
 
     /// Unmount all volumes of a pod that is to come back. What is on disk stays; memory is given back.

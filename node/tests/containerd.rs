@@ -1,5 +1,6 @@
 //! A whole agent with real containers, in a network namespace of its own with a containerd of its own. Needs root,
 //! containerd, runc and a static busybox; fails where it has them not.
+#![expect(deprecated, reason = "only the released calls reach this part alone")]
 #![expect(clippy::unwrap_used, clippy::panic, reason = "test helpers fail by panicking")]
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is the test runner")]
 
@@ -26,6 +27,7 @@ use machine::Machine;
 use quorate_env::{Clock, Env, Scope};
 use quorate_node::containerd::Containerd;
 use quorate_node::runtime::{CriRuntime, Runtime};
+use quorate_node::{AgentConfig, run_agent};
 use serde_json::{Value, json};
 
 fn pod(name: &str, mut spec: Value) -> Value {
@@ -96,7 +98,7 @@ fn real_containers_from_start_to_end() {
 /// The agent ends in order when the story does.
 async fn while_an_agent_runs(machine: &Machine, api: &Api, story: impl Future<Output = ()>) {
     let scope = Scope::root("test");
-    let agent = Box::pin(quorate_node::run(machine.config(), Env::real(), scope.clone(), api.client()));
+    let agent = Box::pin(run_agent(AgentConfig::new(machine.config()), Env::real(), scope.clone(), api.client()));
     let story = async {
         let result = std::panic::AssertUnwindSafe(story).catch_unwind().await;
         scope.cancel();
@@ -233,7 +235,7 @@ fn pods_go_on_when_a_part_of_the_agent_fails() {
         let is_cursed = Arc::new(AtomicBool::new(false));
         let cursed = is_cursed.clone();
         let client = api.client_with_curse(move |_, path| path.contains("/leases/") && cursed.load(SeqCst));
-        let agent = quorate_node::run(machine.config(), Env::real(), Scope::root("test"), client);
+        let agent = run_agent(AgentConfig::new(machine.config()), Env::real(), Scope::root("test"), client);
         let story = async {
             api.put("pods", pod("web", web()));
             let web = api.until("web", "ready", ready).await;

@@ -111,9 +111,9 @@ impl Node {
         });
         let (context, client) = (self.context.clone(), self.host.clone());
         let client = Tap { context, cluster: self.cluster, client, exited: scope.token(), lag: None }.client(transport);
-        let mut options = quorate_node::Options::default();
-        options.simulated_machine = Some(self.runtime.clone());
-        let agent = quorate_node::run_with(self.config.clone(), options, self.env.clone(), scope.clone(), client);
+        let mut config = quorate_node::AgentConfig::new(self.config.clone());
+        config.simulated_machine = Some(self.runtime.clone());
+        let agent = quorate_node::run_agent(config, self.env.clone(), scope.clone(), client);
         let (recorder, host) = (self.context.recorder.clone(), self.host.clone());
         let agent = async move {
             if let Err(error) = agent.await {

@@ -1,4 +1,4 @@
-//! What [`crate::fencing`] needs of the cgroups.
+//! What fencing needs of the cgroups.
 
 use std::path::PathBuf;
 
@@ -6,17 +6,8 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_env::blocking;
 
 use super::{CgroupError, Cgroups, Hierarchy};
-use crate::fencing::Fencing;
 
 impl Cgroups {
-    pub(crate) fn with_fencing(self, fencing: Fencing) -> Self {
-        Self { fencing: Some(fencing), ..self }
-    }
-
-    pub(crate) fn fencing(&self) -> Option<&Fencing> {
-        self.fencing.as_ref()
-    }
-
     /// Whether the machine has the `pids` controller.
     pub(crate) fn limits_processes(&self) -> bool {
         self.process_hierarchy().is_some()

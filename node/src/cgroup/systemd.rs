@@ -9,7 +9,7 @@ use quorate_env::Clock;
 use tokio::process::Command;
 
 use super::{CgroupError, PodLimits};
-use crate::pod::config::CPU_PERIOD_US;
+use crate::pod_spec::resources::CPU_PERIOD_US;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const SUFFIX: &str = ".slice";

@@ -13,7 +13,7 @@ use super::protocol::{
     Added, CniError, Command, MAX_REQUEST_BYTES, NetworkConfig, Request, Response, VERSIONS, add_result, code,
     error_result,
 };
-use crate::network::netlink;
+use crate::netlink;
 
 /// The name under which the binary only sets `lo` up.
 pub const LOOPBACK: &str = "loopback";

@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::network::link::POD_GATEWAY;
 use crate::proxy::plan::{HostPort, HostProtocol};
 
 /// Versions of the specification that are spoken.
 pub const VERSIONS: [&str; 4] = ["0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 /// Configuration and environment of one call.
 pub const MAX_REQUEST_BYTES: u64 = 1 << 20;
+/// The next hop of every pod, as the result of an ADD reports it.
+pub(crate) const POD_GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
 
 /// Error codes of the specification.
 pub mod code {

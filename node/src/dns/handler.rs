@@ -18,7 +18,7 @@ use quorate_env::Random;
 
 use super::upstream::{Transport, Upstream};
 use super::zone::{Answer, Zone};
-use crate::network::catalog::SharedCatalog;
+use crate::catalog::SharedCatalog;
 
 /// Largest answer over UDP to a client that allows large ones: fits unfragmented nearly everywhere.
 pub const MAX_UDP_PAYLOAD: u16 = 1232;

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 
 use super::sockets::Sockets;
 use super::{Config, DnsError};
-use crate::network::catalog::{Catalog, SharedCatalog};
-use crate::network::dataplane::Progress;
+use crate::catalog::{Catalog, SharedCatalog};
+use crate::proxy::progress::Progress;
 
 /// The first argument with which the agent's binary is started as the standby.
 pub const ARGUMENT: &str = "dns-standby";

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
-use crate::network::catalog::{Catalog, Endpoint, Group, Kind, Service, ServiceKey, ServicePort};
+use crate::catalog::{Catalog, Endpoint, Group, Kind, Service, ServiceKey, ServicePort};
 
 mod clusterset;
 

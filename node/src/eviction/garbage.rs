@@ -9,7 +9,7 @@ use quorate_env::clock::Instant;
 use quorate_env::{Clock, blocking};
 
 use crate::config::Config;
-use crate::containerd::archive_image_names;
+use crate::containerd::{PAUSE_IMAGE, archive_image_names};
 use crate::logs::remove::{remove_container_logs, remove_pod_logs};
 use crate::pod::config::log_directory;
 use crate::pod::step::is_live_container;
@@ -116,7 +116,7 @@ impl Garbage {
 
     async fn unused_images(&mut self, active: &[Arc<Pod>]) -> Result<Vec<(Instant, Image)>, RuntimeError> {
         let images = self.runtime.images().await?;
-        let mut used = self.runtime.pinned_images().await?;
+        let mut used = self.runtime.pinned_images(PAUSE_IMAGE).await?;
         // An image that was just pulled has no container yet.
         let named: BTreeSet<String> = active.iter().flat_map(|pod| image_names(pod)).collect();
         for name in named {

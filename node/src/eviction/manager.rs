@@ -17,7 +17,7 @@ use crate::machine::Levels;
 use crate::pod::PodKey;
 use crate::pod::manager::is_over;
 use crate::pod::memory::Verdict;
-use crate::pod::run::Runner;
+use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
 use crate::runtime::RuntimeError;
 use crate::stats::Collector;
@@ -34,7 +34,7 @@ const CLEANUP_LIMIT: Duration = Duration::from_secs(30);
 const CLEANUP_POLL: Duration = Duration::from_millis(200);
 
 struct Evictor {
-    runner: Runner,
+    runner: PodRunner,
     shared: Arc<Shared>,
     options: EvictionOptions,
     collector: Collector,
@@ -49,7 +49,7 @@ struct Evictor {
 
 /// Measures once, so that the first pods are admitted by real conditions, and goes on until the scope ends.
 pub(crate) async fn start(
-    runner: Runner,
+    runner: PodRunner,
     shared: Arc<Shared>,
     options: EvictionOptions,
     scope: &Scope,

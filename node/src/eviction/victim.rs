@@ -12,7 +12,8 @@ use super::Signal;
 use super::monitor::Breach;
 use crate::pod::admission::requests;
 use crate::pod::{PodKey, container, is_critical};
-use crate::stats::{Disk, PodStats};
+use crate::runtime::Disk;
+use crate::stats::PodStats;
 
 const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 

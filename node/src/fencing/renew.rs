@@ -1,7 +1,7 @@
 //! Carries the protocol's messages as annotations of the node's own Lease object, which the hub watches.
 //!
 //! So a node needs neither a route to the hub nor a credential for it, however its cluster has joined. A node may not
-//! watch Leases, so it polls for the answer.
+//! watch Leases, so it polls for the answer. Retry-After is not honoured here: a late renewal kills pods.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use quorate_env::{Env, Pause, Scope};
 use tokio_util::sync::CancellationToken;
 
 use super::watchdog::{TICK, Table};
 use super::{Fencing, Shared, renew};
-use crate::config::{Config, RuntimeChoice};
-use crate::options::Options;
-use crate::pod::run::Situation;
 use crate::runtime::{ContainerState, SimulatedRuntime};
 
 /// The exit code of a process ended by SIGKILL.
@@ -28,28 +26,26 @@ pub(crate) struct SimulatedWatchdog {
 }
 
 impl SimulatedWatchdog {
-    /// `None` unless the node is a simulated machine.
-    pub(crate) async fn start(
-        config: &Config,
-        options: &Options,
+    pub(super) async fn start(
+        node: &str,
+        runtime: SimulatedRuntime,
         client: &kube::Client,
         env: &Env,
         scope: &Scope,
-    ) -> Option<Self> {
-        let runtime = options.simulated_machine.clone().filter(|_| config.runtime == RuntimeChoice::Simulated)?;
+    ) -> Self {
         let shared = Shared::new(env, Some(env.clock.now()));
-        let renewal = renew::run(shared.clone(), client.clone(), config.name.clone());
+        let renewal = renew::run(shared.clone(), client.clone(), node.to_owned());
         scope.spawn_lasting_until_cancelled("fencing-renewal", renewal);
         let watchdog = Self { fencing: Fencing(shared), runtime, endings: Arc::default() };
         let run = watchdog.clone().run(scope.token());
         // As a process of its own, it keeps running while the agent is paused.
         Pause::default().cover(async { scope.spawn("fencing-watchdog", run) }).await;
-        Some(watchdog)
+        watchdog
     }
 
-    pub(super) fn enroll(&self, at: &Situation) -> (&Fencing, PathBuf) {
-        let pod = PathBuf::from(at.pod.metadata.uid.as_deref().unwrap_or_default());
-        self.endings.lock().insert(pod.clone(), at.ending.clone());
+    pub(super) fn enroll(&self, pod: &Pod, ending: &CancellationToken) -> (&Fencing, PathBuf) {
+        let pod = PathBuf::from(pod.metadata.uid.as_deref().unwrap_or_default());
+        self.endings.lock().insert(pod.clone(), ending.clone());
         (&self.fencing, pod)
     }
 

@@ -218,7 +218,7 @@ mod tests {
         let policy = VerificationPolicy::default();
         let verifier = Verifier::start(policy, runtime.clone(), Path::new(""), env.clock.clone(), &scope).await;
         let arrive = async |name: &str| {
-            runtime.pull_image(name, None).await.unwrap();
+            runtime.pull(name, None).await.unwrap();
             runtime.image_status(name).await.unwrap().unwrap()
         };
         let pull = verifier.begin("r.example/a:1").await.unwrap();

@@ -74,7 +74,7 @@ impl Record {
     pub(super) fn is_of(&self, ca_hash: &str) -> bool {
         CertificateDer::pem_slice_iter(self.ca.as_bytes())
             .map_while(Result::ok)
-            .any(|ca| crate::machine::hex(&Sha256::digest(ca.as_ref())) == ca_hash)
+            .any(|ca| crate::hex::encode(&Sha256::digest(ca.as_ref())) == ca_hash)
     }
 
     pub(super) fn standing(&self, addresses: &[IpAddr], now: Timestamp) -> Standing {

@@ -9,8 +9,8 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use quorate_env::{Env, Scope, blocking};
 
-use crate::pod::PodKey;
-use crate::pod::config::log_directory;
+use super::paths::{log_directory, log_path};
+use crate::pod_spec::PodKey;
 use crate::runtime::{ContainerState, Runtime};
 
 /// How often logs are looked at.
@@ -40,7 +40,7 @@ pub fn start(runtime: Runtime, log_root: PathBuf, env: Env, scope: &Scope) {
                 };
                 let directory = log_directory(&log_root, &key);
                 for container in pod.containers.iter().filter(|c| c.state == ContainerState::Running) {
-                    let path = directory.join(crate::pod::config::log_path(&container.name, container.attempt));
+                    let path = directory.join(log_path(&container.name, container.attempt));
                     if let Err(error) = rotate_if_large(&path, &container.id, &runtime, &env).await {
                         tracing::warn!(%error, path = %path.display(), "log not rotated");
                     }

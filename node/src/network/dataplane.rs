@@ -5,7 +5,7 @@
 //! has delivered its first list, so that a restarted agent does not take services away for a moment.
 //! Every [`CHECK_EVERY`] the task compares the kernel with the shadow and restores what another program has removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +15,23 @@ use quorate_env::{Backoff, Clock, Env, Scope};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::catalog::{ServiceKey, SharedCatalog};
-use super::details::Details;
-use super::feed::{Event, FEED_CAPACITY, Source, Update};
+use super::feed::{FEED_CAPACITY, Source, Update};
 use super::ipam::Ipam;
 use super::liveness::{self, Liveness};
+use super::nodes::Nodes;
 use super::paths::{Paths, Wanted};
 use super::routes::{self, NodeAddress};
 use super::tunnel_check::Peers;
-use crate::events::Recorder;
+use crate::catalog::{Change, ServiceKey, SharedCatalog};
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::network::start_dataplane as start;
+use crate::events::{Level, Recorder};
 use crate::proxy::health::HealthChecks;
-use crate::proxy::plan::{HostPort, plan_with_hints};
+use crate::proxy::plan::{HostPort, plan_service};
+pub use crate::proxy::progress::Progress;
 use crate::proxy::ruleset::{self, Constants, Reload};
 use crate::proxy::source_ranges::{self, SourceRanges};
+use crate::proxy::topology::Hints;
 use crate::proxy::{Backend, Chain, Delta, Model, Plan, Viewpoint, conntrack, nft, presence};
 
 /// How long changes are collected before they are written.
@@ -45,13 +49,6 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the node's network is shutting down")]
 pub struct Stopped;
-
-/// How far the kernel is.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Progress {
-    /// Transactions that took effect. 0: nothing was loaded yet.
-    pub generation: u64,
-}
 
 /// Handle of the owner task.
 #[derive(Debug, Clone)]
@@ -112,22 +109,9 @@ pub struct Parts {
     pub published: Vec<(String, Ipv4Addr, Vec<HostPort>)>,
 }
 
-/// Start the owner task.
-pub fn start(parts: Parts, mut feed: mpsc::Receiver<Event>, env: &Env, scope: &Scope) -> Dataplane {
-    let (sender, updates) = mpsc::channel(FEED_CAPACITY);
-    scope.spawn_until_cancelled("feed", async move {
-        while let Some(event) = feed.recv().await {
-            if sender.send(Update::from(event)).await.is_err() {
-                return;
-            }
-        }
-    });
-    start_with(parts, updates, None, env, scope).0
-}
-
-/// Start the owner task on a feed with details. `events` receives what is wrong with Services. Also returns the
-/// nodes that are reached through VXLAN.
-pub(super) fn start_with(
+/// Starts the owner task. `events` receives what is wrong with Services. Also returns the nodes that are reached through
+/// VXLAN.
+pub(crate) fn spawn(
     parts: Parts,
     feed: mpsc::Receiver<Update>,
     events: Option<Recorder>,
@@ -143,14 +127,14 @@ pub(super) fn start_with(
     }
     let owner = Owner {
         model,
-        details: Details::new(events),
+        events,
         source_ranges: SourceRanges::default(),
         health: HealthChecks::new(env, scope),
         paths: Paths::new(&parts, env),
         liveness: Liveness::start(env.clock.clone(), scope),
         tunnelled,
         check_at: env.clock.now() + CHECK_EVERY,
-        nodes: BTreeMap::new(),
+        nodes: Nodes::default(),
         loaded: false,
         chains: BTreeSet::new(),
         missing: Source::ALL.into_iter().collect(),
@@ -175,14 +159,14 @@ pub(super) fn start_with(
 struct Owner {
     parts: Parts,
     model: Model,
-    details: Details,
+    events: Option<Recorder>,
     source_ranges: SourceRanges,
     health: HealthChecks,
     paths: Paths,
     liveness: Liveness,
     tunnelled: watch::Sender<Peers>,
     check_at: Instant,
-    nodes: BTreeMap<String, NodeAddress>,
+    nodes: Nodes,
     /// The kernel has what the shadow has, but for the changes since.
     loaded: bool,
     /// Chains that exist in the kernel.
@@ -233,26 +217,22 @@ impl Owner {
         }
     }
 
-    fn absorb(&mut self, Update { event, details }: Update) {
-        let changed = self.details.apply(&event, details, &self.parts.viewpoint.node);
-        self.dirty.extend(changed.services);
-        self.nodes_dirty |= changed.nodes;
-        match event {
-            Event::Catalog(change) => {
-                let touched = self.parts.catalog.write().apply(change);
+    fn absorb(&mut self, update: Update) {
+        match update {
+            Update::Catalog(change) => {
+                self.report_invalid_ranges(&change);
+                let touched = self.parts.catalog.write().update(change);
                 self.dirty.extend(touched);
             }
-            Event::Nodes(list) => {
-                self.nodes = list.into_iter().map(|node| (node.name.clone(), node)).collect();
-                self.nodes_dirty = true;
+            Update::Nodes(change) => {
+                let own = &self.parts.viewpoint.node;
+                let zone = self.nodes.zone(own).map(str::to_owned);
+                self.nodes_dirty |= self.nodes.update(change);
+                if self.nodes.zone(own) != zone.as_deref() {
+                    self.dirty.extend(self.parts.catalog.read().hinted_services().cloned());
+                }
             }
-            Event::Node(node) => {
-                // Heartbeats change Node objects all the time; few of them matter here.
-                let old = self.nodes.insert(node.name.clone(), node.clone());
-                self.nodes_dirty |= old.as_ref() != Some(&node);
-            }
-            Event::NodeGone(name) => self.nodes_dirty |= self.nodes.remove(&name).is_some(),
-            Event::Listed(source) => {
+            Update::Listed(source) => {
                 if self.missing.remove(&source) && self.missing.is_empty() {
                     self.flush_within(Duration::ZERO);
                 }
@@ -260,6 +240,23 @@ impl Owner {
         }
         if self.nodes_dirty || !self.dirty.is_empty() {
             self.flush_within(COALESCE);
+        }
+    }
+
+    /// Reports once for each version of a Service's exposure, so it comes before the catalog takes the change.
+    fn report_invalid_ranges(&self, change: &Change) {
+        let (events, entries) = match (&self.events, change) {
+            (Some(events), Change::Service(entry)) => (events, std::slice::from_ref(entry)),
+            (Some(events), Change::Services(entries)) => (events, entries.as_slice()),
+            _ => return,
+        };
+        let catalog = self.parts.catalog.read();
+        for entry in entries {
+            let key = &entry.service.key;
+            let changed = entry.exposure.as_deref().filter(|exposure| catalog.exposure(key) != Some(exposure));
+            if let Some((service, message)) = changed.and_then(|exposure| exposure.warning(key)) {
+                events.record(service, Level::Warning, "InvalidSourceRange", message);
+            }
         }
     }
 
@@ -319,15 +316,15 @@ impl Owner {
         let catalog = self.parts.catalog.read();
         let dead = self.liveness.dead.borrow().clone();
         for key in dirty {
-            let (service, from) = (self.details.proxied_service(&catalog, key), &self.parts.viewpoint);
-            let groups = self.details.proxied_groups(&catalog, key);
-            let hints = self.details.hints(key, &from.node);
+            let (service, from) = (catalog.proxied_service(key), &self.parts.viewpoint);
+            let groups = catalog.proxied_groups(key);
+            let hints = Hints::seen_from(catalog.hints_of(key), &from.node, self.nodes.zone(&from.node));
             let wanted = match (service, liveness::living(groups.iter().copied(), &dead)) {
-                (Some(service), Some(living)) => plan_with_hints(service, living.iter(), from, &hints),
-                (Some(service), None) => plan_with_hints(service, groups.into_iter(), from, &hints),
+                (Some(service), Some(living)) => plan_service(service, living.iter(), from, &hints),
+                (Some(service), None) => plan_service(service, groups.into_iter(), from, &hints),
                 (None, _) => Plan::default(),
             };
-            self.source_ranges.set(key, service.zip(self.details.exposure(key)), &self.parts.addresses);
+            self.source_ranges.set(key, service.zip(catalog.exposure(key)), &self.parts.addresses);
             if wanted.left_out > 0 {
                 tracing::warn!(service = %key, left_out = wanted.left_out, "endpoints beyond the bound get no traffic");
             }
@@ -342,10 +339,10 @@ impl Owner {
     /// Only once the rules are in force: a load balancer sends traffic as soon as a check succeeds.
     fn serve_health_checks(&mut self, dirty: &BTreeSet<ServiceKey>) {
         self.health.set_proxy_healthy(true);
-        self.health.set_node_leaving(self.details.is_leaving(&self.parts.viewpoint.node));
+        self.health.set_node_leaving(self.nodes.is_leaving(&self.parts.viewpoint.node));
         let catalog = self.parts.catalog.read();
         for key in dirty.iter().filter(|_| self.parts.proxy) {
-            let exposure = self.details.exposure(key).filter(|exposure| !exposure.has_other_proxy);
+            let exposure = catalog.exposure(key).filter(|exposure| !exposure.has_other_proxy);
             let port = exposure.and_then(|exposure| exposure.health_check_port);
             self.health.set(key, port, catalog.groups_of(key), &self.parts.viewpoint.node);
         }
@@ -428,9 +425,9 @@ impl Owner {
     /// pods would carry this node's address instead of its pod's.
     async fn write_routes(&mut self) {
         let own = &self.parts.viewpoint.node;
-        let tunnelled = |node: &&NodeAddress| self.details.forces_vxlan(own) || self.details.forces_vxlan(&node.name);
+        let tunnelled = |node: &&NodeAddress| self.nodes.forces_vxlan(own) || self.nodes.forces_vxlan(&node.name);
         let members = self.members_without_node();
-        let forced_members = members.iter().copied().filter(|_| self.details.forces_vxlan(own));
+        let forced_members = members.iter().copied().filter(|_| self.nodes.forces_vxlan(own));
         self.paths.set(Wanted {
             routes: routes::plan(self.nodes.values(), own),
             forced: self

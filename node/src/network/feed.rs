@@ -10,24 +10,21 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::catalog::{self, Change, ServiceKey, SliceSource};
-use super::details::{Detail, NodeLabels};
-use super::routes::{NodeAddress, node_from};
+use super::nodes::{NodeChange, NodeEntry};
 use super::watch::{self, Object};
+use crate::catalog::{Change, ServiceEntry, ServiceKey, SliceEntry, SliceSource, slice_from_endpoints};
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::network::{Event, nodes, start_feed as start};
 use crate::objects::PlainService;
-use crate::proxy::exposure::Exposure;
-use crate::proxy::topology::SliceHints;
 
 /// Events that wait for the owner task; a watch that is ahead waits.
 pub const FEED_CAPACITY: usize = 1024;
 
 /// What the owner task is fed with.
 #[derive(Debug)]
-pub enum Event {
+pub(crate) enum Update {
     Catalog(Change),
-    Nodes(Vec<NodeAddress>),
-    Node(NodeAddress),
-    NodeGone(String),
+    Nodes(NodeChange),
     /// A watch has delivered its first complete list, before this event.
     Listed(Source),
 }
@@ -55,43 +52,7 @@ impl Source {
     }
 }
 
-/// An event with the details of its objects. They travel together so that a port never opens before its source ranges
-/// are known.
-#[derive(Debug)]
-pub(super) struct Update {
-    pub(super) event: Event,
-    pub(super) details: Vec<Detail>,
-}
-
-impl From<Event> for Update {
-    fn from(event: Event) -> Self {
-        Self { event, details: Vec::new() }
-    }
-}
-
-/// Start all watches.
-pub fn start(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
-    without_details(updates(&Source::ALL, client, env, scope), scope)
-}
-
-/// Start the watch of nodes alone.
-pub fn nodes(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
-    without_details(updates(&[Source::Nodes], client, env, scope), scope)
-}
-
-fn without_details(mut updates: mpsc::Receiver<Update>, scope: &Scope) -> mpsc::Receiver<Event> {
-    let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
-    scope.spawn_until_cancelled("feed", async move {
-        while let Some(update) = updates.recv().await {
-            if sender.send(update.event).await.is_err() {
-                return;
-            }
-        }
-    });
-    receiver
-}
-
-pub(super) fn updates(sources: &[Source], client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Update> {
+pub(crate) fn updates(sources: &[Source], client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Update> {
     let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
     for source in sources {
         let events = watch::events(client, source.path(), env);
@@ -123,7 +84,7 @@ fn translate(source: Source, event: watcher::Event<Object>, list: &mut Batch) ->
             list.add(source, &object);
             Vec::new()
         }
-        watcher::Event::InitDone => vec![std::mem::take(list).into_list(source), Event::Listed(source).into()],
+        watcher::Event::InitDone => vec![std::mem::take(list).into_list(source), Update::Listed(source)],
         watcher::Event::Apply(object) => {
             let mut batch = Batch::default();
             if !batch.add(source, &object) {
@@ -138,10 +99,9 @@ fn translate(source: Source, event: watcher::Event<Object>, list: &mut Batch) ->
 /// The projections of objects of one kind.
 #[derive(Default)]
 struct Batch {
-    services: Vec<catalog::Service>,
-    slices: Vec<catalog::Slice>,
-    nodes: Vec<NodeAddress>,
-    details: Vec<Detail>,
+    services: Vec<ServiceEntry>,
+    slices: Vec<SliceEntry>,
+    nodes: Vec<NodeEntry>,
 }
 
 impl Batch {
@@ -152,60 +112,44 @@ impl Batch {
 
     fn project(&mut self, source: Source, value: &Value) -> Result<(), serde_json::Error> {
         match source {
-            Source::Services => {
-                let object = PlainService::deserialize(value)?;
-                let Some(service) = catalog::service_from(&object) else { return Ok(()) };
-                self.details.extend(Exposure::of(&object).map(|found| Detail::Service(service.key.clone(), found)));
-                self.services.push(service);
+            Source::Services => self.services.extend(ServiceEntry::of(&PlainService::deserialize(value)?.0)),
+            Source::Slices => self.slices.extend(SliceEntry::of(&EndpointSlice::deserialize(value)?)),
+            Source::Endpoints => {
+                self.slices.extend(slice_from_endpoints(&Endpoints::deserialize(value)?).map(SliceEntry::from));
             }
-            Source::Slices => {
-                let object = EndpointSlice::deserialize(value)?;
-                let Some(slice) = catalog::slice_from(&object) else { return Ok(()) };
-                let hints = SliceHints::of(&object, &slice.service);
-                self.details.extend(hints.map(|hints| Detail::Slice(slice.key.clone(), hints)));
-                self.slices.push(slice);
-            }
-            Source::Endpoints => self.slices.extend(catalog::slice_from_endpoints(&Endpoints::deserialize(value)?)),
-            Source::Nodes => {
-                let object = Node::deserialize(value)?;
-                let Some(node) = node_from(&object) else { return Ok(()) };
-                self.details.push(Detail::Node(node.name.clone(), NodeLabels::of(&object)));
-                self.nodes.push(node);
-            }
+            Source::Nodes => self.nodes.extend(NodeEntry::of(&Node::deserialize(value)?)),
         }
         Ok(())
     }
 
     fn into_list(self, source: Source) -> Update {
-        let event = match source {
-            Source::Services => Event::Catalog(Change::Services(self.services)),
-            Source::Slices => Event::Catalog(Change::Slices(SliceSource::EndpointSlice, self.slices)),
-            Source::Endpoints => Event::Catalog(Change::Slices(SliceSource::Endpoints, self.slices)),
-            Source::Nodes => Event::Nodes(self.nodes),
-        };
-        Update { event, details: self.details }
+        match source {
+            Source::Services => Update::Catalog(Change::Services(self.services)),
+            Source::Slices => Update::Catalog(Change::Slices(SliceSource::EndpointSlice, self.slices)),
+            Source::Endpoints => Update::Catalog(Change::Slices(SliceSource::Endpoints, self.slices)),
+            Source::Nodes => Update::Nodes(NodeChange::All(self.nodes)),
+        }
     }
 
     /// `None` if the object is of no use to the network, such as a slice without a Service.
     fn into_single(mut self, source: Source) -> Option<Update> {
-        let event = match source {
-            Source::Services => Event::Catalog(Change::Service(self.services.pop()?)),
-            Source::Slices => Event::Catalog(Change::Slice(SliceSource::EndpointSlice, self.slices.pop()?)),
-            Source::Endpoints => Event::Catalog(Change::Slice(SliceSource::Endpoints, self.slices.pop()?)),
-            Source::Nodes => Event::Node(self.nodes.pop()?),
-        };
-        Some(Update { event, details: self.details })
+        Some(match source {
+            Source::Services => Update::Catalog(Change::Service(self.services.pop()?)),
+            Source::Slices => Update::Catalog(Change::Slice(SliceSource::EndpointSlice, self.slices.pop()?)),
+            Source::Endpoints => Update::Catalog(Change::Slice(SliceSource::Endpoints, self.slices.pop()?)),
+            Source::Nodes => Update::Nodes(NodeChange::One(self.nodes.pop()?)),
+        })
     }
 }
 
 fn gone(source: Source, object: &Object) -> Update {
     let key = ServiceKey::new(object.namespace(), object.name());
-    Update::from(match source {
-        Source::Services => Event::Catalog(Change::ServiceGone(key)),
-        Source::Slices => Event::Catalog(Change::SliceGone(SliceSource::EndpointSlice, key)),
-        Source::Endpoints => Event::Catalog(Change::SliceGone(SliceSource::Endpoints, key)),
-        Source::Nodes => Event::NodeGone(key.name),
-    })
+    match source {
+        Source::Services => Update::Catalog(Change::ServiceGone(key)),
+        Source::Slices => Update::Catalog(Change::SliceGone(SliceSource::EndpointSlice, key)),
+        Source::Endpoints => Update::Catalog(Change::SliceGone(SliceSource::Endpoints, key)),
+        Source::Nodes => Update::Nodes(NodeChange::Gone(key.name)),
+    }
 }
 
 #[cfg(test)]
@@ -220,17 +164,16 @@ mod tests {
 
     #[test]
     fn labels_keep_a_service_or_a_slice_from_the_proxy_but_not_from_dns() {
-        let (mut catalog, mut details) = (catalog::Catalog::default(), super::super::details::Details::default());
+        let mut catalog = crate::catalog::Catalog::default();
         let key = ServiceKey::new("default", "web");
         let mut apply = |source, mut object: Value, label: &str| {
             object["metadata"] = json!({"namespace": "default", "name": "web",
                 "labels": {"kubernetes.io/service-name": "web", label: ""}});
             let update = translate(source, watcher::Event::Apply(object.into()), &mut Batch::default()).remove(0);
-            details.apply(&update.event, update.details, "n1");
-            let Event::Catalog(change) = update.event else { panic!("no change of the catalog") };
-            catalog.apply(change);
+            let Update::Catalog(change) = update else { panic!("no change of the catalog") };
+            assert!(catalog.update(change).contains(&key), "a change of labels alone is planned too");
             assert!(catalog.service(&key).is_some());
-            (details.proxied_service(&catalog, &key).is_some(), details.proxied_groups(&catalog, &key).len())
+            (catalog.proxied_service(&key).is_some(), catalog.proxied_groups(&key).len())
         };
         let (service, slice) = (json!({"spec": {}}), json!({"addressType": "IPv4", "endpoints": []}));
         assert_eq!(apply(Source::Services, service.clone(), "service.kubernetes.io/service-proxy-name"), (false, 0));
@@ -246,8 +189,8 @@ mod tests {
         step(watcher::Event::InitApply(service("bad", json!("eighty"))));
         step(watcher::Event::InitApply(service("good", json!(80))));
         let updates = step(watcher::Event::InitDone);
-        let Event::Catalog(Change::Services(services)) = &updates[0].event else { panic!("{updates:?}") };
-        assert_eq!(services.iter().map(|service| service.key.name.as_str()).collect::<Vec<_>>(), ["good"]);
+        let Update::Catalog(Change::Services(services)) = &updates[0] else { panic!("{updates:?}") };
+        assert_eq!(services.iter().map(|entry| entry.service.key.name.as_str()).collect::<Vec<_>>(), ["good"]);
         assert!(step(watcher::Event::Apply(service("good", json!("eighty")))).is_empty(), "the last version stays");
     }
 }

@@ -12,10 +12,10 @@ use rtnetlink::packet_route::route::RouteScope;
 use rtnetlink::{LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBuilder};
 use sha2::{Digest, Sha256};
 
-use super::netlink::{self, Doing, NetlinkError};
+use crate::netlink::{self, Doing, NetlinkError};
 
 /// The next hop that pods know.
-pub const POD_GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
+pub const POD_GATEWAY: Ipv4Addr = crate::cni::protocol::POD_GATEWAY;
 /// Hardware address of the node's end. It may be the same everywhere, as no two ends share a link.
 pub const HOST_MAC: [u8; 6] = [0xee; 6];
 /// Interface names hold 15 bytes: four letters and eleven hexadecimal digits.

@@ -14,7 +14,7 @@ use quorate_env::{Clock, Scope};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::catalog::Group;
+use crate::catalog::Group;
 use crate::config::SERVER_PORT;
 
 /// With the next two, a dead node is found within 8 s.
@@ -108,8 +108,8 @@ pub(super) fn living<'a>(groups: impl Iterator<Item = &'a Group>, dead: &BTreeSe
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::network::catalog::Endpoint;
-    use crate::network::catalog::samples::{endpoint, slice};
+    use crate::catalog::Endpoint;
+    use crate::catalog::samples::{endpoint, slice};
 
     #[test]
     fn only_a_node_that_has_answered_can_fail() {

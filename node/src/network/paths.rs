@@ -14,9 +14,9 @@ use tokio::sync::Mutex;
 use super::dataplane::Parts;
 use super::ipam::Ipam;
 use super::link::{self, PodLink};
-use super::netlink::{self, NetlinkError};
 use super::routes::{self, Links};
 use super::vxlan;
+use crate::netlink::{self, NetlinkError};
 use crate::proxy::nft::{self, NftError};
 use crate::proxy::presence;
 

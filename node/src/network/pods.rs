@@ -7,11 +7,11 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 use super::dataplane::Dataplane;
+use super::enforcer::Enforcer;
 use super::ipam::{Allocation, Ipam, IpamError};
 use super::link::{self, HOST_MAC, PodLink};
-use super::netlink;
 use crate::cni::protocol::{Added, Attachment, CniError, Request, code};
-use crate::policy::Enforcer;
+use crate::netlink;
 use crate::proxy::plan::HostPort;
 
 /// What a call of the CNI plugin works on.

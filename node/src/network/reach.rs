@@ -13,12 +13,12 @@ use kube::Client;
 use quorate_env::{Clock, Env, Scope};
 use tokio::sync::mpsc;
 
-use super::details::Details;
-use super::feed::{self, Event, FEED_CAPACITY, Source, Update};
-use super::netlink::{self, NetlinkError};
+use super::feed::{self, FEED_CAPACITY, Source, Update};
+use super::nodes::Nodes;
 use super::paths::PathError;
 use super::routes::{self, Links, NodeAddress, Owner};
 use super::vxlan;
+use crate::netlink::{self, NetlinkError};
 use crate::proxy::nft;
 
 type Routes = BTreeMap<Ipv4Net, Ipv4Addr>;
@@ -56,23 +56,19 @@ pub fn start(config: Config, client: &Client, env: &Env, scope: &Scope) -> Resul
 }
 
 async fn follow(config: Config, mut feed: mpsc::Receiver<Update>, table: &mut Table, env: &Env) {
-    let (mut nodes, mut labels, mut updates) = (BTreeMap::new(), Details::default(), Vec::new());
+    let (mut nodes, mut updates) = (Nodes::default(), Vec::new());
     let (mut set, mut links, mut check_at) = (Plan::default(), Links::default(), env.clock.now());
     while !matches!(env.clock.timeout(CHECK_EVERY, feed.recv_many(&mut updates, FEED_CAPACITY)).await, Ok(0)) {
-        for Update { event, details } in updates.drain(..) {
-            labels.apply(&event, details, "");
-            match event {
-                Event::Nodes(all) => nodes = all.into_iter().map(|node| (node.name.clone(), node)).collect(),
-                Event::Node(node) => drop(nodes.insert(node.name.clone(), node)),
-                Event::NodeGone(name) => drop(nodes.remove(&name)),
-                Event::Catalog(_) | Event::Listed(_) => {}
+        for update in updates.drain(..) {
+            if let Update::Nodes(change) = update {
+                nodes.update(change);
             }
         }
         let is_due = env.clock.now() >= check_at;
         if is_due && let Ok(all) = routes::main_table(&table.handle).await {
             links = Links::of(&all);
         }
-        let is_direct = |node: &str, address| !labels.forces_vxlan(node) && links.reach(address);
+        let is_direct = |node: &str, address| !nodes.forces_vxlan(node) && links.reach(address);
         let wanted = plan(&config, nodes.values(), is_direct);
         if wanted != set || is_due {
             table.set(&wanted).await;

@@ -12,7 +12,7 @@ use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
 };
 
-use super::netlink::{Doing, NetlinkError};
+use crate::netlink::{Doing, NetlinkError};
 
 /// Marks our routes in the kernel's table, so that they are told from those of others.
 const OUR_PROTOCOL: RouteProtocol = RouteProtocol::Other(81);

@@ -24,7 +24,7 @@ const FAILURES_TO_REPORT: u32 = 4;
 const PEERS_PER_ROUND: usize = 8;
 
 /// The inner address of each peer, by its outer one.
-pub(super) type Peers = BTreeMap<Ipv4Addr, Ipv4Addr>;
+pub(crate) type Peers = BTreeMap<Ipv4Addr, Ipv4Addr>;
 
 /// Never returns. A node that has had no peer gets no condition.
 pub(super) async fn run(node: String, api: Api<Node>, peers: watch::Receiver<Peers>, clock: Clock) {

@@ -15,8 +15,8 @@ use rtnetlink::packet_route::neighbour::NeighbourFlags;
 use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol};
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourAddRequest, RouteMessageBuilder};
 
-use super::netlink::{self, Doing, NetlinkError};
 use super::routes;
+use crate::netlink::{self, Doing, NetlinkError};
 use crate::proxy::nft;
 
 pub(super) const DEVICE: &str = "quorate-vxlan";

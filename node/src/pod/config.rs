@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod, ResourceRequirements};
-use quorate_api::quantity::Quantity;
 
 use super::expansion::{Budget, expand};
 use super::{ContainerKind, PodKey, Qos, host_network};
-use crate::runtime::proto;
+use crate::proto;
 use crate::runtime::{
     ANNOTATION_GRACE, ANNOTATION_IMAGE, ANNOTATION_KIND, ANNOTATION_MESSAGE_FILE, ANNOTATION_RESTART_POLICY, Image,
     LABEL_CONTAINER_NAME, LABEL_NODE, LABEL_POD_NAME, LABEL_POD_NAMESPACE, LABEL_POD_UID,
@@ -19,22 +18,13 @@ pub(super) mod sizing;
 
 pub use security::ConfigError;
 
-/// The kernel's scheduling period for processor quotas, in microseconds.
-pub const CPU_PERIOD_US: i64 = 100_000;
-const CPU_QUOTA_MIN_US: i64 = 1000;
-const CPU_SHARES_MIN: i64 = 2;
-const CPU_SHARES_PER_CORE: i64 = 1024;
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::pod::{ContainerContext, SandboxContext, container_config, resources, sandbox_config};
+pub use crate::logs::paths::{log_directory, log_path};
+pub use crate::pod_spec::resources::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
+
 /// Host names are cut to what the kernel takes.
 const HOSTNAME_MAX: usize = 63;
-
-pub fn log_directory(root: &Path, key: &PodKey) -> std::path::PathBuf {
-    root.join(format!("{}_{}_{}", key.namespace, key.name, key.uid))
-}
-
-/// Relative to the pod's log directory.
-pub fn log_path(container: &str, attempt: u32) -> String {
-    format!("{container}/{attempt}.log")
-}
 
 /// What the pod calls itself: whoever gives it a name of its own choice (KEP-4762) gets that as it is.
 pub fn hostname(pod: &Pod) -> String {
@@ -59,7 +49,7 @@ const METADATA_BYTES_MAX: usize = 16 << 10;
 
 /// What the sandbox configuration depends on beside the pod.
 #[derive(Clone, Debug)]
-pub struct SandboxContext<'a> {
+pub(crate) struct SandboxInput<'a> {
     pub node: &'a str,
     pub log_root: &'a Path,
     pub dns: proto::DnsConfig,
@@ -67,10 +57,10 @@ pub struct SandboxContext<'a> {
     pub domain: &'a str,
 }
 
-pub fn sandbox_config(
+pub(crate) fn for_sandbox(
     pod: &Pod,
     attempt: u32,
-    context: &SandboxContext<'_>,
+    context: &SandboxInput<'_>,
 ) -> Result<proto::PodSandboxConfig, ConfigError> {
     let key = PodKey::of(pod);
     let spec = super::spec(pod);
@@ -103,6 +93,7 @@ pub fn sandbox_config(
             cgroup_parent: context.cgroup_parent.clone(),
             security_context: Some(security::sandbox(pod)?),
             sysctls: security::sysctls(pod),
+            ..Default::default()
         }),
     })
 }
@@ -149,12 +140,13 @@ fn port_mappings(pod: &Pod) -> Vec<proto::PortMapping> {
 
 /// What a container's configuration depends on beside the pod.
 #[derive(Clone, Debug)]
-pub struct ContainerContext<'a> {
+pub(crate) struct ContainerInput<'a> {
     pub kind: ContainerKind,
     pub attempt: u32,
     pub image: &'a Image,
     pub environment: Vec<(String, String)>,
     pub mounts: Vec<proto::Mount>,
+    pub devices: Vec<proto::Device>,
     pub message_file: Option<&'a Path>,
     pub qos: Qos,
     pub node_memory_bytes: i64,
@@ -166,10 +158,10 @@ pub struct ContainerContext<'a> {
     pub target_id: Option<String>,
 }
 
-pub fn container_config(
+pub(crate) fn for_container(
     pod: &Pod,
     container: &ContainerSpec,
-    context: &ContainerContext<'_>,
+    context: &ContainerInput<'_>,
 ) -> Result<proto::ContainerConfig, ConfigError> {
     let key = PodKey::of(pod);
     let known: BTreeMap<String, String> = context.environment.iter().cloned().collect();
@@ -217,9 +209,10 @@ pub fn container_config(
         envs: context
             .environment
             .iter()
-            .map(|(key, value)| proto::KeyValue { key: key.clone(), value: value.clone() })
+            .map(|(key, value)| proto::KeyValue { key: key.clone(), value: value.clone().into_bytes() })
             .collect(),
         mounts: context.mounts.clone(),
+        devices: context.devices.clone(),
         labels,
         annotations,
         log_path: log_path(&container.name, context.attempt),
@@ -230,11 +223,12 @@ pub fn container_config(
             resources: Some(resources),
             security_context: Some(security_context),
         }),
+        ..Default::default()
     })
 }
 
 /// The limits the kernel is to enforce on one container.
-pub fn resources(
+pub(crate) fn linux_resources(
     requirements: Option<&ResourceRequirements>,
     qos: Qos,
     node_memory_bytes: i64,
@@ -248,39 +242,6 @@ pub fn resources(
         oom_score_adj: oom_score(qos, amounts.memory_request.unwrap_or(0), node_memory_bytes),
         ..Default::default()
     }
-}
-
-/// What one container asks for and may use.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Amounts {
-    pub cpu_request_milli: Option<i64>,
-    pub cpu_limit_milli: Option<i64>,
-    pub memory_request: Option<i64>,
-    pub memory_limit: Option<i64>,
-}
-
-impl Amounts {
-    pub fn of(requirements: Option<&ResourceRequirements>) -> Self {
-        let Some(requirements) = requirements else { return Self::default() };
-        let get = |list: &Option<BTreeMap<String, _>>, name: &str| {
-            let quantity: &k8s_openapi::apimachinery::pkg::api::resource::Quantity = list.as_ref()?.get(name)?;
-            Quantity::parse(&quantity.0).ok()
-        };
-        Self {
-            cpu_request_milli: get(&requirements.requests, "cpu").map(|quantity| quantity.milli_value()),
-            cpu_limit_milli: get(&requirements.limits, "cpu").map(|quantity| quantity.milli_value()),
-            memory_request: get(&requirements.requests, "memory").map(|quantity| quantity.value()),
-            memory_limit: get(&requirements.limits, "memory").map(|quantity| quantity.value()),
-        }
-    }
-}
-
-pub fn cpu_shares(milli: i64) -> i64 {
-    (milli.saturating_mul(CPU_SHARES_PER_CORE) / 1000).max(CPU_SHARES_MIN)
-}
-
-pub fn cpu_quota(milli: i64) -> i64 {
-    if milli <= 0 { 0 } else { (milli.saturating_mul(CPU_PERIOD_US) / 1000).max(CPU_QUOTA_MIN_US) }
 }
 
 /// Who is killed first when the machine runs out of memory: the higher, the sooner.
@@ -311,10 +272,10 @@ mod tests {
             "requests": {"cpu": "500m", "memory": "64Mi"}, "limits": {"cpu": "1", "memory": "128Mi"}
         }))
         .unwrap();
-        let resources = resources(Some(&requirements), Qos::Burstable, 1 << 30);
+        let resources = linux_resources(Some(&requirements), Qos::Burstable, 1 << 30);
         assert_eq!((resources.cpu_shares, resources.cpu_quota), (512, 100_000));
         assert_eq!((resources.memory_limit_in_bytes, resources.oom_score_adj), (128 << 20, 938));
-        let none = super::resources(None, Qos::BestEffort, 1 << 30);
+        let none = linux_resources(None, Qos::BestEffort, 1 << 30);
         assert_eq!((none.cpu_shares, none.cpu_quota, none.memory_limit_in_bytes), (2, 0, 0));
     }
 

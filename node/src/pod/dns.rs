@@ -5,7 +5,9 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::host_network;
-use crate::runtime::proto::DnsConfig;
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::pod::dns_config;
+use crate::proto::DnsConfig;
 
 /// What the resolver library of a container may be given.
 const SEARCHES_MAX: usize = 32;
@@ -21,7 +23,7 @@ pub struct ClusterDns {
 }
 
 /// By the pod's policy; `host` is the text of the machine's own `resolv.conf`.
-pub fn dns_config(pod: &Pod, cluster: &ClusterDns, host: &str) -> DnsConfig {
+pub(crate) fn resolver_config(pod: &Pod, cluster: &ClusterDns, host: &str) -> DnsConfig {
     let spec = super::spec(pod);
     let policy = spec.dns_policy.as_deref().unwrap_or("ClusterFirst");
     let cluster_first = policy == "ClusterFirstWithHostNet" || (policy == "ClusterFirst" && !host_network(pod));
@@ -86,7 +88,7 @@ mod tests {
     fn config(spec: serde_json::Value) -> DnsConfig {
         let pod = serde_json::json!({"metadata": {"name": "p", "namespace": "d"}, "spec": spec});
         let cluster = ClusterDns { server: "10.96.0.10".parse().unwrap(), domain: "cluster.local".into() };
-        dns_config(&serde_json::from_value(pod).unwrap(), &cluster, HOST)
+        resolver_config(&serde_json::from_value(pod).unwrap(), &cluster, HOST)
     }
 
     #[test]

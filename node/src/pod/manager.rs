@@ -19,10 +19,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::admission::{self, Refusal};
 use super::counters::Counters;
-use super::run::Runner;
+use super::run::PodRunner;
 use super::shared::Shared;
 use super::worker::{self, Desired, Handle};
 use super::{PodKey, is_critical};
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::pod::start;
 use crate::config::RuntimeChoice;
 use crate::events::Level;
 use crate::machine;
@@ -83,22 +85,14 @@ struct Leave {
     done: Option<oneshot::Sender<()>>,
 }
 
-/// Watch, relist and keep workers until the scope ends.
-pub fn start(runner: Runner, scope: &Scope) -> (Pods, Control) {
-    start_with(runner, Arc::default(), scope)
-}
-
-pub(crate) fn start_with(runner: Runner, shared: Arc<Shared>, scope: &Scope) -> (Pods, Control) {
-    start_fed(runner, shared, None, scope)
-}
-
 /// What a node takes from the watches that simulated nodes share.
 pub(crate) struct Feed {
     pub pods: mpsc::Receiver<Box<Event<Pod>>>,
     pub nodes: Store<Node>,
 }
 
-pub(crate) fn start_fed(runner: Runner, shared: Arc<Shared>, feed: Option<Feed>, scope: &Scope) -> (Pods, Control) {
+/// Watch, relist and keep workers until the scope ends. Without a `feed`, the node has its own watch of pods.
+pub(crate) fn spawn(runner: PodRunner, shared: Arc<Shared>, feed: Option<Feed>, scope: &Scope) -> (Pods, Control) {
     let (fed, fleet) = feed.map(|feed| (feed.pods, feed.nodes)).unzip();
     let pods = shared.pods.clone();
     let (control, leaves) = mpsc::channel(1);
@@ -127,7 +121,7 @@ type Observed = Result<BTreeMap<String, PodObservation>, RuntimeError>;
 type Look = Option<Pin<Box<dyn Future<Output = Observed> + Send>>>;
 
 struct Manager {
-    runner: Runner,
+    runner: PodRunner,
     pods: Pods,
     workers: BTreeMap<String, Handle>,
     /// What the runtime held at the last look.
@@ -348,7 +342,7 @@ impl Manager {
             Some(_) | None if self.leaving.is_some() => {}
             Some(_) | None => {
                 let (runner, shared) = (self.runner.clone(), self.shared.clone());
-                let handle = worker::spawn_with(runner, shared, desired, &self.scope, self.ended_in.clone());
+                let handle = worker::start(runner, shared, desired, &self.scope, self.ended_in.clone());
                 self.workers.insert(uid, handle);
             }
         }

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::admission::Refusal;
 use super::step::{Action, KillReason, Work};
+pub use crate::pod_spec::state::Cause;
 
 /// Delay before the second restart of a container, or the second pull of its image.
 pub const BACKOFF_INITIAL: Duration = Duration::from_secs(10);
@@ -68,31 +69,6 @@ pub struct StartFailure {
     pub at: Timestamp,
     /// The number of the container that was to start.
     pub attempt: u32,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    ErrImagePull,
-    ErrImageNeverPull,
-    InvalidImageName,
-    CreateContainerConfigError,
-    CreateContainerError,
-    RunContainerError,
-    PostStartHookError,
-}
-
-impl Cause {
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::ErrImagePull => "ErrImagePull",
-            Self::ErrImageNeverPull => "ErrImageNeverPull",
-            Self::InvalidImageName => "InvalidImageName",
-            Self::CreateContainerConfigError => "CreateContainerConfigError",
-            Self::CreateContainerError => "CreateContainerError",
-            Self::RunContainerError => "RunContainerError",
-            Self::PostStartHookError => "PostStartHookError",
-        }
-    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::memory::{Memory, after};
 use super::step::{Input, View, Views, is_live_container};
-use super::{ContainerKind, container, containers, matching_action};
+use crate::pod_spec::{ContainerKind, container, containers, matching_action};
 use crate::runtime::{Container, ContainerState, PodObservation};
 
 const ACTION: &str = "RestartAllContainers";

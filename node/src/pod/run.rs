@@ -12,8 +12,8 @@ use quorate_env::{Env, blocking};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::config::{self, ContainerContext, SandboxContext};
-use super::dns::{ClusterDns, dns_config};
+use super::config::{self, ContainerInput, SandboxInput};
+use super::dns::{ClusterDns, resolver_config};
 use super::environment::{Sources, environment};
 use super::fields::{Addresses, Allocatable, check_quantities};
 use super::memory::Cause;
@@ -22,10 +22,11 @@ use super::{ContainerKind, PodKey, field_path, host_network, qos};
 use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::events::{Level, Recorder};
+use crate::fencing::Enforcement;
 use crate::images::Images;
 use crate::logs::remove::remove_container_logs;
 use crate::objects::Objects;
-use crate::runtime::proto::{self, PodSandboxConfig};
+use crate::proto::{self, PodSandboxConfig};
 use crate::runtime::{PodObservation, Runtime, RuntimeError};
 use crate::volumes::Volumes;
 
@@ -37,8 +38,11 @@ mod measure;
 mod resize;
 mod simulated;
 
-pub(super) use kill::BeforeSignal;
+pub(crate) use kill::BeforeSignal;
 pub use measure::MEASURES_MAX;
+
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::pod::Runner;
 
 /// Pause after work that failed and has no back-off of its own, before the next step may ask for it again.
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
@@ -49,7 +53,7 @@ const RESOLVED_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// What all pods of a node share.
 #[derive(Clone)]
-pub struct Runner {
+pub(crate) struct PodRunner {
     pub config: Arc<Config>,
     pub env: Env,
     pub client: kube::Client,
@@ -60,12 +64,7 @@ pub struct Runner {
     /// None where pods have no files: the simulated runtime.
     pub host: Option<HostParts>,
     pub node: Allocatable,
-}
-
-impl std::fmt::Debug for Runner {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Runner").field("node", &self.config.name).finish_non_exhaustive()
-    }
+    pub fencing: Enforcement,
 }
 
 /// What touches the machine itself.
@@ -149,12 +148,8 @@ impl Situation {
     }
 }
 
-impl Runner {
-    pub async fn run(&self, action: Action, at: Situation) -> Outcome {
-        self.run_with(action, at, BeforeSignal::Hook).await
-    }
-
-    pub(super) async fn run_with(&self, action: Action, at: Situation, before_signal: BeforeSignal) -> Outcome {
+impl PodRunner {
+    pub(crate) async fn run(&self, action: Action, at: Situation, before_signal: BeforeSignal) -> Outcome {
         let outcome = match action {
             Action::MountVolumes => self.mount_volumes(&at).await,
             Action::UnmountVolumes => self.unmount_volumes(&at).await,
@@ -183,7 +178,7 @@ impl Runner {
         outcome
     }
 
-    pub fn addresses(&self, at: &Situation) -> Addresses {
+    pub(crate) fn addresses(&self, at: &Situation) -> Addresses {
         let host: Vec<String> = self.config.addresses.iter().map(ToString::to_string).collect();
         let sandbox = at.observed.sandboxes.iter().find(|sandbox| sandbox.ready);
         let pod = if host_network(&at.pod) {
@@ -215,7 +210,7 @@ impl Runner {
             self.events.pod(&at.pod, Level::Warning, "FailedCreatePodContainer", message.clone());
             return Outcome::VolumesFailed { message };
         }
-        match host.volumes.set_up(&at.pod, &self.addresses(at)).await {
+        match host.volumes.set_up_all(&at.pod, &self.addresses(at)).await {
             Ok(()) => Outcome::VolumesMounted,
             Err(error) => {
                 let message = error.to_string();
@@ -227,7 +222,7 @@ impl Runner {
 
     async fn unmount_volumes(&self, at: &Situation) -> Outcome {
         let Some(host) = &self.host else { return Outcome::VolumesUnmounted };
-        match host.volumes.tear_down(&at.key().uid).await {
+        match host.volumes.tear_down_all(&at.key().uid).await {
             Ok(()) => {
                 host.cgroups.remove(&at.pod).await;
                 let removed = Box::pin(self.remove_image_volumes(&at.key().uid)).await;
@@ -270,18 +265,18 @@ impl Runner {
             resolv_conf = if behind.is_empty() { resolv_conf } else { behind };
         }
         let parent = self.host.as_ref().map(|host| host.cgroups.pod_path(pod).display().to_string());
-        let context = SandboxContext {
+        let context = SandboxInput {
             node: &self.config.name,
             log_root: &self.config.pod_logs_dir(),
-            dns: dns_config(pod, &cluster, &resolv_conf),
+            dns: resolver_config(pod, &cluster, &resolv_conf),
             cgroup_parent: parent.unwrap_or_default(),
             domain: &self.config.network.domain,
         };
-        config::sandbox_config(pod, attempt, &context).map_err(|error| described(&error))
+        config::for_sandbox(pod, attempt, &context).map_err(|error| described(&error))
     }
 
     async fn create_sandbox(&self, at: &Situation, attempt: u32) -> Outcome {
-        if crate::fencing::admit(self, at).await.is_none() {
+        if self.fencing.admit(&at.pod, &at.ending, &self.events).await.is_none() {
             return Outcome::Done;
         }
         let failed = |message: String, reserved: bool| {
@@ -306,7 +301,7 @@ impl Runner {
             Ok(handler) => handler,
             Err(message) => return failed(message, false),
         };
-        match self.runtime.run_sandbox_with(sandbox, handler).await {
+        match self.runtime.run_pod_sandbox(sandbox, handler).await {
             Ok(_id) => Outcome::Done,
             Err(error) if error.to_string().contains("no runtime for") => failed(
                 format!(
@@ -347,13 +342,14 @@ impl Runner {
             Ok(prepared) => prepared,
             Err(message) => return failed(Cause::CreateContainerConfigError, message),
         };
-        let Some(lease) = crate::fencing::admit(self, at).await else { return Outcome::StartAbandoned };
+        let Some(lease) = self.fencing.admit(&at.pod, &at.ending, &self.events).await else {
+            return Outcome::StartAbandoned;
+        };
         lease.set_epoch(&mut container);
         if at.ending.is_cancelled() {
             return Outcome::StartAbandoned;
         }
-        let devices = self.host.as_ref().map(|host| host.volumes.devices(&at.pod, &spec)).unwrap_or_default();
-        let id = match Box::pin(self.runtime.create_with_devices(start.sandbox_id, container, sandbox, devices)).await {
+        let id = match Box::pin(self.runtime.create_in_sandbox(start.sandbox_id, container, sandbox)).await {
             Ok(id) => id,
             Err(error) => return failed(Cause::CreateContainerError, error.to_string()),
         };
@@ -413,7 +409,7 @@ impl Runner {
             let (runner, volumes, at, spec) = (self.clone(), host.volumes.clone(), at.clone(), spec.clone());
             let (known, attempt) = (environment.clone(), start.attempt);
             let made = blocking(move || {
-                let mut mounts = volumes.mounts(&at.pod, &spec, &known).map_err(|error| described(&error))?;
+                let mut mounts = volumes.container_mounts(&at.pod, &spec, &known).map_err(|error| described(&error))?;
                 let files = files::make(&runner, &at, &spec, attempt, &mut mounts);
                 files.map(|file| (mounts, file)).map_err(|error| described(&error))
             });
@@ -423,12 +419,13 @@ impl Runner {
         let attempt = at.sandbox_attempt(start.sandbox_id);
         let sandbox = self.sandbox_config(&at.pod, attempt).await?;
         let seccomp_dir = self.config.seccomp_dir();
-        let context = ContainerContext {
+        let context = ContainerInput {
             kind: start.kind,
             attempt: start.attempt,
             image,
             environment,
             mounts,
+            devices: self.host.as_ref().map(|host| host.volumes.devices(&at.pod, spec)).unwrap_or_default(),
             message_file: message_file.as_deref(),
             qos: qos(&at.pod),
             node_memory_bytes: self.node.memory_bytes,
@@ -436,7 +433,7 @@ impl Runner {
             ends_whole: self.host.as_ref().is_some_and(|host| host.cgroups.end_as_a_whole()),
             target_id: at.target(&spec.name),
         };
-        let container = config::container_config(&at.pod, spec, &context).map_err(|error| error.to_string())?;
+        let container = config::for_container(&at.pod, spec, &context).map_err(|error| error.to_string())?;
         Ok((container, sandbox))
     }
 

@@ -43,7 +43,7 @@ impl Shared {
         self.is_listed.load(Ordering::Acquire)
     }
 
-    pub(super) fn set_listed(&self) {
+    pub(crate) fn set_listed(&self) {
         self.is_listed.store(true, Ordering::Release);
     }
 

@@ -17,17 +17,9 @@ mod end;
 mod start;
 mod view;
 
-pub use view::{View, Views, hook_runs, reported_status};
+pub use view::{View, Views, hook_runs};
 
-/// What is known of one running container's health.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ProbeState {
-    /// None: no startup probe has answered yet, or there is none (see [`ProbeState::started`]).
-    pub startup: Option<bool>,
-    pub readiness: Option<bool>,
-    /// Set when the container must be ended, with the probe's kind (`liveness`, `startup`).
-    pub failed: Option<&'static str>,
-}
+pub use crate::pod_spec::state::{ProbeState, reported_status};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {

@@ -7,13 +7,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use quorate_env::Scope;
+use quorate_env::clock::Instant;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::admission::Refusal;
 use super::memory::{Deletion, Memory, Verdict, VolumeState, after};
-use super::run::{Outcome, Runner, Situation};
+use super::run::{Outcome, PodRunner, Situation};
 use super::shared::Shared;
 use super::status::{Host, status};
 use super::step::{
@@ -21,6 +22,8 @@ use super::step::{
 };
 use super::storage::Limits;
 use super::{PodKey, container, is_critical};
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::pod::spawn;
 use crate::events::Level;
 use crate::objects::followed::Interest;
 use crate::probes::Prober;
@@ -83,14 +86,8 @@ pub struct Handle {
 
 /// Starts the pod's worker, and a new one whenever it panics or its work does: what is known of the pod is then found
 /// anew, as after a restart of the agent.
-pub fn spawn(runner: Runner, desired: Desired, scope: &Scope, ended: mpsc::Sender<String>) -> Handle {
-    let shared = Arc::new(Shared::default());
-    shared.set_listed();
-    spawn_with(runner, shared, desired, scope, ended)
-}
-
-pub(super) fn spawn_with(
-    runner: Runner,
+pub(crate) fn start(
+    runner: PodRunner,
     shared: Arc<Shared>,
     desired: Desired,
     scope: &Scope,
@@ -125,7 +122,7 @@ pub(super) fn spawn_with(
 }
 
 struct Worker {
-    runner: Runner,
+    runner: PodRunner,
     shared: Arc<Shared>,
     key: PodKey,
     desired: watch::Receiver<Desired>,
@@ -138,6 +135,8 @@ struct Worker {
     steps: Steps,
     /// Status writes that have failed in a row.
     report_failures: u32,
+    /// The end of the last Retry-After, before which no status is written.
+    throttled_until: Option<Instant>,
     resize: Resize,
     /// By container id. A token is cancelled when the sidecar's preStop hook has ended.
     sidecar_hooks: BTreeMap<String, CancellationToken>,
@@ -160,7 +159,7 @@ struct Worker {
 
 impl Worker {
     fn new(
-        runner: Runner,
+        runner: PodRunner,
         shared: Arc<Shared>,
         desired: watch::Receiver<Desired>,
         wake: Arc<Notify>,
@@ -184,6 +183,7 @@ impl Worker {
             reported: pod.status.clone(),
             drift: Drift::of(&pod),
             report_failures: 0,
+            throttled_until: None,
             resize: Resize::of(&pod),
             sidecar_hooks: BTreeMap::new(),
             usage_error: None,
@@ -339,7 +339,7 @@ impl Worker {
         self.memory.begin(&action, now);
         let (runner, outcomes) = (self.runner.clone(), self.outcomes_in.clone());
         let run = async move {
-            let outcome = Box::pin(runner.run_with(action, at, before_signal)).await;
+            let outcome = Box::pin(runner.run(action, at, before_signal)).await;
             if outcomes.send((work, outcome)).await.is_err() {
                 tracing::debug!("the worker exited before finishing its work");
             }
@@ -388,7 +388,7 @@ impl Worker {
         let (addresses, pod, outcomes) = (self.runner.addresses(at), at.pod.clone(), self.outcomes_in.clone());
         self.memory.busy.insert(Work::Volumes, None);
         self.scope.spawn_until_cancelled("refresh", async move {
-            let outcome = match host.volumes.refresh(&pod, &addresses).await {
+            let outcome = match host.volumes.refresh_all(&pod, &addresses).await {
                 Ok(()) => Outcome::VolumesMounted,
                 Err(error) => {
                     tracing::debug!(%error, "content of volumes not refreshed");

@@ -8,23 +8,23 @@ use quorate_api::selector::{LabelSelector, SelectorError};
 use serde_json::Value;
 
 use super::selection::{Namespaces, Peer, PortName, Selection, content_name, items};
-use crate::network::catalog::Protocol;
+use crate::catalog::Protocol;
 
 /// Different port lists in one direction of a policy. Each costs a set in the kernel, and nft slows down with the
 /// square of their number, which would hold up every pod of the node. Peers and ports have no bound of their own.
-pub(super) const MAX_PORT_LISTS: usize = 1000;
+pub(crate) const MAX_PORT_LISTS: usize = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Direction {
+pub(crate) enum Direction {
     Ingress,
     Egress,
 }
 
 impl Direction {
-    pub(super) const BOTH: [Self; 2] = [Self::Ingress, Self::Egress];
+    pub(crate) const BOTH: [Self; 2] = [Self::Ingress, Self::Egress];
 
     /// The field of the spec, and the name of the map in the kernel.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Ingress => "ingress",
             Self::Egress => "egress",
@@ -33,12 +33,12 @@ impl Direction {
 }
 
 /// First and last value, of addresses or of ports.
-pub(super) type Interval = (u32, u32);
-pub(super) const ALL_PORTS: Interval = (0, 65_535);
+pub(crate) type Interval = (u32, u32);
+pub(crate) const ALL_PORTS: Interval = (0, 65_535);
 
 /// The other end of a connection.
 #[derive(Debug, Clone)]
-pub(super) enum Remote {
+pub(crate) enum Remote {
     Any,
     Blocks(Vec<Interval>),
     Pods(Arc<Selection>),
@@ -46,7 +46,7 @@ pub(super) enum Remote {
 
 /// The destination port of a connection.
 #[derive(Debug, Clone)]
-pub(super) enum Ports {
+pub(crate) enum Ports {
     Any,
     Numbers(Protocol, Vec<Interval>),
     /// A name means what the destination pod says, so the set holds the destination address too.
@@ -54,14 +54,14 @@ pub(super) enum Ports {
 }
 
 #[derive(Debug)]
-pub(super) enum Rule {
+pub(crate) enum Rule {
     Accept(Direction, Remote, Ports),
     Jump(Arc<Chain>),
     Drop,
 }
 
 impl Rule {
-    pub(super) fn selections(&self) -> impl Iterator<Item = &Arc<Selection>> {
+    pub(crate) fn selections(&self) -> impl Iterator<Item = &Arc<Selection>> {
         let pods = if let Self::Accept(_, Remote::Pods(selection), _) = self { Some(selection) } else { None };
         let ports = if let Self::Accept(_, _, Ports::Named(selection)) = self { Some(selection) } else { None };
         pods.into_iter().chain(ports)
@@ -69,30 +69,30 @@ impl Rule {
 }
 
 #[derive(Debug)]
-pub(super) struct Chain {
-    pub(super) name: String,
-    pub(super) rules: Vec<Rule>,
+pub(crate) struct Chain {
+    pub(crate) name: String,
+    pub(crate) rules: Vec<Rule>,
 }
 
 impl Chain {
-    pub(super) fn new(prefix: &str, rules: Vec<Rule>) -> Arc<Self> {
+    pub(crate) fn new(prefix: &str, rules: Vec<Rule>) -> Arc<Self> {
         let text: Vec<String> = rules.iter().map(ToString::to_string).collect();
         Arc::new(Self { name: content_name(prefix, &text.join("\n")), rules })
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Policy {
-    pub(super) uid: Option<String>,
-    pub(super) selector: LabelSelector,
+pub(crate) struct Policy {
+    pub(crate) uid: Option<String>,
+    pub(crate) selector: LabelSelector,
     /// A chain accepts what the policy allows, and returns otherwise.
-    pub(super) chains: BTreeMap<Direction, Arc<Chain>>,
+    pub(crate) chains: BTreeMap<Direction, Arc<Chain>>,
     /// Rules beyond [`MAX_PORT_LISTS`], which allow nothing.
-    pub(super) left_out: usize,
+    pub(crate) left_out: usize,
 }
 
 impl Policy {
-    pub(super) fn of(object: &Value) -> Result<Self, SelectorError> {
+    pub(crate) fn of(object: &Value) -> Result<Self, SelectorError> {
         let (spec, namespace) = (&object["spec"], object["metadata"]["namespace"].as_str().unwrap_or_default());
         let selector = selector(&spec["podSelector"])?.unwrap_or_else(LabelSelector::everything);
         let target = Peer { namespaces: Namespaces::Named(namespace.to_owned()), pods: selector.clone() };

@@ -9,18 +9,18 @@ use std::sync::Arc;
 
 use super::compile::{Chain, Direction, Policy, Rule};
 use super::selection::{Candidate, Element, Key, Labels, Pod, Selection};
-use crate::network::catalog::Protocol;
+use crate::catalog::Protocol;
 
 /// A sandbox of this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Sandbox {
-    pub(super) pod: Key,
-    pub(super) address: Ipv4Addr,
+pub(crate) struct Sandbox {
+    pub(crate) pod: Key,
+    pub(crate) address: Ipv4Addr,
 }
 
 /// One step of a transaction.
 #[derive(Debug)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     AddSet(Arc<Selection>),
     AddElements(String, Vec<Element>),
     DeleteElements(String, Vec<Element>),
@@ -93,7 +93,7 @@ fn in_namespace<'a, V>(map: &'a BTreeMap<Key, V>, namespace: &'a str) -> impl It
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Engine {
+pub(crate) struct Engine {
     cluster: Cluster,
     policies: BTreeMap<Key, Policy>,
     /// By the node's end of their interface.
@@ -114,7 +114,7 @@ fn dns_key() -> Key {
 impl Engine {
     /// Where the node answers DNS itself, its address counts as that of a kube-dns pod, so that the rules which people
     /// write for that pod keep working.
-    pub(super) fn new(own_dns: Option<Ipv4Addr>) -> Self {
+    pub(crate) fn new(own_dns: Option<Ipv4Addr>) -> Self {
         let mut engine = Self::default();
         let dns = own_dns.map(|address| Pod {
             labels: Labels::from([("k8s-app".into(), "kube-dns".into())]),
@@ -125,36 +125,36 @@ impl Engine {
         engine
     }
 
-    pub(super) fn has_policies(&self) -> bool {
+    pub(crate) fn has_policies(&self) -> bool {
         !self.policies.is_empty()
     }
 
     /// Whether a pod of this node is isolated, as of the last [`Engine::take_operations`].
-    pub(super) fn isolates(&self) -> bool {
+    pub(crate) fn isolates(&self) -> bool {
         !self.chains.is_empty()
     }
 
-    pub(super) fn set_policy(&mut self, key: Key, policy: Option<Policy>) {
+    pub(crate) fn set_policy(&mut self, key: Key, policy: Option<Policy>) {
         let interfaces = in_namespace(&self.cluster.local, &key.0).flat_map(|(_, interfaces)| interfaces.keys());
         self.dirty.extend(interfaces.cloned());
         set_entry(&mut self.policies, key, policy);
     }
 
-    pub(super) fn set_pod(&mut self, key: Key, pod: Option<Pod>) {
+    pub(crate) fn set_pod(&mut self, key: Key, pod: Option<Pod>) {
         if self.cluster.pods.get(&key) != pod.as_ref() {
             self.dirty.extend(self.cluster.local.get(&key).into_iter().flat_map(BTreeMap::keys).cloned());
             self.recount(std::slice::from_ref(&key), |cluster| set_entry(&mut cluster.pods, key.clone(), pod));
         }
     }
 
-    pub(super) fn set_namespace(&mut self, name: String, labels: Option<Labels>) {
+    pub(crate) fn set_namespace(&mut self, name: String, labels: Option<Labels>) {
         if self.cluster.namespaces.get(&name) != labels.as_ref() {
             let pods: Vec<Key> = in_namespace(&self.cluster.pods, &name).map(|(key, _)| key.clone()).collect();
             self.recount(&pods, |cluster| set_entry(&mut cluster.namespaces, name, labels));
         }
     }
 
-    pub(super) fn set_sandbox(&mut self, interface: &str, sandbox: Option<Sandbox>) {
+    pub(crate) fn set_sandbox(&mut self, interface: &str, sandbox: Option<Sandbox>) {
         if let Some(old) = self.sandboxes.remove(interface) {
             self.recount(std::slice::from_ref(&old.pod), |cluster| {
                 let mut interfaces = cluster.local.remove(&old.pod).unwrap_or_default();
@@ -171,19 +171,19 @@ impl Engine {
         self.dirty.insert(interface.to_owned());
     }
 
-    pub(super) fn replace_policies(&mut self, list: BTreeMap<Key, Policy>) {
+    pub(crate) fn replace_policies(&mut self, list: BTreeMap<Key, Policy>) {
         self.policies = list;
         self.dirty.extend(self.sandboxes.keys().cloned());
     }
 
-    pub(super) fn replace_pods(&mut self, mut list: BTreeMap<Key, Pod>) {
+    pub(crate) fn replace_pods(&mut self, mut list: BTreeMap<Key, Pod>) {
         list.extend(self.cluster.pods.get(&dns_key()).map(|dns| (dns_key(), dns.clone())));
         for (key, pod) in replacement(&self.cluster.pods, list) {
             self.set_pod(key, pod);
         }
     }
 
-    pub(super) fn replace_namespaces(&mut self, list: BTreeMap<String, Labels>) {
+    pub(crate) fn replace_namespaces(&mut self, list: BTreeMap<String, Labels>) {
         for (name, labels) in replacement(&self.cluster.namespaces, list) {
             self.set_namespace(name, labels);
         }
@@ -203,20 +203,20 @@ impl Engine {
     }
 
     /// Forgets what the kernel has, so that the next operations fill an empty table.
-    pub(super) fn forget_kernel(&mut self) {
+    pub(crate) fn forget_kernel(&mut self) {
         (self.bindings, self.chains, self.sets) = Default::default();
         self.dirty.extend(self.sandboxes.keys().cloned());
     }
 
     /// The policies that select a pod of this node and were cut short.
-    pub(super) fn truncated_policies(&self) -> impl Iterator<Item = (&Key, &Policy)> {
+    pub(crate) fn truncated_policies(&self) -> impl Iterator<Item = (&Key, &Policy)> {
         let in_use = |policy: &Policy| policy.chains.values().any(|chain| self.chains.contains_key(&chain.name));
         self.policies.iter().filter(move |(_, policy)| policy.left_out > 0 && in_use(policy))
     }
 
     /// What brings the kernel from the state of the last call to the current one. Everything is added before anything
     /// refers to it, and deleted after nothing does.
-    pub(super) fn take_operations(&mut self) -> Vec<Operation> {
+    pub(crate) fn take_operations(&mut self) -> Vec<Operation> {
         let (mut operations, mut released) = (Vec::new(), Vec::new());
         for interface in std::mem::take(&mut self.dirty) {
             for direction in Direction::BOTH {

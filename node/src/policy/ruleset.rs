@@ -12,7 +12,7 @@ use crate::proxy::nft;
 /// Of both families, since pods can reach their node by IPv6 link-local addresses.
 pub(crate) const TABLE: &str = "inet quorate_policy";
 /// A chain that has rules as long as the table is intact.
-pub(super) const EGRESS_CHAIN: &str = "from_pod";
+pub(crate) const EGRESS_CHAIN: &str = "from_pod";
 /// Elements in one statement: nft parses long lists slowly.
 const ELEMENTS_PER_STATEMENT: usize = 512;
 
@@ -21,7 +21,7 @@ const ELEMENTS_PER_STATEMENT: usize = 512;
 /// The hooks see destinations after the proxy has translated them and sources before they are masqueraded. Each
 /// direction has a base chain of its own, so a connection must be accepted by both. The node's own traffic to its pods
 /// passes neither hook, so probes always work.
-pub(super) fn skeleton(own_dns: Option<Ipv4Addr>) -> String {
+pub(crate) fn skeleton(own_dns: Option<Ipv4Addr>) -> String {
     let established = "ct state established,related accept";
     // A pod that the proxy sends back to itself.
     let hairpin = "iifname \"qpod*\" fib daddr . iif oif exists accept";
@@ -60,7 +60,7 @@ pub(super) fn skeleton(own_dns: Option<Ipv4Addr>) -> String {
     lines.join("\n") + "\n"
 }
 
-pub(super) fn statements(operations: &[Operation]) -> String {
+pub(crate) fn statements(operations: &[Operation]) -> String {
     operations.iter().map(ToString::to_string).collect()
 }
 

@@ -7,25 +7,25 @@ use quorate_api::selector::{LabelSelector, Operator};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::network::catalog::Protocol;
+use crate::catalog::Protocol;
 
-pub(super) type Labels = BTreeMap<String, String>;
+pub(crate) type Labels = BTreeMap<String, String>;
 /// Namespace and name.
-pub(super) type Key = (String, String);
-pub(super) type PortName = (Protocol, String);
+pub(crate) type Key = (String, String);
+pub(crate) type PortName = (Protocol, String);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Pod {
-    pub(super) labels: Labels,
+pub(crate) struct Pod {
+    pub(crate) labels: Labels,
     /// From the status. `None` for a pod of this node, whose sandbox has the address first, and for a pod that has
     /// ended, whose address may be another's by now.
-    pub(super) address: Option<Ipv4Addr>,
-    pub(super) ports: Vec<(PortName, u16)>,
+    pub(crate) address: Option<Ipv4Addr>,
+    pub(crate) ports: Vec<(PortName, u16)>,
 }
 
 impl Pod {
     /// `None` for a pod in the host's network: its traffic counts as its node's.
-    pub(super) fn of(object: &Value, own_node: &str) -> Option<Self> {
+    pub(crate) fn of(object: &Value, own_node: &str) -> Option<Self> {
         let (spec, status) = (&object["spec"], &object["status"]);
         if spec["hostNetwork"] == true {
             return None;
@@ -47,49 +47,49 @@ impl Pod {
     }
 }
 
-pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-pub(super) fn labels_of(object: &Value) -> Labels {
+pub(crate) fn labels_of(object: &Value) -> Labels {
     let labels = object["metadata"]["labels"].as_object().into_iter().flatten();
     labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
 /// A name for the kernel that derives from `content`. With 128 bits, no tenant can make it collide with another's.
-pub(super) fn content_name(prefix: &str, content: &str) -> String {
+pub(crate) fn content_name(prefix: &str, content: &str) -> String {
     let number = Sha256::digest(content).iter().take(16).fold(0u128, |number, byte| number << 8 | u128::from(*byte));
     format!("{prefix}_{number:032x}")
 }
 
 #[derive(Debug, Clone)]
-pub(super) enum Namespaces {
+pub(crate) enum Namespaces {
     Named(String),
     Matching(LabelSelector),
 }
 
 /// One entry of `from` or `to` that names pods.
 #[derive(Debug, Clone)]
-pub(super) struct Peer {
-    pub(super) namespaces: Namespaces,
-    pub(super) pods: LabelSelector,
+pub(crate) struct Peer {
+    pub(crate) namespaces: Namespaces,
+    pub(crate) pods: LabelSelector,
 }
 
 /// A member of a set: an address, or for named ports an address with a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Element {
-    pub(super) address: Ipv4Addr,
-    pub(super) port: Option<(Protocol, u16)>,
+pub(crate) struct Element {
+    pub(crate) address: Ipv4Addr,
+    pub(crate) port: Option<(Protocol, u16)>,
 }
 
 /// A pod with everything that decides whether a selection holds it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Candidate<'a> {
-    pub(super) namespace: &'a str,
+pub(crate) struct Candidate<'a> {
+    pub(crate) namespace: &'a str,
     /// `None` until the namespace has been seen.
-    pub(super) namespace_labels: Option<&'a Labels>,
-    pub(super) pod: &'a Pod,
-    pub(super) address: Ipv4Addr,
+    pub(crate) namespace_labels: Option<&'a Labels>,
+    pub(crate) pod: &'a Pod,
+    pub(crate) address: Ipv4Addr,
 }
 
 /// Positions of peers by a label that they require, so that a pod is compared with few of 10,000 peers.
@@ -117,12 +117,12 @@ impl Index {
 
 /// The pods that match any of a list of peers; with port names, those ports of them.
 #[derive(Debug)]
-pub(super) struct Selection {
+pub(crate) struct Selection {
     /// The name of its set.
-    pub(super) name: String,
-    pub(super) port_names: BTreeSet<PortName>,
+    pub(crate) name: String,
+    pub(crate) port_names: BTreeSet<PortName>,
     /// The namespace that holds all of its pods, if there is one.
-    pub(super) only_in: Option<String>,
+    pub(crate) only_in: Option<String>,
     peers: Vec<Peer>,
     by_pod_label: Index,
     by_namespace_label: Index,
@@ -130,7 +130,7 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn new(peers: Vec<Peer>, port_names: BTreeSet<PortName>) -> Self {
+    pub(crate) fn new(peers: Vec<Peer>, port_names: BTreeSet<PortName>) -> Self {
         let (mut by_pod_label, mut by_namespace_label, mut unindexed) = (Index::default(), Index::default(), vec![]);
         let mut scopes = BTreeSet::new();
         for (position, peer) in peers.iter().enumerate() {
@@ -151,7 +151,7 @@ impl Selection {
     }
 
     /// What the pod contributes to the set.
-    pub(super) fn elements(&self, candidate: Candidate<'_>) -> Vec<Element> {
+    pub(crate) fn elements(&self, candidate: Candidate<'_>) -> Vec<Element> {
         let address = candidate.address;
         if !self.holds(candidate) {
             return Vec::new();

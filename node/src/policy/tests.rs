@@ -14,7 +14,7 @@ use super::compile::{Chain, Direction, Interval, MAX_PORT_LISTS, Policy, Ports, 
 use super::engine::{Engine, Operation, Sandbox};
 use super::ruleset::statements;
 use super::selection::{Element, Key, Pod, items, labels_of};
-use crate::network::catalog::Protocol;
+use crate::catalog::Protocol;
 
 const NAMESPACES: [&str; 2] = ["x", "y"];
 const PODS: u8 = 6;

@@ -10,9 +10,9 @@ use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
 use super::http;
-use crate::pod::expansion::{Budget, TooLong, expand};
-use crate::runtime::proto::health::health_check_response::ServingStatus;
-use crate::runtime::proto::health::{HealthCheckRequest, health_client::HealthClient};
+use crate::pod_spec::expansion::{Budget, TooLong, expand};
+use crate::proto::health::health_check_response::ServingStatus;
+use crate::proto::health::{HealthCheckRequest, health_client::HealthClient};
 use crate::runtime::{Runtime, RuntimeError};
 
 /// Output of a failed command that is shown.
@@ -93,12 +93,8 @@ impl Check {
         Self { runtime: runtime.clone(), env: env.clone(), container_id: container_id.to_owned(), timeout, action }
     }
 
-    pub async fn run(&self) -> Verdict {
-        self.run_with_warning().await.0
-    }
-
     /// The warning is that of a redirect that was not followed, which counts as a success.
-    pub(super) async fn run_with_warning(&self) -> (Verdict, Option<String>) {
+    pub(crate) async fn perform(&self) -> (Verdict, Option<String>) {
         let verdict = match &self.action {
             Action::Exec(exec) => self.exec(exec).await,
             Action::Assume => Verdict::Healthy,
@@ -149,7 +145,7 @@ impl Check {
     }
 
     async fn http(&self, request: &http::Request) -> (Verdict, Option<String>) {
-        let verdict = match self.env.clock.timeout(self.timeout, http::get_with_text(request)).await {
+        let verdict = match self.env.clock.timeout(self.timeout, http::fetch(request)).await {
             Ok(Ok((answer, text))) if (200..400).contains(&answer.status) => {
                 let warning = format!("Probe terminated redirects, Response body: {text}");
                 return (Verdict::Healthy, (answer.status >= 300).then_some(warning));
@@ -249,7 +245,7 @@ mod tests {
             let probe = serde_json::json!({kind: {"host": target.ip(), "port": target.port()}});
             let probe = serde_json::from_value(probe).unwrap();
             let check = Check::new(&runtime, &env, &ContainerSpec::default(), &probe, "c", Some(target.ip()));
-            assert_eq!(check.run().await, Verdict::Healthy, "{kind}");
+            assert_eq!(check.perform().await.0, Verdict::Healthy, "{kind}");
             assert_eq!(listener.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock, "{kind}");
         }
     }

@@ -13,6 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::check::shown;
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::probes::get;
 use crate::trust::{Trust, client_config};
 
 /// A check sends at most this many requests while it follows redirects.
@@ -84,13 +86,9 @@ fn resolve(base: &str, reference: &str) -> String {
     }
 }
 
-/// Follows redirects on the same host. A redirect to another host is itself the answer.
-pub async fn get(request: &Request) -> Result<Answer, GetError> {
-    Ok(get_with_text(request).await?.0)
-}
-
-/// Also returns the beginning of the body, if the answer is a redirect.
-pub(super) async fn get_with_text(request: &Request) -> Result<(Answer, String), GetError> {
+/// Follows redirects on the same host. A redirect to another host is itself the answer, and comes with the beginning of
+/// its body.
+pub(crate) async fn fetch(request: &Request) -> Result<(Answer, String), GetError> {
     let mut request = request.clone();
     for _ in 0..REQUESTS_MAX {
         let (status, location, text) = Box::pin(get_once(&request)).await?;

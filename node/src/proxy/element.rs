@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 
-use crate::network::catalog::Protocol;
+use crate::catalog::Protocol;
 
 /// Names a pool of endpoints in the kernel (a packet mark while the first packet is looked up).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -12,10 +12,10 @@ use k8s_openapi::api::core::v1 as core;
 use quorate_env::Env;
 use quorate_reflector::{Config, Event, watcher};
 
-use super::exposure::Exposure;
 use super::nft::{self, NftError};
 use super::source_ranges::SourceRanges;
-use crate::network::catalog::{ServiceKey, service_from};
+use crate::catalog::exposure::Exposure;
+use crate::catalog::{ServiceKey, service_from};
 
 const TABLE: &str = "ip quorate_firewall";
 /// The table is written again this often, in case something has flushed the ruleset.

@@ -20,7 +20,7 @@ use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::network::catalog::{Group, ServiceKey};
+use crate::catalog::{Group, ServiceKey};
 
 /// Connections of one port that are served at once; further ones wait in the socket's backlog.
 const MAX_CONNECTIONS: usize = 64;

@@ -10,7 +10,7 @@ use ipnet::Ipv4Net;
 
 use super::element::{Backend, Chain, DROP_POOL, EndpointId, Key, PoolId, Value};
 use super::plan::{HostPort, Plan, Pool, PoolName, Target};
-use crate::network::catalog::ServiceKey;
+use crate::catalog::ServiceKey;
 
 /// Who wants an element.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

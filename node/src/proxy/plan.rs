@@ -8,7 +8,9 @@ use ipnet::Ipv4Net;
 
 use super::element::{Backend, Key, Verdict};
 use super::topology::Hints;
-use crate::network::catalog::{Group, Kind, Protocol, Service, ServicePort};
+use crate::catalog::{Group, Kind, Protocol, Service, ServicePort};
+#[expect(deprecated, reason = "released path")]
+pub use crate::compat::network::plan;
 
 /// Endpoints of one port that are programmed; the rest gets no traffic from this node.
 pub const MAX_BACKENDS: usize = 4096;
@@ -61,13 +63,8 @@ pub enum Target {
     Blocked(Verdict),
 }
 
-/// Desired state of `service`, given its endpoints.
-pub fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from: &Viewpoint) -> Plan {
-    plan_with_hints(service, groups, from, &Hints::default())
-}
-
-/// As [`plan`], but traffic stays on this node or in its zone where the endpoints' hints say so.
-pub(crate) fn plan_with_hints<'a>(
+/// Desired state of `service`, given its endpoints. Traffic stays on this node or in its zone where their hints say so.
+pub(crate) fn plan_service<'a>(
     service: &Service,
     groups: impl Iterator<Item = &'a Group>,
     from: &Viewpoint,

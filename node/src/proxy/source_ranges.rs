@@ -7,9 +7,9 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use super::element::Key;
-use super::exposure::Exposure;
 use super::nft;
-use crate::network::catalog::{Service, ServiceKey};
+use crate::catalog::exposure::Exposure;
+use crate::catalog::{Service, ServiceKey};
 
 pub(crate) const TABLE: &str = "ip quorate_sources";
 /// Before the proxy translates the destination (-100), after connection tracking (-200).

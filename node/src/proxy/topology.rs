@@ -3,48 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-
 use super::element::Backend;
-use crate::network::catalog::ServiceKey;
-
-const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
-
-/// The hints of one slice.
-#[derive(Debug)]
-pub(crate) struct SliceHints {
-    pub(crate) service: ServiceKey,
-    endpoints: Vec<EndpointHints>,
-    /// It is for DNS alone.
-    pub(crate) is_headless: bool,
-}
-
-#[derive(Debug)]
-struct EndpointHints {
-    address: Ipv4Addr,
-    nodes: Vec<String>,
-    zones: Vec<String>,
-}
-
-impl SliceHints {
-    /// `None` if it is not headless and no endpoint has hints.
-    pub(crate) fn of(slice: &EndpointSlice, service: &ServiceKey) -> Option<Self> {
-        let endpoints: Vec<EndpointHints> = slice.endpoints.iter().flatten().filter_map(EndpointHints::of).collect();
-        let is_headless = slice.metadata.labels.iter().any(|labels| labels.contains_key(HEADLESS_LABEL));
-        (is_headless || !endpoints.is_empty()).then(|| Self { service: service.clone(), endpoints, is_headless })
-    }
-}
-
-impl EndpointHints {
-    fn of(endpoint: &Endpoint) -> Option<Self> {
-        let hints = endpoint.hints.as_ref()?;
-        Some(Self {
-            address: endpoint.addresses.first()?.parse().ok()?,
-            nodes: hints.for_nodes.iter().flatten().map(|node| node.name.clone()).collect(),
-            zones: hints.for_zones.iter().flatten().map(|zone| zone.name.clone()).collect(),
-        })
-    }
-}
+use crate::catalog::EndpointHints;
 
 /// For each endpoint of a Service that has hints of a kind: whether they name this node, or its zone.
 #[derive(Debug, Default)]
@@ -54,9 +14,13 @@ pub(crate) struct Hints {
 }
 
 impl Hints {
-    pub(crate) fn seen_from<'a>(slices: impl Iterator<Item = &'a SliceHints>, node: &str, zone: Option<&str>) -> Self {
+    pub(crate) fn seen_from<'a>(
+        endpoints: impl Iterator<Item = &'a EndpointHints>,
+        node: &str,
+        zone: Option<&str>,
+    ) -> Self {
         let mut hints = Self::default();
-        for endpoint in slices.flat_map(|slice| &slice.endpoints) {
+        for endpoint in endpoints {
             if !endpoint.nodes.is_empty() {
                 hints.node.insert(endpoint.address, endpoint.nodes.iter().any(|name| name == node));
             }
@@ -91,12 +55,11 @@ mod tests {
             nodes: vec![node.into()],
             zones: vec![zone.into()],
         };
-        let endpoints = vec![endpoint(1, "a1", "a"), endpoint(2, "a2", "a"), endpoint(3, "b1", "b")];
-        let slices = [SliceHints { service: ServiceKey::new("default", "web"), endpoints, is_headless: false }];
+        let endpoints = [endpoint(1, "a1", "a"), endpoint(2, "a2", "a"), endpoint(3, "b1", "b")];
         let chosen = |node, zone, ready: &[u8]| -> Vec<u8> {
             let mut ready =
                 ready.iter().map(|last| Backend { address: Ipv4Addr::new(10, 0, 0, *last), port: 80 }).collect();
-            Hints::seen_from(slices.iter(), node, zone).narrow(&mut ready);
+            Hints::seen_from(endpoints.iter(), node, zone).narrow(&mut ready);
             ready.iter().map(|backend| backend.address.octets()[3]).collect()
         };
         assert_eq!(chosen("a1", Some("a"), &[1, 2, 3]), [1]);

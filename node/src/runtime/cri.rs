@@ -14,20 +14,16 @@ use quorate_env::{Clock, Scope, blocking};
 use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
-use super::proto::events::{SubscribeRequest, events_client::EventsClient};
-use super::proto::{self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient};
 use super::{
     ANNOTATION_IMAGE, ANNOTATION_MESSAGE_FILE, Container, ContainerState, ExecOutput, Image, LABEL_CONTAINER_NAME,
     LABEL_NODE, LABEL_POD_UID, PodObservation, RuntimeError, RuntimeStatus, RuntimeVersion, Sandbox, Streams, Usage,
     nanos,
 };
+use crate::proto::events::{SubscribeRequest, events_client::EventsClient};
+use crate::proto::{self, image_service_client::ImageServiceClient, runtime_service_client::RuntimeServiceClient};
 
-mod devices;
 mod kernel_log;
 mod storage;
-
-pub(crate) use devices::Device;
-pub(crate) use storage::SnapshotMount;
 
 /// A call that should be quick.
 const CALL_LIMIT: Duration = Duration::from_secs(30);
@@ -297,17 +293,13 @@ impl CriRuntime {
         read().await
     }
 
-    pub async fn run_sandbox(&self, config: proto::PodSandboxConfig) -> Result<String, RuntimeError> {
-        self.run_sandbox_with(config, String::new()).await
-    }
-
-    pub(crate) async fn run_sandbox_with(
+    pub(crate) async fn run_pod_sandbox(
         &self,
         config: proto::PodSandboxConfig,
         runtime_handler: String,
     ) -> Result<String, RuntimeError> {
         let request = proto::RunPodSandboxRequest { config: Some(config), runtime_handler };
-        Ok(self.call(SANDBOX_LIMIT, self.runtime.clone().run_pod_sandbox(request)).await?.pod_sandbox_id)
+        Ok(self.call(SANDBOX_LIMIT, Box::pin(self.runtime.clone().run_pod_sandbox(request))).await?.pod_sandbox_id)
     }
 
     pub async fn stop_sandbox(&self, id: &str) -> Result<(), RuntimeError> {
@@ -320,7 +312,7 @@ impl CriRuntime {
         gone_is_done(self.call(SANDBOX_LIMIT, self.runtime.clone().remove_pod_sandbox(request)).await)
     }
 
-    pub async fn create_container(
+    pub(crate) async fn create_in_sandbox(
         &self,
         sandbox_id: &str,
         config: proto::ContainerConfig,
@@ -352,7 +344,11 @@ impl CriRuntime {
         id: &str,
         limits: proto::LinuxContainerResources,
     ) -> Result<(), RuntimeError> {
-        let request = proto::UpdateContainerResourcesRequest { container_id: id.to_owned(), linux: Some(limits) };
+        let request = proto::UpdateContainerResourcesRequest {
+            container_id: id.to_owned(),
+            linux: Some(limits),
+            ..Default::default()
+        };
         self.call(CALL_LIMIT, self.runtime.clone().update_container_resources(request)).await.map(|_| ())
     }
 
@@ -423,9 +419,9 @@ impl CriRuntime {
         Ok(answer.image.map(image_from))
     }
 
-    pub async fn pull_image(&self, image: &str, auth: Option<proto::AuthConfig>) -> Result<String, RuntimeError> {
+    pub(crate) async fn pull(&self, image: &str, auth: Option<proto::AuthConfig>) -> Result<String, RuntimeError> {
         let request = proto::PullImageRequest { image: Some(image_spec(image)), auth, sandbox_config: None };
-        Ok(self.call(PULL_LIMIT, self.images.clone().pull_image(request)).await?.image_ref)
+        Ok(self.call(PULL_LIMIT, Box::pin(self.images.clone().pull_image(request))).await?.image_ref)
     }
 
     pub async fn exec_url(&self, id: &str, command: Vec<String>, streams: Streams) -> Result<String, RuntimeError> {

@@ -4,7 +4,6 @@
 use parking_lot::Mutex;
 
 use crate::config::{Config, RuntimeChoice};
-use crate::containerd;
 
 /// How a containerd answers that has no CRI.
 const NO_CRI: &str = "unknown service runtime.v1";
@@ -39,7 +38,7 @@ impl RuntimeHealth {
             RuntimeChoice::Private => {
                 let log = config.containerd_dir().join("containerd.log");
                 let advice = format!("it is started again if it has ended; its log is {}", log.display());
-                (containerd::socket(config).display().to_string(), advice)
+                (config.containerd_socket().display().to_string(), advice)
             }
             RuntimeChoice::Simulated => (String::new(), String::new()),
         };

@@ -15,12 +15,11 @@ use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use quorate_env::{Clock, Env};
 
-use crate::pod::memory::after;
-
 use super::{
     ANNOTATION_IMAGE, Container, ContainerState, ExecOutput, Image, LABEL_CONTAINER_NAME, LABEL_NODE, LABEL_POD_UID,
-    PodObservation, RuntimeError, RuntimeStatus, RuntimeVersion, Sandbox, proto,
+    PodObservation, RuntimeError, RuntimeStatus, RuntimeVersion, Sandbox,
 };
+use crate::proto;
 
 pub mod life;
 mod usage;
@@ -92,7 +91,8 @@ impl Held {
     fn advance(&mut self, clock: &Clock) {
         let Some((life, started)) = self.life.zip(self.container.started_at) else { return };
         if self.life_left(clock.now()) == Some(Duration::ZERO) {
-            self.end(after(started, life.span).min(clock.wall()), life.exit_code);
+            let due = started.saturating_add(life.span).unwrap_or(Timestamp::MAX);
+            self.end(due.min(clock.wall()), life.exit_code);
         }
     }
 }
@@ -150,7 +150,7 @@ impl SimulatedRuntime {
         Ok(pods)
     }
 
-    pub async fn run_sandbox(&self, config: proto::PodSandboxConfig) -> Result<String, RuntimeError> {
+    pub(crate) async fn run_pod_sandbox(&self, config: proto::PodSandboxConfig) -> Result<String, RuntimeError> {
         let metadata = config.metadata.unwrap_or_default();
         let host_network = config
             .linux
@@ -201,7 +201,7 @@ impl SimulatedRuntime {
         Ok(())
     }
 
-    pub async fn create_container(
+    pub(crate) async fn create_in_sandbox(
         &self,
         sandbox_id: &str,
         config: proto::ContainerConfig,
@@ -291,7 +291,7 @@ impl SimulatedRuntime {
         Ok(self.state.lock().images.get(name).map(|name| image(name)))
     }
 
-    pub async fn pull_image(&self, name: &str, _auth: Option<proto::AuthConfig>) -> Result<String, RuntimeError> {
+    pub(crate) async fn pull(&self, name: &str, _auth: Option<proto::AuthConfig>) -> Result<String, RuntimeError> {
         if name.contains(MISSING_IMAGE) {
             return Err(RuntimeError::NotFound(format!("failed to resolve reference \"{name}\": not found")));
         }
@@ -317,7 +317,7 @@ impl SimulatedRuntime {
     fn new_id(&self) -> String {
         let mut bytes = [0; 32];
         self.env.random.fill(&mut bytes);
-        crate::machine::hex(&bytes)
+        crate::hex::encode(&bytes)
     }
 }
 

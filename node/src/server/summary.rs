@@ -17,8 +17,8 @@ use super::{Node, Refusal};
 use crate::machine::{FileSystem, Levels, memory_use};
 use crate::pod::config::Amounts;
 use crate::pod::{PodKey, container};
-use crate::runtime::Usage;
-use crate::stats::{Collector, Disk, PodStats, node_usage};
+use crate::runtime::{Disk, Usage};
+use crate::stats::{Collector, PodStats, node_usage};
 
 /// CPU rates over less time than this are noise, so the previous rate is reported again.
 const RATE_WINDOW_MIN: Duration = Duration::from_secs(1);

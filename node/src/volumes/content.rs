@@ -9,8 +9,8 @@ use k8s_openapi::api::core::v1::{
 
 use super::{KeptToken, VolumeError, Volumes, trust_bundle};
 use crate::objects::ObjectError;
-use crate::pod::PodKey;
-use crate::pod::fields::{self, Addresses};
+use crate::pod_spec::PodKey;
+use crate::pod_spec::fields::{self, Addresses};
 
 /// Of one volume, which is gathered in memory. An object has 1 MiB at most, but a pod may name it any number of times.
 const PAYLOAD_BYTES_MAX: usize = 64 << 20;
@@ -59,7 +59,7 @@ impl Payload {
     /// A credential is private to the pod's user or `fsGroup`, if the pod names one; `mode` applies otherwise.
     fn put_credential(&mut self, pod: &Pod, path: &str, text: String, mode: i32) -> Result<(), VolumeError> {
         let owner = common_user(pod);
-        let has_group = crate::pod::spec(pod).security_context.as_ref().is_some_and(|own| own.fs_group.is_some());
+        let has_group = crate::pod_spec::spec(pod).security_context.as_ref().is_some_and(|own| own.fs_group.is_some());
         self.put(path, text.into_bytes(), if owner.is_some() || has_group { CREDENTIAL_MODE } else { mode })?;
         self.owners.extend(owner.map(|owner| (path.to_owned(), owner)));
         Ok(())
@@ -69,7 +69,7 @@ impl Payload {
 /// The `runAsUser` of all containers, if they have the same. Ephemeral ones do not count: a debugger would change the files of
 /// a running pod.
 fn common_user(pod: &Pod) -> Option<u32> {
-    let spec = crate::pod::spec(pod);
+    let spec = crate::pod_spec::spec(pod);
     let default = spec.security_context.as_ref().and_then(|own| own.run_as_user);
     let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
     let mut users =
@@ -105,7 +105,7 @@ impl Volumes {
         addresses: &Addresses,
     ) -> Result<Option<Payload>, VolumeError> {
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-        let shares = crate::pod::spec(pod).volumes.iter().flatten().filter(|own| is_content(own)).count();
+        let shares = crate::pod_spec::spec(pod).volumes.iter().flatten().filter(|own| is_content(own)).count();
         let mut payload = Payload { shares, ..Payload::default() };
         if let Some(source) = &volume.config_map {
             let found = self.objects.config_map(namespace, &source.name).await;

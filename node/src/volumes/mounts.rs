@@ -9,10 +9,9 @@ use quorate_env::blocking;
 use super::persistent::is_persistent;
 use super::subpath::{self, SubPathError};
 use super::{Volumes, content};
-use crate::pod::PodKey;
-use crate::pod::expansion::{Budget, TooLong, expand, missing};
-use crate::runtime::cri::Device;
-use crate::runtime::proto::{Mount, MountPropagation};
+use crate::pod_spec::PodKey;
+use crate::pod_spec::expansion::{Budget, TooLong, expand, missing};
+use crate::proto::{Device, Mount, MountPropagation};
 
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
@@ -50,7 +49,7 @@ pub enum ReadError {
 }
 
 impl Volumes {
-    pub fn mounts(
+    pub(crate) fn container_mounts(
         &self,
         pod: &Pod,
         container: &ContainerSpec,

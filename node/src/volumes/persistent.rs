@@ -11,20 +11,22 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope, blocking};
+use quorate_reflector::client::{Client, Resource, text};
 use tokio::sync::OwnedMutexGuard;
 
+pub(crate) use self::error::PersistentError;
 use self::record::Record;
-use super::rest::{Rest, text};
-use super::{SetUpError, VolumeError};
+use super::{Failure, SetUpFailure};
 use crate::config::{Config, RuntimeChoice};
 use crate::csi::Drivers;
 use crate::events::{Level, Recorder};
 use crate::objects::Objects;
-use crate::pod::PodKey;
+use crate::pod_spec::PodKey;
 
 mod claim;
 mod csi;
 mod directories;
+mod error;
 mod expansion;
 mod local;
 pub(crate) mod node_object;
@@ -33,7 +35,8 @@ mod record;
 
 /// How often a mounted volume is checked for free space, expanded and republished.
 const CHECK_PERIOD: SignedDuration = SignedDuration::from_secs(60);
-const NO_PLUGIN: &str = "only local, hostPath and csi volumes can be mounted; use a CSI driver";
+const NODES: Resource = Resource::new("v1", "nodes", "Node");
+const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
 
 /// A mounted volume of the built-in class.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +53,7 @@ pub(crate) struct Persistent {
     root: PathBuf,
     is_simulated: bool,
     objects: Objects,
-    rest: Rest,
+    api: Client,
     events: Recorder,
     env: Env,
     drivers: Drivers,
@@ -73,24 +76,31 @@ pub(crate) fn is_persistent(volume: &Volume) -> bool {
 }
 
 /// The error of a persistent volume, named by its source.
-pub(super) fn error(pod: &Pod, volume: &Volume, why: String) -> VolumeError {
-    let path = match claim::name(pod, volume) {
-        Some(name) => format!("persistentvolumeclaim {name:?}"),
-        None => "inline CSI volume".to_owned(),
-    };
-    VolumeError::Io { path, source: std::io::Error::other(why) }
+pub(super) fn failure(pod: &Pod, volume: &Volume, cause: PersistentError) -> Failure {
+    match claim::name(pod, volume) {
+        Some(name) => Failure::Claim { name, cause },
+        None => Failure::Inline(cause),
+    }
+}
+
+/// A name from a user's object, checked before it becomes part of a URL or a file path.
+fn checked(name: &str) -> Result<&str, PersistentError> {
+    let is_valid = quorate_api::validate::dns1123_subdomain(&name.to_lowercase()).is_empty();
+    if is_valid { Ok(name) } else { Err(PersistentError::InvalidName(name.to_owned())) }
 }
 
 /// For a simulated node: refuses the claims that a real node would refuse without looking at the machine.
-pub(crate) async fn check(objects: &Objects, env: &Env, node: &str, pod: &Pod) -> Result<(), SetUpError> {
-    let rest = Rest::new(objects.client(), env.clock.clone());
+pub(crate) async fn check(objects: &Objects, env: &Env, node: &str, pod: &Pod) -> Result<(), SetUpFailure> {
+    let api = Client::new(objects.client(), env.clone());
     for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
         let is_foreign = |bound: &claim::Bound| {
             ["local", "hostPath", "csi"].iter().all(|own| bound.volume["spec"].get(own).is_none())
         };
-        let resolved = Box::pin(claim::resolve(&rest, env, node, (pod, volume), false)).await;
-        if let Some(why) = resolved.map_or_else(Some, |bound| bound.filter(is_foreign).map(|_| NO_PLUGIN.to_owned())) {
-            return Err(SetUpError { volume: volume.name.clone(), source: error(pod, volume, why) });
+        let resolved = Box::pin(claim::resolve(&api, node, (pod, volume), false)).await;
+        if let Some(cause) =
+            resolved.map_or_else(Some, |bound| bound.filter(is_foreign).map(|_| PersistentError::NoPlugin))
+        {
+            return Err(SetUpFailure { volume: volume.name.clone(), source: failure(pod, volume, cause) });
         }
     }
     Ok(())
@@ -114,14 +124,14 @@ impl Persistent {
                 tracing::warn!(%error, "cannot record the node's first start; a volume that a reinstallation lost is not noticed");
             }
         }
-        let rest = Rest::new(objects.client(), env.clock.clone());
+        let api = Client::new(objects.client(), env.clone());
         let this = Arc::new(Self {
-            drivers: Drivers::new(config.name.clone(), &root, rest.clone(), env.clock.clone()),
+            drivers: Drivers::new(config.name.clone(), &root, api.clone(), env.clock.clone()),
             node: config.name.clone(),
             root,
             is_simulated,
             objects: objects.clone(),
-            rest,
+            api,
             events: events.clone(),
             env: env.clone(),
             records: Mutex::new(records),
@@ -164,7 +174,7 @@ impl Persistent {
         self.record(uid, volume).filter(|own| own.is_ready).map(|own| (own.path, own.read_only))
     }
 
-    async fn keep(&self, at: Use<'_>, record: &Record) -> Result<(), String> {
+    async fn keep(&self, at: Use<'_>, record: &Record) -> Result<(), PersistentError> {
         let key = (at.uid.to_owned(), at.volume.name.clone());
         let (directory, name, stored) = (self.pod_dir(at.uid), at.volume.name.clone(), record.clone());
         blocking(move || record::store(&directory, &name, &stored)).await?;
@@ -187,19 +197,17 @@ impl Persistent {
     }
 
     /// Makes the volume ready for the pod's containers. Doing it again restores mounts that a reboot has removed.
-    pub(super) async fn set_up(&self, pod: &Pod, volume: &Volume) -> Result<(), String> {
+    pub(super) async fn set_up(&self, pod: &Pod, volume: &Volume) -> Result<(), PersistentError> {
         let uid = PodKey::of(pod).uid;
         let at = Use { pod, uid: &uid, volume };
         let known = self.record(&uid, &volume.name);
-        let bound = claim::resolve(&self.rest, &self.env, &self.node, (pod, volume), known.is_some()).await?;
+        let bound = claim::resolve(&self.api, &self.node, (pod, volume), known.is_some()).await?;
         let id = csi::id(at, bound.as_ref()).unwrap_or_else(|| {
-            bound.as_ref().map(|own| text(&own.volume["metadata"]["name"])).unwrap_or_default().to_owned()
+            bound.as_ref().map(|own| text(&own.volume, "/metadata/name")).unwrap_or_default().to_owned()
         });
         let _alone = self.lock(&id).await;
         if known.is_none() && bound.as_ref().is_some_and(claim::Bound::is_for_one_pod) && self.is_shared(&uid, &id) {
-            return Err(
-                "the volume uses the ReadWriteOncePod access mode and is already in use by another pod".to_owned()
-            );
+            return Err(PersistentError::SinglePod);
         }
         let mut record = known.unwrap_or_else(|| Record::new(id, at, bound.as_ref()));
         let takes_group = match bound.as_ref().filter(|bound| bound.volume["spec"].get("csi").is_none()) {
@@ -222,7 +230,7 @@ impl Persistent {
     }
 
     /// Does the periodic work on a mounted volume if it is due.
-    pub(super) async fn refresh(&self, pod: &Pod, volume: &Volume) -> Result<(), String> {
+    pub(super) async fn refresh(&self, pod: &Pod, volume: &Volume) -> Result<(), PersistentError> {
         let uid = PodKey::of(pod).uid;
         let at = Use { pod, uid: &uid, volume };
         let now = self.env.clock.wall();
@@ -235,7 +243,7 @@ impl Persistent {
         let outcome = if record.csi.as_ref().is_some_and(|csi| csi.is_refreshed) {
             self.set_up(pod, volume).await
         } else if record.is_expandable && record.csi.is_some() {
-            match claim::resolve(&self.rest, &self.env, &self.node, (pod, volume), true).await {
+            match claim::resolve(&self.api, &self.node, (pod, volume), true).await {
                 Ok(Some(bound)) if bound.awaits_expansion() => self.set_up(pod, volume).await,
                 resolved => resolved.map(drop),
             }
@@ -278,7 +286,7 @@ impl Persistent {
     }
 
     /// Gives back every volume of the pod, and deletes no data. One that fails does not keep the others.
-    pub(super) async fn tear_down(&self, uid: &str) -> Result<(), VolumeError> {
+    pub(super) async fn tear_down(&self, uid: &str) -> Result<(), Failure> {
         let own: Vec<_> = self
             .records
             .lock()
@@ -288,16 +296,14 @@ impl Persistent {
             .collect();
         let mut outcome = Ok(());
         for (key, record) in own {
-            let undone = self.undo(&key, &record).await.map_err(|why| VolumeError::Io {
-                path: format!("UnmountVolume failed for volume {:?}: {why}", key.1),
-                source: std::io::Error::other(why),
-            });
+            let undone =
+                self.undo(&key, &record).await.map_err(|cause| Failure::Unmount { volume: key.1.clone(), cause });
             outcome = outcome.and(undone);
         }
         outcome
     }
 
-    async fn undo(&self, key: &(String, String), record: &Record) -> Result<(), String> {
+    async fn undo(&self, key: &(String, String), record: &Record) -> Result<(), PersistentError> {
         let _alone = self.lock(&record.id).await;
         let is_last = !self.records.lock().iter().any(|(other, own)| other != key && own.id == record.id);
         if let Some(publication) = &record.csi {
@@ -309,7 +315,7 @@ impl Persistent {
         if record.csi.is_some()
             && let Err(why) = self.report_in_use().await
         {
-            tracing::debug!(why, "volumesInUse was not written; the next look at the Node object repairs it");
+            tracing::debug!(%why, "volumesInUse was not written; the next look at the Node object repairs it");
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
 //! A machine room in network namespaces: a switch, nodes with the real network part, pods that are bare namespaces.
+#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

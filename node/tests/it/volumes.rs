@@ -1,4 +1,5 @@
 //! Volumes on a real file system.
+#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use quorate_env::{Env, Scope};
+use quorate_node::{AgentConfig, run_agent};
 use serde_json::{Value, json};
 
 use super::{Api, config, phase, pod};
@@ -16,7 +17,7 @@ fn secret(name: &str, password: &str) -> Value {
 async fn an_image_on_the_node_needs_credentials_that_have_pulled_it() {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
-    let agent = quorate_node::run(config(root.path()), Env::real(), scope.clone(), api.client());
+    let agent = run_agent(AgentConfig::new(config(root.path())), Env::real(), scope.clone(), api.client());
     let story = async {
         for (name, password) in [("own", "right"), ("copy", "right"), ("guess", "wrong")] {
             api.put("secrets", secret(name, password));

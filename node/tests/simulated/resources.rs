@@ -3,20 +3,22 @@
 use std::time::Duration;
 
 use quorate_env::{Clock, Env, Scope};
-use quorate_node::Options;
-use quorate_node::eviction::Signal;
+use quorate_node::eviction::{EvictionOptions, Signal};
+use quorate_node::{AgentConfig, run_agent};
 use serde_json::{Value, json};
 
 use super::api::Api;
 use super::{config, phase, pod};
 
 /// Runs a story beside an agent whose node has 256Gi and 64 CPUs, and evicts at 1Gi.
-async fn with_agent(options: Options, story: impl AsyncFnOnce(&Api, &Clock)) {
+async fn with_agent(eviction: EvictionOptions, story: impl AsyncFnOnce(&Api, &Clock)) {
     let root = tempfile::tempdir().unwrap();
     let (api, scope) = (Api::new(), Scope::root("test"));
     let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
     let config = quorate_node::Config { eviction_hard: "memory.available<1Gi".parse().unwrap(), ..config(root.path()) };
-    let agent = quorate_node::run_with(config, options, env.clone(), scope.clone(), api.client());
+    let mut settings = AgentConfig::new(config);
+    settings.eviction = eviction;
+    let agent = run_agent(settings, env.clone(), scope.clone(), api.client());
     let story = async {
         story(&api, &env.clock).await;
         scope.cancel();
@@ -50,7 +52,7 @@ fn condition<'a>(object: &'a Value, kind: &str) -> &'a Value {
 
 #[tokio::test(start_paused = true)]
 async fn memory_pressure_evicts_one_pod_and_its_condition_lasts_five_minutes() {
-    with_agent(Options::default(), async |api, clock| {
+    with_agent(EvictionOptions::default(), async |api, clock| {
         let guaranteed = json!({"cpu": "1", "memory": "120Gi"});
         run(api, sized("best-effort", json!({}), "25Gi")).await;
         run(api, sized("guaranteed", json!({"requests": guaranteed, "limits": guaranteed}), "100Gi")).await;
@@ -80,9 +82,9 @@ async fn memory_pressure_evicts_one_pod_and_its_condition_lasts_five_minutes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_soft_threshold_evicts_after_its_grace_period() {
-    let mut options = Options::default();
-    options.eviction.soft = "memory.available<50%".parse().unwrap();
-    options.eviction.soft_grace = [(Signal::MemoryAvailable, Duration::from_secs(120))].into();
+    let mut options = EvictionOptions::default();
+    options.soft = "memory.available<50%".parse().unwrap();
+    options.soft_grace = [(Signal::MemoryAvailable, Duration::from_secs(120))].into();
     with_agent(options, async |api, clock| {
         run(api, sized("large", json!({}), "200Gi")).await;
         clock.sleep(Duration::from_secs(115)).await;
@@ -95,7 +97,7 @@ async fn a_soft_threshold_evicts_after_its_grace_period() {
 #[tokio::test(start_paused = true)]
 async fn a_resize_is_deferred_refused_or_actuated() {
     const RESOURCES: &str = "/spec/containers/0/resources";
-    with_agent(Options::default(), async |api, _| {
+    with_agent(EvictionOptions::default(), async |api, _| {
         let size = |cpu: &str, memory: &str| json!({"requests": {"cpu": cpu}, "limits": {"memory": memory}});
         let container = |pod: &Value| pod["status"]["containerStatuses"][0].clone();
         let resized = async |wanted: Value| {
@@ -143,7 +145,7 @@ async fn a_resize_is_deferred_refused_or_actuated() {
 
 #[tokio::test(start_paused = true)]
 async fn a_simulated_pod_waits_for_what_a_real_one_would() {
-    with_agent(Options::default(), async |api, _| {
+    with_agent(EvictionOptions::default(), async |api, _| {
         let variable = json!({"name": "A", "valueFrom": {"configMapKeyRef": {"name": "settings", "key": "a"}}});
         let spec = json!({
             "runtimeClassName": "sandboxed", "securityContext": {"runAsNonRoot": true},

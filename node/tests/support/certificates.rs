@@ -1,4 +1,5 @@
 //! A pod's certificate through its life, with the test as the signer.
+#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use quorate_env::{Clock, Env, Scope};
 use quorate_node::objects::Objects;

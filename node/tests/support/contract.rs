@@ -1,4 +1,5 @@
 //! What every container runtime keeps to, as far as the agent relies on it.
+#![expect(deprecated, reason = "only the released calls reach this part alone")]
 
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use sha2::{Digest, Sha256};
 
 use super::{Answer, MAX_SRV_TARGETS, Zone, addresses, endpoint_label, labels_of, record, srv_answer};
-use crate::network::catalog::{Catalog, Endpoint, Group, Service, ServiceKey};
+use crate::catalog::{Catalog, Endpoint, Group, Service, ServiceKey};
 
 const DOMAIN: [&str; 2] = ["clusterset", "local"];
 /// Version of the multi-cluster DNS specification, answered as TXT record of `dns-version`.

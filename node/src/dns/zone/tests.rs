@@ -1,8 +1,8 @@
 //! Names as text: what each question gets.
 
 use super::*;
-use crate::network::catalog::samples::{endpoint, service, slice};
-use crate::network::catalog::{Change, Protocol, SliceSource};
+use crate::catalog::samples::{endpoint, service, slice};
+use crate::catalog::{Change, Protocol, SliceSource};
 
 fn catalog() -> Catalog {
     let mut catalog = Catalog::default();
@@ -22,16 +22,16 @@ fn catalog() -> Catalog {
         Change::Services(Vec::new()),
         Change::Slices(SliceSource::EndpointSlice, Vec::new()),
         Change::Slices(SliceSource::Endpoints, Vec::new()),
-        Change::Service(web),
-        Change::Service(headless),
-        Change::Service(external),
-        Change::Slice(SliceSource::EndpointSlice, slice("web-1", "web", [endpoint("10.244.1.1")])),
+        Change::Service(web.into()),
+        Change::Service(headless.into()),
+        Change::Service(external.into()),
+        Change::Slice(SliceSource::EndpointSlice, slice("web-1", "web", [endpoint("10.244.1.1")]).into()),
         Change::Slice(
             SliceSource::EndpointSlice,
-            slice("nginx-1", "nginx", hosts.chain([unready]).collect::<Vec<_>>()),
+            slice("nginx-1", "nginx", hosts.chain([unready]).collect::<Vec<_>>()).into(),
         ),
     ] {
-        catalog.apply(change);
+        catalog.update(change);
     }
     catalog
 }
@@ -80,7 +80,7 @@ fn headless_services_have_their_ready_endpoints_and_hosts() {
     let mut catalog = catalog();
     let mut eager = catalog.service(&ServiceKey::new("default", "nginx")).unwrap().clone();
     eager.publish_not_ready = true;
-    catalog.apply(Change::Service(eager));
+    catalog.update(Change::Service(eager.into()));
     assert_eq!(ask_in(&catalog, "web-2.nginx.default.svc.cluster.local.", RecordType::A), found(&["10.244.1.9"]));
 }
 
@@ -155,7 +155,7 @@ fn the_same_endpoint_under_two_ports_is_named_once() {
     let mut catalog = catalog();
     let mut second = slice("nginx-2", "nginx", [Endpoint { hostname: Some("web-0".into()), ..endpoint("10.244.1.1") }]);
     second.groups[0].ports[0].protocol = Protocol::Udp;
-    catalog.apply(Change::Slice(SliceSource::EndpointSlice, second));
+    catalog.update(Change::Slice(SliceSource::EndpointSlice, second.into()));
     assert_eq!(ask_in(&catalog, "web-0.nginx.default.svc.cluster.local.", RecordType::A), found(&["10.244.1.1"]));
 }
 
@@ -170,12 +170,12 @@ fn nothing_is_denied_before_everything_is_known() {
     };
     let yet = [Err("not known yet"), Err("not known yet")];
     assert_eq!(unknown(&catalog), yet);
-    catalog.apply(Change::Slices(SliceSource::EndpointSlice, Vec::new()));
-    catalog.apply(Change::Slices(SliceSource::Endpoints, Vec::new()));
+    catalog.update(Change::Slices(SliceSource::EndpointSlice, Vec::new()));
+    catalog.update(Change::Slices(SliceSource::Endpoints, Vec::new()));
     assert_eq!(unknown(&catalog), yet);
-    catalog.apply(Change::Service(service("db", "10.96.0.7")));
+    catalog.update(Change::Service(service("db", "10.96.0.7").into()));
     assert_eq!(ask_in(&catalog, "db.default.svc.cluster.local.", RecordType::A), Ok(vec!["10.96.0.7".to_owned()]));
-    catalog.apply(Change::Services(vec![service("db", "10.96.0.7")]));
+    catalog.update(Change::Services(vec![service("db", "10.96.0.7").into()]));
     assert_eq!(unknown(&catalog), [Err("no such name"), Err("not ours")]);
 }
 
@@ -183,7 +183,7 @@ fn nothing_is_denied_before_everything_is_known() {
 fn a_service_of_many_ports_gets_a_bounded_answer() {
     let (mut catalog, mut wide) = (catalog(), service("wide", "10.96.0.8"));
     wide.ports = (1..=5000).map(|port| ServicePort { port, ..wide.ports[0].clone() }).collect();
-    catalog.apply(Change::Service(wide));
+    catalog.update(Change::Service(wide.into()));
     let records = ask_in(&catalog, "wide.default.svc.cluster.local.", RecordType::SRV).unwrap();
     assert_eq!(records.len(), MAX_SRV_TARGETS + 1, "and one address");
 }
@@ -193,8 +193,8 @@ fn federated() -> Catalog {
     let (web, db) = ("web-import-4b5e57f6", "db-import-7bdc25d1");
     let host = |address| Endpoint { hostname: Some("db-0".into()), ..endpoint(address) };
     let mut catalog = catalog();
-    catalog.apply(Change::Service(service(web, "10.96.0.50")));
-    catalog.apply(Change::Service(Service { cluster_ips: Vec::new(), ..service(db, "10.96.0.51") }));
+    catalog.update(Change::Service(service(web, "10.96.0.50").into()));
+    catalog.update(Change::Service(Service { cluster_ips: Vec::new(), ..service(db, "10.96.0.51") }.into()));
     for (service, cluster, endpoint) in [
         (web, "eu", endpoint("192.0.2.1")),
         (db, "eu", host("10.1.0.1")),
@@ -202,7 +202,7 @@ fn federated() -> Catalog {
         (db, "asia", Endpoint { ready: false, ..host("10.3.0.1") }),
     ] {
         let slice = slice(&format!("{service}.{cluster}.0"), service, [endpoint]);
-        catalog.apply(Change::Slice(SliceSource::EndpointSlice, slice));
+        catalog.update(Change::Slice(SliceSource::EndpointSlice, slice.into()));
     }
     catalog
 }

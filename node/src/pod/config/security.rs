@@ -9,11 +9,11 @@ use k8s_openapi::api::core::v1::{
 
 use crate::pod::expansion::TooLong;
 use crate::pod::host_network;
-use crate::runtime::Image;
-use crate::runtime::proto::{
+use crate::proto::{
     Capability, Int64Value, LinuxContainerSecurityContext, LinuxSandboxSecurityContext, NamespaceMode, NamespaceOption,
     SecurityProfile, security_profile::ProfileType,
 };
+use crate::runtime::Image;
 
 /// Parts of `/proc` and `/sys` that tell of, or reach into, the host: hidden from containers.
 const MASKED_PATHS: [&str; 12] = [
@@ -86,7 +86,7 @@ pub(super) fn sandbox(pod: &Pod) -> Result<LinuxSandboxSecurityContext, ConfigEr
         supplemental_groups: groups(&context),
         privileged,
         seccomp: Some(profile(Some(ProfileType::RuntimeDefault), None)),
-        readonly_rootfs: false,
+        ..Default::default()
     })
 }
 
@@ -153,6 +153,7 @@ pub(super) fn container(
         capabilities: own.capabilities.map(|capabilities| Capability {
             add_capabilities: capabilities.add.unwrap_or_default(),
             drop_capabilities: capabilities.drop.unwrap_or_default(),
+            ..Default::default()
         }),
         privileged,
         namespace_options: Some(namespaces(pod)),
@@ -170,6 +171,7 @@ pub(super) fn container(
             seccomp(own.seccomp_profile.as_ref(), of_pod.seccomp_profile.as_ref(), profiles)
         }),
         apparmor: apparmor(own.app_armor_profile.as_ref(), of_pod.app_armor_profile.as_ref()),
+        ..Default::default()
     })
 }
 

@@ -2,26 +2,13 @@
 
 use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 
-use super::{Amounts, oom_score, resources};
+use super::{Amounts, linux_resources, oom_score};
 use crate::pod::{ContainerKind, Qos, container, containers};
-use crate::runtime::proto;
+use crate::pod_spec::resources::inherit;
+use crate::proto;
 
 /// The priority of the class `system-node-critical`.
 const NODE_CRITICAL_PRIORITY: i32 = 2_000_001_000;
-
-/// A container's resources, with the pod's CPU and memory limits where it has none. Runtimes such as the JVM size
-/// themselves by the limits of their own cgroup.
-pub(in crate::pod) fn inherit(
-    own: Option<&ResourceRequirements>,
-    of_pod: Option<&ResourceRequirements>,
-) -> ResourceRequirements {
-    let mut own = own.cloned().unwrap_or_default();
-    let limits = of_pod.into_iter().flat_map(|whole| whole.limits.iter().flatten());
-    for (name, limit) in limits.filter(|(name, _)| ["cpu", "memory"].contains(&name.as_str())) {
-        own.limits.get_or_insert_default().entry(name.clone()).or_insert_with(|| limit.clone());
-    }
-    own
-}
 
 pub(in crate::pod) fn of_container(
     pod: &Pod,
@@ -36,7 +23,7 @@ pub(in crate::pod) fn of_container(
     let class = if is_critical { Qos::Guaranteed } else { qos };
     proto::LinuxContainerResources {
         oom_score_adj: oom_score(class, protected_memory(pod, name, own), node_memory_bytes),
-        ..resources(Some(&inherited), qos, node_memory_bytes)
+        ..linux_resources(Some(&inherited), qos, node_memory_bytes)
     }
 }
 

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, Pod};
 
-use super::{Runner, Situation};
+use super::{PodRunner, Situation};
 use crate::pod::config::{domain_name, hostname, log_directory, log_path};
 use crate::pod::host_network;
-use crate::runtime::proto::Mount;
+use crate::proto::Mount;
 
 const DEFAULT_MESSAGE_PATH: &str = "/dev/termination-log";
 /// What containers can write to in their pod's directory beside volumes.
@@ -25,7 +25,7 @@ pub(super) struct FileError {
 
 /// Make the files and add their mounts; returns the file of the termination message.
 pub(super) fn make(
-    runner: &Runner,
+    runner: &PodRunner,
     at: &Situation,
     spec: &ContainerSpec,
     attempt: u32,
@@ -70,7 +70,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<(), FileError> {
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)).map_err(failed)
 }
 
-fn hosts_text(runner: &Runner, at: &Situation) -> String {
+fn hosts_text(runner: &PodRunner, at: &Situation) -> String {
     let mut text = if host_network(&at.pod) {
         let own = std::fs::read_to_string(HOSTS_PATH).unwrap_or_default();
         format!("# Kubernetes-managed hosts file (host network).\n{own}")

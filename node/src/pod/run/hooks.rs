@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, LifecycleHandler};
 
-use super::Runner;
+use super::PodRunner;
 use crate::probes::{check, http};
 
 /// Run one hook for at most `limit`; the error says why it counts as failed.
 pub(super) async fn run(
-    runner: &Runner,
+    runner: &PodRunner,
     spec: &ContainerSpec,
     container_id: &str,
     hook: &LifecycleHandler,
@@ -31,7 +31,7 @@ pub(super) async fn run(
             return Ok(());
         }
         let request = check::http_request(spec, get, address)?;
-        return match runner.env.clock.timeout(limit, http::get(&request)).await {
+        return match runner.env.clock.timeout(limit, http::fetch(&request)).await {
             // Whatever the answer is, it was received.
             Ok(Ok(_answer)) => Ok(()),
             Ok(Err(error)) => Err(error.to_string()),

@@ -12,12 +12,12 @@ use k8s_openapi::api::core::v1::{Container as ContainerSpec, ImageVolumeSource};
 use nix::mount::{MsFlags, mount};
 use quorate_env::blocking;
 
-use super::{Runner, Situation};
+use super::{PodRunner, Situation};
 use crate::images::ImageError;
 use crate::pod::memory::Cause;
 use crate::pod::spec;
+use crate::proto::snapshots::Mount;
 use crate::runtime::Runtime;
-use crate::runtime::cri::SnapshotMount;
 
 const RECORDS_DIR: &str = "image-volumes";
 /// Containers of a pod start at the same time, and may share a volume. Images are pulled outside this lock.
@@ -27,7 +27,7 @@ fn snapshot_key(uid: &str, volume: &str) -> String {
     format!("quorate.io/image-volume/{uid}/{volume}")
 }
 
-impl Runner {
+impl PodRunner {
     /// Pulls and mounts the image volumes of one container.
     pub(super) async fn mount_image_volumes(
         &self,
@@ -105,11 +105,11 @@ impl Runner {
     }
 }
 
-fn mount_snapshot(mounts: &[SnapshotMount], target: &Path) -> std::io::Result<()> {
+fn mount_snapshot(mounts: &[Mount], target: &Path) -> std::io::Result<()> {
     let [snapshot] = mounts else { return Err(std::io::Error::other("the snapshotter needs more than one mount")) };
     std::fs::create_dir_all(target)?;
     let identity = |path: &Path| std::fs::metadata(path).map(|found| (found.dev(), found.ino()));
-    let (is_bind, source) = (snapshot.kind == "bind", Path::new(&snapshot.source));
+    let (is_bind, source) = (snapshot.r#type == "bind", Path::new(&snapshot.source));
     let is_mounted = if is_bind {
         identity(target)? == identity(source)?
     } else {
@@ -124,7 +124,7 @@ fn mount_snapshot(mounts: &[SnapshotMount], target: &Path) -> std::io::Result<()
         mount(None::<&str>, target, None::<&str>, MsFlags::MS_BIND | MsFlags::MS_REMOUNT | flags, None::<&str>)?;
     } else if !is_mounted {
         let options: Vec<&str> = snapshot.options.iter().map(String::as_str).filter(|option| *option != "ro").collect();
-        mount(Some(source), target, Some(snapshot.kind.as_str()), flags, Some(options.join(",").as_str()))?;
+        mount(Some(source), target, Some(snapshot.r#type.as_str()), flags, Some(options.join(",").as_str()))?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use super::{Outcome, Runner, Situation, done, hooks};
+use super::{Outcome, PodRunner, Situation, done, hooks};
 use crate::events::Level;
 use crate::pod::step::KillReason;
 use crate::pod::{container, field_path};
@@ -14,7 +14,7 @@ const GRACE_MIN: Duration = Duration::from_secs(2);
 
 /// What SIGTERM waits for. The wait counts against the grace period.
 #[derive(Clone, Debug)]
-pub(in crate::pod) enum BeforeSignal {
+pub(crate) enum BeforeSignal {
     /// The container's preStop hook, if it has one.
     Hook,
     /// A hook that is already running, and cancels this token when it ends.
@@ -25,7 +25,7 @@ pub(in crate::pod) enum BeforeSignal {
     Nothing,
 }
 
-impl Runner {
+impl PodRunner {
     pub(super) async fn kill(
         &self,
         at: &Situation,

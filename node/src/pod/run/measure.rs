@@ -1,7 +1,7 @@
 //! Looking at what a pod has on the disk.
 
 use super::files::{HOSTS_FILE, MESSAGES_DIR};
-use super::{Outcome, Runner, Situation};
+use super::{Outcome, PodRunner, Situation};
 use crate::events::Level;
 use crate::pod::config::log_directory;
 use crate::pod::storage::{Limits, Sizes, Usage, own_volumes};
@@ -10,7 +10,7 @@ use crate::volumes::disk_bytes;
 /// Pods that are measured at the same time: it is the node's disk that they are measured on.
 pub const MEASURES_MAX: usize = 2;
 
-impl Runner {
+impl PodRunner {
     pub(super) async fn measure(&self, at: &Situation) -> Outcome {
         let (Some(limits), Some(host)) = (Limits::of(&at.pod), &self.host) else { return Outcome::Done };
         let Ok(_turn) = host.measures.acquire().await else { return Outcome::Done };

@@ -2,13 +2,13 @@
 
 use k8s_openapi::api::core::v1::Pod;
 
-use super::{BeforeSignal, Outcome, Runner, Situation};
+use super::{BeforeSignal, Outcome, PodRunner, Situation};
 use crate::pod::config::sizing;
 use crate::pod::resize::Change;
 use crate::pod::step::KillReason;
 use crate::pod::{qos, spec_grace};
 
-impl Runner {
+impl PodRunner {
     /// `at.pod` has the new sizes, and `before` those of the pod's cgroup. The changes that were made in place are added
     /// to `done`, also if a later one fails. A container that needs a restart is only stopped: the next step starts it.
     pub(in crate::pod) async fn resize(

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, KeyToPath, Pod, Volume};
 
-use super::{Runner, Situation, described};
+use super::{PodRunner, Situation, described};
 use crate::objects::ObjectError;
 use crate::pod::environment::{Sources, environment};
 use crate::pod::fields::check_quantities;
 use crate::pod::spec;
-use crate::volumes::{SetUpError, VolumeError, Volumes, persistent};
+use crate::volumes::{SetUpFailure, VolumeError, Volumes, persistent};
 
 /// A controller puts it into every namespace, and nearly every pod names it.
 const ROOT_CA: &str = "kube-root-ca.crt";
@@ -22,13 +22,14 @@ struct Source<'a> {
     is_optional: Option<bool>,
 }
 
-impl Runner {
+impl PodRunner {
     /// The error is the text of a `FailedMount` event.
     pub(super) async fn check_simulated_volumes(&self, pod: &Pod) -> Result<(), String> {
         check_quantities(pod).map_err(|error| described(&error))?;
         let (namespace, spec) = (pod.metadata.namespace.as_deref().unwrap_or_default(), spec(pod));
         for volume in spec.volumes.iter().flatten() {
-            let failed = |source| SetUpError { volume: volume.name.clone(), source }.to_string();
+            let failed =
+                |error: VolumeError| SetUpFailure { volume: volume.name.clone(), source: error.into() }.to_string();
             if !is_supported(volume) {
                 return Err(failed(VolumeError::Unsupported));
             }

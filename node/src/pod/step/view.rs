@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, ContainerStatus, Pod};
 
-use super::{Input, Work, current_sandbox};
+use super::{Input, Work, current_sandbox, reported_status};
 use crate::pod::memory::{Memory, after};
 use crate::pod::restart_all;
 use crate::pod::{ContainerKind, RestartPolicy, container_restart_policy, containers, restart_policy, restarts};
@@ -203,15 +203,6 @@ impl<'a> View<'a> {
 pub fn hook_runs(spec: &ContainerSpec, memory: &Memory) -> bool {
     let has_hook = spec.lifecycle.as_ref().is_some_and(|lifecycle| lifecycle.post_start.is_some());
     has_hook && memory.is_busy(&Work::Container(spec.name.clone()))
-}
-
-pub fn reported_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
-    let status = pod.status.as_ref()?;
-    [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses]
-        .into_iter()
-        .flatten()
-        .flatten()
-        .find(|container| container.name == name)
 }
 
 /// A container that was reported once and that the runtime no longer has.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_env::blocking;
 
-use super::{Memory, Runner};
+use super::{Memory, PodRunner};
 use crate::logs;
 use crate::pod::PodKey;
 use crate::pod::config::{log_directory, log_path};
@@ -20,7 +20,7 @@ const LOG_MAX_LINES: usize = 80;
 /// A log line carries a time stamp and a stream name beside its text.
 const LOG_READ_BYTES: u64 = 16 * 1024;
 
-pub(super) async fn collect(runner: &Runner, pod: &Pod, observed: &PodObservation, memory: &mut Memory) {
+pub(super) async fn collect(runner: &PodRunner, pod: &Pod, observed: &PodObservation, memory: &mut Memory) {
     memory.termination_messages.retain(|id, _| observed.containers.iter().any(|container| container.id == *id));
     for container in observed.containers.iter().filter(|container| container.state == ContainerState::Exited) {
         if memory.termination_messages.contains_key(&container.id) || runner.host.is_none() {

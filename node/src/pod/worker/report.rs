@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use kube::api::{Api, Patch, PatchParams};
+use quorate_reflector::client::typed;
 use serde_json::{Value, json};
 
 use super::resize::{IN_PROGRESS, PENDING};
@@ -36,6 +37,10 @@ impl Worker {
     pub(super) async fn report(&mut self, desired: &Desired, shown: PodStatus) -> Result<(), Duration> {
         if desired.gone || (self.reported.as_ref() == Some(&shown) && !self.drift.needs_write) {
             return Ok(());
+        }
+        let now = self.runner.env.clock.now();
+        if let Some(until) = self.throttled_until.filter(|until| now < *until) {
+            return Err(until - now);
         }
         let api: Api<Pod> = Api::namespaced(self.runner.client.clone(), &self.key.namespace);
         let patch = self.patch(&shown);
@@ -73,7 +78,9 @@ impl Worker {
                 if !is_deleted && !crate::outage::explains(&error) && !crate::outage::is_shed(&error) {
                     tracing::warn!(pod = %self.key.described(), %error, "status not written");
                 }
-                Err(self.retry_delay())
+                let (own, env) = (self.retry_delay(), &self.runner.env);
+                self.throttled_until = typed::retry_after(&error).map(|requested| env.clock.now() + requested);
+                Err(typed::backoff(&error, own, &env.random))
             }
         }
     }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::network::catalog::samples::{endpoint, service, slice};
-use crate::network::catalog::{Catalog, Change, Endpoint, Protocol, Service, SliceSource};
-use crate::proxy::plan::{HostProtocol, Viewpoint, plan};
+use crate::catalog::samples::{endpoint, service, slice};
+use crate::catalog::{Catalog, Change, Endpoint, Group, Protocol, Service, ServiceEntry, SliceSource};
+use crate::proxy::plan::{HostProtocol, Viewpoint, plan_service};
+use crate::proxy::topology::Hints;
 
 /// Refuses what nft refuses: removing what is not there, adding what is.
 #[derive(Debug, Default, Clone, PartialEq)]
@@ -116,9 +117,9 @@ fn a_change_of_one_endpoint_is_a_handful_of_elements() {
     let (mut catalog, mut model) = (Catalog::default(), Model::default());
     let many: Vec<Endpoint> = (1..=200).map(|last| endpoint(&format!("10.244.9.{last}"))).collect();
     for change in [
-        Change::Service(service("web", "10.96.0.5")),
-        Change::Slice(SliceSource::EndpointSlice, slice("s", "web", many.clone())),
-        Change::Slice(SliceSource::EndpointSlice, slice("s", "web", &many[1..])),
+        Change::Service(service("web", "10.96.0.5").into()),
+        Change::Slice(SliceSource::EndpointSlice, slice("s", "web", many.clone()).into()),
+        Change::Slice(SliceSource::EndpointSlice, slice("s", "web", &many[1..]).into()),
     ] {
         model.take_delta();
         step(&mut catalog, &mut model, change);
@@ -154,8 +155,8 @@ fn udp_fronts_name_the_living_and_the_gone() {
     dns.ports[0].protocol = Protocol::Udp;
     let mut endpoints = slice("s", "dns", [endpoint("10.0.0.1")]);
     endpoints.groups[0].ports[0].protocol = Protocol::Udp;
-    step(&mut catalog, &mut model, Change::Service(dns.clone()));
-    step(&mut catalog, &mut model, Change::Slice(SliceSource::EndpointSlice, endpoints));
+    step(&mut catalog, &mut model, Change::Service(dns.clone().into()));
+    step(&mut catalog, &mut model, Change::Slice(SliceSource::EndpointSlice, endpoints.into()));
     let touched = BTreeSet::from([dns.key.clone()]);
     let place = (Some(Ipv4Addr::new(10, 96, 0, 5)), 80);
     let fronts = model.udp_fronts(&touched, &model.full());
@@ -170,8 +171,12 @@ fn viewpoint() -> Viewpoint {
     Viewpoint { node: "n1".into(), local_pods: Some("10.244.1.0/24".parse().unwrap()), own_dns: None }
 }
 
+fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from: &Viewpoint) -> Plan {
+    plan_service(service, groups, from, &Hints::default())
+}
+
 fn step(catalog: &mut Catalog, model: &mut Model, change: Change) {
-    for key in catalog.apply(change) {
+    for key in catalog.update(change) {
         let wanted = catalog
             .service(&key)
             .map_or_else(Plan::default, |service| plan(service, catalog.groups_of(&key), &viewpoint()));
@@ -218,13 +223,13 @@ fn any_change() -> impl Strategy<Value = Change> {
     let slices = (0..6u8, 0..4u8, proptest::collection::vec(any_endpoint(), 0..6))
         .prop_map(|(name, owner, points)| slice(&format!("slice{name}"), &format!("svc{owner}"), points));
     prop_oneof![
-        3 => any_service().prop_map(Change::Service),
+        3 => any_service().prop_map(|service| Change::Service(service.into())),
         1 => (0..4u8).prop_map(|n| Change::ServiceGone(ServiceKey::new("default", &format!("svc{n}")))),
-        6 => slices.prop_map(|slice| Change::Slice(SliceSource::EndpointSlice, slice)),
+        6 => slices.prop_map(|slice| Change::Slice(SliceSource::EndpointSlice, slice.into())),
         2 => (0..6u8).prop_map(|n| {
             Change::SliceGone(SliceSource::EndpointSlice, ServiceKey::new("default", &format!("slice{n}")))
         }),
-        1 => proptest::collection::vec(any_service(), 0..4).prop_map(Change::Services),
+        1 => proptest::collection::vec(any_service().prop_map(ServiceEntry::from), 0..4).prop_map(Change::Services),
     ]
 }
 

@@ -1,8 +1,12 @@
 //! Plans as text: which front leads where.
 
 use super::*;
-use crate::network::catalog::samples::{endpoint, service, slice};
-use crate::network::catalog::{Endpoint, Slice};
+use crate::catalog::samples::{endpoint, service, slice};
+use crate::catalog::{Endpoint, Slice};
+
+fn plan<'a>(service: &Service, groups: impl Iterator<Item = &'a Group>, from: &Viewpoint) -> Plan {
+    plan_service(service, groups, from, &Hints::default())
+}
 
 fn from_n1() -> Viewpoint {
     Viewpoint {
@@ -156,7 +160,7 @@ fn endpoints_beyond_the_bound_are_counted() {
     let largest = plan.pools.values().map(|pool| pool.backends.len()).max();
     assert_eq!((largest, plan.left_out), (Some(MAX_BACKENDS), 3));
     let ports = (1..=64).map(|port| ServicePort { port, ..service.ports[0].clone() }).collect();
-    let wide = super::plan(&Service { ports, ..service }, slice.groups.iter(), &Viewpoint::default());
+    let wide = self::plan(&Service { ports, ..service }, slice.groups.iter(), &Viewpoint::default());
     assert_eq!(wide.pools.values().map(|pool| pool.backends.len()).sum::<usize>(), MAX_SLOTS);
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::network::catalog::Protocol;
+use crate::catalog::Protocol;
 use crate::proxy::element::{Backend, EndpointId, PoolId, Verdict};
 
 fn backend(last: u8) -> Backend {

@@ -17,8 +17,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::pod::{ContainerKind, RestartPolicy};
-use crate::runtime::{ANNOTATION_KIND, ANNOTATION_RESTART_POLICY, proto};
+use crate::pod_spec::{ContainerKind, RestartPolicy};
+use crate::proto;
+use crate::runtime::{ANNOTATION_KIND, ANNOTATION_RESTART_POLICY};
 
 /// Containers with this annotation end by themselves after so many seconds.
 pub const ANNOTATION_RUN_SECONDS: &str = "simulated.quorate.io/run-seconds";

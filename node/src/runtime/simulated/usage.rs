@@ -9,8 +9,9 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_api::quantity::Quantity;
 
 use super::{Held, SimulatedRuntime, life, no_container};
-use crate::pod::{ContainerKind, container};
-use crate::runtime::{ContainerState, RuntimeError, Usage, proto};
+use crate::pod_spec::{ContainerKind, container};
+use crate::proto;
+use crate::runtime::{ContainerState, RuntimeError, Usage};
 
 const ANNOTATION_CPU: &str = "simulated.quorate.io/cpu";
 const ANNOTATION_MEMORY: &str = "simulated.quorate.io/memory";

@@ -3,26 +3,27 @@
 //! The specification makes every call idempotent, so an interrupted sequence is simply repeated from its start.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
 use quorate_api::quantity::Quantity;
+use quorate_reflector::client::{Request, Resource, items, text};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::claim::{Bound, retry};
+use super::error::AttachmentError;
 use super::record::{Publication, Record};
-use super::{Persistent, Use};
+use super::{Persistent, PersistentError, Use, checked};
 use crate::csi::proto::{
     AccessMode, CapacityRange, Empty, ExpandRequest, Feature, Mode, MountVolume, PublishRequest, StageRequest,
     UndoRequest, VolumeCapability,
 };
-use crate::csi::{CALL_LIMIT, Driver, call};
-use crate::pod::PodKey;
-use crate::volumes::rest::{checked, items, text};
-use crate::volumes::with_causes;
+use crate::csi::{CALL_LIMIT, CsiError, Driver, call};
+use crate::pod_spec::PodKey;
 
+const DRIVERS: Resource = Resource::new("storage.k8s.io/v1", "csidrivers", "CSIDriver");
+const ATTACHMENTS: Resource = Resource::new("storage.k8s.io/v1", "volumeattachments", "VolumeAttachment");
 /// One attempt waits this long for a driver or an attachment; a pod's deletion waits for the attempt.
 const REGISTRATION_LIMIT: Duration = Duration::from_secs(2);
 const ATTACH_LIMIT: Duration = Duration::from_secs(10);
@@ -31,14 +32,11 @@ const TOKEN_SECONDS: i64 = 3600;
 type Strings = BTreeMap<String, String>;
 
 fn strings(value: &Value) -> Strings {
-    value.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value).to_owned())).collect()
+    value.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value, "").to_owned())).collect()
 }
 
 fn digest(text: &str) -> String {
-    Sha256::digest(text).iter().fold(String::new(), |mut hex, byte| {
-        let _infallible = write!(hex, "{byte:02x}");
-        hex
-    })
+    crate::hex::encode(&Sha256::digest(text))
 }
 
 /// The `csi` field of the PersistentVolume; an inline volume is given the same form.
@@ -57,12 +55,12 @@ fn source(at: Use<'_>, bound: Option<&Bound>) -> Option<Value> {
 
 /// The name of a CSI volume in the node's status.
 pub(super) fn id(at: Use<'_>, bound: Option<&Bound>) -> Option<String> {
-    source(at, bound).map(|csi| format!("kubernetes.io/csi/{}^{}", text(&csi["driver"]), text(&csi["volumeHandle"])))
+    source(at, bound).map(|csi| format!("kubernetes.io/csi/{}^{}", text(&csi, "/driver"), text(&csi, "/volumeHandle")))
 }
 
 fn capability(at: Use<'_>, bound: Option<&Bound>, source: &Value, driver: &Driver) -> VolumeCapability {
     let is_precise = driver.has(Feature::SingleNodeModes);
-    let mode = match bound.map_or("ReadWriteOnce", |bound| text(&bound.volume["spec"]["accessModes"][0])) {
+    let mode = match bound.map_or("ReadWriteOnce", |bound| text(&bound.volume, "/spec/accessModes/0")) {
         "ReadOnlyMany" => Mode::MultiNodeReaderOnly,
         "ReadWriteMany" => Mode::MultiNodeMultiWriter,
         "ReadWriteOncePod" if is_precise => Mode::SingleNodeSingleWriter,
@@ -71,7 +69,7 @@ fn capability(at: Use<'_>, bound: Option<&Bound>, source: &Value, driver: &Drive
     };
     let group = at.pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()?.fs_group);
     let mount = MountVolume {
-        fs_type: text(&source["fsType"]).to_owned(),
+        fs_type: text(source, "/fsType").to_owned(),
         mount_flags: bound.map(Bound::mount_options).unwrap_or_default(),
         volume_mount_group: group
             .filter(|_| driver.has(Feature::VolumeMountGroup))
@@ -89,13 +87,13 @@ fn capability(at: Use<'_>, bound: Option<&Bound>, source: &Value, driver: &Drive
 /// Whether the node, and not the driver, applies `fsGroup`.
 fn takes_group(settings: &Value, bound: Option<&Bound>, source: &Value, driver: &Driver) -> bool {
     let is_single_node = |bound: &Bound| {
-        items(&bound.volume["spec"]["accessModes"]).iter().any(|mode| text(mode).starts_with("ReadWriteOnce"))
+        items(&bound.volume, "/spec/accessModes").iter().any(|mode| text(mode, "").starts_with("ReadWriteOnce"))
     };
     !driver.has(Feature::VolumeMountGroup)
-        && match text(&settings["fsGroupPolicy"]) {
+        && match text(settings, "/fsGroupPolicy") {
             "None" => false,
             "File" => true,
-            _ => !text(&source["fsType"]).is_empty() && bound.is_none_or(is_single_node),
+            _ => !text(source, "/fsType").is_empty() && bound.is_none_or(is_single_node),
         }
 }
 
@@ -112,12 +110,12 @@ fn pod_info(at: Use<'_>, is_inline: bool) -> Strings {
     fields.into_iter().map(|(name, value)| (format!("csi.storage.k8s.io/{name}"), value)).collect()
 }
 
-async fn make_directory(path: &Path) -> Result<(), String> {
-    tokio::fs::create_dir_all(path).await.map_err(|error| format!("{}: {error}", path.display()))
+async fn make_directory(path: &Path) -> Result<(), PersistentError> {
+    tokio::fs::create_dir_all(path).await.map_err(|error| PersistentError::io(path, error))
 }
 
 impl Persistent {
-    async fn driver(&self, name: &str) -> Result<Driver, String> {
+    async fn driver(&self, name: &str) -> Result<Driver, CsiError> {
         retry(&self.env, REGISTRATION_LIMIT, || std::future::ready(self.drivers.get(name))).await
     }
 
@@ -127,17 +125,17 @@ impl Persistent {
         at: Use<'_>,
         bound: Option<&Bound>,
         record: &mut Record,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, PersistentError> {
         let source = source(at, bound).unwrap_or_default();
-        let (name, handle) = (checked(text(&source["driver"]))?, text(&source["volumeHandle"]));
+        let (name, handle) = (checked(text(&source, "/driver"))?, text(&source, "/volumeHandle"));
         let mut driver = self.driver(name).await?;
-        let object = self.rest.find(&format!("/apis/storage.k8s.io/v1/csidrivers/{name}")).await?.unwrap_or_default();
+        let object = self.api.get(&DRIVERS.path("", name)).await?.unwrap_or_default();
         let settings = &object["spec"];
         let mode = if bound.is_some() { "Persistent" } else { "Ephemeral" };
-        if !items(&settings["volumeLifecycleModes"]).iter().any(|own| own == mode)
+        if !items(settings, "/volumeLifecycleModes").iter().any(|own| own == mode)
             && (bound.is_none() || !object.is_null())
         {
-            return Err(format!("volume mode {mode:?} is not among the volumeLifecycleModes of CSIDriver {name:?}"));
+            return Err(PersistentError::LifecycleMode { mode, driver: name.to_owned() });
         }
         let staging = self.root.join("plugins/kubernetes.io/csi").join(name).join(digest(handle)).join("globalmount");
         let publication = Publication {
@@ -188,7 +186,12 @@ impl Persistent {
         Ok(takes_group(settings, bound, &source, &driver))
     }
 
-    async fn stage(&self, driver: &mut Driver, publish: &PublishRequest, source: &Value) -> Result<(), String> {
+    async fn stage(
+        &self,
+        driver: &mut Driver,
+        publish: &PublishRequest,
+        source: &Value,
+    ) -> Result<(), PersistentError> {
         let request = StageRequest {
             volume_id: publish.volume_id.clone(),
             publish_context: publish.publish_context.clone(),
@@ -197,44 +200,50 @@ impl Persistent {
             secrets: self.secrets(&source["nodeStageSecretRef"]).await?,
             volume_context: publish.volume_context.clone(),
         };
-        call(&self.env.clock, ("NodeStageVolume", CALL_LIMIT), driver.client.node_stage_volume(request)).await.map(drop)
+        call(&self.env.clock, ("NodeStageVolume", CALL_LIMIT), driver.client.node_stage_volume(request)).await?;
+        Ok(())
     }
 
     /// The volume is reported as in use first, so that it cannot be detached between this check and the mount.
-    async fn attachment(&self, publication: &Publication) -> Result<Strings, String> {
+    async fn attachment(&self, publication: &Publication) -> Result<Strings, PersistentError> {
         self.report_in_use().await?;
         let name = format!("csi-{}", digest(&format!("{}{}{}", publication.handle, publication.driver, self.node)));
-        let path = format!("/apis/storage.k8s.io/v1/volumeattachments/{name}");
+        let request = Request::get(&ATTACHMENTS.path("", &name));
         let attached = || async {
-            let found = self.rest.get(&path).await.map_err(|_| "it does not exist; see the pod's events".to_owned())?;
+            let found = self.api.request(&request).await.map_err(AttachmentError::Missing)?;
             let status = &found["status"];
             match (status["attachError"]["message"].as_str(), found["metadata"].get("deletionTimestamp")) {
-                (_, Some(_)) => Err("it is being detached".to_owned()),
+                (_, Some(_)) => Err(AttachmentError::Detaching),
                 _ if status["attached"] == true => Ok(strings(&status["attachmentMetadata"])),
-                (Some(message), _) => Err(message.to_owned()),
-                (None, _) => Err("not attached; check that the driver's attacher is running".to_owned()),
+                (Some(message), _) => Err(AttachmentError::Failed(message.to_owned())),
+                (None, _) => Err(AttachmentError::Pending),
             }
         };
-        retry(&self.env, ATTACH_LIMIT, attached).await.map_err(|why| format!("VolumeAttachment {name}: {why}"))
+        retry(&self.env, ATTACH_LIMIT, attached).await.map_err(|source| PersistentError::Attachment { name, source })
     }
 
-    async fn secrets(&self, reference: &Value) -> Result<Strings, String> {
+    async fn secrets(&self, reference: &Value) -> Result<Strings, PersistentError> {
         let Some(name) = reference["name"].as_str() else { return Ok(Strings::new()) };
-        let secret = self.objects.secret(checked(text(&reference["namespace"]))?, name).await;
-        let data = secret.map_err(|error| with_causes(&error))?.data.unwrap_or_default();
+        let secret = self.objects.secret(checked(text(reference, "/namespace"))?, name).await?;
+        let data = secret.data.unwrap_or_default();
         Ok(data.into_iter().map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
     }
 
-    async fn add_tokens(&self, at: Use<'_>, settings: &Value, request: &mut PublishRequest) -> Result<(), String> {
+    async fn add_tokens(
+        &self,
+        at: Use<'_>,
+        settings: &Value,
+        request: &mut PublishRequest,
+    ) -> Result<(), PersistentError> {
         let mut tokens = serde_json::Map::new();
-        for wanted in items(&settings["tokenRequests"]) {
-            let (audience, seconds) = (text(&wanted["audience"]), wanted["expirationSeconds"].as_i64());
+        for wanted in items(settings, "/tokenRequests") {
+            let (audience, seconds) = (text(wanted, "/audience"), wanted["expirationSeconds"].as_i64());
             let token = self.objects.token(
                 at.pod,
                 Some(audience).filter(|own| !own.is_empty()),
                 seconds.unwrap_or(TOKEN_SECONDS),
             );
-            let token = token.await.map_err(|error| with_causes(&error))?;
+            let token = token.await?;
             tokens.insert(
                 audience.to_owned(),
                 json!({"token": token.token, "expirationTimestamp": token.expires.to_string()}),
@@ -258,12 +267,12 @@ impl Persistent {
         bound: &Bound,
         driver: &mut Driver,
         publish: PublishRequest,
-    ) -> Result<(), String> {
+    ) -> Result<(), PersistentError> {
         if !bound.awaits_expansion() {
             return Ok(());
         }
         let spec = &bound.volume["spec"];
-        let size = Quantity::parse(text(&spec["capacity"]["storage"])).map_err(|error| error.to_string())?;
+        let size = Quantity::parse(text(spec, "/capacity/storage"))?;
         let request = ExpandRequest {
             volume_id: publish.volume_id,
             volume_path: publish.target_path,
@@ -281,7 +290,7 @@ impl Persistent {
         publication: &Publication,
         target: &Path,
         is_last: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), PersistentError> {
         let (clock, mut driver) = (&self.env.clock, self.driver(&publication.driver).await?);
         let request =
             |path: &Path| UndoRequest { volume_id: publication.handle.clone(), path: path.display().to_string() };

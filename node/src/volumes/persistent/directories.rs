@@ -8,6 +8,7 @@ use std::path::Path;
 
 use jiff::{SignedDuration, Timestamp};
 
+use super::PersistentError;
 use crate::volumes::{DIRECTORY_MODE, remove};
 
 const MARKS: &str = "volumes-created";
@@ -22,17 +23,15 @@ pub(super) fn begin(root: &Path, now: Timestamp) -> std::io::Result<()> {
     if marks.join(SINCE).exists() { Ok(()) } else { fs::write(marks.join(SINCE), now.to_string()) }
 }
 
-fn missing(path: &Path) -> String {
-    let path = path.display();
-    format!(
-        "the volume's directory {path} is missing: mount its disk or restore it, or give up its data with `mkdir -m 777 {path}`"
-    )
-}
-
 /// `created` is the time of the PersistentVolume.
-pub(super) fn provide(root: &Path, name: &str, created: Option<Timestamp>, now: Timestamp) -> Result<(), String> {
+pub(super) fn provide(
+    root: &Path,
+    name: &str,
+    created: Option<Timestamp>,
+    now: Timestamp,
+) -> Result<(), PersistentError> {
     let (path, marks) = (root.join("volumes").join(name), root.join(MARKS));
-    let described = |error: std::io::Error| format!("{}: {error}", path.display());
+    let described = |error| PersistentError::io(&path, error);
     if !path.try_exists().map_err(described)? {
         let since = fs::read_to_string(marks.join(SINCE)).ok().and_then(|text| text.parse::<Timestamp>().ok());
         // The clock was ahead at the first start: that time says nothing about a volume that was created just now.
@@ -41,7 +40,7 @@ pub(super) fn provide(root: &Path, name: &str, created: Option<Timestamp>, now: 
         if marks.join(name).exists()
             || since.zip(created).is_some_and(|(since, created)| since.duration_since(created) > MAX_SKEW)
         {
-            return Err(missing(&path));
+            return Err(PersistentError::DirectoryMissing(path));
         }
         create(&path).map_err(described)?;
     }
@@ -57,19 +56,35 @@ fn create(path: &Path) -> std::io::Result<()> {
 }
 
 /// The mark goes first, so that a deletion that was interrupted can be repeated.
-pub(super) fn delete(root: &Path, name: &str) -> Result<(), String> {
+pub(super) fn delete(root: &Path, name: &str) -> Result<(), PersistentError> {
     let (path, mark) = (root.join("volumes").join(name), root.join(MARKS).join(name));
     if mark.exists() && !path.exists() {
-        return Err(missing(&path));
+        return Err(PersistentError::DirectoryMissing(path));
     }
     let unmarked =
         fs::remove_file(mark).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) });
-    unmarked.and_then(|()| remove::tree(&path)).map_err(|error| format!("{}: {error}", path.display()))
+    unmarked.and_then(|()| remove::tree(&path)).map_err(|error| PersistentError::io(&path, error))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn provide(root: &Path, name: &str, created: Option<Timestamp>, now: Timestamp) -> Result<(), String> {
+        super::provide(root, name, created, now).map_err(|error| error.to_string())
+    }
+
+    fn delete(root: &Path, name: &str) -> Result<(), String> {
+        super::delete(root, name).map_err(|error| error.to_string())
+    }
+
+    fn missing(path: &Path) -> String {
+        let path = path.display();
+        format!(
+            "the volume's directory {path} is missing: mount its disk or restore it, or give up its data with \
+             `mkdir -m 777 {path}`"
+        )
+    }
 
     #[test]
     fn a_directory_that_has_existed_is_not_made_anew() {

@@ -9,13 +9,13 @@ use std::process::Command;
 
 use quorate_api::quantity::Quantity;
 use quorate_env::blocking;
+use quorate_reflector::client::text;
 use serde_json::Value;
 
 use super::claim::{self, Bound};
 use super::record::Record;
-use super::{NO_PLUGIN, Persistent, Use, directories};
-use crate::volumes::rest::text;
-use crate::volumes::{host, tmpfs, with_causes};
+use super::{Persistent, PersistentError, Use, directories};
+use crate::volumes::{host, tmpfs};
 
 const PROVISIONER: &str = "quorate.io/local";
 /// The exit code of `blkid` for a device without any signature.
@@ -23,26 +23,31 @@ const BLANK: i32 = 2;
 
 impl Persistent {
     /// Returns whether `fsGroup` applies: not to `hostPath`, nor to a volume that another pod is using.
-    pub(super) async fn mount_local(&self, at: Use<'_>, bound: &Bound, record: &mut Record) -> Result<bool, String> {
+    pub(super) async fn mount_local(
+        &self,
+        at: Use<'_>,
+        bound: &Bound,
+        record: &mut Record,
+    ) -> Result<bool, PersistentError> {
         let (metadata, spec) = (&bound.volume["metadata"], &bound.volume["spec"]);
         if let Some(source) = spec.get("hostPath") {
-            record.path = PathBuf::from(text(&source["path"]));
-            let (path, kind) = (record.path.clone(), text(&source["type"]).to_owned());
-            blocking(move || host::check(&path, &kind)).await.map_err(|error| with_causes(&error))?;
+            record.path = PathBuf::from(text(source, "/path"));
+            let (path, kind) = (record.path.clone(), text(source, "/type").to_owned());
+            blocking(move || host::check(&path, &kind)).await?;
             return self.keep(at, record).await.map(|()| false);
         }
-        let source = spec.get("local").ok_or(NO_PLUGIN)?;
-        let (name, mut path) = (text(&metadata["name"]), PathBuf::from(text(&source["path"])));
+        let source = spec.get("local").ok_or(PersistentError::NoPlugin)?;
+        let (name, mut path) = (text(metadata, "/name"), PathBuf::from(text(source, "/path")));
         // Found by its name, so that it survives a move of the node's directory.
         let is_built_in =
             metadata["annotations"]["pv.kubernetes.io/provisioned-by"] == PROVISIONER && path.ends_with(name);
         if is_built_in {
             path = self.volumes_dir().join(name);
-            let size = Quantity::parse(text(&spec["capacity"]["storage"])).unwrap_or_default().value().unsigned_abs();
+            let size = Quantity::parse(text(spec, "/capacity/storage")).unwrap_or_default().value().unsigned_abs();
             record.built_in =
-                Some((format!("{}/{}", text(&spec["claimRef"]["namespace"]), text(&spec["claimRef"]["name"])), size));
+                Some((format!("{}/{}", text(spec, "/claimRef/namespace"), text(spec, "/claimRef/name")), size));
             let (root, name, created) =
-                (self.root.clone(), name.to_owned(), text(&metadata["creationTimestamp"]).parse().ok());
+                (self.root.clone(), name.to_owned(), text(metadata, "/creationTimestamp").parse().ok());
             let now = self.env.clock.wall();
             blocking(move || directories::provide(&root, &name, created, now)).await?;
         }
@@ -58,18 +63,18 @@ impl Persistent {
         let is_block = record.is_block;
         record.is_expandable = !is_built_in && !record.read_only;
         record.path = blocking(move || {
-            let described = |error: std::io::Error| format!("path {:?}: {error}", path.display().to_string());
+            let described =
+                |source| PersistentError::Io { subject: format!("path {:?}", path.display().to_string()), source };
             let found = std::fs::metadata(&path).map_err(described)?.file_type();
             match (found.is_block_device(), found.is_dir()) {
                 (true, _) if is_block => Ok(path),
                 (true, _) => mount.device(&path),
                 (_, true) if !is_block && needs_mount => mount.directory(&path),
                 (_, true) if !is_block => Ok(path),
-                _ => Err(format!(
-                    "{} is not a {}",
-                    path.display(),
-                    if is_block { "block device" } else { "directory or block device" }
-                )),
+                _ => {
+                    let expected = if is_block { "block device" } else { "directory or block device" };
+                    Err(PersistentError::FileType { path, expected })
+                }
             }
         })
         .await?;
@@ -78,12 +83,12 @@ impl Persistent {
     }
 
     /// Grows the file system to its device if the claim asks for that. A directory or a raw device needs only the report.
-    pub(super) async fn expand_local(&self, at: Use<'_>, record: &Record) -> Result<(), String> {
+    pub(super) async fn expand_local(&self, at: Use<'_>, record: &Record) -> Result<(), PersistentError> {
         let _alone = self.lock(&record.id).await;
-        let bound = claim::resolve(&self.rest, &self.env, &self.node, (at.pod, at.volume), true).await?;
+        let bound = claim::resolve(&self.api, &self.node, (at.pod, at.volume), true).await?;
         let Some(bound) = bound.filter(Bound::awaits_expansion) else { return Ok(()) };
         let source = &bound.volume["spec"]["local"];
-        let (device, fs_type, mounted) = (PathBuf::from(text(&source["path"])), fs_type(source), record.path.clone());
+        let (device, fs_type, mounted) = (PathBuf::from(text(source, "/path")), fs_type(source), record.path.clone());
         if !record.is_block {
             blocking(move || if device.is_dir() { Ok(()) } else { run(&mut grow(&fs_type, &device, &mounted)?) })
                 .await?;
@@ -97,12 +102,12 @@ fn fs_type(source: &Value) -> String {
 }
 
 /// The command that grows a mounted file system to the size of its device.
-fn grow(fs_type: &str, device: &Path, mounted: &Path) -> Result<Command, String> {
+fn grow(fs_type: &str, device: &Path, mounted: &Path) -> Result<Command, PersistentError> {
     let (program, words, path): (_, &[&str], _) = match fs_type {
         "ext3" | "ext4" => ("resize2fs", &["--"], device),
         "xfs" => ("xfs_growfs", &["-d"], mounted),
         "btrfs" => ("btrfs", &["filesystem", "resize", "max"], mounted),
-        other => return Err(format!("a mounted {other} file system cannot be grown; ext3, ext4, xfs and btrfs can")),
+        other => return Err(PersistentError::NotGrowable(other.to_owned())),
     };
     let mut command = Command::new(program);
     command.args(words).arg(path);
@@ -117,32 +122,34 @@ struct Mount {
 }
 
 impl Mount {
-    fn directory(self, path: &Path) -> Result<PathBuf, String> {
+    fn directory(self, path: &Path) -> Result<PathBuf, PersistentError> {
         self.mount(path, &["--bind"])
     }
 
     /// Only a device without any signature is formatted.
-    fn device(self, device: &Path) -> Result<PathBuf, String> {
+    fn device(self, device: &Path) -> Result<PathBuf, PersistentError> {
         if !self.fs_type.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-            return Err(format!("invalid fsType {:?} (examples: ext4, xfs)", self.fs_type));
+            return Err(PersistentError::InvalidFsType(self.fs_type));
         }
         // `blkid` answers the same for a device that it cannot read.
         let mut first = [0; 512];
         let read = std::fs::File::open(device).and_then(|mut file| std::io::Read::read_exact(&mut file, &mut first));
-        read.map_err(|error| format!("{}: {error}", device.display()))?;
+        read.map_err(|error| PersistentError::io(device, error))?;
         let probe = Command::new("blkid").arg("-p").arg("--").arg(device).output();
-        if probe.map_err(|error| format!("blkid (from util-linux): {error}"))?.status.code() == Some(BLANK) {
+        let probe =
+            probe.map_err(|source| PersistentError::Io { subject: "blkid (from util-linux)".into(), source })?;
+        if probe.status.code() == Some(BLANK) {
             if self.read_only {
-                return Err(format!("{} has no file system and is to be mounted read-only", device.display()));
+                return Err(PersistentError::BlankReadOnly(device.to_owned()));
             }
             run(Command::new(format!("mkfs.{}", self.fs_type)).arg("--").arg(device))?;
         }
         self.mount(device, &["-t", &self.fs_type])
     }
 
-    fn mount(&self, source: &Path, how: &[&str]) -> Result<PathBuf, String> {
-        std::fs::create_dir_all(&self.target).map_err(|error| format!("{}: {error}", self.target.display()))?;
-        if tmpfs::mounts_below(&self.target).map_err(|error| with_causes(&error))?.is_empty() {
+    fn mount(&self, source: &Path, how: &[&str]) -> Result<PathBuf, PersistentError> {
+        std::fs::create_dir_all(&self.target).map_err(|error| PersistentError::io(&self.target, error))?;
+        if tmpfs::mounts_below(&self.target)?.is_empty() {
             let mut command = Command::new("mount");
             command.args(how);
             if !self.options.is_empty() {
@@ -154,11 +161,11 @@ impl Mount {
     }
 }
 
-fn run(command: &mut Command) -> Result<(), String> {
+fn run(command: &mut Command) -> Result<(), PersistentError> {
     let program = command.get_program().to_string_lossy().into_owned();
-    let output = command.output().map_err(|error| format!("{program}: {error}"))?;
+    let output = command.output().map_err(|source| PersistentError::Io { subject: program.clone(), source })?;
     if output.status.success() {
         return Ok(());
     }
-    Err(format!("{program} failed: {}", String::from_utf8_lossy(&output.stderr).trim()))
+    Err(PersistentError::Command { program, output: String::from_utf8_lossy(&output.stderr).trim().to_owned() })
 }

@@ -11,10 +11,10 @@ use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::runtime::{WatchStreamExt, watcher};
 use quorate_env::blocking;
+use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
-use super::{Persistent, directories};
-use crate::volumes::rest::{checked, items, text};
+use super::{NODES, Persistent, PersistentError, checked, directories};
 
 pub(crate) const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
@@ -37,7 +37,7 @@ pub(crate) fn all_deleted(node: &Node) -> Option<Value> {
 
 impl Persistent {
     fn node_path(&self) -> String {
-        format!("/api/v1/nodes/{}", self.node)
+        NODES.path("", &self.node)
     }
 
     pub(super) async fn follow_node(&self) {
@@ -66,18 +66,18 @@ impl Persistent {
             if !node.is_null()
                 && let Err(why) = Box::pin(self.reconcile(&node["annotations"], &node["inUse"])).await
             {
-                tracing::debug!(why, "the Node object's volume fields were not written");
+                tracing::debug!(%why, "the Node object's volume fields were not written");
             }
         }
     }
 
-    async fn reconcile(&self, annotations: &Value, in_use: &Value) -> Result<(), String> {
+    async fn reconcile(&self, annotations: &Value, in_use: &Value) -> Result<(), PersistentError> {
         let directory = self.volumes_dir().display().to_string();
         let wanted = json!({VOLUMES_DIRECTORY: directory, MANAGED: (!self.is_simulated).then_some("true")});
         if [VOLUMES_DIRECTORY, MANAGED].iter().any(|key| annotations[key] != wanted[key]) {
-            self.rest.patch(&self.node_path(), &json!({"metadata": {"annotations": wanted}})).await?;
+            self.api.patch(&self.node_path(), &json!({"metadata": {"annotations": wanted}})).await?;
         }
-        if !items(in_use).iter().map(text).eq(self.in_use().iter().map(String::as_str)) {
+        if !items(in_use, "").iter().map(|id| text(id, "")).eq(self.in_use().iter().map(String::as_str)) {
             self.report_in_use().await?;
         }
         for (key, state) in annotations.as_object().into_iter().flatten() {
@@ -88,24 +88,25 @@ impl Persistent {
         Ok(())
     }
 
-    async fn answer(&self, request: &str, volume: &str) -> Result<(), String> {
+    async fn answer(&self, request: &str, volume: &str) -> Result<(), PersistentError> {
         // The watch may lag behind a request that was withdrawn.
-        let node = self.rest.get(&self.node_path()).await?;
+        let node = self.api.request(&Request::get(&self.node_path())).await?;
         let Some(state) = node["metadata"]["annotations"][request].as_str().filter(|state| *state != DONE) else {
             return Ok(());
         };
-        let answer = self.delete(volume).await.err().unwrap_or_else(|| DONE.to_owned());
+        let answer = self.delete(volume).await.map_or_else(|error| error.to_string(), |()| DONE.to_owned());
         if answer == state {
             return Ok(());
         }
-        self.rest.patch(&self.node_path(), &json!({"metadata": {"annotations": {request: answer}}})).await
+        self.api.patch(&self.node_path(), &json!({"metadata": {"annotations": {request: answer}}})).await?;
+        Ok(())
     }
 
-    async fn delete(&self, volume: &str) -> Result<(), String> {
+    async fn delete(&self, volume: &str) -> Result<(), PersistentError> {
         let directory = self.volumes_dir().join(checked(volume)?);
         let _alone = self.lock(volume).await;
         if self.records.lock().values().any(|record| record.id == volume || record.path == directory) {
-            return Err("a pod still uses the directory; it is deleted when that pod has stopped".to_owned());
+            return Err(PersistentError::DirectoryInUse);
         }
         if self.is_simulated {
             return Ok(());
@@ -122,9 +123,10 @@ impl Persistent {
     }
 
     /// Writes are serialised, so that an older list never overwrites a newer one.
-    pub(super) async fn report_in_use(&self) -> Result<(), String> {
+    pub(super) async fn report_in_use(&self) -> Result<(), PersistentError> {
         let _alone = self.lock("status/volumesInUse").await;
         let patch = json!({"status": {"volumesInUse": self.in_use()}});
-        self.rest.patch(&format!("{}/status", self.node_path()), &patch).await
+        self.api.patch(&format!("{}/status", self.node_path()), &patch).await?;
+        Ok(())
     }
 }

@@ -14,16 +14,18 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};
 use nix::sys::stat::Mode;
 use quorate_env::blocking;
 
+use super::PersistentError;
+
 const FILE_BITS: u32 = 0o660;
 /// With set-group-ID, so that new files get the group too.
 const DIRECTORY_BITS: u32 = 0o2770;
 
-pub(super) async fn apply(pod: &Pod, volume: PathBuf) -> Result<(), String> {
+pub(super) async fn apply(pod: &Pod, volume: PathBuf) -> Result<(), PersistentError> {
     let Some(context) = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()) else { return Ok(()) };
     let Some(group) = context.fs_group.and_then(|group| u32::try_from(group).ok()) else { return Ok(()) };
     let only_on_mismatch = context.fs_group_change_policy.as_deref() == Some("OnRootMismatch");
     let changed = blocking(move || change_tree(&volume, group, only_on_mismatch)).await;
-    changed.map_err(|error| format!("applying fsGroup {group} failed: {error}"))
+    changed.map_err(|source| PersistentError::FsGroup { group, source })
 }
 
 fn by_descriptor(file: &OwnedFd) -> PathBuf {

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::Use;
 use super::claim::Bound;
+use super::{PersistentError, Use};
 
 /// Below the pod's directory, one file for each volume.
 const RECORDS: &str = "persistent";
@@ -53,7 +53,7 @@ impl Record {
     }
 }
 
-pub(super) fn store(pod_dir: &Path, volume: &str, record: &Record) -> Result<(), String> {
+pub(super) fn store(pod_dir: &Path, volume: &str, record: &Record) -> Result<(), PersistentError> {
     let directory = pod_dir.join(RECORDS);
     let write = || -> std::io::Result<()> {
         std::fs::create_dir_all(&directory)?;
@@ -61,13 +61,13 @@ pub(super) fn store(pod_dir: &Path, volume: &str, record: &Record) -> Result<(),
         std::fs::write(&partial, serde_json::to_vec(record)?)?;
         std::fs::rename(&partial, directory.join(format!("{volume}.json")))
     };
-    write().map_err(|error| format!("{}: {error}", directory.display()))
+    write().map_err(|error| PersistentError::io(&directory, error))
 }
 
-pub(super) fn remove(pod_dir: &Path, volume: &str) -> Result<(), String> {
+pub(super) fn remove(pod_dir: &Path, volume: &str) -> Result<(), PersistentError> {
     let path = pod_dir.join(RECORDS).join(format!("{volume}.json"));
     match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(format!("{}: {error}", path.display())),
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(PersistentError::io(&path, error)),
         _ => Ok(()),
     }
 }

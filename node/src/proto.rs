@@ -1,7 +1,8 @@
-//! The CRI's messages and clients, made from `proto/` when the crate is built.
+//! The messages and clients of the CRI and its neighbours, generated from `proto/`.
 #![expect(
-    clippy::all,
+    unreachable_pub,
     unused_qualifications,
+    clippy::all,
     clippy::pedantic,
     clippy::allow_attributes_without_reason,
     reason = "generated code"
@@ -9,10 +10,14 @@
 
 tonic::include_proto!("runtime.v1");
 
-pub mod events {
+pub(crate) mod events {
     tonic::include_proto!("containerd.services.events.v1");
 }
 
-pub mod health {
+pub(crate) mod health {
     tonic::include_proto!("grpc.health.v1");
+}
+
+pub(crate) mod snapshots {
+    tonic::include_proto!("containerd.services.snapshots.v1");
 }

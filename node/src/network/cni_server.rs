@@ -1,4 +1,4 @@
-//! The agent's side of the plugin's socket.
+//! The agent's side of the CNI plugin's socket.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
@@ -11,8 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 
-use super::protocol::{CniError, Command, MAX_REQUEST_BYTES, Request, Response, code};
-use crate::network::pods::PodNetwork;
+use super::pods::PodNetwork;
+use crate::cni::protocol::{CniError, Command, MAX_REQUEST_BYTES, Request, Response, code};
 
 /// Calls worked on at the same time; further ones wait in the socket's backlog.
 pub const MAX_CONCURRENT_CALLS: usize = 32;

@@ -105,7 +105,7 @@ pub fn resource(
     let name = selector.container_name.as_deref().filter(|name| !name.is_empty()).unwrap_or(default_container);
     let (_, container) = super::container(pod, name).ok_or_else(|| FieldError::NoContainer(name.to_owned()))?;
     let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
-    let resources = super::config::sizing::inherit(container.resources.as_ref(), of_pod);
+    let resources = super::resources::inherit(container.resources.as_ref(), of_pod);
     let (kind, resource) =
         selector.resource.split_once('.').ok_or_else(|| FieldError::UnsupportedResource(selector.resource.clone()))?;
     let listed = match kind {

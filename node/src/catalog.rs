@@ -13,9 +13,13 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 pub use self::convert::{service_from, slice_from, slice_from_endpoints};
+pub(crate) use self::entry::{EndpointHints, ServiceEntry, SliceEntry};
+use self::exposure::Exposure;
 pub use self::object::{Endpoint, EndpointPort, Group, Kind, Protocol, Service, ServiceKey, ServicePort, Slice};
 
 mod convert;
+mod entry;
+pub(crate) mod exposure;
 mod object;
 #[cfg(test)]
 pub(crate) use self::object::samples;
@@ -25,14 +29,14 @@ pub type SharedCatalog = Arc<RwLock<Catalog>>;
 
 /// One step of change, as the watches deliver it.
 #[derive(Debug, Clone)]
-pub enum Change {
-    Service(Service),
+pub(crate) enum Change {
+    Service(ServiceEntry),
     ServiceGone(ServiceKey),
     /// The complete list after a (re-)list.
-    Services(Vec<Service>),
-    Slice(SliceSource, Slice),
+    Services(Vec<ServiceEntry>),
+    Slice(SliceSource, SliceEntry),
     SliceGone(SliceSource, ServiceKey),
-    Slices(SliceSource, Vec<Slice>),
+    Slices(SliceSource, Vec<SliceEntry>),
 }
 
 /// Where a [`Slice`] was read from.
@@ -52,8 +56,8 @@ type SliceKey = (SliceSource, ServiceKey);
 
 #[derive(Debug, Default, Clone)]
 pub struct Catalog {
-    services: BTreeMap<ServiceKey, Service>,
-    slices: BTreeMap<SliceKey, Slice>,
+    services: BTreeMap<ServiceKey, ServiceEntry>,
+    slices: BTreeMap<SliceKey, SliceEntry>,
     by_service: BTreeMap<ServiceKey, BTreeSet<SliceKey>>,
     /// Services that an address belongs to, as a cluster IP or as an endpoint. Serves reverse look-ups.
     by_address: BTreeMap<IpAddr, BTreeSet<ServiceKey>>,
@@ -65,7 +69,7 @@ pub struct Catalog {
 
 impl Catalog {
     /// Take in a change; returns the services whose desired state may have changed.
-    pub fn apply(&mut self, change: Change) -> BTreeSet<ServiceKey> {
+    pub(crate) fn update(&mut self, change: Change) -> BTreeSet<ServiceKey> {
         let dirty = match change {
             Change::Service(service) => self.put_service(service),
             Change::ServiceGone(key) => self.drop_service(&key),
@@ -86,12 +90,13 @@ impl Catalog {
         serde_json::to_vec(&(self.services().collect::<Vec<_>>(), slices))
     }
 
-    /// A complete catalog that gives the same answers as the one that was saved.
+    /// A complete catalog that gives the same DNS answers as the one that was saved.
     pub(crate) fn from_json(text: &[u8]) -> serde_json::Result<Self> {
-        let ((services, slices), mut catalog) = (serde_json::from_slice(text)?, Self::default());
-        catalog.apply(Change::Services(services));
-        catalog.apply(Change::Slices(SliceSource::EndpointSlice, slices));
-        catalog.apply(Change::Slices(SliceSource::Endpoints, Vec::new()));
+        let (services, slices): (Vec<Service>, Vec<Slice>) = serde_json::from_slice(text)?;
+        let mut catalog = Self::default();
+        catalog.update(Change::Services(services.into_iter().map(Into::into).collect()));
+        catalog.update(Change::Slices(SliceSource::EndpointSlice, slices.into_iter().map(Into::into).collect()));
+        catalog.update(Change::Slices(SliceSource::Endpoints, Vec::new()));
         Ok(catalog)
     }
 
@@ -101,11 +106,11 @@ impl Catalog {
     }
 
     pub fn service(&self, key: &ServiceKey) -> Option<&Service> {
-        self.services.get(key)
+        self.services.get(key).map(|entry| &entry.service)
     }
 
     pub fn services(&self) -> impl Iterator<Item = &Service> {
-        self.services.values()
+        self.services.values().map(|entry| &entry.service)
     }
 
     pub fn has_namespace(&self, namespace: &str) -> bool {
@@ -120,6 +125,10 @@ impl Catalog {
 
     /// The slices whose endpoints count for a service.
     pub fn slices_of(&self, service: &ServiceKey) -> impl Iterator<Item = &Slice> {
+        self.entries_of(service).map(|entry| &entry.slice)
+    }
+
+    fn entries_of(&self, service: &ServiceKey) -> impl Iterator<Item = &SliceEntry> {
         let keys = self.by_service.get(service);
         let source = keys.and_then(BTreeSet::first).map(|key| key.0);
         keys.into_iter().flatten().filter(move |key| Some(key.0) == source).filter_map(|key| self.slices.get(key))
@@ -127,46 +136,69 @@ impl Catalog {
 
     /// Services that have this cluster IP or this endpoint.
     pub fn services_at(&self, address: IpAddr) -> impl Iterator<Item = &Service> {
-        self.by_address.get(&address).into_iter().flatten().filter_map(|key| self.services.get(key))
+        self.by_address.get(&address).into_iter().flatten().filter_map(|key| self.service(key))
     }
 
-    fn put_service(&mut self, service: Service) -> BTreeSet<ServiceKey> {
-        let key = service.key.clone();
-        if self.services.get(&key) == Some(&service) {
+    pub(crate) fn exposure(&self, key: &ServiceKey) -> Option<&Exposure> {
+        self.services.get(key)?.exposure.as_deref()
+    }
+
+    /// The Service, unless it is another proxy's.
+    pub(crate) fn proxied_service(&self, key: &ServiceKey) -> Option<&Service> {
+        self.service(key).filter(|_| self.exposure(key).is_none_or(|exposure| !exposure.has_other_proxy))
+    }
+
+    /// The endpoints of a Service, without those of slices that are labelled as headless.
+    pub(crate) fn proxied_groups(&self, key: &ServiceKey) -> Vec<&Group> {
+        self.entries_of(key).filter(|entry| !entry.is_headless).flat_map(|entry| &entry.slice.groups).collect()
+    }
+
+    pub(crate) fn hints_of(&self, key: &ServiceKey) -> impl Iterator<Item = &EndpointHints> {
+        self.entries_of(key).flat_map(|entry| &entry.hints)
+    }
+
+    /// The Services whose endpoints depend on the node's zone.
+    pub(crate) fn hinted_services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.slices.values().filter(|entry| !entry.hints.is_empty()).map(|entry| &entry.slice.service)
+    }
+
+    fn put_service(&mut self, entry: ServiceEntry) -> BTreeSet<ServiceKey> {
+        let key = entry.service.key.clone();
+        if self.services.get(&key) == Some(&entry) {
             return BTreeSet::new();
         }
-        self.services.insert(key.clone(), service);
+        self.services.insert(key.clone(), entry);
         BTreeSet::from([key])
     }
 
     fn drop_service(&mut self, key: &ServiceKey) -> BTreeSet<ServiceKey> {
-        self.services.remove(key).map(|service| service.key).into_iter().collect()
+        self.services.remove(key).map(|entry| entry.service.key).into_iter().collect()
     }
 
-    fn replace_services(&mut self, list: Vec<Service>) -> BTreeSet<ServiceKey> {
+    fn replace_services(&mut self, list: Vec<ServiceEntry>) -> BTreeSet<ServiceKey> {
         self.services_listed = true;
-        let kept: BTreeSet<ServiceKey> = list.iter().map(|service| service.key.clone()).collect();
+        let kept: BTreeSet<ServiceKey> = list.iter().map(|entry| entry.service.key.clone()).collect();
         let gone: Vec<ServiceKey> = self.services.keys().filter(|key| !kept.contains(*key)).cloned().collect();
         let mut dirty: BTreeSet<ServiceKey> = gone.iter().flat_map(|key| self.drop_service(key)).collect();
         dirty.extend(list.into_iter().flat_map(|service| self.put_service(service)));
         dirty
     }
 
-    fn put_slice(&mut self, source: SliceSource, slice: Slice) -> BTreeSet<ServiceKey> {
-        let key = (source, slice.key.clone());
-        if self.slices.get(&key) == Some(&slice) {
+    fn put_slice(&mut self, source: SliceSource, entry: SliceEntry) -> BTreeSet<ServiceKey> {
+        let key = (source, entry.slice.key.clone());
+        if self.slices.get(&key) == Some(&entry) {
             return BTreeSet::new();
         }
         // The label that names the service may have changed.
         let mut dirty = self.drop_slice(&key);
-        dirty.insert(slice.service.clone());
-        self.by_service.entry(slice.service.clone()).or_default().insert(key.clone());
-        self.slices.insert(key, slice);
+        dirty.insert(entry.slice.service.clone());
+        self.by_service.entry(entry.slice.service.clone()).or_default().insert(key.clone());
+        self.slices.insert(key, entry);
         dirty
     }
 
     fn drop_slice(&mut self, key: &SliceKey) -> BTreeSet<ServiceKey> {
-        let Some(slice) = self.slices.remove(key) else { return BTreeSet::new() };
+        let Some(SliceEntry { slice, .. }) = self.slices.remove(key) else { return BTreeSet::new() };
         if let Some(keys) = self.by_service.get_mut(&slice.service) {
             keys.remove(key);
             if keys.is_empty() {
@@ -176,9 +208,9 @@ impl Catalog {
         BTreeSet::from([slice.service])
     }
 
-    fn replace_slices(&mut self, source: SliceSource, list: Vec<Slice>) -> BTreeSet<ServiceKey> {
+    fn replace_slices(&mut self, source: SliceSource, list: Vec<SliceEntry>) -> BTreeSet<ServiceKey> {
         self.slices_listed.insert(source);
-        let kept: BTreeSet<SliceKey> = list.iter().map(|slice| (source, slice.key.clone())).collect();
+        let kept: BTreeSet<SliceKey> = list.iter().map(|entry| (source, entry.slice.key.clone())).collect();
         let gone: Vec<SliceKey> =
             self.slices.keys().filter(|key| key.0 == source && !kept.contains(*key)).cloned().collect();
         let mut dirty: BTreeSet<ServiceKey> = gone.iter().flat_map(|key| self.drop_slice(key)).collect();
@@ -206,7 +238,7 @@ impl Catalog {
     }
 
     fn addresses_to_index(&self, key: &ServiceKey) -> BTreeSet<IpAddr> {
-        let Some(service) = self.services.get(key) else { return BTreeSet::new() };
+        let Some(service) = self.service(key) else { return BTreeSet::new() };
         let endpoints = self.groups_of(key).flat_map(|group| &group.endpoints).map(|endpoint| endpoint.address);
         service.cluster_ips.iter().copied().chain(endpoints).collect()
     }
@@ -232,20 +264,21 @@ mod tests {
     #[test]
     fn endpoints_objects_count_only_without_slices() {
         let mut catalog = Catalog::default();
-        catalog.apply(Change::Service(service("web", "10.96.0.5")));
-        catalog.apply(Change::Slice(SliceSource::Endpoints, slice("web", "web", [endpoint("10.0.0.1")])));
+        catalog.update(Change::Service(service("web", "10.96.0.5").into()));
+        catalog.update(Change::Slice(SliceSource::Endpoints, slice("web", "web", [endpoint("10.0.0.1")]).into()));
         assert_eq!(endpoint_addresses(&catalog, "web"), ["10.0.0.1"]);
-        catalog.apply(Change::Slice(SliceSource::EndpointSlice, slice("web-x", "web", [endpoint("10.0.0.2")])));
+        catalog.update(Change::Slice(SliceSource::EndpointSlice, slice("web-x", "web", [endpoint("10.0.0.2")]).into()));
         assert_eq!(endpoint_addresses(&catalog, "web"), ["10.0.0.2"]);
-        catalog.apply(Change::SliceGone(SliceSource::EndpointSlice, key("web-x")));
+        catalog.update(Change::SliceGone(SliceSource::EndpointSlice, key("web-x")));
         assert_eq!(endpoint_addresses(&catalog, "web"), ["10.0.0.1"]);
     }
 
     #[test]
     fn a_relist_removes_what_is_gone_and_names_only_what_changed() {
         let mut catalog = Catalog::default();
-        catalog.apply(Change::Services(vec![service("a", "10.96.0.1"), service("b", "10.96.0.2")]));
-        let dirty = catalog.apply(Change::Services(vec![service("b", "10.96.0.2"), service("c", "10.96.0.3")]));
+        catalog.update(Change::Services(vec![service("a", "10.96.0.1").into(), service("b", "10.96.0.2").into()]));
+        let dirty =
+            catalog.update(Change::Services(vec![service("b", "10.96.0.2").into(), service("c", "10.96.0.3").into()]));
         assert_eq!(dirty, BTreeSet::from([key("a"), key("c")]));
         assert!(catalog.service(&key("a")).is_none());
     }
@@ -253,8 +286,9 @@ mod tests {
     #[test]
     fn a_slice_that_moves_to_another_service_touches_both() {
         let mut catalog = Catalog::default();
-        catalog.apply(Change::Slice(SliceSource::EndpointSlice, slice("s", "a", [endpoint("10.0.0.1")])));
-        let dirty = catalog.apply(Change::Slice(SliceSource::EndpointSlice, slice("s", "b", [endpoint("10.0.0.1")])));
+        catalog.update(Change::Slice(SliceSource::EndpointSlice, slice("s", "a", [endpoint("10.0.0.1")]).into()));
+        let dirty =
+            catalog.update(Change::Slice(SliceSource::EndpointSlice, slice("s", "b", [endpoint("10.0.0.1")]).into()));
         assert_eq!(dirty, BTreeSet::from([key("a"), key("b")]));
         assert_eq!(endpoint_addresses(&catalog, "a"), Vec::<String>::new());
     }
@@ -262,14 +296,14 @@ mod tests {
     #[test]
     fn reverse_index_follows_services_and_endpoints() {
         let mut catalog = Catalog::default();
-        catalog.apply(Change::Slice(SliceSource::EndpointSlice, slice("s", "web", [endpoint("10.0.0.1")])));
-        catalog.apply(Change::Service(service("web", "10.96.0.5")));
+        catalog.update(Change::Slice(SliceSource::EndpointSlice, slice("s", "web", [endpoint("10.0.0.1")]).into()));
+        catalog.update(Change::Service(service("web", "10.96.0.5").into()));
         let names = |catalog: &Catalog, address: &str| -> Vec<String> {
             catalog.services_at(address.parse().unwrap()).map(|service| service.key.name.clone()).collect()
         };
         assert_eq!(names(&catalog, "10.96.0.5"), ["web"]);
         assert_eq!(names(&catalog, "10.0.0.1"), ["web"]);
-        catalog.apply(Change::ServiceGone(key("web")));
+        catalog.update(Change::ServiceGone(key("web")));
         assert!(names(&catalog, "10.0.0.1").is_empty() && catalog.by_address.is_empty());
     }
 }

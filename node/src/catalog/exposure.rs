@@ -1,10 +1,12 @@
 //! How a Service limits and monitors traffic from outside: source ranges and the health check port.
 
 use ipnet::{IpNet, Ipv4Net};
-use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::core::v1::{ObjectReference, Service};
+
+use super::ServiceKey;
 
 /// The annotation that restricts the node ports of a Service to comma-separated ranges. An empty value admits no client.
-pub(crate) const NODE_PORT_RANGES: &str = "quorate.io/node-port-source-ranges";
+const NODE_PORT_RANGES: &str = "quorate.io/node-port-source-ranges";
 /// The older form of `spec.loadBalancerSourceRanges`; the field takes precedence.
 const LOAD_BALANCER_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// The label that hands a Service to another proxy.
@@ -43,6 +45,24 @@ impl Exposure {
             has_other_proxy: service.metadata.labels.iter().any(|labels| labels.contains_key(PROXY_NAME_LABEL)),
         };
         (exposure != Self::default()).then(|| Self { uid: service.metadata.uid.clone(), ..exposure })
+    }
+
+    /// The subject and message of the event about an invalid range.
+    pub(crate) fn warning(&self, key: &ServiceKey) -> Option<(ObjectReference, String)> {
+        let message = format!(
+            "invalid range {:?} in the annotation {NODE_PORT_RANGES} admits no client \
+             (example: 192.0.2.0/24,198.51.100.7/32)",
+            self.invalid_range.as_ref()?
+        );
+        let service = ObjectReference {
+            api_version: Some("v1".into()),
+            kind: Some("Service".into()),
+            namespace: Some(key.namespace.clone()),
+            name: Some(key.name.clone()),
+            uid: self.uid.clone(),
+            ..ObjectReference::default()
+        };
+        Some((service, message))
     }
 }
 

@@ -1,21 +1,25 @@
-//! Settings of the agent beside [`crate::Config`]. Each has a default, so new ones can be added without breaking callers.
+//! Everything that an agent is started with.
 
 use std::time::Duration;
 
+use crate::config::Config;
 use crate::containerd::RuntimeHandler;
-use crate::eviction::EvictionOptions;
 use crate::images::VerificationPolicy;
 use crate::runtime::SimulatedRuntime;
+use crate::thresholds::EvictionOptions;
 
-#[derive(Clone, Debug, Default)]
+/// A new setting is a field here with a default, so that it breaks no caller.
+#[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct Options {
+pub struct AgentConfig {
+    /// The settings without a default.
+    pub node: Config,
     pub eviction: EvictionOptions,
     /// How long SIGTERM waits when a ready endpoint of a Service is deleted and has no preStop hook.
     pub drain_delay: Duration,
     /// RuntimeClass handlers of a private containerd, beside `runc`.
     pub runtime_handlers: Vec<RuntimeHandler>,
-    /// Leaves a process that serves DNS while the agent is away. [`crate::Config::binary`] must call [`crate::dns::standby::main`].
+    /// Leaves a process that serves DNS while the agent is away. [`Config::binary`] must call [`crate::dns::standby::main`].
     pub dns_standby: bool,
     /// With [`crate::RuntimeChoice::Simulated`]: the runtime of a simulated machine, which outlives the agent. Such a node
     /// creates no file, and enforces at-most-one Leases with a simulated watchdog.
@@ -28,4 +32,21 @@ pub struct Options {
     pub certificate_expiry: Option<tokio::sync::watch::Receiver<jiff::Timestamp>>,
     /// The agent runs inside the cluster's only member, and yields its name to no other agent.
     pub owns_name: bool,
+}
+
+impl AgentConfig {
+    pub fn new(node: Config) -> Self {
+        Self {
+            node,
+            eviction: EvictionOptions::default(),
+            drain_delay: Duration::ZERO,
+            runtime_handlers: Vec::new(),
+            dns_standby: false,
+            simulated_machine: None,
+            image_verification: VerificationPolicy::default(),
+            on_runtime_started: None,
+            certificate_expiry: None,
+            owns_name: false,
+        }
+    }
 }

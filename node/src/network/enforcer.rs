@@ -14,15 +14,15 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::compile::{MAX_PORT_LISTS, Policy};
-use super::engine::{Engine, Sandbox};
-use super::ruleset::{self, EGRESS_CHAIN, TABLE};
-use super::selection::{Key, Labels, Pod, items, labels_of};
+use super::dataplane::{CHECK_EVERY, COALESCE, COMMAND_CAPACITY, Stopped};
+use super::ipam::Allocation;
+use super::link;
+use super::watch::{self, Object};
 use crate::events::{Level, Recorder};
-use crate::network::dataplane::{CHECK_EVERY, COALESCE, COMMAND_CAPACITY, Stopped};
-use crate::network::ipam::Allocation;
-use crate::network::link;
-use crate::network::watch::{self, Object};
+use crate::policy::compile::{MAX_PORT_LISTS, Policy};
+use crate::policy::engine::{Engine, Sandbox};
+use crate::policy::ruleset::{self, EGRESS_CHAIN, TABLE};
+use crate::policy::selection::{Key, Labels, Pod, items, labels_of};
 use crate::proxy::{nft, presence};
 
 const POLICIES: &str = "/apis/networking.k8s.io/v1/networkpolicies";
@@ -36,7 +36,7 @@ const RETRY_MAX: Duration = Duration::from_secs(15);
 
 /// Handle of the task.
 #[derive(Clone)]
-pub(crate) struct Enforcer {
+pub(super) struct Enforcer {
     commands: mpsc::Sender<Command>,
     client: Client,
     clock: Clock,
@@ -68,8 +68,8 @@ fn sandbox_of(allocation: &Allocation) -> (String, Sandbox) {
 
 impl Enforcer {
     /// `running` are the sandboxes from before a restart.
-    pub(crate) fn start(
-        config: &crate::network::Config,
+    pub(super) fn start(
+        config: &super::Config,
         running: &[Allocation],
         client: Client,
         events: Recorder,
@@ -105,7 +105,7 @@ impl Enforcer {
     ///
     /// Watches of different kinds are not ordered, so a pod can reach this node before a policy that was created ahead
     /// of it. A consistent read tells which revisions the watches must have reached.
-    pub(crate) async fn attach(&self, allocation: &Allocation) -> Result<(), Stopped> {
+    pub(super) async fn attach(&self, allocation: &Allocation) -> Result<(), Stopped> {
         let (interface, sandbox) = sandbox_of(allocation);
         let (namespace, name) = &sandbox.pod;
         let policies = self.newest(POLICIES, namespace, ListParams::default()).await;
@@ -118,7 +118,7 @@ impl Enforcer {
     }
 
     /// Returns at once: removing a sandbox must not depend on the API server.
-    pub(crate) async fn detach(&self, interface: String) -> Result<(), Stopped> {
+    pub(super) async fn detach(&self, interface: String) -> Result<(), Stopped> {
         self.commands.send(Command::Detach(interface)).await.map_err(|_closed| Stopped)
     }
 

@@ -1,0 +1,74 @@
+//! What the catalog keeps of one object: the projection that DNS shares, and what only the proxy reads. An entry is
+//! replaced as a whole, so a port never opens before its source ranges are known.
+
+use std::net::Ipv4Addr;
+
+use k8s_openapi::api::core::v1 as core;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+
+use super::exposure::Exposure;
+use super::{Service, Slice, service_from, slice_from};
+
+const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ServiceEntry {
+    pub(crate) service: Service,
+    pub(crate) exposure: Option<Box<Exposure>>,
+}
+
+impl ServiceEntry {
+    pub(crate) fn of(object: &core::Service) -> Option<Self> {
+        Some(Self { service: service_from(object)?, exposure: Exposure::of(object).map(Box::new) })
+    }
+}
+
+impl From<Service> for ServiceEntry {
+    fn from(service: Service) -> Self {
+        Self { service, exposure: None }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SliceEntry {
+    pub(crate) slice: Slice,
+    /// Of those endpoints that have any.
+    pub(super) hints: Vec<EndpointHints>,
+    /// It is for DNS alone.
+    pub(super) is_headless: bool,
+}
+
+impl SliceEntry {
+    pub(crate) fn of(object: &EndpointSlice) -> Option<Self> {
+        Some(Self {
+            slice: slice_from(object)?,
+            hints: object.endpoints.iter().flatten().filter_map(EndpointHints::of).collect(),
+            is_headless: object.metadata.labels.iter().any(|labels| labels.contains_key(HEADLESS_LABEL)),
+        })
+    }
+}
+
+impl From<Slice> for SliceEntry {
+    fn from(slice: Slice) -> Self {
+        Self { slice, hints: Vec::new(), is_headless: false }
+    }
+}
+
+/// The nodes and zones that an endpoint is meant for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct EndpointHints {
+    pub(crate) address: Ipv4Addr,
+    pub(crate) nodes: Vec<String>,
+    pub(crate) zones: Vec<String>,
+}
+
+impl EndpointHints {
+    fn of(endpoint: &Endpoint) -> Option<Self> {
+        let hints = endpoint.hints.as_ref()?;
+        Some(Self {
+            address: endpoint.addresses.first()?.parse().ok()?,
+            nodes: hints.for_nodes.iter().flatten().map(|node| node.name.clone()).collect(),
+            zones: hints.for_zones.iter().flatten().map(|zone| zone.name.clone()).collect(),
+        })
+    }
+}

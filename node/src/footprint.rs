@@ -1,0 +1,95 @@
+//! The record from which `quorate reset` learns what a node has used.
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
+use crate::{cni, network};
+
+pub(crate) const FOOTPRINT_FILE: &str = "footprint.json";
+
+/// What a node with real containers uses outside its directory, so that a reset needs none of its flags.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Footprint {
+    pub(crate) node: String,
+    pub(crate) containerd_address: Option<PathBuf>,
+    pub(crate) cgroup_root: String,
+    dns: Option<Ipv4Addr>,
+    cni_bin_dir: PathBuf,
+    cni_conf_dir: PathBuf,
+}
+
+impl Footprint {
+    pub(crate) fn of(config: &Config, network: &network::Config) -> Self {
+        Self {
+            node: config.name.clone(),
+            containerd_address: match &config.runtime {
+                RuntimeChoice::External { address } => {
+                    Some(std::path::absolute(address).unwrap_or_else(|_| address.clone()))
+                }
+                RuntimeChoice::Private | RuntimeChoice::Simulated => None,
+            },
+            cgroup_root: config.cgroup_root.clone(),
+            dns: network.dns.as_ref().map(|dns| dns.address),
+            cni_bin_dir: network.cni.bin_dir.clone(),
+            cni_conf_dir: network.cni.conf_dir.clone(),
+        }
+    }
+
+    pub(crate) async fn save(&self, root: &Path) {
+        if let Err(error) =
+            tokio::fs::write(root.join(FOOTPRINT_FILE), serde_json::to_vec(self).unwrap_or_default()).await
+        {
+            tracing::warn!(%error, "cannot write {FOOTPRINT_FILE}, which `quorate reset` needs");
+        }
+    }
+
+    pub(crate) async fn load(root: &Path) -> Option<Self> {
+        serde_json::from_slice(&tokio::fs::read(root.join(FOOTPRINT_FILE)).await.ok()?).ok()
+    }
+
+    /// Ours in the directories of the machine's containerd.
+    pub(crate) fn cni_files(&self) -> Vec<PathBuf> {
+        let is_external = self.containerd_address.is_some();
+        if is_external { cni::install::installed(&self.cni_bin_dir, &self.cni_conf_dir) } else { Vec::new() }
+    }
+
+    pub(crate) async fn remove_cni_files(root: &Path) {
+        for file in Self::load(root).await.iter().flat_map(Self::cni_files) {
+            if let Err(error) = tokio::fs::remove_file(&file).await {
+                tracing::warn!(%error, file = %file.display(), "a CNI file stays");
+            }
+        }
+    }
+
+    /// As much of the node's configuration as names places.
+    pub(crate) fn config(&self, root: &Path) -> std::io::Result<Config> {
+        let dns = self.dns.unwrap_or(Ipv4Addr::UNSPECIFIED).into();
+        Ok(Config {
+            name: self.node.clone(),
+            addresses: Vec::new(),
+            zone: None,
+            labels: std::collections::BTreeMap::new(),
+            root_dir: root.to_owned(),
+            runtime: RuntimeChoice::Private,
+            image_archives: Vec::new(),
+            network: ClusterNetwork {
+                pod_cidr: None,
+                service_cidr: ipnet::IpNet::default(),
+                dns,
+                domain: String::new(),
+            },
+            server: ServerConfig { listen: None, or_any_port: false, tls: None },
+            cgroup_root: self.cgroup_root.clone(),
+            binary: std::env::current_exe()?,
+            max_pods: 0,
+            run_proxy: true,
+            run_dns: self.dns.is_some(),
+            shutdown_grace: std::time::Duration::ZERO,
+            eviction_hard: crate::thresholds::Thresholds::default(),
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! What the network knows of the cluster's nodes.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Node;
+
+use super::routes::{NodeAddress, node_from};
+
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+/// With the value `always`, pod traffic to and from the node is encapsulated even on a shared link.
+const VXLAN_LABEL: &str = "quorate.io/vxlan";
+const SCALE_DOWN_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct NodeEntry {
+    pub(crate) node: NodeAddress,
+    pub(crate) zone: Option<String>,
+    pub(crate) forces_vxlan: bool,
+    pub(crate) is_leaving: bool,
+}
+
+impl NodeEntry {
+    pub(super) fn of(node: &Node) -> Option<Self> {
+        let label = |key: &str| node.metadata.labels.as_ref()?.get(key);
+        let forces_vxlan = label(VXLAN_LABEL).is_some_and(|value| value == "always");
+        let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+        let is_leaving =
+            node.metadata.deletion_timestamp.is_some() || taints.any(|taint| taint.key == SCALE_DOWN_TAINT);
+        Some(Self { node: node_from(node)?, zone: label(ZONE_LABEL).cloned(), forces_vxlan, is_leaving })
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum NodeChange {
+    All(Vec<NodeEntry>),
+    One(NodeEntry),
+    Gone(String),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Nodes(BTreeMap<String, NodeEntry>);
+
+impl Nodes {
+    /// Returns whether the change matters: heartbeats change Node objects all the time.
+    pub(super) fn update(&mut self, change: NodeChange) -> bool {
+        match change {
+            NodeChange::All(all) => {
+                self.0 = all.into_iter().map(|entry| (entry.node.name.clone(), entry)).collect();
+                true
+            }
+            NodeChange::One(entry) => self.0.insert(entry.node.name.clone(), entry.clone()) != Some(entry),
+            NodeChange::Gone(name) => self.0.remove(&name).is_some(),
+        }
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&NodeAddress> {
+        self.0.get(name).map(|entry| &entry.node)
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &NodeAddress> {
+        self.0.values().map(|entry| &entry.node)
+    }
+
+    pub(super) fn zone(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.zone.as_deref()
+    }
+
+    pub(super) fn forces_vxlan(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|entry| entry.forces_vxlan)
+    }
+
+    pub(super) fn is_leaving(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|entry| entry.is_leaving)
+    }
+}

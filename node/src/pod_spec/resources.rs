@@ -1,0 +1,59 @@
+//! The CPU and memory of a container, in the kernel's units.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::ResourceRequirements;
+use quorate_api::quantity::Quantity;
+
+/// The kernel's scheduling period for processor quotas, in microseconds.
+pub const CPU_PERIOD_US: i64 = 100_000;
+const CPU_QUOTA_MIN_US: i64 = 1000;
+const CPU_SHARES_MIN: i64 = 2;
+const CPU_SHARES_PER_CORE: i64 = 1024;
+
+/// What one container asks for and may use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Amounts {
+    pub cpu_request_milli: Option<i64>,
+    pub cpu_limit_milli: Option<i64>,
+    pub memory_request: Option<i64>,
+    pub memory_limit: Option<i64>,
+}
+
+impl Amounts {
+    pub fn of(requirements: Option<&ResourceRequirements>) -> Self {
+        let Some(requirements) = requirements else { return Self::default() };
+        let get = |list: &Option<BTreeMap<String, _>>, name: &str| {
+            let quantity: &k8s_openapi::apimachinery::pkg::api::resource::Quantity = list.as_ref()?.get(name)?;
+            Quantity::parse(&quantity.0).ok()
+        };
+        Self {
+            cpu_request_milli: get(&requirements.requests, "cpu").map(|quantity| quantity.milli_value()),
+            cpu_limit_milli: get(&requirements.limits, "cpu").map(|quantity| quantity.milli_value()),
+            memory_request: get(&requirements.requests, "memory").map(|quantity| quantity.value()),
+            memory_limit: get(&requirements.limits, "memory").map(|quantity| quantity.value()),
+        }
+    }
+}
+
+pub fn cpu_shares(milli: i64) -> i64 {
+    (milli.saturating_mul(CPU_SHARES_PER_CORE) / 1000).max(CPU_SHARES_MIN)
+}
+
+pub fn cpu_quota(milli: i64) -> i64 {
+    if milli <= 0 { 0 } else { (milli.saturating_mul(CPU_PERIOD_US) / 1000).max(CPU_QUOTA_MIN_US) }
+}
+
+/// A container's resources, with the pod's CPU and memory limits where it has none. Runtimes such as the JVM size
+/// themselves by the limits of their own cgroup.
+pub(crate) fn inherit(
+    own: Option<&ResourceRequirements>,
+    of_pod: Option<&ResourceRequirements>,
+) -> ResourceRequirements {
+    let mut own = own.cloned().unwrap_or_default();
+    let limits = of_pod.into_iter().flat_map(|whole| whole.limits.iter().flatten());
+    for (name, limit) in limits.filter(|(name, _)| ["cpu", "memory"].contains(&name.as_str())) {
+        own.limits.get_or_insert_default().entry(name.clone()).or_insert_with(|| limit.clone());
+    }
+    own
+}
