@@ -1,6 +1,6 @@
 //! Backups: the state as a file, a log of all that came after it, and a store made of both.
 //!
-//! Start at [`Store::snapshot`](crate::Store::snapshot) (`save`, `file`), then [`restore`] (what is the same in the new
+//! Start at [`Store::snapshot`](crate::Store::snapshot) (`save`, `file`), then [`restore_sealed`] (what is the same in the new
 //! store, and what must not be), `replay` (archived entries through the same apply code). While a store runs, its leader
 //! keeps the archive (`archiver`, `segment`) and takes snapshots by the clock (`schedule`). After a lost quorum, [`Survivor`] reads a
 //! stopped member's directory. [`import`] and [`export`] exchange keys with other stores.
@@ -43,14 +43,16 @@ pub use exchange::{Exported, Import, export, import};
 pub use landing::Landing;
 pub(crate) use metrics::Metrics;
 pub use replay::{Replay, Until};
-pub use restore::{BUMP_REVISION, Restore, Restored, restore, restore_sealed};
-pub(crate) use save::Contents;
+pub use restore::{BUMP_REVISION, Restore, Restored, restore_sealed};
 pub use save::Snapshot;
+pub(crate) use save::{Contents, Source};
 pub use schedule::Schedule;
-pub(crate) use schedule::run_as_leader as take_snapshots;
+pub(crate) use schedule::Scheduler;
 pub use sealed::FindKey;
 pub use survivor::Survivor;
 
+#[expect(deprecated, reason = "keeps the released path")]
+pub use crate::compat::restore;
 use crate::model::Revision;
 use file::{Next, Reader};
 

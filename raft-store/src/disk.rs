@@ -2,6 +2,7 @@
 
 mod ahead;
 mod appended;
+pub(crate) mod arena;
 pub(crate) mod checkpoint;
 #[cfg(test)]
 mod contract;
@@ -20,18 +21,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub(crate) use crate::error::DiskError;
 pub use memory_state::SimulatedDisk;
 use space_guard::Space;
 
-/// What a disk can answer beside data.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum DiskError {
-    #[error("no space left on the device: {0}")]
-    Full(String),
-    #[error("{0}")]
-    Io(String),
-    #[error("stored data is damaged: {0}")]
-    Corrupt(String),
+/// Where log and state are kept.
+#[derive(Clone, Debug, Default)]
+pub enum Disk {
+    #[default]
+    RocksDb,
+    /// In memory; loses what was not synced when told to crash. The store then starts no thread.
+    Simulated(SimulatedDisk),
 }
 
 /// The column families of the state. New ones come last: their places are part of what members compare.

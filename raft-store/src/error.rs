@@ -3,8 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::disk::DiskError;
 use crate::model::Revision;
+
+/// What a disk can answer beside data.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DiskError {
+    #[error("no space left on the device: {0}")]
+    Full(String),
+    #[error("{0}")]
+    Io(String),
+    #[error("stored data is damaged: {0}")]
+    Corrupt(String),
+}
 
 /// Why a store could not be opened; each text says what to do next.
 #[derive(Debug, thiserror::Error)]

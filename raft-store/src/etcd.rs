@@ -4,7 +4,7 @@
 //! [`Etcd`]; `kv`, `watch`, `lease`, `cluster`, `maintenance` and `auth` are its services. What changes the state goes as
 //! one command to the log (`proto/etcd/command.proto`) and is applied by `crate::state::apply::etcd`; in `crate::state::etcd`,
 //! `keys` and `records` are its bytes, `check` and `status` what is refused and in which words.
-//! How long a lease still has is known to the leader only (`crate::raft::lessor`).
+//! How long a lease still has is known to the leader only (`crate::cluster::lessor`).
 //!
 //! Bounds: [`Options`], `auth::HASHES_AT_ONCE`, a watch's `QUEUED_ANSWERS`, a stream's `MAX_WATCHES`.
 

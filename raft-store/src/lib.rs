@@ -4,7 +4,7 @@
 //!
 //! Start at [`Store`] (what callers hold), then `open` (how its parts fit), `apply` (what one entry does); [`etcd`] serves etcd's
 //! API on it, [`backup`] keeps it elsewhere. The modules named below are in four groups: `disk` (formats and files), `state`
-//! (apply, reads, watches), `raft` (log, proposals, elections) and `cluster` (members and their network).
+//! (apply, reads, watches), `raft` (log, state machine, timing) and `cluster` (members, their network, elections, proposals).
 //!
 //! Flow of a write: `commit` → the leader's `propose` (here or by `peer`) → `log` (one writer, grouped synced writes) → quorum →
 //! `machine` → `engine`: `apply` on an overlay of the `disk`, one write with the applied index in it → the `watch` ring
@@ -47,12 +47,30 @@
 //! waiting reads in `read_index` and `pool`, the ring and the queues in `watch`, remembered requests in `apply::dedup`, links for
 //! comparisons in `state::hash`; interrupted checkpoints in `peer::checkpoint`;
 //! what a backup holds at once in `backup::save`, `segment` and `background::checkpoints`.
+//!
+//! # Module order
+//! A module imports only from the lines above its own.
+//! 1. `bugs`, `fatal`, `model`, `proto`
+//! 2. `error`, `pool`, `status`
+//! 3. `metrics`
+//! 4. `disk`
+//! 5. `limits`
+//! 6. `state`
+//! 7. `raft`
+//! 8. `cluster`
+//! 9. `background`
+//! 10. `backup`
+//! 11. `config`
+//! 12. `open`
+//! 13. `store`
+//! 14. `etcd`
 
 mod background;
 pub mod backup;
 #[cfg(feature = "seeded-bugs")]
 pub mod bugs;
 mod cluster;
+mod compat;
 mod config;
 mod disk;
 mod error;
@@ -71,11 +89,12 @@ mod store;
 
 pub use cluster::membership::MemberError;
 pub use cluster::membership::zones::{NO_ZONE, zone_warning};
+pub use cluster::peer::link::Network;
 pub use cluster::peer::{LinkFaults, PeerIdentity, PeerIdentityError, PeerTls, SimulatedNetwork, Tally};
-pub use config::{Config, Disk, Network, Timers};
+pub use config::Config;
 pub use disk::directory::expect_no_etcd_data;
-pub use disk::{DiskError, SimulatedDisk};
-pub use error::{CommitError, OpenError, ReadError, WatchEnd};
+pub use disk::{Disk, SimulatedDisk};
+pub use error::{CommitError, DiskError, OpenError, ReadError, WatchEnd};
 pub use limits::{
     LARGE_TRANSACTIONS_FROM_LEVEL, MAX_LARGE_TRANSACTION_BYTES, MAX_LARGE_TRANSACTION_PARTS, MAX_TRANSACTION_BYTES,
     MAX_TRANSACTION_PARTS,
@@ -84,6 +103,7 @@ pub use model::{
     Change, Compare, Consistency, Delta, Event, KeyValue, MAX_PAGE_BYTES, Numbering, Op, OpResult, Outcome, Page,
     Range, Revision, Seconds, Transaction, WatchRange, key_after, prefix_end,
 };
+pub use raft::timers::Timers;
 pub use state::encryption::{
     KeyId, NoSealKey, ResealError, SealError, SealKey, SealNonce, SealRule, SealTag, Sealer, Sealing,
 };

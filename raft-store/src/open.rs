@@ -15,21 +15,27 @@ use tokio::sync::watch;
 
 use crate::background::compaction::Swept;
 use crate::background::readiness::Readiness;
-use crate::background::{handshake, space};
+use crate::background::{fenced, space};
 use crate::cluster::bootstrap::{Formed, member_id};
+use crate::cluster::commit::Committer;
+use crate::cluster::election::{self, Elections};
 use crate::cluster::group::Group;
+use crate::cluster::leader::LeaderLink;
+use crate::cluster::lessor::Lessor;
 use crate::cluster::members::Members;
 use crate::cluster::membership::Rules;
 use crate::cluster::membership::change::Changer;
 use crate::cluster::membership_check::Admission;
-use crate::cluster::peer::link::{Links, Purpose};
+use crate::cluster::peer::link::{Links, Network, Purpose};
 use crate::cluster::peer::network::Connector;
 use crate::cluster::peer::proto;
 use crate::cluster::peer::server::{self, Listening};
+use crate::cluster::propose::Proposer;
+use crate::cluster::read_index::ReadIndexer;
 use crate::cluster::rebuild::{self, Rebuilding};
 use crate::cluster::rollback::{self, Acknowledged};
 use crate::cluster::routes::Routes;
-use crate::config::{Config, Network};
+use crate::config::Config;
 use crate::disk::directory::{self, Identity, Lock};
 use crate::disk::rocks_state::io_error;
 use crate::disk::space_guard::Room;
@@ -39,22 +45,16 @@ use crate::metrics::Metrics;
 use crate::model::Revision;
 use crate::pool::Pool;
 use crate::raft::Raft;
-use crate::raft::commit::Committer;
-use crate::raft::election::{self, Elections};
 use crate::raft::executor::Lane;
-use crate::raft::leader::LeaderLink;
-use crate::raft::lessor::Lessor;
 use crate::raft::log::{LogStore, Writer};
 use crate::raft::machine::StateMachine;
-use crate::raft::propose::Proposer;
-use crate::raft::read_index::ReadIndexer;
-use crate::state::encryption::disks::SealedDisks;
+use crate::raft::sealed_disks::SealedDisks;
 use crate::state::engine::{self, Engine};
 use crate::state::fence::{self, Fence};
 use crate::state::hash::Points;
 use crate::state::read::Reader;
 use crate::state::watch::Hub;
-use crate::status::MemberId;
+use crate::status::{MemberId, cluster_id};
 use crate::{backup, fatal};
 use disks::{Disks, disk_error, state_error, thread_error};
 
@@ -266,7 +266,7 @@ impl Opening {
             if !rebuild::is_empty(&path, &*self.disks.state)? {
                 return Err(OpenError::Fenced { path, detail: reason });
             }
-            fence::keep(None, writer).await.map_err(|error| OpenError::of_disk(&path, io_error(error)))?;
+            fenced::keep(None, writer).await.map_err(|error| OpenError::of_disk(&path, io_error(error)))?;
         }
         let rebuilding = Rebuilding {
             path,
@@ -356,7 +356,7 @@ impl Opening {
             // Who joins has no say in who the others are.
             initial_members: if config.joins { HashMap::new() } else { config.members().into_iter().collect() },
             formed: false,
-            cluster_id: cluster.map(handshake::cluster_id).unwrap_or_default(),
+            cluster_id: cluster.map(cluster_id).unwrap_or_default(),
             incarnation: identity.incarnation,
             joining: false,
             disk_full: false,

@@ -1,15 +1,12 @@
-//! Consensus: the log, proposals and elections, on the library as configured here. Nothing outside `raft-store` sees its types.
+//! One member's part of consensus: the log, the state machine and timing, for the library as configured here.
+//! Nothing outside `raft-store` sees its types.
 
-pub(crate) mod commit;
-pub(crate) mod election;
 pub(crate) mod executor;
-pub(crate) mod leader;
-pub(crate) mod lessor;
 pub(crate) mod log;
 pub(crate) mod machine;
-pub(crate) mod propose;
-pub(crate) mod read_index;
 mod runtime;
+pub(crate) mod sealed_disks;
+pub(crate) mod timers;
 pub(crate) mod timing;
 
 use std::fmt;

@@ -1,7 +1,6 @@
 //! The replicated state: what an entry does to it, how it is read and watched, its hash, and its encryption at rest.
 
 pub(crate) mod apply;
-pub(crate) mod arena;
 pub(crate) mod encryption;
 pub(crate) mod engine;
 pub(crate) mod entry;

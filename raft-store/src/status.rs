@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cluster::peer::proto;
 use crate::model::Revision;
+use crate::proto::peer as proto;
 
 /// A member's number in the quorum group.
 pub type MemberId = u64;
+
+pub(crate) fn cluster_id(cluster: u128) -> String {
+    format!("{cluster:032x}")
+}
 
 /// Who leads, as this member knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

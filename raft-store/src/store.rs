@@ -10,22 +10,22 @@ use openraft::async_runtime::WatchReceiver;
 use quorate_env::{Env, Scope};
 use tokio::sync::watch;
 
-use crate::background::handshake::cluster_id;
-use crate::backup::{self, Contents, Snapshot};
+use crate::backup::{Contents, Scheduler, Snapshot, Source};
 use crate::cluster::membership::MemberError;
 use crate::cluster::peer::proto::change_member_request::Change;
 use crate::cluster::peer::proto::{AddMember, RemoveMember, ReplaceMember, UpdateMember};
 use crate::config::Config;
+use crate::disk::Disk;
 use crate::error::{CommitError, OpenError, ReadError};
 use crate::model::{Consistency, KeyValue, Outcome, Page, Range, Revision, Transaction, WatchRange};
 use crate::open::{self, Parts};
-use crate::state::encryption::disks::SealedDisks;
+use crate::raft::sealed_disks::SealedDisks;
 use crate::state::encryption::{ResealError, Sealing};
 use crate::state::entry;
 use crate::state::mvcc::scan::{self, Scan, Scanned, Visitor};
 use crate::state::watch::interest::Interest;
 use crate::state::watch::{Facet, Watcher};
-use crate::status::{Leadership, MemberId, MemberStatus, MemberTiming, Role, StoreStatus};
+use crate::status::{Leadership, MemberId, MemberStatus, MemberTiming, Role, StoreStatus, cluster_id};
 
 /// A replicated, durable, watchable map from byte keys to byte values. Clones share it.
 #[derive(Clone)]
@@ -45,7 +45,14 @@ impl Store {
             // Boxed: callers would carry its 20 kB on their stacks.
             let store = Self(Arc::new(Box::pin(open::open(config, env, scope)).await?));
             if let Some(schedule) = store.0.config.snapshots.clone() {
-                let take = backup::take_snapshots(store.clone(), schedule, store.0.backups.clone());
+                let Parts { leader, machine, backups, members, .. } = &*store.0;
+                let source = store.clone();
+                let begin = move || -> BoxFuture<'static, _> {
+                    let source = source.clone();
+                    Box::pin(async move { source.snapshot().await })
+                };
+                let scheduler = Scheduler::new(schedule, leader.clone(), machine.clone(), Box::new(begin));
+                let take = scheduler.run_as_leader(members.clone(), backups.clone());
                 store.0.scope.spawn_until_cancelled("snapshots", take);
             }
             Ok(store)
@@ -118,7 +125,26 @@ impl Store {
 
     /// The whole state as it stands now, for a file.
     pub async fn snapshot(&self) -> Result<Snapshot, ReadError> {
-        Snapshot::begin(self, Contents::All).await
+        self.snapshot_of(Contents::All).await
+    }
+
+    /// All that was acknowledged before is in it; without a quorum, what this member has.
+    pub(crate) async fn snapshot_of(&self, contents: Contents) -> Result<Snapshot, ReadError> {
+        let parts = &self.0;
+        parts.reader.expect_sound()?;
+        if let Err(unconfirmed) = self.confirm(Consistency::Linearizable).await {
+            tracing::warn!(%unconfirmed, "the snapshot shows what this member has");
+        }
+        let source = Source {
+            disk: parts.reader.disk(),
+            // Until a restarted member is confirmed, its state may lack writes that it served before: they are in its log.
+            log: (!*self.confirmed().borrow()).then(|| parts.log.clone()),
+            seals: parts.sealed.as_ref().map(|disks| disks.seals.clone()),
+            is_simulated: matches!(parts.config.disk, Disk::Simulated(_)),
+            taken_at_ms: parts.proposer.wall_ms(),
+            clock: parts.clock.clone(),
+        };
+        Snapshot::begin(source, contents, &parts.scope)
     }
 
     /// Events strictly after `after`, without gap or duplicate; `after` may lie in the future.

@@ -9,9 +9,9 @@ use futures::future::join_all;
 use quorate_env::Clock;
 
 use crate::background::readiness::Readiness;
+use crate::cluster::election::Elections;
 use crate::cluster::rollback::ROLLED_BACK;
 use crate::cluster::routes::Routes;
-use crate::raft::election::Elections;
 use crate::state::fence::Fence;
 use crate::status::MemberId;
 

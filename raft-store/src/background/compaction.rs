@@ -7,13 +7,13 @@ use std::time::Duration;
 use quorate_env::Clock;
 use tokio::sync::watch;
 
-use crate::config::Timers;
+use crate::cluster::leader::LeaderLink;
+use crate::cluster::propose::Proposer;
 use crate::disk::record::{Changed, old_key, revision_key, split_revision_key};
 use crate::disk::{Batch, DiskError, Family, StateDisk, View};
 use crate::model::Revision;
 use crate::pool::Pool;
-use crate::raft::leader::LeaderLink;
-use crate::raft::propose::Proposer;
+use crate::raft::timers::Timers;
 use crate::state::apply::Scalars;
 use crate::state::entry;
 

@@ -9,9 +9,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::cluster::group::Group;
+use crate::cluster::leader::LeaderLink;
 use crate::cluster::peer::{convert, proto};
 use crate::metrics::Metrics;
-use crate::raft::leader::LeaderLink;
 use crate::state::fence::Fence;
 use crate::state::hash::{self, Divergence, Findings, Point, Points};
 

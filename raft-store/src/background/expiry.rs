@@ -5,8 +5,8 @@ use std::time::Duration;
 use quorate_env::clock::Instant;
 use tokio::sync::watch;
 
-use crate::raft::leader::LeaderLink;
-use crate::raft::propose::Proposer;
+use crate::cluster::leader::LeaderLink;
+use crate::cluster::propose::Proposer;
 use crate::state::apply::Scalars;
 use crate::state::entry;
 use crate::state::read::Reader;

@@ -1,15 +1,17 @@
 //! Decides whether damage fences this member; once it must answer nothing any more, lets another one lead, and says so.
 
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cluster::group::Group;
+use crate::cluster::leader::LeaderLink;
+use crate::disk::envelope;
 use crate::error::OpenError;
 use crate::metrics::Metrics;
-use crate::raft::leader::LeaderLink;
 use crate::raft::log::Writer;
-use crate::state::fence::{self, Fence};
+use crate::state::fence::{FENCE, Fence};
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
@@ -42,7 +44,7 @@ impl Fenced {
         let refusal = OpenError::Fenced { path: self.path, detail: reason.clone() };
         tracing::error!("this member has stopped serving requests: {refusal}");
         self.metrics.fenced.set(1);
-        if let Err(error) = fence::keep(Some(&reason), &self.writer).await {
+        if let Err(error) = keep(Some(&reason), &self.writer).await {
             tracing::warn!(%error, "a restart will have to find out again");
         }
         self.group.members.update_own(|own| (own.fenced, own.fence) = (true, reason));
@@ -63,4 +65,9 @@ impl Fenced {
             tracing::error!("{}", OpenError::DamagedState { path: self.path.clone(), detail });
         }
     }
+}
+
+/// Keep the reason over restarts; none once the state has been replaced.
+pub(crate) async fn keep(reason: Option<&str>, writer: &Writer) -> io::Result<()> {
+    writer.put_meta(FENCE, envelope::seal(&reason)).await
 }

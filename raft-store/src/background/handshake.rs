@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::background::readiness::Readiness;
 use crate::cluster::bootstrap::{MEET_LIMIT, member_id};
+use crate::cluster::election::Elections;
 use crate::cluster::group::CHANGES_LEVEL;
 use crate::cluster::members::{self, MEET_EVERY};
 use crate::cluster::membership::change::Changer;
@@ -21,7 +22,6 @@ use crate::cluster::peer::proto::{self, MemberEvent, MemberRecord};
 use crate::cluster::routes::Routes;
 use crate::error::{OpenError, ReadError};
 use crate::metrics::Peers;
-use crate::raft::election::Elections;
 use crate::state::apply::Scalars;
 use crate::state::entry;
 use crate::status::MemberId;
@@ -241,8 +241,4 @@ impl Meeting {
         let is_new = known != Some(&told) && !told.removed;
         is_new.then_some(MemberEvent { id: member.id, event: Some(Event::Introduced(told)) })
     }
-}
-
-pub(crate) fn cluster_id(cluster: u128) -> String {
-    format!("{cluster:032x}")
 }

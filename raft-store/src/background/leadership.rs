@@ -6,11 +6,11 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 
+use crate::cluster::leader::LeaderLink;
 use crate::disk::space_guard::Room;
 use crate::fatal;
 use crate::metrics::Metrics;
 use crate::raft::Raft;
-use crate::raft::leader::LeaderLink;
 use crate::status::Leadership;
 
 /// Publish each change until the library stops. If it has failed, the process ends unless it is closing anyway, because

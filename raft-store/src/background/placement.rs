@@ -5,9 +5,9 @@ use std::time::Duration;
 use quorate_env::clock::Instant;
 
 use crate::cluster::group::Group;
+use crate::cluster::leader::LeaderLink;
 use crate::cluster::members::MEET_EVERY;
 use crate::cluster::peer::proto;
-use crate::raft::leader::LeaderLink;
 use crate::status::{MemberId, Role};
 
 /// Another member must be nearer by a quarter, and by so much at least: less is noise, or not worth a change of leaders …

@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
+use crate::cluster::read_index::ReadIndexer;
 use crate::error::ReadError;
 use crate::raft::machine::StateMachine;
-use crate::raft::read_index::ReadIndexer;
 use crate::raft::timing::Timing;
 
 /// One try of a confirmation.

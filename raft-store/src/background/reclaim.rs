@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::compaction::compact;
+use crate::cluster::leader::LeaderLink;
+use crate::cluster::propose::Proposer;
 use crate::disk::StateDisk;
 use crate::disk::log::LogDisk;
 use crate::disk::space_guard::{Room, Space};
 use crate::pool::Pool;
-use crate::raft::leader::LeaderLink;
-use crate::raft::propose::Proposer;
 use crate::state::apply::Scalars;
 
 /// So old may history get while space is short: whoever lists has that long to begin a watch.

@@ -15,7 +15,7 @@ use crate::metrics::Metrics;
 use crate::pool::Pool;
 use crate::raft::log::Writer;
 use crate::raft::machine::StateMachine;
-use crate::state::encryption::disks::SealedDisks;
+use crate::raft::sealed_disks::SealedDisks;
 
 /// One step, which applies wait for, and the pause after it: at most some 12 MB a second.
 const STEP_BYTES: usize = 128 << 10;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use quorate_env::clock::Instant;
 
 use crate::cluster::group::Group;
+use crate::cluster::leader::LeaderLink;
 use crate::metrics::Metrics;
-use crate::raft::leader::LeaderLink;
 use crate::raft::log::Writer;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);

@@ -13,13 +13,13 @@ use super::error::{BackupError, with_causes};
 use super::metrics::Metrics;
 use super::proto::{ArchivedEntry, LogPosition, SegmentHeader};
 use super::segment::{self, Writer};
-use crate::background::handshake::cluster_id;
+use crate::cluster::leader::LeaderLink;
 use crate::cluster::members::Members;
-use crate::raft::leader::LeaderLink;
 use crate::raft::log::LogStore;
 use crate::raft::machine::StateMachine;
 use crate::raft::{Entry, Payload};
 use crate::state::encryption::Seals;
+use crate::status::cluster_id;
 
 /// What was committed is archived after about so long.
 const ARCHIVE_EVERY: Duration = Duration::from_millis(500);

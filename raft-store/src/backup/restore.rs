@@ -22,19 +22,18 @@ use super::file::{CHECKSUM_BYTES, Reader};
 use super::proto::Record;
 use super::replay::{self, Replay};
 use super::save;
-use super::sealed::{self, FindKey};
+use super::sealed::FindKey;
 use crate::cluster::bootstrap::member_id;
-use crate::config::Disk;
 use crate::disk::log::{LogDisk, RocksLog};
 use crate::disk::record::Current;
 use crate::disk::rocks_state::RocksState;
-use crate::disk::{Batch, DiskError, Family, StateDisk, View, directory, envelope};
+use crate::disk::{Batch, Disk, DiskError, Family, StateDisk, View, directory, envelope};
 use crate::model::{Revision, key_after, prefix_end};
 use crate::raft::machine::{self, APPLIED_KEY, Applied};
+use crate::raft::sealed_disks::SealedDisks;
 use crate::raft::{LeaderId, LogId, Membership, Peer, StoredMembership, log};
 use crate::state::apply::{Scalars, enrolment_key, registry};
 use crate::state::encryption::Sealing;
-use crate::state::encryption::disks::SealedDisks;
 use crate::state::mvcc::{self, SCALARS_KEY};
 
 /// No cluster writes so much between a snapshot and its end.
@@ -68,12 +67,8 @@ pub struct Restored {
     pub revision: Revision,
 }
 
-/// Make a member's store; after an error nothing is there that was not before. Blocks its thread.
-pub fn restore(restore: &Restore, random: &Random) -> Result<Restored, BackupError> {
-    restore_sealed(restore, &sealed::no_keys, &Sealing::default(), random)
-}
-
-/// The same of backups that may be sealed, for a directory that is sealed from its first byte.
+/// Make a member's store; after an error nothing is there that was not before. Blocks its thread. `find` gives the keys
+/// of sealed backups; with `sealing`, the directory is sealed from its first byte.
 pub fn restore_sealed(
     restore: &Restore,
     find: FindKey<'_>,

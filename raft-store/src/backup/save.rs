@@ -2,27 +2,26 @@
 //! writes do not wait for, and no faster than the reader takes it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_env::blocking;
+use quorate_env::{Clock, Scope, blocking};
 use tokio::sync::mpsc;
 
 use super::file::Writer;
 use super::proto::{LogPosition, Record, SnapshotHeader};
 use super::tail;
-use crate::background::handshake::cluster_id;
-use crate::config::Disk;
 use crate::disk::log::LogDisk;
 use crate::disk::{Cursor, DiskError, Family, StateDisk, View};
 use crate::error::ReadError;
-use crate::model::{Consistency, key_after, prefix_end};
+use crate::model::{key_after, prefix_end};
 use crate::raft::machine::{self, APPLIED_KEY};
 use crate::state::encryption::Seals;
 use crate::state::etcd::{keys, records};
 use crate::state::mvcc::{self, SCALARS_KEY};
 use crate::state::read::view_once;
-use crate::store::Store;
+use crate::status::cluster_id;
 
 /// A block of records ends when it has so many bytes.
 const BLOCK_BYTES: usize = 512 << 10;
@@ -83,19 +82,21 @@ pub(super) struct Piece {
     is_last: bool,
 }
 
+/// The parts of a running store that a snapshot is read from.
+pub(crate) struct Source {
+    pub(crate) disk: Arc<dyn StateDisk>,
+    /// With it, the snapshot includes the entries that the state has not applied.
+    pub(crate) log: Option<Arc<dyn LogDisk>>,
+    pub(crate) seals: Option<Arc<Seals>>,
+    pub(crate) is_simulated: bool,
+    pub(crate) taken_at_ms: u64,
+    pub(crate) clock: Clock,
+}
+
 impl Snapshot {
-    /// All that was acknowledged before is in it; without a quorum, what this member has.
-    pub(crate) async fn begin(store: &Store, contents: Contents) -> Result<Self, ReadError> {
-        store.0.reader.expect_sound()?;
-        if let Err(unconfirmed) = store.confirm(Consistency::Linearizable).await {
-            tracing::warn!(%unconfirmed, "the snapshot shows what this member has");
-        }
-        let parts = &store.0;
-        let (disk, taken_at_ms) = (parts.reader.disk(), parts.proposer.wall_ms());
-        // Until a restarted member is confirmed, its state may lack writes that it served before: they are in its log.
-        let log = (!*store.confirmed().borrow()).then(|| parts.log.clone());
-        let seals = parts.sealed.as_ref().map(|disks| disks.seals.clone());
-        if let Disk::Simulated(_) = &parts.config.disk {
+    pub(crate) fn begin(source: Source, contents: Contents, scope: &Scope) -> Result<Self, ReadError> {
+        let Source { disk, log, seals, is_simulated, taken_at_ms, clock } = source;
+        if is_simulated {
             let mut held = VecDeque::new();
             write((&*disk, log.as_deref()), seals.as_deref(), contents, taken_at_ms, &mut |piece| {
                 held.push_back(piece);
@@ -104,8 +105,7 @@ impl Snapshot {
             return Ok(Self { pieces: Pieces::Held(held), is_whole: false });
         }
         let (sender, receiver) = mpsc::channel(QUEUED_PIECES);
-        let (runtime, clock) = (tokio::runtime::Handle::current(), parts.clock.clone());
-        let stop = parts.scope.token();
+        let (runtime, stop) = (tokio::runtime::Handle::current(), scope.token());
         let read = move || {
             let send = |piece| {
                 runtime.block_on(async {
@@ -123,7 +123,7 @@ impl Snapshot {
                 send(Err(error));
             }
         };
-        parts.scope.spawn("snapshot", blocking(read));
+        scope.spawn("snapshot", blocking(read));
         Ok(Self { pieces: Pieces::Sent(receiver), is_whole: false })
     }
 

@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use quorate_env::blocking;
 use quorate_env::clock::Instant;
@@ -13,10 +15,12 @@ use super::error::{BackupError, with_causes};
 use super::file::Reader;
 use super::landing::PART;
 use super::metrics::Metrics;
-use super::{Contents, Landing, Snapshot, Summary, retention, time_of};
-use crate::background::handshake::cluster_id;
+use super::{Landing, Snapshot, Summary, retention, time_of};
+use crate::cluster::leader::LeaderLink;
+use crate::cluster::members::Members;
 use crate::error::ReadError;
-use crate::store::Store;
+use crate::raft::machine::StateMachine;
+use crate::status::cluster_id;
 
 /// At the latest after so long it is looked whether a snapshot is due, also after a failure.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
@@ -84,9 +88,14 @@ fn list(directory: &Path, cluster: &str, known: &Snapshots) -> Result<Snapshots,
     Ok(found)
 }
 
+/// Begins a snapshot of the whole store.
+type Begin = Box<dyn Fn() -> BoxFuture<'static, Result<Snapshot, ReadError>> + Send + Sync>;
+
 /// One member's view of the directory.
-struct Scheduler {
-    store: Store,
+pub(crate) struct Scheduler {
+    leader: LeaderLink,
+    machine: StateMachine,
+    begin: Begin,
     schedule: Schedule,
     known: Snapshots,
     /// When the directory was last read.
@@ -95,47 +104,50 @@ struct Scheduler {
     latest: Option<(PathBuf, Instant)>,
 }
 
-pub(crate) async fn run_as_leader(store: Store, schedule: Schedule, metrics: Metrics) {
-    let (clock, members, period) = (store.0.clock.clone(), store.0.members.clone(), schedule.every.min(LOOK_EVERY));
-    let directory = schedule.directory.display().to_string();
-    let mut scheduler = Scheduler { store, schedule, known: Snapshots::new(), listed_at: None, latest: None };
-    // The first pass takes none, so that a member in a crash loop does not rotate the directory.
-    let mut may_take = false;
-    loop {
-        let mut problem = String::new();
-        match scheduler.pass(may_take).await {
-            Ok(None) => {}
-            Ok(Some(Summary { revision, keys, bytes, taken_at, .. })) => {
-                metrics.snapshots.inc();
-                metrics.snapshot_time.set(taken_at.as_second());
-                tracing::info!(%revision, keys, bytes, "a snapshot was taken");
-            }
-            Err(error) => {
-                metrics.snapshot_failures.inc();
-                problem = with_causes(&error);
-                tracing::error!(%directory, error = problem, "no snapshot can be taken into --snapshot-dir; trying again");
-            }
-        }
-        members.update_own(|own| own.snapshot_problem = problem);
-        clock.sleep(period).await;
-        may_take = true;
-    }
-}
-
 impl Scheduler {
+    pub(crate) fn new(schedule: Schedule, leader: LeaderLink, machine: StateMachine, begin: Begin) -> Self {
+        Self { leader, machine, begin, schedule, known: Snapshots::new(), listed_at: None, latest: None }
+    }
+
+    pub(crate) async fn run_as_leader(mut self, members: Arc<Members>, metrics: Metrics) {
+        let (clock, period) = (self.leader.clock().clone(), self.schedule.every.min(LOOK_EVERY));
+        let directory = self.schedule.directory.display().to_string();
+        // The first pass takes none, so that a member in a crash loop does not rotate the directory.
+        let mut may_take = false;
+        loop {
+            let mut problem = String::new();
+            match self.pass(may_take).await {
+                Ok(None) => {}
+                Ok(Some(Summary { revision, keys, bytes, taken_at, .. })) => {
+                    metrics.snapshots.inc();
+                    metrics.snapshot_time.set(taken_at.as_second());
+                    tracing::info!(%revision, keys, bytes, "a snapshot was taken");
+                }
+                Err(error) => {
+                    metrics.snapshot_failures.inc();
+                    problem = with_causes(&error);
+                    tracing::error!(%directory, error = problem, "no snapshot can be taken into --snapshot-dir; trying again");
+                }
+            }
+            members.update_own(|own| own.snapshot_problem = problem);
+            clock.sleep(period).await;
+            may_take = true;
+        }
+    }
+
     async fn pass(&mut self, may_take: bool) -> Result<Option<Summary>, Failure> {
-        let Some(cluster) = self.store.0.machine.scalars().cluster.map(cluster_id) else {
+        let Some(cluster) = self.machine.scalars().cluster.map(cluster_id) else {
             let directory = self.schedule.directory.clone();
             blocking(move || super::check_directory(&directory)).await?;
             return Ok(None);
         };
         self.refresh(&cluster).await?;
-        let is_due = self.latest.as_ref().is_none_or(|(_, due)| *due <= self.store.0.clock.now());
-        if !(may_take && is_due && self.store.0.leader.is_self()) {
+        let is_due = self.latest.as_ref().is_none_or(|(_, due)| *due <= self.leader.clock().now());
+        if !(may_take && is_due && self.leader.is_self()) {
             return Ok(None);
         }
-        let started = self.store.0.clock.now();
-        let path = self.schedule.directory.join(name(&cluster, self.store.0.clock.wall()));
+        let started = self.leader.clock().now();
+        let path = self.schedule.directory.join(name(&cluster, self.leader.clock().wall()));
         let summary = self.take(&cluster, path.clone()).await?;
         self.latest = Some((path.clone(), started + self.schedule.every));
         let (directory, known, keep) = (self.schedule.directory.clone(), self.known.clone(), self.schedule.keep);
@@ -147,8 +159,8 @@ impl Scheduler {
     async fn refresh(&mut self, cluster: &str) -> Result<(), BackupError> {
         let (directory, cluster, known) = (self.schedule.directory.clone(), cluster.to_owned(), self.known.clone());
         self.known = blocking(move || list(&directory, &cluster, &known)).await?;
-        let (clock, every) = (&self.store.0.clock, self.schedule.every);
-        let (now, applied) = (clock.now(), self.store.0.machine.applied_index());
+        let (clock, every) = (self.leader.clock(), self.schedule.every);
+        let (now, applied) = (clock.now(), self.machine.applied_index());
         let watched = self.listed_at.replace(now).map(|last| now.saturating_duration_since(last));
         let age = |taken: &Taken| clock.wall().duration_since(taken.at).unsigned_abs();
         let is_current = |path: &PathBuf| self.latest.as_ref().is_some_and(|(latest, _)| latest == path);
@@ -170,7 +182,7 @@ impl Scheduler {
         let (directory, cluster) = (self.schedule.directory.clone(), cluster.to_owned());
         let begun = move || remove_unfinished(&directory, &cluster).and_then(|()| Landing::begin(&path));
         let mut landing = blocking(begun).await?;
-        let mut snapshot = Snapshot::begin(&self.store, Contents::All).await?;
+        let mut snapshot = (self.begin)().await?;
         while let Some(piece) = snapshot.next().await? {
             landing = blocking(move || landing.write(&piece).map(|()| landing)).await?;
         }

@@ -17,10 +17,6 @@ const PLACE: &[u8] = b"backup";
 /// Finds a key by its id and by what its [`Sealer::for_backups`] gave, or says why it cannot. It is asked for each block.
 pub type FindKey<'a> = &'a dyn Fn(KeyId, &[u8]) -> Result<Arc<dyn Sealer>, String>;
 
-pub(super) fn no_keys(_id: KeyId, _wrapped: &[u8]) -> Result<Arc<dyn Sealer>, String> {
-    Err("no keys were given".to_owned())
-}
-
 /// None where backups are clear.
 pub(super) fn close(seals: Option<&Seals>, block: &impl Message) -> Result<Option<SealedBlock>, DiskError> {
     let Some((seals, sealer)) = seals.and_then(|seals| Some((seals, seals.for_backups()?))) else { return Ok(None) };

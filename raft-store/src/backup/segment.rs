@@ -270,7 +270,7 @@ mod tests {
     fn read(folder: &Path, first: u64) -> Result<Vec<u64>, BackupError> {
         let mut log = Log::open(folder, first)?;
         let mut found = Vec::new();
-        while let Some(entries) = log.next(&sealed::no_keys)? {
+        while let Some(entries) = log.next(&|_, _| Err("no keys were given".to_owned()))? {
             found.extend(entries.iter().map(index));
         }
         Ok(found)

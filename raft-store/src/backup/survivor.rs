@@ -22,7 +22,7 @@ use crate::disk::rocks_state::RocksState;
 use crate::disk::{CheckpointDirectory, DiskError, Family, StateDisk, View};
 use crate::error::OpenError;
 use crate::raft::machine;
-use crate::state::encryption::disks::SealedDisks;
+use crate::raft::sealed_disks::SealedDisks;
 use crate::state::encryption::{Sealing, Seals};
 use crate::state::{fence, mvcc};
 
@@ -132,7 +132,7 @@ impl Survivor {
         landing.finish()
     }
 
-    /// Make a member of a new cluster, as [`restore`](super::restore()) does from a snapshot; `snapshot` and `replay` of
+    /// Make a member of a new cluster, as [`restore_sealed`](super::restore_sealed) does from a snapshot; `snapshot` and `replay` of
     /// `wanted` are not used. No two recoveries can form one cluster, because their logs may differ.
     pub fn recover(&self, wanted: &Restore, sealing: &Sealing, random: &Random) -> Result<Restored, BackupError> {
         restore::create(wanted, sealing, random, &mut |target| {

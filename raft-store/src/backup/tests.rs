@@ -85,7 +85,9 @@ fn restored(
         bump_revision,
         replay,
     };
-    restore(&wanted, &Random::seeded(7)).map(|restored| (disk, restored))
+    #[expect(deprecated, reason = "the released function must keep working")]
+    let restored = restore(&wanted, &Random::seeded(7))?;
+    Ok((disk, restored))
 }
 
 async fn grant(store: &Store, id: i64) {

@@ -10,7 +10,9 @@ use quorate_env::{Clock, Scope};
 use sha2::{Digest, Sha256};
 
 use crate::FEATURE_LEVEL;
+use crate::cluster::election::Elections;
 use crate::cluster::group::{CHANGES_LEVEL, Group};
+use crate::cluster::leader::LeaderLink;
 use crate::cluster::members;
 use crate::cluster::membership_check::Admission;
 use crate::cluster::peer::link::{Failure, Purpose};
@@ -19,8 +21,6 @@ use crate::cluster::routes::Routes;
 use crate::disk::rocks_state::io_error;
 use crate::error::OpenError;
 use crate::raft::Peer;
-use crate::raft::election::Elections;
-use crate::raft::leader::LeaderLink;
 use crate::status::MemberId;
 
 /// A member that does not answer a meeting by then is asked again later.

@@ -16,12 +16,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bincode::{Decode, Encode};
 use parking_lot::Mutex;
 
-use crate::background::handshake::cluster_id;
 use crate::cluster::members::Members;
 use crate::disk::log::LogDisk;
 use crate::disk::{DiskError, envelope};
 use crate::raft::log::Writer;
 use crate::state::apply::Scalars;
+use crate::status::cluster_id;
 
 /// Beside the log, because it must be as durable as votes are.
 const STANDING: &str = "standing";

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::cluster::election::Elections;
 use crate::cluster::members::Members;
 use crate::cluster::membership_check::Admission;
 use crate::cluster::peer::{convert, proto};
@@ -19,7 +20,6 @@ use crate::disk::envelope;
 use crate::disk::log::LogDisk;
 use crate::error::OpenError;
 use crate::raft::Vote;
-use crate::raft::election::Elections;
 use crate::raft::log::{LogStore, Writer};
 use crate::raft::machine::StateMachine;
 use crate::state::fence::Fence;

@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::disk::DiskError;
+use crate::disk::arena::Arena;
 use crate::model::{KeyValue, Revision};
-use crate::state::arena::Arena;
 
 /// The first byte of every record of the families `cur`, `old` and `rev`.
 pub(crate) const FORMAT: u8 = 1;

@@ -6,7 +6,7 @@ use tonic::Status;
 
 use super::proto::etcdserverpb::SnapshotResponse;
 use super::{API_VERSION, Etcd, status};
-use crate::backup::{Contents, Snapshot};
+use crate::backup::Contents;
 
 impl Etcd {
     /// The messages, until the file is whole or cannot be.
@@ -14,7 +14,7 @@ impl Etcd {
         &self,
     ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send + 'static, Status> {
         let contents = if self.0.options.shares_history { Contents::EtcdOnly } else { Contents::All };
-        let snapshot = Snapshot::begin(self.store(), contents).await.map_err(status::of_read)?;
+        let snapshot = self.store().snapshot_of(contents).await.map_err(status::of_read)?;
         let (etcd, revision) = (self.clone(), self.head());
         Ok(futures::stream::try_unfold((etcd, snapshot), move |(etcd, mut snapshot)| async move {
             let Some(blob) = snapshot.next().await.map_err(status::of_read)? else { return Ok(None) };

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use quorate_env::Random;
 
 use crate::cluster::peer::checkpoint::Place;
-use crate::config::{Config, Disk};
+use crate::config::Config;
 use crate::disk::directory::{self, Lock};
 use crate::disk::log::{LogDisk, RocksLog};
 use crate::disk::rocks_state::RocksState;
 use crate::disk::space_guard::Reserve;
-use crate::disk::{DiskError, StateDisk};
+use crate::disk::{Disk, DiskError, StateDisk};
 use crate::error::OpenError;
 use crate::pool::Pool;
 use crate::raft::executor::Lane;
-use crate::state::encryption::disks::SealedDisks;
+use crate::raft::sealed_disks::SealedDisks;
 
 /// Threads for reads that may wait for the disk.
 const READ_THREADS: usize = 2;

@@ -18,17 +18,16 @@ use crate::background::scrub::Scrub;
 use crate::background::{compaction, expiry, leadership, member_stats, membership, placement, stall};
 use crate::backup::{Archive, Archiver};
 use crate::cluster::bootstrap::{Formed, Forming};
+use crate::cluster::election::campaign::Campaign;
+use crate::cluster::election::heartbeat::Heartbeats;
+use crate::cluster::lessor;
 use crate::cluster::peer::checkpoint::arrival::Arrivals;
-use crate::cluster::peer::link::Purpose;
+use crate::cluster::peer::link::{Network, Purpose};
 use crate::cluster::peer::server::{self, Listening};
 use crate::cluster::peer::service::PeerService;
 use crate::cluster::rollback;
-use crate::config::Network;
 use crate::error::OpenError;
 use crate::fatal;
-use crate::raft::election::campaign::Campaign;
-use crate::raft::election::heartbeat::Heartbeats;
-use crate::raft::lessor;
 use crate::raft::log::LogStore;
 
 impl Parts {

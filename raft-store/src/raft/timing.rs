@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 
-use crate::config::Timers;
+use crate::raft::timers::Timers;
 use crate::status::MemberId;
 
 /// A round trip is the least of so many samples: the others include dials and waits for a CPU.

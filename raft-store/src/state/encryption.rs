@@ -4,7 +4,6 @@
 //! A sealed value names its key and is bound to the place where it is stored. Keys of the store stay clear. Start at
 //! [`Sealer`]; `key` is the one with a key of its own.
 
-pub(crate) mod disks;
 pub(crate) mod key;
 pub(crate) mod log;
 pub(crate) mod register;
@@ -155,11 +154,11 @@ impl Seals {
         Self { now: RwLock::new(InForce::new(sealing, None)), nonce_base: random.u64(), sealed: AtomicU64::new(0) }
     }
 
-    fn sealing(&self) -> Sealing {
+    pub(crate) fn sealing(&self) -> Sealing {
         self.now.read().sealing.clone()
     }
 
-    fn change(&self, sealing: Sealing) {
+    pub(crate) fn change(&self, sealing: Sealing) {
         let mut now = self.now.write();
         let mut seen = std::collections::BTreeSet::new();
         let former = now.known().filter(|sealer| seen.insert(sealer.id())).take(FORMER_KEYS).cloned().collect();
@@ -171,7 +170,7 @@ impl Seals {
     }
 
     /// Who seals what may hold any value; nobody if nothing is to be sealed.
-    fn first(&self) -> Option<Arc<dyn Sealer>> {
+    pub(crate) fn first(&self) -> Option<Arc<dyn Sealer>> {
         self.now.read().sealing.in_use().next().cloned()
     }
 

@@ -4,7 +4,6 @@
 //!
 //! It also holds reads after a start, until it is known that the disk is no older copy.
 
-use std::io;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::watch;
@@ -13,11 +12,10 @@ use tokio_util::sync::CancellationToken;
 use crate::disk::log::LogDisk;
 use crate::disk::{DiskError, envelope};
 use crate::error::ReadError;
-use crate::raft::log::Writer;
 use crate::state::hash::Divergence;
 
 /// Beside the log, which stays when the state goes.
-const FENCE: &str = "fence";
+pub(crate) const FENCE: &str = "fence";
 
 /// See the module. Clones share it.
 #[derive(Clone, Debug)]
@@ -111,9 +109,4 @@ impl Fence {
 /// Why the state on disk must not be served, if it must not.
 pub(crate) fn load(log: &dyn LogDisk) -> Result<Option<String>, DiskError> {
     log.meta(FENCE)?.map_or(Ok(None), |sealed| envelope::open(&sealed))
-}
-
-/// Keep the reason over restarts; none once the state has been replaced.
-pub(crate) async fn keep(reason: Option<&str>, writer: &Writer) -> io::Result<()> {
-    writer.put_meta(FENCE, envelope::seal(&reason)).await
 }

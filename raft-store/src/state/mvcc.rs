@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::disk::arena::Arena;
 use crate::disk::record::{
     Changed, Current, Old, escaped, escaped_bound, old_key, revision_key, split_old_key, split_revision_key,
 };
@@ -13,7 +14,6 @@ use crate::disk::{Cursor, DiskError, Family, View, envelope};
 use crate::error::ReadError;
 use crate::model::{Change, Event, KeyValue, MAX_PAGE_BYTES, Page, Range, Revision};
 use crate::state::apply::Scalars;
-use crate::state::arena::Arena;
 
 /// Some small items.
 const FIRST_PIECE_BYTES: usize = 4 << 10;

@@ -6,14 +6,19 @@ use std::time::Duration;
 
 use quorate_env::{Env, Random, Scope};
 use quorate_raft_store::backup::{
-    self, Archive, BUMP_REVISION, BackupError, Landing, Replay, Restore, Schedule, Summary, Until, restore,
+    self, Archive, BUMP_REVISION, BackupError, Landing, Replay, Restore, Restored, Schedule, Summary, Until,
 };
 use quorate_raft_store::{
-    Config, Consistency, Delta, Disk, Op, OpenError, Range, ReadError, Revision, SimulatedDisk, Store, WatchRange,
+    Config, Consistency, Delta, Disk, Op, OpenError, Range, ReadError, Revision, Sealing, SimulatedDisk, Store,
+    WatchRange,
 };
 
 use crate::support::{Group, PATIENCE, create, eventually, in_memory, metric, open, put, then};
 use crate::tls_members::{Members, open_all};
+
+fn restore(wanted: &Restore, random: &Random) -> Result<Restored, BackupError> {
+    backup::restore_sealed(wanted, &|_, _| Err("no keys were given".to_owned()), &Sealing::default(), random)
+}
 
 /// What a lone member in memory is to be made of.
 pub(crate) fn restoring(snapshot: &Path, name: &str) -> Restore {

@@ -11,11 +11,11 @@ use openraft::raft::Precondition;
 
 use super::{Configure, MemberError, Rules, Step, View};
 use crate::cluster::group::Group;
+use crate::cluster::leader::LeaderLink;
 use crate::cluster::peer::proto::change_member_request::Change;
 use crate::cluster::peer::proto::{MemberEvent, RemoveMember};
-use crate::raft::leader::LeaderLink;
-use crate::raft::propose::{self, Proposer};
-use crate::raft::read_index::ReadIndexer;
+use crate::cluster::propose::{self, Proposer};
+use crate::cluster::read_index::ReadIndexer;
 use crate::raft::{LeaderId, Peer, TypeConfig};
 use crate::state::entry;
 use crate::status::MemberId;

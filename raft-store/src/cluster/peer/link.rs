@@ -22,7 +22,6 @@ use super::proto;
 use super::proto::peer_client::PeerClient;
 use super::simulated::{SimulatedNetwork, Trip};
 use super::tls::{self, PeerTls};
-use crate::config::Network;
 use crate::raft::timing::Timing;
 
 /// Requests between members are at most so large: a replication batch and one transaction above its bound.
@@ -38,6 +37,15 @@ pub(super) const CLOSED_BACKLOG: usize = 64;
 /// A peer that answers no ping for so long is dropped and dialled again.
 const PING_EVERY: Duration = Duration::from_millis(500);
 const PING_TIMEOUT: Duration = Duration::from_millis(2000);
+
+/// How members reach each other.
+#[derive(Clone, Debug, Default)]
+pub enum Network {
+    #[default]
+    Grpc,
+    /// Calls within one process, with faults on demand.
+    Simulated(SimulatedNetwork),
+}
 
 /// Why a call has no answer. The other side may have acted on it.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -23,11 +23,11 @@ use super::checkpoint::transfer::Transfer;
 use super::convert::{self, Malformed};
 use super::link::{Failure, Link, Purpose};
 use super::proto;
+use crate::cluster::election::Elections;
 use crate::cluster::membership_check::{Admission, Stamp};
 use crate::cluster::routes::Routes;
 use crate::disk::{Checkpoint, envelope};
 use crate::metrics::Peers;
-use crate::raft::election::Elections;
 use crate::raft::{Peer, Snapshot, TypeConfig, Vote};
 
 /// After a peer was unreachable the next try comes after this.

@@ -5,10 +5,10 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
+use crate::disk::arena::Arena;
 use crate::disk::record::{Current, Old, old_key};
 use crate::disk::{Batch, Cursor, DiskError, Family, View};
 use crate::model::{KeyValue, Revision};
-use crate::state::arena::Arena;
 use crate::state::hash::Effects;
 
 pub(crate) struct Overlay<'a> {

@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
+use crate::cluster::commit::Committer;
+use crate::cluster::leader::LeaderLink;
 use crate::cluster::peer::proto::{LeaseRequest, LeaseResponse};
+use crate::cluster::read_index::ReadIndexer;
 use crate::error::ReadError;
 use crate::proto::etcd::etcdserverpb::LeaseRevokeRequest;
 use crate::proto::etcd::quorate::etcd::v1 as proto;
-use crate::raft::commit::Committer;
-use crate::raft::leader::LeaderLink;
 use crate::raft::machine::StateMachine;
-use crate::raft::read_index::ReadIndexer;
 use crate::state::etcd::records::{self, Lease};
 use crate::state::read::Reader;
 

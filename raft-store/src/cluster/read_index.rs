@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::cluster::leader::LeaderLink;
 use crate::error::ReadError;
 use crate::metrics::Metrics;
 use crate::raft::Raft;
-use crate::raft::leader::LeaderLink;
 use crate::raft::timing::Timing;
 
 /// So many reads may wait for a confirmation; further ones wait for a place.

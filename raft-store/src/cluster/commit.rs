@@ -10,17 +10,17 @@ use prost::Message;
 use quorate_env::clock::Instant;
 use quorate_env::{Clock, Random};
 
+use crate::cluster::leader::LeaderLink;
 use crate::cluster::peer::link::Failure;
 use crate::cluster::peer::{convert, proto};
+use crate::cluster::propose::{Proposer, Refused};
 use crate::error::CommitError;
 use crate::limits;
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::metrics::Metrics;
 use crate::model::{Outcome, Transaction};
 use crate::proto::etcd::quorate::etcd::v1 as etcd;
-use crate::raft::leader::LeaderLink;
 use crate::raft::machine::StateMachine;
-use crate::raft::propose::{Proposer, Refused};
 use crate::state::apply::Reply;
 use crate::state::entry::{self, Proposal, RequestId, Submission};
 

@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
+use crate::cluster::election::Elections;
 use crate::disk::space_guard::{Room, Space};
 use crate::error::CommitError;
 use crate::limits::MAX_TRANSACTION_BYTES;
-use crate::raft::election::Elections;
 use crate::raft::log::Writer;
 use crate::raft::machine::StateMachine;
 use crate::raft::{Answer, Body, Raft, Written};

@@ -18,8 +18,8 @@ use tokio::sync::Notify;
 
 use crate::cluster::peer::{convert, proto};
 use crate::cluster::rollback::Acknowledged;
-use crate::config::Timers;
 use crate::raft::log::LogStore;
+use crate::raft::timers::Timers;
 use crate::raft::timing::{Limits, Timing};
 use crate::raft::{StoredMembership, TypeConfig, Vote};
 use crate::status::MemberId;

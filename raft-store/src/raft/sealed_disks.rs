@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use quorate_env::Random;
 use tokio::sync::{Mutex, Notify};
 
-use super::log::SealedLog;
-use super::register::Register;
-use super::state::SealedState;
-use super::{ResealError, Sealing, Seals};
 use crate::disk::log::LogDisk;
 use crate::disk::{DiskError, StateDisk, directory};
 use crate::error::OpenError;
 use crate::raft::log::Writer;
+use crate::state::encryption::log::SealedLog;
+use crate::state::encryption::register::Register;
+use crate::state::encryption::state::SealedState;
+use crate::state::encryption::{ResealError, Sealing, Seals};
 use crate::status::SealingStatus;
 
 /// See the module. Clones share them.
