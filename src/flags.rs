@@ -1,4 +1,4 @@
-//! The command line ([`cli`]), its groups of flags, and configuration files.
+//! The groups of flags, and the reader of files of flags.
 //!
 //! This file has what flags must look like, judged before anything is touched: each refusal names the flag, its value and what is
 //! wanted instead. Nothing here looks at the machine or at a store.
@@ -7,19 +7,17 @@ mod access;
 mod admission;
 mod audit;
 pub(crate) mod backup;
-pub(crate) mod cli;
-pub(crate) mod config_file;
+pub(crate) mod commands;
 pub(crate) mod default_paths;
 pub(crate) mod encryption;
 pub(crate) mod endpoints;
-pub(crate) mod flagz;
-mod help;
+pub(crate) mod etcd_api;
 pub(crate) mod origins;
 mod pod;
 mod raft_timers;
 pub(crate) mod scheduler;
 pub(crate) mod store;
-mod tilde;
+pub(crate) mod tilde;
 pub(crate) mod yaml_file;
 
 use std::collections::BTreeMap;

@@ -1,8 +1,17 @@
 //! The `quorate` binary: flags → configuration → wiring → shutdown. No rule of Kubernetes or raft lives here.
 //!
-//! Start at [`flags::cli`] (what can be asked for) and [`command`], then [`run::control_plane`] (how a member is put
+//! Start at [`cli`] (what can be asked for) and [`command`], then [`run::control_plane`] (how a member is put
 //! together) and [`run::node_agent`] (how a node is). [`process::shutdown`] holds the order in which things end.
+//!
+//! # Module order
+//! A module imports only from the lines above its own.
+//! 1. `client`, `flags`
+//! 2. `migration`, `process`
+//! 3. `run`
+//! 4. `command`
+//! 5. `cli`
 
+mod cli;
 mod client;
 mod command;
 mod flags;
@@ -14,9 +23,8 @@ use std::process::ExitCode;
 
 use quorate_env::answer;
 
-use flags::cli::Command;
-use flags::config_file::{self, Expanded};
-use flags::flagz;
+use cli::config_file::{self, Expanded};
+use cli::{Command, flagz};
 use flags::origins::Origins;
 use process::open_files;
 
@@ -94,7 +102,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Reschedule(flags) => command::reschedule::run(&flags),
         Command::Install(flags) => command::install::run(&flags),
         Command::Balancer(flags) => command::balancer::run(&flags),
-        Command::Completion { shell } => command::completion::run(shell),
+        Command::Completion { shell } => cli::completion::run(shell),
         Command::Version => Ok(command::print(&process::version::describe())?),
     }
 }

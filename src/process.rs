@@ -1,8 +1,9 @@
-//! What every command has as a process: logs, memory, file descriptors, its version, and the order of shutdown.
+//! What every command has as a process: logs, memory, file descriptors, an async runtime, its version, and the order of shutdown.
 
 pub(crate) mod logging;
 pub(crate) mod memory;
 pub(crate) mod memory_limit;
 pub(crate) mod open_files;
+pub(crate) mod runtime;
 pub(crate) mod shutdown;
 pub(crate) mod version;

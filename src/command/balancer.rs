@@ -6,7 +6,7 @@ use quorate_env::{Env, Scope};
 use quorate_node::balancer::{self, Probe};
 
 use crate::client::{self, failover};
-use crate::flags::cli::{Balancer, LogFormat};
+use crate::flags::commands::{Balancer, LogFormat};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::report_unfinished;
 use crate::{command, flags};

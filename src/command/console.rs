@@ -11,7 +11,7 @@ use quorate_env::{Env, Scope};
 use quorate_scheduler::WhyError;
 
 use crate::command;
-use crate::flags::cli::LogFormat;
+use crate::flags::commands::LogFormat;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::report_unfinished;

@@ -14,7 +14,7 @@ use quorate_env::{Clock, Env, Scope};
 use quorate_node::doctor::{self, Finding};
 
 use crate::command;
-use crate::flags::cli::{Client, Output};
+use crate::flags::commands::{Client, Output};
 use crate::flags::{self, default_paths};
 use crate::run::node_agent;
 

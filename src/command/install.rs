@@ -7,7 +7,7 @@ use quorate_env::Env;
 use quorate_scheduler::tenancy;
 
 use crate::command;
-use crate::flags::cli::{Client, Output};
+use crate::flags::commands::{Client, Output};
 
 #[derive(Debug, Args)]
 pub(crate) struct Install {

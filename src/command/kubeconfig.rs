@@ -5,14 +5,12 @@ use std::path::Path;
 use anyhow::{Context, bail};
 use quorate_api::kubeconfig::Section;
 use quorate_apiserver::identity::CLUSTER_ADMINS;
-use quorate_apiserver::pki::{Leaf, Pki, kubeconfig, write_private};
+use quorate_apiserver::pki::Pki;
 use quorate_env::Env;
 
-use crate::flags::cli::Kubeconfig;
+use crate::client::kubeconfig::{CLUSTER, USER, render, save};
+use crate::flags::commands::Kubeconfig;
 use crate::flags::default_paths;
-
-const CLUSTER: &str = "quorate";
-const USER: &str = "kubernetes-admin";
 
 pub(crate) fn run(flags: &Kubeconfig) -> anyhow::Result<()> {
     let env = Env::real();
@@ -70,24 +68,6 @@ fn others_in(text: &str) -> Option<String> {
     let others: Vec<&str> =
         held.entries(Section::Cluster).map(|(name, _)| name).filter(|name| *name != CLUSTER).collect();
     (!others.is_empty()).then(|| format!("cluster {}", others.join(", ")))
-}
-
-fn render(pki: &Pki, server: &str, user: &str, leaf: &Leaf) -> String {
-    let server = if server.contains("://") { server.to_owned() } else { format!("https://{server}") };
-    kubeconfig(CLUSTER, &server, pki.cluster().pem(), user, leaf)
-}
-
-/// Writes the administrator's kubeconfig for `server`, readable by its owner only.
-/// `flag` is what named `path`.
-pub(crate) fn write(pki: &Pki, server: &str, flag: &str, path: &Path, env: &Env) -> anyhow::Result<()> {
-    save(&render(pki, server, USER, &pki.admin()?), flag, path, env)
-}
-
-fn save(text: &str, flag: &str, path: &Path, env: &Env) -> anyhow::Result<()> {
-    write_private(path, text.as_bytes(), env).with_context(|| {
-        let path = path.display();
-        format!("{flag} {path}: the kubeconfig is not written; name another file")
-    })
 }
 
 #[cfg(test)]

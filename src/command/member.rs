@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::command::status::{self, Member, Status};
 use crate::command::{self};
 use crate::flags;
-use crate::flags::cli::{Client, Member as Words, Output};
+use crate::flags::commands::{Client, Member as Words, Output};
 
 const MEMBERS_PATH: &str = "/quorate/v1/members";
 

@@ -7,7 +7,7 @@ use quorate_apiserver::pki::Pki;
 use quorate_apiserver::pki::rotate::{self, Step};
 use quorate_env::Env;
 
-use crate::flags::cli::{PkiCommand, RotationStep};
+use crate::flags::commands::{PkiCommand, RotationStep};
 
 pub(crate) fn run(command: &PkiCommand) -> anyhow::Result<()> {
     match command {

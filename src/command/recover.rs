@@ -15,6 +15,7 @@ use quorate_raft_store::backup::{self, BUMP_REVISION, Survivor};
 use quorate_raft_store::{Config, Disk, SealRule, Sealing};
 
 use crate::command;
+use crate::flags::backup::Keys;
 use crate::flags::default_paths;
 
 const DIAL_LIMIT: Duration = Duration::from_secs(2);
@@ -29,18 +30,6 @@ pub(crate) struct Recover {
     pub force: bool,
     #[command(flatten)]
     pub keys: Keys,
-}
-
-/// What opens a directory that is encrypted at rest, beside the member's own keys.
-#[derive(Debug, Args)]
-#[group(id = "directory_keys")]
-pub(crate) struct Keys {
-    /// The member's --seal-key-file, if it has one.
-    #[arg(long, value_name = "FILE", requires = "data_dir")]
-    pub seal_key_file: Option<PathBuf>,
-    /// The member's EncryptionConfiguration, if it has one.
-    #[arg(long, value_name = "FILE", requires = "data_dir")]
-    pub encryption_provider_config: Option<PathBuf>,
 }
 
 impl Keys {

@@ -9,7 +9,7 @@ use quorate_env::Env;
 use quorate_scheduler::reschedule::{self, Progress, Request};
 use serde_json::{Map, Value, json};
 
-use crate::flags::cli::{Client, Output};
+use crate::flags::commands::{Client, Output};
 use crate::{command, flags};
 
 #[derive(Debug, Args)]

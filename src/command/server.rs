@@ -7,7 +7,7 @@ use quorate_apiserver_encryption::Keyring;
 use quorate_env::Env;
 
 use crate::command;
-use crate::flags::cli::Server;
+use crate::flags::commands::Server;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::{self, ControlPlane, Membership};

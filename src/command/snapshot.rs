@@ -18,7 +18,7 @@ use tonic::metadata::MetadataValue;
 
 use crate::command;
 use crate::flags::backup::{FromEtcd, Restore, Save, Snapshot};
-use crate::flags::cli::{Client, Output};
+use crate::flags::commands::{Client, Output};
 use crate::flags::default_paths;
 use crate::migration::{etcd_snapshot, export, import};
 

@@ -11,7 +11,7 @@ use quorate_env::Clock;
 use serde::{Deserialize, Serialize};
 
 use crate::command;
-use crate::flags::cli::{Output, Status as Flags};
+use crate::flags::commands::{Output, Status as Flags};
 
 const STATUS_PATH: &str = "/quorate/v1/status";
 /// How long each question may take: without a quorum some are never answered.

@@ -13,7 +13,7 @@ use quorate_apiserver::pki;
 use quorate_env::Env;
 
 use crate::command;
-use crate::flags::cli::{Client, Output, Token as TokenCommand};
+use crate::flags::commands::{Client, Output, Token as TokenCommand};
 use crate::flags::default_paths;
 
 const NAMESPACE: &str = "kube-system";

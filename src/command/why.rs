@@ -7,7 +7,7 @@ use clap::Args;
 use quorate_env::Env;
 use quorate_scheduler::WhyError;
 
-use crate::flags::cli::{Client, Output};
+use crate::flags::commands::{Client, Output};
 use crate::{command, flags};
 
 #[derive(Debug, Args)]

@@ -12,7 +12,7 @@ use quorate_raft_store::Revision;
 use quorate_raft_store::backup::{Archive, BUMP_REVISION, Replay, Schedule, Until};
 use quorate_raft_store_server::Url;
 
-use crate::flags::cli::Output;
+use crate::flags::commands::Output;
 use crate::flags::endpoints::Endpoints;
 use crate::flags::{self, default_paths};
 
@@ -136,7 +136,7 @@ pub(crate) struct Save {
     #[arg(long, requires = "data_dir")]
     pub force: bool,
     #[command(flatten)]
-    pub keys: crate::command::recover::Keys,
+    pub keys: Keys,
 }
 
 /// Clients read revisions as signed numbers of 64 bits; this leaves room for thousands of restores.
@@ -229,6 +229,18 @@ impl Restore {
     }
 }
 
+/// What opens a directory that is encrypted at rest, beside the member's own keys.
+#[derive(Debug, Args)]
+#[group(id = "directory_keys")]
+pub(crate) struct Keys {
+    /// The member's --seal-key-file, if it has one.
+    #[arg(long, value_name = "FILE", requires = "data_dir")]
+    pub seal_key_file: Option<PathBuf>,
+    /// The member's EncryptionConfiguration, if it has one.
+    #[arg(long, value_name = "FILE", requires = "data_dir")]
+    pub encryption_provider_config: Option<PathBuf>,
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -237,8 +249,8 @@ mod tests {
 
     fn restore(words: &[&str]) -> Result<Restore, clap::Error> {
         let words = ["quorate", "snapshot", "restore", "f", "--data-dir", "d"].iter().chain(words);
-        match flags::cli::Cli::try_parse_from(words)?.command {
-            flags::cli::Command::Snapshot(Snapshot::Restore(flags)) => Ok(*flags),
+        match crate::cli::Cli::try_parse_from(words)?.command {
+            crate::cli::Command::Snapshot(Snapshot::Restore(flags)) => Ok(*flags),
             other => panic!("{other:?}"),
         }
     }

@@ -7,8 +7,7 @@ use clap::Args;
 use quorate_api::config_file;
 use quorate_scheduler::profile::{self, Profile};
 
-use crate::flags::cli::{ApiFlags, Part};
-use crate::run::control_plane::is_without;
+use crate::flags::commands::{ApiFlags, Part, is_without};
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SchedulerFlags {

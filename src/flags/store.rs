@@ -17,7 +17,7 @@ use quorate_raft_store_server::tls_files::{Followed, Named};
 use quorate_raft_store_server::{ClientTls, Url};
 
 use crate::flags;
-use crate::flags::cli::LogFormat;
+use crate::flags::commands::LogFormat;
 use crate::flags::encryption::SealFlags;
 use crate::flags::raft_timers::Pace;
 use unserved::Unserved;
@@ -389,8 +389,8 @@ mod tests {
 
     fn told(words: &[&str]) -> Store {
         let words = ["quorate", "store"].iter().chain(words);
-        let cli = flags::cli::Cli::try_parse_from(words).unwrap();
-        let flags::cli::Command::Store(store) = cli.command else { panic!("store expected") };
+        let cli = crate::cli::Cli::try_parse_from(words).unwrap();
+        let crate::cli::Command::Store(store) = cli.command else { panic!("store expected") };
         *store
     }
 

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::config_file::{SECOND_DOCUMENT, without_bom};
+use quorate_api::config_file::{self, Cause, Content, Node};
 use serde_json::{Map, Value};
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, StrInput};
 
 /// Flags are a mapping of lists, in etcd's file within sections; more is a mistake.
 const MAX_DEPTH: usize = 4;
-const MERGE_KEY: &str = "<<";
 
 /// A file of flags.
 #[derive(Debug, Default)]
@@ -20,22 +18,50 @@ pub(crate) struct Flags {
 }
 
 pub(crate) fn flags(text: &str) -> Result<Flags, String> {
-    let parser = Parser::new_from_str(without_bom(text));
-    let mut reader = Reader { parser, line: 1, anchors: BTreeMap::new(), lines: BTreeMap::new() };
-    let mut found = None;
-    loop {
-        let event = match reader.next()? {
-            Event::StreamEnd => return Ok(Flags { values: found.unwrap_or_default(), lines: reader.lines }),
-            Event::StreamStart | Event::DocumentStart(..) | Event::DocumentEnd => continue,
-            event => event,
-        };
-        let line = reader.line;
-        match reader.node(event, "", 0)? {
-            Value::Null => {}
-            Value::Object(mapping) if found.is_none() => found = Some(mapping),
-            Value::Object(_) => return Err(format!("line {line}: {SECOND_DOCUMENT}")),
-            _ => return Err(format!("line {line}: expected a mapping of flag names to values, as in `zone: east`")),
+    let root = config_file::tree(text).map_err(|error| match &error.cause {
+        Cause::RepeatedKey { key, .. } => format!("line {}: {key} is given twice; remove one", error.line),
+        Cause::NotAKey => format!("line {}: expected a flag name", error.line),
+        _ => error.to_string(),
+    })?;
+    let Some(root) = root else { return Ok(Flags::default()) };
+    let mut lines = BTreeMap::new();
+    match value(&root, "", 0, &mut lines)? {
+        Value::Object(values) => Ok(Flags { values, lines }),
+        _ => Err(format!("line {}: expected a mapping of flag names to values, as in `zone: east`", root.line)),
+    }
+}
+
+fn value(node: &Node, prefix: &str, depth: usize, lines: &mut BTreeMap<String, usize>) -> Result<Value, String> {
+    match &node.content {
+        Content::Null => Ok(Value::Null),
+        Content::Scalar(text) if node.is_plain && matches!(text.as_str(), "Null" | "NULL") => Ok(Value::Null),
+        Content::Scalar(text) => Ok(Value::String(text.clone())),
+        Content::List(items) if depth < MAX_DEPTH => {
+            items.iter().map(|item| value(item, prefix, depth + 1, lines)).collect()
         }
+        Content::Map(entries) if depth < MAX_DEPTH => {
+            let mut values = Map::new();
+            for entry in entries {
+                if entry.key == "<<" {
+                    return Err(format!("line {}: <<: expected a mapping of flags", entry.line));
+                }
+                let path = format!("{prefix}{}", entry.key);
+                values.insert(entry.key.clone(), value(&entry.value, &format!("{path}."), depth + 1, lines)?);
+                lines.insert(path, entry.included_on);
+            }
+            Ok(Value::Object(values))
+        }
+        _ => Err(format!("line {}: expected a value or a list of values", node.line)),
+    }
+}
+
+pub(crate) fn scalar_text(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Bool(flag) => Some(flag.to_string()),
+        Value::Array(items) => items.iter().map(scalar_text).collect::<Option<Vec<_>>>().map(|texts| texts.join(",")),
+        Value::Null | Value::Object(_) => None,
     }
 }
 
@@ -50,112 +76,14 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
 
 /// The decimal digits of a YAML integer, such as `1_000` or `0x10`.
 pub(crate) fn integer(text: &str) -> Option<String> {
-    let number: Value = serde_saphyr::from_str(text).ok()?;
+    let number = config_file::document(text).ok()?;
     let is_bare = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "+-_".contains(letter));
     (is_bare && (number.is_i64() || number.is_u64())).then(|| number.to_string())
 }
 
-fn is_flat(value: &Value) -> bool {
-    value.as_array().is_none_or(|items| items.iter().all(Value::is_string)) && !value.is_object()
-}
-
-struct Reader<'a> {
-    parser: Parser<'a, StrInput<'a>>,
-    /// The line of the last event.
-    line: usize,
-    anchors: BTreeMap<usize, Value>,
-    lines: BTreeMap<String, usize>,
-}
-
-impl<'a> Reader<'a> {
-    fn next(&mut self) -> Result<Event<'a>, String> {
-        for next in self.parser.by_ref() {
-            let (event, span) = next.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
-            self.line = span.start.line();
-            if !matches!(event, Event::Comment(..) | Event::Anchor(..)) {
-                return Ok(event);
-            }
-        }
-        Ok(Event::StreamEnd)
-    }
-
-    fn node(&mut self, event: Event<'a>, path: &str, depth: usize) -> Result<Value, String> {
-        let anchor = event.anchor_id();
-        let value = match event {
-            Event::Scalar(text, ScalarStyle::Plain, ..) if matches!(&*text, "" | "~" | "null" | "Null" | "NULL") => {
-                Value::Null
-            }
-            Event::Scalar(text, ..) => Value::String(text.into_owned()),
-            Event::SequenceStart(..) if depth < MAX_DEPTH => self.sequence(path, depth)?,
-            Event::MappingStart(..) if depth < MAX_DEPTH => self.mapping(path, depth)?,
-            Event::Alias(anchor) if self.anchors.contains_key(&anchor) => self.anchors[&anchor].clone(),
-            _ => return Err(format!("line {}: expected a value or a list of values", self.line)),
-        };
-        // Nothing deeper than a section is anchored, so copies cannot multiply.
-        let is_shallow = is_flat(&value) || value.as_object().is_some_and(|section| section.values().all(is_flat));
-        if let Some(anchor) = anchor.filter(|_| is_shallow) {
-            self.anchors.insert(anchor, value.clone());
-        }
-        Ok(value)
-    }
-
-    fn sequence(&mut self, path: &str, depth: usize) -> Result<Value, String> {
-        let mut items = Vec::new();
-        loop {
-            match self.next()? {
-                Event::SequenceEnd => return Ok(Value::Array(items)),
-                event => items.push(self.node(event, path, depth + 1)?),
-            }
-        }
-    }
-
-    fn mapping(&mut self, path: &str, depth: usize) -> Result<Value, String> {
-        let mut entries = Map::new();
-        loop {
-            let key = match self.next()? {
-                Event::MappingEnd => return self.merged(entries, path),
-                Event::Scalar(key, ..) => key.into_owned(),
-                _ => return Err(format!("line {}: expected a flag name", self.line)),
-            };
-            if entries.contains_key(&key) {
-                return Err(format!("line {}: {key} is given twice; remove one", self.line));
-            }
-            let path = joined(path, &key);
-            self.lines.insert(path.clone(), self.line);
-            let event = self.next()?;
-            let value = self.node(event, &path, depth + 1)?;
-            for inner in value.as_object().into_iter().flat_map(Map::keys) {
-                // The keys of an alias have no line of their own.
-                self.lines.entry(joined(&path, inner)).or_insert(self.line);
-            }
-            entries.insert(key, value);
-        }
-    }
-
-    /// A mapping's own keys win over those of `<<`, and earlier mappings there over later ones.
-    fn merged(&mut self, mut entries: Map<String, Value>, path: &str) -> Result<Value, String> {
-        let Some(sources) = entries.remove(MERGE_KEY) else { return Ok(Value::Object(entries)) };
-        let line = self.lines[&joined(path, MERGE_KEY)];
-        for source in sources.as_array().map_or(std::slice::from_ref(&sources), Vec::as_slice) {
-            let source = source.as_object().filter(|source| source.values().all(is_flat));
-            for (key, value) in
-                source.ok_or_else(|| format!("line {line}: {MERGE_KEY}: expected a mapping of flags"))?
-            {
-                self.lines.entry(joined(path, key)).or_insert(line);
-                entries.entry(key).or_insert_with(|| value.clone());
-            }
-        }
-        Ok(Value::Object(entries))
-    }
-}
-
-fn joined(path: &str, key: &str) -> String {
-    if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") }
-}
-
 #[cfg(test)]
 mod tests {
-    use quorate_api::config_file::document;
+    use quorate_api::config_file::{SECOND_DOCUMENT, document};
     use serde_json::json;
 
     use super::*;

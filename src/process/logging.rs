@@ -7,7 +7,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use crate::flags::cli::LogFormat;
+use crate::flags::commands::LogFormat;
 
 /// Changes what is logged while the process runs.
 pub(crate) type LevelHandle = reload::Handle<EnvFilter, Registry>;

@@ -9,7 +9,7 @@ use quorate_apiserver::pki::Pki;
 use quorate_apiserver::pki::renew::Fresh;
 use quorate_env::Env;
 
-use crate::command::kubeconfig;
+use crate::client::kubeconfig;
 
 /// The wall clock may be set, so it is looked at this often.
 const LOOK_PERIOD: Duration = Duration::from_secs(10);

@@ -21,7 +21,7 @@ use quorate_node::network::reach;
 use quorate_raft_store::{Config as StoreConfig, Store, Timers};
 use tokio::net::TcpListener;
 
-use crate::flags::cli::{ApiFlags, BindingGuards, Part};
+use crate::flags::commands::{ApiFlags, BindingGuards, Part, is_without};
 use crate::flags::{self, default_paths};
 use crate::process::{open_files, shutdown, version};
 use crate::run::etcd_api::EtcdApi;
@@ -483,11 +483,6 @@ fn serve(
     Ok(())
 }
 
-/// Whether `part` was left out by `--without`.
-pub(crate) fn is_without(flags: &[Part], part: Part) -> bool {
-    flags.contains(&part)
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -496,8 +491,8 @@ mod tests {
 
     fn told(services: &str, pods: &str) -> String {
         let words = ["quorate", "server", "--service-cidr", services, "--cluster-cidr", pods];
-        let cli = flags::cli::Cli::try_parse_from(words).unwrap();
-        let flags::cli::Command::Server(server) = cli.command else { panic!("server expected") };
+        let cli = crate::cli::Cli::try_parse_from(words).unwrap();
+        let crate::cli::Command::Server(server) = cli.command else { panic!("server expected") };
         let outcome = settings(&server.api, SocketAddr::from(([10, 0, 0, 1], 6443)));
         outcome.map_or_else(|error| error.to_string(), |settings| settings.cluster_dns.to_string())
     }
@@ -506,7 +501,7 @@ mod tests {
     async fn a_member_tells_that_one_of_its_tasks_has_failed() {
         let directory = tempfile::tempdir().unwrap();
         let words = ["quorate", "server", "--without", "scheduler,controllers"];
-        let flags::cli::Command::Server(flags) = flags::cli::Cli::try_parse_from(words).unwrap().command else {
+        let crate::cli::Command::Server(flags) = crate::cli::Cli::try_parse_from(words).unwrap().command else {
             panic!("server expected")
         };
         let membership = Membership {

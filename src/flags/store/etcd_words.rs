@@ -110,7 +110,7 @@ fn text_of(name: &str, value: &Value) -> Result<Option<String>, String> {
         Value::String(number) if TIMES.contains(&name) && number.parse::<u64>().is_ok() => {
             format!("{}ms", number.parse::<u64>().unwrap_or_default() / 1_000_000)
         }
-        value => crate::flags::config_file::scalar_text(value).ok_or_else(|| format!("{name}: expected a value"))?,
+        value => crate::flags::yaml_file::scalar_text(value).ok_or_else(|| format!("{name}: expected a value"))?,
     };
     Ok(Some(text).filter(|text| !text.is_empty()))
 }

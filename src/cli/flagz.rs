@@ -5,10 +5,10 @@ use std::ffi::{OsStr, OsString};
 
 use clap::{ArgMatches, FromArgMatches};
 
-use crate::flags::cli::{Cli, Command};
+use crate::cli::{Cli, Command};
 
 pub(crate) fn parse(arguments: Vec<OsString>) -> Cli {
-    let mut command = crate::flags::tilde::in_paths(crate::flags::help::command());
+    let mut command = crate::flags::tilde::in_paths(super::help::command());
     let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match &mut cli.command {

@@ -1,72 +1,10 @@
-//! The command line: one definition that serves flags, `--config` files, completion and help.
+//! The flags of `up`, `server`, `node` and the commands that administer a cluster, and the groups that commands share.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
-use clap_complete::Shell;
+use clap::{Args, Subcommand, ValueEnum};
 use quorate_raft_store::NO_ZONE;
-
-/// The Kubernetes API on a Raft-replicated core: store, API server, scheduler, controllers and node agent in one
-/// binary.
-#[derive(Debug, Parser)]
-#[command(name = "quorate", version = crate::process::version::TEXT, args_override_self = true, propagate_version = true)]
-#[command(arg_required_else_help = true, subcommand_required = true)]
-pub(crate) struct Cli {
-    #[command(subcommand)]
-    pub command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Run a single-member cluster with a node, in this process, and write a kubeconfig.
-    Up(Box<Up>),
-    /// Run one control-plane member: store, API server, scheduler and controllers.
-    Server(Box<Server>),
-    /// Run the store alone, for clients of etcd: etcd's flags, etcd's API.
-    Store(Box<crate::flags::store::Store>),
-    /// Save, inspect and restore snapshots of the store.
-    #[command(subcommand)]
-    Snapshot(crate::flags::backup::Snapshot),
-    /// Make a new cluster from the data directory of a stopped member whose quorum is lost for good.
-    Recover(crate::command::recover::Recover),
-    /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.
-    Node(Box<Node>),
-    /// Check this machine for what a node needs, and print the fix for each failure.
-    Doctor(crate::command::doctor::Doctor),
-    /// Remove what a stopped node has left on this machine; volumes stay unless asked.
-    Reset(crate::command::reset::Reset),
-    /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
-    Status(Box<Status>),
-    /// Serve a live, read-only web page of the cluster or hub, on loopback.
-    Console(crate::command::console::Console),
-    /// Explain why a pod is pending or was placed where it is, and what would make it fit.
-    Why(crate::command::why::Why),
-    /// Plan moves of pods to other nodes, and with --apply carry them out.
-    Reschedule(Box<crate::command::reschedule::Reschedule>),
-    /// Add the API of quota pools or of the rescheduler to a cluster.
-    Install(crate::command::install::Install),
-    /// List, add, remove and replace the members of the control plane.
-    #[command(subcommand)]
-    Member(Member),
-    /// Join clusters to a hub, place workloads on them, and route services between them.
-    #[command(subcommand)]
-    Federation(crate::command::federation::Federation),
-    /// Write a kubeconfig for the cluster whose PKI directory is given.
-    Kubeconfig(Kubeconfig),
-    /// Create, list and delete the tokens that let nodes join.
-    #[command(subcommand)]
-    Token(Token),
-    /// Create and rotate the CAs that all members of a cluster share.
-    #[command(subcommand)]
-    Pki(PkiCommand),
-    /// Balance connections to a loopback address over the live members.
-    Balancer(Balancer),
-    /// Print the completion script of a shell.
-    Completion { shell: Shell },
-    /// Print version, commit and feature level.
-    Version,
-}
 
 /// Where clients reach the API server, where data lives, what is logged: the same for every long-running command.
 #[derive(Debug, Clone, Args)]
@@ -102,6 +40,11 @@ pub(crate) enum Part {
     Routes,
     LocalStorage,
     Metrics,
+}
+
+/// Whether `part` was left out by `--without`.
+pub(crate) fn is_without(flags: &[Part], part: Part) -> bool {
+    flags.contains(&part)
 }
 
 /// Where LoadBalancer Services get their addresses.
@@ -216,7 +159,7 @@ pub(crate) struct ApiFlags {
     #[command(flatten)]
     pub access: crate::flags::access::AccessFlags,
     #[command(flatten)]
-    pub etcd: crate::run::etcd_api::EtcdFlags,
+    pub etcd: crate::flags::etcd_api::EtcdFlags,
     #[command(flatten)]
     pub backup: crate::flags::backup::Backup,
 }

@@ -3,10 +3,10 @@
 use clap::CommandFactory;
 use clap_complete::Shell;
 
-use crate::flags::cli::Cli;
+use crate::cli::Cli;
 
 pub(crate) fn run(shell: Shell) -> anyhow::Result<()> {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "quorate", &mut script);
-    Ok(super::print(&String::from_utf8(script)?)?)
+    Ok(crate::command::print(&String::from_utf8(script)?)?)
 }

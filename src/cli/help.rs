@@ -5,7 +5,7 @@ mod reference;
 
 use clap::{Arg, Command, CommandFactory};
 
-use crate::flags::cli::Cli;
+use crate::cli::Cli;
 
 /// The commands whose flags are too many for one screen.
 const LONG_RUNNING: [&str; 4] = ["up", "server", "node", "store"];

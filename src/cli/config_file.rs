@@ -1,17 +1,16 @@
 //! `--config FILE`: a YAML mapping with the flags' names, turned into flags beside the command line's own, so that both
 //! share one definition. What the command line names, the file does not: flags that take lists would add up. A store also
-//! takes its flags from where etcd does (`store_flags::etcd_words`).
+//! takes its flags from where etcd does (`flags::store::etcd_words`).
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, CommandFactory};
-use serde_json::Value;
 
-use crate::flags::cli::Cli;
+use crate::cli::Cli;
 use crate::flags::origins::Origins;
 use crate::flags::store::etcd_words::{self, Found};
-use crate::flags::yaml_file;
+use crate::flags::{tilde, yaml_file};
 
 /// The command that is also started as an etcd is.
 const STORE: &str = "store";
@@ -96,7 +95,7 @@ fn as_etcd_finds_them(
 }
 
 fn read(path: &Path) -> Result<String, ConfigError> {
-    let text = super::tilde::expand(path.to_owned()).map_err(std::io::Error::other).and_then(std::fs::read_to_string);
+    let text = tilde::expand(path.to_owned()).map_err(std::io::Error::other).and_then(std::fs::read_to_string);
     text.map_err(|source| ConfigError::Read { path: path.to_owned(), source })
 }
 
@@ -200,7 +199,8 @@ fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<(V
         if value.as_array().is_some_and(Vec::is_empty) {
             continue;
         }
-        let text = scalar_text(value).ok_or_else(|| refuse(format!("{key}: expected a value or a list of values")))?;
+        let text = yaml_file::scalar_text(value)
+            .ok_or_else(|| refuse(format!("{key}: expected a value or a list of values")))?;
         let text = known.accepted(key, &text).map_err(|why| refuse(format!("{key}: {why}")))?;
         if !named.contains(&key.as_str()) {
             flags.extend(known.flag(key, &text));
@@ -208,16 +208,6 @@ fn flags_of(path: &Path, command: &str, text: &str, named: &[&str]) -> Result<(V
         }
     }
     Ok((flags, origins))
-}
-
-pub(crate) fn scalar_text(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Number(number) => Some(number.to_string()),
-        Value::Bool(flag) => Some(flag.to_string()),
-        Value::Array(items) => items.iter().map(scalar_text).collect::<Option<Vec<_>>>().map(|texts| texts.join(",")),
-        Value::Null | Value::Object(_) => None,
-    }
 }
 
 #[cfg(test)]
@@ -279,7 +269,7 @@ mod tests {
     }
 
     /// What `quorate server` is told by a file and a command line together.
-    fn server(file: &str, line: &[&str]) -> crate::flags::cli::Server {
+    fn server(file: &str, line: &[&str]) -> crate::flags::commands::Server {
         use clap::Parser;
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("q.yaml");
@@ -287,7 +277,7 @@ mod tests {
         let mut words: Vec<OsString> = vec!["quorate".into(), "server".into(), "--config".into(), path.into()];
         words.extend(line.iter().map(OsString::from));
         let cli = Cli::try_parse_from(expand(words, std::iter::empty()).unwrap().arguments).unwrap();
-        let crate::flags::cli::Command::Server(server) = cli.command else { panic!("server expected") };
+        let crate::cli::Command::Server(server) = cli.command else { panic!("server expected") };
         *server
     }
 
@@ -297,7 +287,7 @@ mod tests {
         let told = server(file, &["--name", "line", "--initial-members=c=10.0.0.3:1", "--without", "scheduler"]);
         assert_eq!((told.name.as_deref(), told.zone.as_str()), (Some("line"), "z"));
         assert_eq!(told.initial_members, ["c=10.0.0.3:1"]);
-        assert_eq!(told.api.without, [crate::flags::cli::Part::Scheduler]);
+        assert_eq!(told.api.without, [crate::flags::commands::Part::Scheduler]);
         assert_eq!(server(file, &[]).initial_members.len(), 2);
     }
 
@@ -323,7 +313,7 @@ mod tests {
         }
         let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let Expanded { arguments, notes, .. } = expand(words, variables).unwrap();
-        let crate::flags::cli::Command::Store(store) = Cli::try_parse_from(arguments).unwrap().command else {
+        let crate::cli::Command::Store(store) = Cli::try_parse_from(arguments).unwrap().command else {
             panic!("store expected")
         };
         (*store, notes.into_iter().map(|note| note.replace(&path.display().to_string(), "FILE")).collect())
