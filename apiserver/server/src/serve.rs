@@ -151,8 +151,7 @@ impl Server {
 pub(crate) struct Seen {
     request: AtomicBool,
     credentials: AtomicBool,
-    /// It has carried a Lease or an administrator's request, so it is never paced.
-    is_reserved: AtomicBool,
+    intake: Arc<intake::Intake>,
     shares: Shares,
     /// In the share of the first user who has asked.
     place: OnceLock<Place>,
@@ -169,7 +168,7 @@ impl Seen {
         Arc::new(Self {
             request: AtomicBool::new(false),
             credentials: AtomicBool::new(false),
-            is_reserved: AtomicBool::new(false),
+            intake: Arc::default(),
             shares,
             place: OnceLock::new(),
             slots,
@@ -189,7 +188,9 @@ impl Seen {
         budget: &Budget,
     ) -> Result<(), Status> {
         let (rank, mut slot) = (Rank::of(identity, info), self.slot.lock());
-        self.is_reserved.fetch_or(rank >= Rank::Lease, Ordering::Relaxed);
+        if rank >= Rank::Lease {
+            self.intake.exempt();
+        }
         if let Some(slot) = slot.as_mut() {
             return if slot.serves(rank) { Ok(()) } else { Err(budget.refuse(Limit::Connections)) };
         }
@@ -273,12 +274,12 @@ impl Connection {
         let mut chain = chain.iter().map(|certificate| certificate.clone().into_owned());
         let peer = Peer { address: Some(self.address), certificate: chain.next(), intermediates: chain.collect() };
         let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
-        let intake = Arc::new(intake::Intake::default());
-        let stream = meter::Metered::new(stream, Arc::clone(&seen.footprint), Arc::clone(&intake));
+        let intake = &seen.intake;
+        let stream = meter::Metered::new(stream, Arc::clone(&seen.footprint), Arc::clone(intake));
         let stream = coalesce::Corked::new(stream, is_http2, open);
         let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(peer.clone());
-            intake.admit(self.begin(request, seen, stream.clone(), Arc::clone(&intake)))
+            intake.admit(self.begin(request, seen, stream.clone()))
         });
         let builder = builder(&self.server.env().clock);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
@@ -316,7 +317,6 @@ impl Connection {
         mut request: Request<Incoming>,
         seen: &Arc<Seen>,
         socket: Socket,
-        intake: Arc<intake::Intake>,
     ) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
         request.extensions_mut().insert(Arc::clone(seen));
         seen.request.store(true, Ordering::Relaxed);
@@ -329,9 +329,8 @@ impl Connection {
                 socket.keep(upgraded);
             }
             // HTTP/1.1 has one request at a time, and may be upgraded and outlive the task that takes its turns.
-            let floods = version == Version::HTTP_2 && response.status() == StatusCode::TOO_MANY_REQUESTS;
-            if floods && !seen.is_reserved.load(Ordering::Relaxed) {
-                intake.pace(clock.now());
+            if version == Version::HTTP_2 && response.status() == StatusCode::TOO_MANY_REQUESTS {
+                seen.intake.pace(clock.now());
             }
             response
         };

@@ -28,6 +28,7 @@ pub(super) struct Intake {
     unstarted: AtomicUsize,
     reader: AtomicWaker,
     paced_until: Mutex<Option<Instant>>,
+    is_exempt: AtomicBool,
     has_turn: AtomicBool,
     wants_turn: Notify,
 }
@@ -48,6 +49,13 @@ impl Intake {
     /// From now on the connection is read only while [`Self::take_turns`] runs.
     pub(super) fn pace(&self, now: Instant) {
         *self.paced_until.lock() = Some(now + PACED_FOR);
+    }
+
+    /// A connection that has carried a Lease or an administrator's request takes no turns.
+    pub(super) fn exempt(&self) {
+        if !self.is_exempt.swap(true, Ordering::SeqCst) {
+            self.reader.wake();
+        }
     }
 
     /// Holds the turns apart from the reader, so that a connection which stops reading keeps none.
@@ -75,7 +83,9 @@ impl Intake {
         if self.unstarted.load(Ordering::SeqCst) >= UNSTARTED_MAX {
             return false;
         }
-        let is_open = self.paced_until.lock().is_none() || self.has_turn.load(Ordering::SeqCst);
+        let is_open = self.is_exempt.load(Ordering::SeqCst)
+            || self.paced_until.lock().is_none()
+            || self.has_turn.load(Ordering::SeqCst);
         if !is_open {
             self.wants_turn.notify_one();
         }
@@ -113,6 +123,18 @@ mod tests {
             () = open() => {}
             () = requests.remove(0) => panic!("the request never ends"),
         }
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_carries_a_lease_takes_no_turns() {
+        let intake = Intake::default();
+        let is_open = || std::future::poll_fn(|context| intake.poll_open(context)).now_or_never().is_some();
+        intake.pace(Clock::real().now());
+        assert!(!is_open());
+        intake.exempt();
+        assert!(is_open());
+        intake.pace(Clock::real().now());
+        assert!(is_open());
     }
 
     #[tokio::test(start_paused = true)]
