@@ -7,19 +7,19 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
-use crate::rest::{Error, Rest, items, text};
+use crate::client::{Client, Error, items, text};
 
 const STATUS_PATH: &str = "/quorate/v1/status";
 const SLICE_PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
 const SERVERS_MAX: usize = 16;
 
 /// Quorate lists all its members, also those that are down.
-pub(crate) async fn of_quorate(rest: &Rest) -> Result<Vec<String>, Error> {
+pub(crate) async fn of_quorate(rest: &Client) -> Result<Vec<String>, Error> {
     let status = rest.get(STATUS_PATH).await?.unwrap_or_default();
     Ok(urls(items(&status, "/members").iter().map(|member| text(member, "/apiAddress").to_owned())))
 }
 
-pub(crate) async fn of_upstream(rest: &Rest) -> Result<Vec<String>, Error> {
+pub(crate) async fn of_upstream(rest: &Client) -> Result<Vec<String>, Error> {
     let slice = rest.get(SLICE_PATH).await?.unwrap_or_default();
     let port = slice.pointer("/ports/0/port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok());
     let addresses = items(&slice, "/endpoints").iter().filter_map(|endpoint| {

@@ -14,10 +14,11 @@ use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Env, Scope};
 use serde_json::json;
 
+use crate::client::{Client, Error, api_client};
 use crate::cluster::{self, CLUSTERS};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{AgentConfig as Config, run_agent as run};
 use crate::enrollment::MEMBERS_PATH;
-use crate::rest::{Error, Rest};
-use crate::throttle::{self, Refusal};
 use crate::token::Token;
 use crate::{member, tunnel};
 use credential::Credential;
@@ -32,10 +33,12 @@ const ROTATION_RETRY_MIN: Duration = Duration::from_secs(1);
 const MAINTENANCE_PERIOD: Duration = Duration::from_secs(5);
 const ROTATION_RETRY_MAX: Duration = Duration::from_secs(60);
 
+/// Build it with [`Options::new`], so that fields can be added.
 #[derive(Debug)]
-pub struct Config {
+#[non_exhaustive]
+pub struct Options {
     /// An administrator of the member cluster.
-    pub member: Rest,
+    pub member: Client,
     pub token: Option<Token>,
     /// Chooses among several stored credentials when there is no token.
     pub name: Option<String>,
@@ -48,14 +51,15 @@ pub struct Config {
 }
 
 /// Runs until it is dropped or meets an error that retries cannot fix. Cancel `scope` afterwards.
-pub fn run(config: Config, scope: Scope) -> BoxFuture<'static, Result<(), String>> {
+pub fn serve(config: Options, scope: Scope) -> BoxFuture<'static, Result<(), String>> {
     Box::pin(async move {
-        let Config { member, .. } = &config;
-        let version = retry(&member.env, "read the cluster's version", || Box::pin(cluster::version(member))).await?;
+        let Options { member, .. } = &config;
+        let version =
+            retry(member.env(), "read the cluster's version", || Box::pin(cluster::read_version(member))).await?;
         // A Quorate cluster runs them on its own leader.
         if !cluster::is_quorate(&version) {
-            let controllers = member::Config::new(member.client.clone());
-            scope.spawn_lasting("member", member::run(controllers, member.env.clone(), scope.child("member")));
+            let controllers = member::Config::new(member.kube().clone());
+            scope.spawn_lasting("member", member::run(controllers, member.env().clone(), scope.child("member")));
         } else if config.controllers_only {
             return Err(
                 "--controllers-only: a Quorate cluster runs these controllers itself, and needs no agent".into()
@@ -79,14 +83,18 @@ async fn retry<'a, T>(
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
     loop {
         match attempt().await {
-            Err(error) if matches!(error.code, 0 | 429 | 500..) => tracing::warn!(%error, "retrying to {what}"),
+            Err(error) if error.is_transient() => tracing::warn!(%error, "retrying to {what}"),
             outcome => return outcome.map_err(|error| format!("cannot {what}: {error}")),
         }
         env.clock.sleep(backoff.next_delay()).await;
     }
 }
 
-impl Config {
+impl Options {
+    pub fn new(member: Client, rotate_after: Duration) -> Self {
+        Self { member, token: None, name: None, hub_urls: Vec::new(), rotate_after, controllers_only: false }
+    }
+
     /// The hub's URLs are tried in turn.
     fn hub_url<'a>(&'a self, stored: &'a [String], attempt: usize) -> &'a str {
         let urls = if self.hub_urls.is_empty() { stored } else { &self.hub_urls };
@@ -94,22 +102,22 @@ impl Config {
     }
 }
 
-async fn stay_connected(config: &Config, mut credential: Credential, scope: &Scope) {
-    let env = &config.member.env;
+async fn stay_connected(config: &Options, mut credential: Credential, scope: &Scope) {
+    let env = config.member.env();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
     let (mut attempt, mut refusals, mut last_code, mut obtained) = (0, 0, None, env.clock.now());
     loop {
         let url = config.hub_url(&credential.hub.urls, attempt).to_owned();
         let tried = credential.after_refusals(refusals);
         let opened = env.clock.timeout(OPEN_TIMEOUT, Box::pin(open(&tried, &url))).await;
-        match opened.unwrap_or_else(|elapsed| Err(Error::transport(&elapsed).into())) {
+        match opened.unwrap_or_else(|elapsed| Err(Error::transport(&elapsed))) {
             Ok((hub, connection)) => {
                 tracing::info!(cluster = credential.cluster, url, "connected to the hub");
                 (credential, refusals, last_code) = (tried, 0, None);
                 let (began, tasks) = (env.clock.now(), scope.part("tunnel"));
-                let hub = Rest::new(hub, env.clone());
+                let hub = api_client(hub, env.clone());
                 let successor = tokio::select! {
-                    ended = Box::pin(tunnel::serve(connection, config.member.client.clone(), &tasks)) => {
+                    ended = Box::pin(tunnel::serve(connection, config.member.kube().clone(), &tasks)) => {
                         tracing::warn!(url, error = ended.err().map(tracing::field::display), "the tunnel closed");
                         None
                     }
@@ -125,14 +133,14 @@ async fn stay_connected(config: &Config, mut credential: Credential, scope: &Sco
                     continue;
                 }
             }
-            Err(Refusal { error, retry_after }) => {
-                refusals += usize::from(matches!(error.code, 401 | 403));
-                if last_code.replace(error.code) != Some(error.code) {
+            Err(error) => {
+                refusals += usize::from(matches!(error.code(), Some(401 | 403)));
+                if last_code.replace(error.code()) != Some(error.code()) {
                     log_failure(&error, &credential.cluster, &url);
                 }
                 // A member of the hub that has lost its leader says nothing about the others.
-                if error.code == 429 || config.hub_url(&credential.hub.urls, attempt + 1) == url {
-                    throttle::wait(retry_after, env).await;
+                if error.is_throttled() || config.hub_url(&credential.hub.urls, attempt + 1) == url {
+                    error.wait(env).await;
                 }
             }
         }
@@ -142,7 +150,7 @@ async fn stay_connected(config: &Config, mut credential: Credential, scope: &Sco
 }
 
 fn log_failure(error: &Error, cluster: &str, url: &str) {
-    if matches!(error.code, 401 | 403 | 404) {
+    if matches!(error.code(), Some(401 | 403 | 404)) {
         tracing::error!(
             %error,
             "the hub refuses this agent; if the cluster has left or the certificate was revoked or has expired, \
@@ -153,7 +161,7 @@ fn log_failure(error: &Error, cluster: &str, url: &str) {
     }
 }
 
-async fn open(credential: &Credential, url: &str) -> Result<(kube::Client, Upgraded), Refusal> {
+async fn open(credential: &Credential, url: &str) -> Result<(kube::Client, Upgraded), Error> {
     let hub = credential.client(url)?;
     let request = http::Request::post(format!("{}/tunnel", CLUSTERS.path("", &credential.cluster)))
         .header(CONNECTION, "Upgrade")
@@ -162,14 +170,14 @@ async fn open(credential: &Credential, url: &str) -> Result<(kube::Client, Upgra
         .map_err(|error| Error::transport(&error))?;
     let response = hub.send(request).await.map_err(|error| Error::transport(&error))?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(Refusal::of(response).await);
+        return Err(Error::read(response).await);
     }
     Ok((hub, hyper::upgrade::on(response).await.map_err(|error| Error::transport(&error))?))
 }
 
 /// Keeps the hub's URLs current. Resolves with the next credential once this one is due and its successor is stored.
-async fn maintain(config: &Config, current: &mut Credential, hub: &Rest, obtained: Instant) -> Credential {
-    let env = &hub.env;
+async fn maintain(config: &Options, current: &mut Credential, hub: &Client, obtained: Instant) -> Credential {
+    let env = hub.env();
     let mut backoff = Backoff::new(ROTATION_RETRY_MIN, ROTATION_RETRY_MAX, env.random.clone());
     let (mut is_unsaved, mut not_before) = (false, env.clock.now());
     loop {

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use quorate_api::quantity::Quantity;
 use serde::{Deserialize, Serialize};
 
-use crate::rest::{Error, Resource, Rest, text};
+use crate::client::{Client, Error, Request, Resource, text};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{ensure_namespace, identity, version};
 
 pub const GROUP: &str = "federation.quorate.io";
 pub const API_VERSION: &str = "federation.quorate.io/v1alpha1";
@@ -186,20 +188,20 @@ fn parse(text: &str) -> Quantity {
 }
 
 /// What tells one cluster from another: the UID of its `kube-system` namespace.
-pub async fn identity(rest: &Rest) -> Result<String, Error> {
-    identity_in(&rest.request(http::Method::GET, IDENTITY_PATH, None).await?)
+pub async fn read_identity(rest: &Client) -> Result<String, Error> {
+    identity_in(&rest.request(&Request::get(IDENTITY_PATH)).await?)
 }
 
 pub(crate) fn identity_in(namespace: &serde_json::Value) -> Result<String, Error> {
     match text(namespace, "/metadata/uid") {
-        "" => Err(Error { code: 0, message: "the server is not a Kubernetes API server".to_owned() }),
+        "" => Err(Error::NoAnswer("the server is not a Kubernetes API server".to_owned())),
         uid => Ok(uid.to_owned()),
     }
 }
 
 /// The version of an API server.
-pub async fn version(rest: &Rest) -> Result<String, Error> {
-    Ok(text(&rest.request(http::Method::GET, "/version", None).await?, "/gitVersion").to_owned())
+pub(crate) async fn read_version(rest: &Client) -> Result<String, Error> {
+    Ok(text(&rest.request(&Request::get("/version")).await?, "/gitVersion").to_owned())
 }
 
 /// Whether a version is one of Quorate's, whose leader runs the member controllers itself.
@@ -208,7 +210,7 @@ pub fn is_quorate(version: &str) -> bool {
 }
 
 /// Creates [`NAMESPACE`] unless it exists.
-pub async fn ensure_namespace(rest: &Rest) -> Result<(), Error> {
+pub async fn create_namespace(rest: &Client) -> Result<(), Error> {
     let namespace = serde_json::json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}});
     match rest.create("/api/v1/namespaces", &namespace).await {
         Err(error) if !error.is_conflict() => Err(error),

@@ -13,7 +13,9 @@ use kube::client::ConfigExt;
 use quorate_api::kubeconfig::{Kubeconfig, Section};
 use serde_json::{Value, json};
 
-use crate::rest::{Error, text};
+use crate::client::{Error, text};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::client;
 use crate::routes::BoxError;
 
 /// Set to "true" on a member's Secret, it has the hub exchange the credential for an account of its own.
@@ -95,11 +97,11 @@ pub fn member_client(kubeconfig: &str) -> Result<kube::Client, String> {
     let file: kube::config::Kubeconfig = serde_json::from_value(minify(kubeconfig, None)?)
         .map_err(|_quoting| "invalid kubeconfig: a field has the wrong type")?;
     let config = kube::Config::try_from(file).map_err(|error| invalid(&error))?;
-    client(&config).map_err(|error| format!("invalid kubeconfig: {error}"))
+    kube_client(&config).map_err(|error| format!("invalid kubeconfig: {error}"))
 }
 
 /// A client that never retries, and sends small writes at once: Nagle's algorithm would stall a tunnel's frames.
-pub fn client(config: &kube::Config) -> Result<kube::Client, Error> {
+pub fn kube_client(config: &kube::Config) -> Result<kube::Client, Error> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);

@@ -15,43 +15,37 @@ use quorate_api::status::{Reason, Status};
 use quorate_env::Scope;
 use serde_json::{Value, json};
 
+use crate::client::{Client, Error, Request, Severity, items, record_event, text};
 use crate::cluster::{API_VERSION, CLUSTERS, Cluster, Mode, NAMESPACE};
-use crate::credentials::validity::Validity;
-use crate::hub::{Config, Sign};
+use crate::config::{Config, Sign};
+use crate::credentials::validity::{VALIDITY_ANNOTATION, Validity};
 use crate::members::Members;
 use crate::members::link::Link;
-use crate::rest::{Error, Rest, items, text};
 use crate::routes::{self, Answer, Call};
 use crate::token::{self, ACCOUNTS, BINDINGS};
 use crate::{addresses, tunnel};
 
 /// Below `clusters/NAME/tunnel`: the URLs of the hub's members. Every agent's role already permits it.
 pub(crate) const MEMBERS_PATH: &str = "/members";
-/// On a Cluster: the validity of the certificate that its agent received last.
-const VALIDITY_ANNOTATION: &str = "federation.quorate.io/agent-certificate-validity";
 const AGENTS_GROUP: &str = "system:federation:agents";
 const USER_SUFFIX_LETTERS: usize = 12;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 struct Enrollment {
-    hub: Rest,
+    hub: Client,
     members: Members,
     sign: Sign,
     scope: Scope,
 }
 
 /// Serves both subresources until `scope` is cancelled.
-pub(crate) fn serve(config: &Config, hub: &Rest, members: &Members, scope: &Scope) {
+pub(crate) fn serve(config: &Config, hub: &Client, members: &Members, scope: &Scope) {
     let issuer =
         Enrollment { hub: hub.clone(), members: members.clone(), sign: Arc::clone(&config.sign), scope: scope.clone() };
     let acceptor = issuer.clone();
     config.routes.serve("certificate", scope, Arc::new(move |call| issuer.clone().certificate(call).boxed()));
     config.routes.serve("tunnel", scope, Arc::new(move |call| acceptor.clone().tunnel(call).boxed()));
-}
-
-pub(crate) fn validity(cluster: &Cluster) -> Option<Validity> {
-    Validity::parse(cluster.metadata.annotations.get(VALIDITY_ANNOTATION)?)
 }
 
 impl Enrollment {
@@ -60,7 +54,7 @@ impl Enrollment {
         let (cluster, link) = self.cluster(&call)?;
         let name = cluster.name();
         let body: Value = serde_json::from_slice(&routes::read(call.request.into_body()).await?).unwrap_or_default();
-        let user = format!("system:federation:agent:{name}:{}", self.hub.env.random.suffix(USER_SUFFIX_LETTERS));
+        let user = format!("system:federation:agent:{name}:{}", self.hub.env().random.suffix(USER_SUFFIX_LETTERS));
         let certificate = (self.sign)(text(&body, "/request"), &user, AGENTS_GROUP).map_err(Status::bad_request)?;
         let account = token::account_name(name);
         let (reason, message) = if call.user == format!("system:serviceaccount:{NAMESPACE}:{account}") {
@@ -80,7 +74,7 @@ impl Enrollment {
             tracing::warn!(cluster = name, %error, "failed to record the validity of an agent's certificate");
         }
         let object = json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": cluster.metadata});
-        self.hub.event(&object, "Normal", reason, message).await;
+        record_event(&self.hub, &object, Severity::Normal, reason, message).await;
         Ok(routes::json(&json!({"certificate": certificate})))
     }
 
@@ -88,7 +82,7 @@ impl Enrollment {
     async fn consume(&self, account: &str, uid: &str) -> Result<(), Status> {
         let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
         let path = ACCOUNTS.path(NAMESPACE, account);
-        match self.hub.request(Method::DELETE, &path, Some(("application/json", &options))).await {
+        match self.hub.request(&Request::delete(&path, &options)).await {
             Err(error) if error.is_not_found() || error.is_conflict() => {
                 Err(Status::unauthorized("the token has been used or replaced"))
             }
@@ -121,7 +115,7 @@ impl Enrollment {
         let upgrade =
             upgrade.ok_or_else(|| Status::bad_request(format!("expected an upgrade to {}", tunnel::PROTOCOL)))?;
         self.keep_valid(cluster.name(), &call.user, None).await?;
-        let (scope, clock) = (self.scope.part("tunnel"), self.hub.env.clock.clone());
+        let (scope, clock) = (self.scope.part("tunnel"), self.hub.env().clock.clone());
         self.scope.spawn_until_cancelled("accept tunnel", async move {
             let opening = Box::pin(async { tunnel::client(upgrade.await?, &scope).await });
             match clock.timeout(HANDSHAKE_TIMEOUT, opening).await {
@@ -157,5 +151,5 @@ fn subject(user: &str) -> Value {
 }
 
 fn unavailable(error: Error) -> Status {
-    Status::service_unavailable(error.message)
+    Status::service_unavailable(error.to_string())
 }

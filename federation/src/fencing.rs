@@ -5,11 +5,12 @@
 //! `docs/federation-fencing.md` states the guarantee and its assumptions.
 
 pub mod arbiter;
-pub mod service;
 
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, FENCING_LABEL};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::service;
 
 /// On a pod: the workload, as `KIND/NAME`, whose Lease it needs. The Lease belongs to the workload rather than to the
 /// decision, so that it also holds when one Placement replaces another.

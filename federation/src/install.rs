@@ -55,11 +55,8 @@ pub async fn until_done(client: &kube::Client, definitions: &[&str], env: &Env) 
         if !matches!(error, Error::NotEstablished(_)) {
             tracing::warn!(%error, "retrying the installation of the federation API");
         }
-        if let Error::Apply { source, .. } = &error
-            && let kube::Error::Api(status) = &**source
-        {
-            let seconds = status.details.as_ref().map(|details| u64::from(details.retry_after_seconds));
-            crate::throttle::wait(crate::throttle::delay(status.code, seconds), env).await;
+        if let Error::Apply { source, .. } = error {
+            crate::client::Error::from(*source).wait(env).await;
         }
         env.clock.sleep(backoff.next_delay()).await;
     }

@@ -10,27 +10,45 @@
 //! Invariants: an unreachable member delays no other, and unreachability alone deletes nothing.
 //!
 //! Bounds: every queue, retry and request has a named constant in its module.
+//!
+//! # Module order
+//! A module imports only from the lines above its own.
+//! 1. `client`, `routes`
+//! 2. `addresses`, `object`, `relay`, `watcher`
+//! 3. `cluster`, `tunnel`
+//! 4. `credentials`, `fencing`
+//! 5. `config`, `placement`, `token`
+//! 6. `members`
+//! 7. `enrollment`, `propagate`, `services`, `view`
+//! 8. `install`, `leases`, `member`
+//! 9. `agent`, `hub`
 
 mod addresses;
 pub mod agent;
+pub mod client;
 pub mod cluster;
+mod compat;
+mod config;
 pub mod credentials;
 mod enrollment;
 pub mod fencing;
 pub mod hub;
 pub mod install;
+mod leases;
 pub mod member;
 pub mod members;
 #[cfg(test)]
 mod mock;
+mod object;
 pub mod placement;
 pub mod propagate;
 mod relay;
-pub mod rest;
 pub mod routes;
 pub mod services;
-mod throttle;
 pub mod token;
 mod tunnel;
 mod view;
-pub mod watch;
+mod watcher;
+
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{rest, watch};

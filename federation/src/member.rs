@@ -26,8 +26,8 @@ impl std::fmt::Debug for Config {
 /// Runs the member's controllers until the scope is cancelled. They are idle in a cluster that no hub has joined.
 pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let rest = crate::rest::Rest::new(config.client, env);
-        scope.spawn_lasting_until_cancelled("import", crate::services::import(rest, scope.clone()));
+        let rest = crate::client::api_client(config.client, env);
+        scope.spawn_lasting_until_cancelled("import", crate::services::run_import(rest, scope.clone()));
         scope.cancelled().await;
     })
 }

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use quorate_env::{Backoff, Scope};
@@ -30,10 +31,11 @@ use serde_json::Value;
 use tokio::sync::watch::{Receiver, Sender};
 use tokio_util::sync::CancellationToken;
 
+use crate::client::{Client, Error, api_client, text};
 use crate::cluster::{self, CLUSTERS, Cluster};
-use crate::hub::Connect;
-use crate::rest::{Rest, text};
-use crate::watch::{self, Event, Source};
+use crate::config::Connect;
+use crate::object;
+use crate::watcher::{self, Event, Source};
 use link::Link;
 use listening::{Listening, Reading};
 use report::Recorded;
@@ -83,13 +85,17 @@ impl Member {
 
 pub type Snapshot = Arc<BTreeMap<String, Member>>;
 
+/// Removes from a member that has left what the hub's controllers have put there.
+pub(crate) type Withdraw = fn(Client) -> BoxFuture<'static, Result<(), Error>>;
+
 /// The registry. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Members(Arc<Shared>);
 
 struct Shared {
-    hub: Rest,
+    hub: Client,
     connect: Connect,
+    withdraw: Withdraw,
     hub_id: String,
     scope: Scope,
     snapshot: Sender<Snapshot>,
@@ -109,28 +115,25 @@ impl std::fmt::Debug for Shared {
 
 impl Members {
     /// Follows the hub's Clusters until `scope` is cancelled. Resolves once all of them are known.
-    pub async fn start(hub: &Rest, scope: &Scope) -> Self {
-        Self::start_with(hub, Arc::new(crate::credentials::member_client), scope).await
-    }
-
-    pub(crate) async fn start_with(hub: &Rest, connect: Connect, scope: &Scope) -> Self {
-        let mut backoff = Backoff::new(START_RETRY_MIN, START_RETRY_MAX, hub.env.random.clone());
+    pub(crate) async fn watch(hub: &Client, connect: Connect, withdraw: Withdraw, scope: &Scope) -> Self {
+        let mut backoff = Backoff::new(START_RETRY_MIN, START_RETRY_MAX, hub.env().random.clone());
         let hub_id = loop {
-            match cluster::identity(hub).await {
+            match cluster::read_identity(hub).await {
                 Ok(id) => break id,
                 Err(error) => tracing::debug!(%error, "retrying to read the hub's identity"),
             }
-            hub.env.clock.sleep(backoff.next_delay()).await;
+            hub.env().clock.sleep(backoff.next_delay()).await;
         };
         let members = Self(Arc::new(Shared {
             hub: hub.clone(),
             connect,
+            withdraw,
             hub_id,
             scope: scope.clone(),
             snapshot: Sender::default(),
             links: Mutex::default(),
             claims: Mutex::default(),
-            listening: Mutex::new(Listening::new(hub.env.clock.now())),
+            listening: Mutex::new(Listening::new(hub.env().clock.now())),
             first_count: OnceLock::new(),
         }));
         let registry = members.clone();
@@ -138,7 +141,7 @@ impl Members {
         let listed = CancellationToken::new();
         let (registry, source, done) = (members.clone(), Source::new(hub, CLUSTERS), listed.clone());
         scope.spawn_lasting_until_cancelled("clusters", async move {
-            watch::run(&source, &mut |event| match event {
+            watcher::run(&source, &mut |event| match event {
                 Event::Listed(objects) => {
                     registry.replace(objects);
                     done.cancel();
@@ -172,7 +175,7 @@ impl Members {
 
     fn reading(&self) -> Reading {
         let mut listening = self.0.listening.lock();
-        listening.read(self.0.hub.env.clock.now())
+        listening.read(self.0.hub.env().clock.now())
     }
 
     /// The member of a link, unless its Cluster is gone or has been created anew.
@@ -217,10 +220,7 @@ impl Members {
 
     fn insert(&self, object: Value) {
         let recorded = Recorded::of(&object);
-        let cluster = match serde_json::from_value::<Cluster>(object) {
-            Ok(cluster) => Arc::new(cluster),
-            Err(error) => return tracing::error!(%error, "ignoring a Cluster that fails to decode"),
-        };
+        let Ok(cluster) = object::whole::<Cluster>(&object).map(Arc::new) else { return };
         let name = cluster.name().to_owned();
         match self.link(&name) {
             Some(link) if link.uid == cluster.metadata.uid => {
@@ -239,7 +239,7 @@ impl Members {
         }
         let link = Link::new(&cluster);
         let left = self.0.scope.token().child_token();
-        let since = self.0.hub.env.clock.now();
+        let since = self.0.hub.env().clock.now();
         let error = "it has not been probed".to_owned();
         let member = Member { cluster, client: link.client(), reach: Reach::Unknown, since, error, left };
         self.0.links.lock().insert(name.clone(), Arc::clone(&link));
@@ -260,7 +260,7 @@ impl Members {
     async fn follow(self, member: Member, link: Arc<Link>, recorded: Recorded) {
         let closing = link.close_on_drop();
         let observed = Mutex::new(report::Observed::default());
-        let rest = Rest::new(member.client.clone(), self.0.hub.env.clone());
+        let rest = api_client(member.client.clone(), self.0.hub.env().clone());
         tokio::select! {
             () = member.left.cancelled() => {}
             () = Box::pin(probe::run(&self, &link, &observed, recorded)) => {}
@@ -273,7 +273,7 @@ impl Members {
         link.close("it has left the federation");
         if let Some((id, client)) = id.zip(link.last_client()) {
             let account = observed.lock().account(&link);
-            Box::pin(withdrawal::run(&self, &link, &id, (&Rest::new(client, rest.env.clone()), account))).await;
+            Box::pin(withdrawal::run(&self, &link, &id, (&api_client(client, rest.env().clone()), account))).await;
         }
         drop(closing);
     }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use http::{Method, Request, Response};
 use kube::client::Body;
-use quorate_env::Env;
+use quorate_env::{Env, Scope};
 use serde_json::Value;
 
-use crate::rest::Rest;
+use crate::client::{Client, api_client};
+use crate::members::Members;
 
 /// `answer` gets the method, the path with its query, and the body. It returns a status code and a body.
-pub(crate) fn server(answer: impl Fn(&Method, &str, Value) -> (u16, Value) + Send + Sync + 'static) -> Rest {
+pub(crate) fn server(answer: impl Fn(&Method, &str, Value) -> (u16, Value) + Send + Sync + 'static) -> Client {
     let answer = Arc::new(answer);
     let service = tower::service_fn(move |request: Request<Body>| {
         let answer = Arc::clone(&answer);
@@ -27,5 +28,10 @@ pub(crate) fn server(answer: impl Fn(&Method, &str, Value) -> (u16, Value) + Sen
             Ok::<_, Infallible>(Response::builder().status(code).body(body).unwrap())
         }
     });
-    Rest::new(kube::Client::new(service, "default"), Env::real())
+    api_client(kube::Client::new(service, "default"), Env::real())
+}
+
+/// The registry of a hub whose Clusters need no probes.
+pub(crate) async fn members(hub: &Client, scope: &Scope) -> Members {
+    Members::watch(hub, Arc::new(|_| Err("no network".to_owned())), crate::services::withdraw_from, scope).await
 }

@@ -11,8 +11,8 @@ pub mod policy;
 pub(crate) mod record;
 pub mod ring;
 
+use crate::client::Resource;
 use crate::cluster::API_VERSION;
-use crate::rest::Resource;
 
 pub const PLACEMENTS: Resource = Resource::new(API_VERSION, "placements", "Placement");
 pub const CLUSTER_PLACEMENTS: Resource = Resource::new(API_VERSION, "clusterplacements", "ClusterPlacement");

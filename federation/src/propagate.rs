@@ -42,9 +42,11 @@ use self::deletion::Tombstone;
 use self::kinds::{Kind, ObjectKey};
 use self::link::Observed;
 use self::restore::Restore;
+use crate::client::{Client, Error, Request, text};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::start_propagation as start;
 use crate::members::Members;
 use crate::placement::policy::PolicyName;
-use crate::rest::{Error, Rest, text};
 
 /// Set to "true" on every copy.
 pub const MANAGED_LABEL: &str = "federation.quorate.io/managed";
@@ -57,16 +59,16 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Propagates until the scope is cancelled. `hub` must be fenced by the leader's term.
-pub fn start(hub: Rest, members: Members, scope: &Scope) {
+pub(crate) fn spawn(hub: Client, members: Members, scope: &Scope) {
     let tasks = scope.clone();
     scope.spawn_lasting_until_cancelled("placement", async move {
-        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, hub.env.random.clone());
+        let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, hub.env().random.clone());
         let mut planner = loop {
             match Box::pin(planner::Planner::load(&hub, &members, &tasks)).await {
                 Ok(planner) => break planner,
                 Err(error) => tracing::warn!(%error, "retrying to load the placement decisions"),
             }
-            hub.env.clock.sleep(backoff.next_delay()).await;
+            hub.env().clock.sleep(backoff.next_delay()).await;
         };
         Box::pin(planner.run()).await;
     });
@@ -99,7 +101,7 @@ type Catalog = BTreeMap<Arc<str>, Arc<Kind>>;
 /// What the planner and all workers share.
 #[derive(Debug)]
 struct Hub {
-    rest: Rest,
+    rest: Client,
     /// The UID of the hub's `kube-system` namespace.
     id: String,
     /// The hub's revision when this leader started. Every write to a copy carries it.
@@ -118,8 +120,8 @@ struct Hub {
 }
 
 impl Hub {
-    async fn new(rest: &Rest) -> Result<Self, Error> {
-        let system = rest.request(http::Method::GET, "/api/v1/namespaces/kube-system", None).await?;
+    async fn new(rest: &Client) -> Result<Self, Error> {
+        let system = rest.request(&Request::get(crate::cluster::IDENTITY_PATH)).await?;
         let revision = Self::write_term(rest).await?;
         let (restore, tombstones) = (Restore::load(rest, revision).await?, Tombstone::load(rest).await?);
         Ok(Self {
@@ -136,10 +138,10 @@ impl Hub {
         })
     }
 
-    async fn write_term(rest: &Rest) -> Result<u64, Error> {
+    async fn write_term(rest: &Client) -> Result<u64, Error> {
         let term = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "quorate-federation-term" },
-            "data": { "nonce": rest.env.random.u64().to_string() },
+            "data": { "nonce": rest.env().random.u64().to_string() },
         });
         let written = rest.apply(TERM_PATH, FIELD_MANAGER, &term).await?;
         Ok(text(&written, "/metadata/resourceVersion").parse().unwrap_or_default())

@@ -15,7 +15,7 @@ use quorate_env::Scope;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::rest::Error;
+use crate::client::Error;
 use crate::routes::{self, Answer, Body, BoxError};
 
 /// Sends `request` to `target`, a path and query of the client's server. `permit` is held while the response lasts.
@@ -35,7 +35,7 @@ pub(crate) async fn forward(
     head.headers.remove(TRANSFER_ENCODING);
     *outgoing.headers_mut() = head.headers;
     let sent = Box::pin(client.send(outgoing)).await;
-    let mut response = sent.map_err(|error| Status::service_unavailable(Error::transport(&error).message))?;
+    let mut response = sent.map_err(|error| Status::service_unavailable(Error::transport(&error).to_string()))?;
     let mut answer = Response::new(routes::full(Bytes::new()));
     *answer.status_mut() = response.status();
     *answer.headers_mut() = std::mem::take(response.headers_mut());

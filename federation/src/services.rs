@@ -1,9 +1,9 @@
 //! Multi-cluster services: the ServiceExport and ServiceImport API, and the routing behind it.
 //!
 //! The work is split so that the data path never depends on the hub:
-//! - The hub ([`start`]) watches the ServiceExports of every member, opens node ports for them, and writes into each
+//! - The hub (`spawn`) watches the ServiceExports of every member, opens node ports for them, and writes into each
 //!   member one `ClusterSetService` for each exported name: all exports of that name, as that member can reach them.
-//! - Each member ([`import`]) turns its ClusterSetServices into a ServiceImport, a derived Service and EndpointSlices,
+//! - Each member (`run_import`) turns its ClusterSetServices into a ServiceImport, a derived Service and EndpointSlices,
 //!   which any service proxy routes. It reads its own endpoints itself and probes the remote ones.
 //!
 //! Start reading at `model`, then the two pure planners `export_plan` and `import_plan`. `exporter` and `importer` are
@@ -18,7 +18,7 @@
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use crate::rest::{Resource, text};
+use crate::client::{Resource, text};
 
 mod changes;
 mod definitions;
@@ -37,9 +37,11 @@ mod tiers;
 mod worker;
 
 pub use self::definitions::EXPORT_DEFINITION;
-pub use self::exporter::{start, withdraw};
-pub use self::importer::import;
+pub(crate) use self::exporter::{spawn, withdraw_from};
+pub(crate) use self::importer::run_import;
 pub use self::tiers::SpillOver;
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{import, start_services as start, withdraw};
 
 pub const EXPORTS: Resource = Resource::new("multicluster.x-k8s.io/v1beta1", "serviceexports", "ServiceExport");
 const IMPORTS: Resource = Resource::new("multicluster.x-k8s.io/v1beta1", "serviceimports", "ServiceImport");

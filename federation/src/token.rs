@@ -11,9 +11,9 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::client::{Client, Error, Resource, text};
 use crate::cluster::{self, Cluster, GROUP, NAMESPACE};
 use crate::credentials;
-use crate::rest::{Error, Resource, Rest, text};
 
 const PREFIX: &str = "qfa1.";
 const FIELD_MANAGER: &str = "federation-members";
@@ -44,7 +44,7 @@ impl HubAddress {
         config.root_cert = Some(self.authorities.iter().filter_map(|der| STANDARD.decode(der).ok()).collect());
         config.tls_server_name.clone_from(&self.server_name);
         config.auth_info = serde_json::from_value(user).map_err(|error| Error::transport(&error))?;
-        credentials::client(&config)
+        credentials::kube_client(&config)
     }
 }
 
@@ -63,9 +63,14 @@ impl std::fmt::Debug for Token {
 
 impl Token {
     /// Issues a token for `cluster`, and revokes an earlier one that is unused.
-    pub async fn issue(hub: &Rest, cluster: &Cluster, address: HubAddress, lifetime: Duration) -> Result<Self, Error> {
+    pub async fn create(
+        hub: &Client,
+        cluster: &Cluster,
+        address: HubAddress,
+        lifetime: Duration,
+    ) -> Result<Self, Error> {
         let (name, account) = (cluster.name(), account_name(cluster.name()));
-        cluster::ensure_namespace(hub).await?;
+        cluster::create_namespace(hub).await?;
         let path = ACCOUNTS.path(NAMESPACE, &account);
         hub.delete(&path, None).await?;
         let metadata = json!({"name": account, "ownerReferences": [cluster.owner_reference()]});
@@ -98,7 +103,7 @@ pub(crate) fn account_name(cluster: &str) -> String {
 
 /// Lets only `subject` POST to these subresources of one Cluster, until the Cluster is deleted.
 pub(crate) async fn grant(
-    hub: &Rest,
+    hub: &Client,
     cluster: &Cluster,
     role: &str,
     resources: &[&str],
@@ -115,7 +120,7 @@ pub(crate) async fn grant(
     hub.apply(&BINDINGS.path("", role), FIELD_MANAGER, &binding).await.map(drop)
 }
 
-pub(crate) async fn apply_role(hub: &Rest, name: &str, owners: &Value, rules: &Value) -> Result<(), Error> {
+pub(crate) async fn apply_role(hub: &Client, name: &str, owners: &Value, rules: &Value) -> Result<(), Error> {
     let role = json!({"apiVersion": RBAC, "kind": ROLES.kind, "metadata": metadata(name, owners), "rules": rules});
     hub.apply(&ROLES.path("", name), FIELD_MANAGER, &role).await.map(drop)
 }

@@ -19,9 +19,9 @@ use quorate_env::{Env, Scope};
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::client::{Client, escape};
 use crate::cluster::{ALL, GROUP};
 use crate::members::{Member, Members};
-use crate::rest::{Rest, escape};
 use crate::routes::{Answer, Call, Routes};
 use crate::{relay, token};
 
@@ -40,9 +40,9 @@ struct View {
 }
 
 /// Serves the subresource until `scope` is cancelled.
-pub(crate) fn serve(routes: &Routes, hub: &Rest, members: &Members, scope: &Scope) {
+pub(crate) fn serve(routes: &Routes, hub: &Client, members: &Members, scope: &Scope) {
     let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
-    let view = View { members: members.clone(), env: hub.env.clone(), scope: scope.part("view"), requests };
+    let view = View { members: members.clone(), env: hub.env().clone(), scope: scope.part("view"), requests };
     routes.serve("proxy", scope, Arc::new(move |call| view.clone().handle(call).boxed()));
     let hub = hub.clone();
     scope.spawn_until_cancelled("proxy role", async move {
@@ -52,7 +52,7 @@ pub(crate) fn serve(routes: &Routes, hub: &Rest, members: &Members, scope: &Scop
         ]);
         while let Err(error) = token::apply_role(&hub, ROLE, &json!([]), &rules).await {
             tracing::debug!(%error, "retrying to apply {ROLE}");
-            hub.env.clock.sleep(ROLE_RETRY).await;
+            hub.env().clock.sleep(ROLE_RETRY).await;
         }
     });
 }

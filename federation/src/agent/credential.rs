@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use super::{Config, retry};
+use super::{Options, retry};
 use crate::addresses;
+use crate::client::{Client, Error, api_client, text};
 use crate::cluster::{self, CLUSTERS, NAMESPACE, SECRETS};
-use crate::rest::{Error, Rest, text};
 use crate::token::{HubAddress, Token};
 
 const FIELD_MANAGER: &str = "federation-agent";
@@ -43,9 +43,9 @@ pub(super) struct Credential {
 }
 
 /// The stored credential, or a new one if the agent has an unused token.
-pub(super) async fn obtain(config: &Config) -> Result<Credential, String> {
+pub(super) async fn obtain(config: &Options) -> Result<Credential, String> {
     let member = &config.member;
-    let secrets = retry(&member.env, "list the agent's Secrets", || {
+    let secrets = retry(member.env(), "list the agent's Secrets", || {
         Box::pin(async move { member.list(&SECRETS, NAMESPACE, LABEL).await })
     });
     let mut stored: Vec<Credential> = secrets.await?.items.iter().filter_map(Credential::of_secret).collect();
@@ -68,14 +68,14 @@ pub(super) async fn obtain(config: &Config) -> Result<Credential, String> {
 }
 
 /// Whatever can be checked is checked before the token is spent.
-async fn redeem(config: &Config, token: &Token, token_digest: String) -> Result<Credential, String> {
-    let (member, env) = (&config.member, &config.member.env);
-    if retry(env, "read the cluster's identity", || Box::pin(cluster::identity(member))).await? == token.hub.id {
+async fn redeem(config: &Options, token: &Token, token_digest: String) -> Result<Credential, String> {
+    let (member, env) = (&config.member, config.member.env());
+    if retry(env, "read the cluster's identity", || Box::pin(cluster::read_identity(member))).await? == token.hub.id {
         return Err("the agent's kubeconfig is the hub's, and a hub cannot be its own member: \
                     pass the member's with --kubeconfig"
             .to_owned());
     }
-    retry(env, "create the agent's namespace", || Box::pin(cluster::ensure_namespace(member))).await?;
+    retry(env, "create the agent's namespace", || Box::pin(cluster::create_namespace(member))).await?;
     let (cluster, hub) = (token.cluster.clone(), token.hub.clone());
     let (certificate, key, members, earlier) = Default::default();
     let blank = &Credential { cluster, hub, issued: 0, certificate, key, token_digest, members, earlier };
@@ -85,8 +85,8 @@ async fn redeem(config: &Config, token: &Token, token_digest: String) -> Result<
         attempt += 1;
         Box::pin(async move {
             let hub = token.hub.client(url, json!({"token": token.secret}))?;
-            blank.reissue(&Rest::new(hub, env.clone())).await.map_err(|error| match error.code {
-                401 => Error { code: 401, message: "the token has expired, or has been used or replaced".to_owned() },
+            blank.reissue(&api_client(hub, env.clone())).await.map_err(|error| match error.code() {
+                Some(401) => Error::status(401, "the token has expired, or has been used or replaced"),
                 _ => error,
             })
         })
@@ -128,23 +128,23 @@ impl Credential {
     }
 
     /// A new key and certificate, already stored. This credential stays valid until the new one is used.
-    pub(super) async fn successor(&self, hub: &Rest, member: &Rest) -> Result<Self, Error> {
+    pub(super) async fn successor(&self, hub: &Client, member: &Client) -> Result<Self, Error> {
         let successor = self.reissue(hub).await?;
         successor.save(member).await?;
         Ok(successor)
     }
 
-    async fn reissue(&self, hub: &Rest) -> Result<Self, Error> {
+    async fn reissue(&self, hub: &Client) -> Result<Self, Error> {
         let (key, request) = certificate_request().map_err(|error| Error::transport(&error))?;
         let path = format!("{}/certificate", CLUSTERS.path("", &self.cluster));
         let certificate = text(&hub.create(&path, &json!({"request": request})).await?, "/certificate").to_owned();
         let own = Some((self.certificate.clone(), self.key.clone())).filter(|_| !self.certificate.is_empty());
         let older = self.earlier.iter().filter(|(certificate, _)| *certificate != self.certificate).cloned();
         let earlier = own.into_iter().chain(older).take(EARLIER_MAX).collect();
-        Ok(Self { certificate, key, earlier, issued: hub.env.clock.wall().as_second().max(1), ..self.clone() })
+        Ok(Self { certificate, key, earlier, issued: hub.env().clock.wall().as_second().max(1), ..self.clone() })
     }
 
-    pub(super) async fn save(&self, member: &Rest) -> Result<(), Error> {
+    pub(super) async fn save(&self, member: &Client) -> Result<(), Error> {
         let name = format!("agent-{}", self.cluster);
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": {LABEL: self.cluster}},
@@ -154,7 +154,9 @@ impl Credential {
     }
 
     fn of_secret(secret: &Value) -> Option<Self> {
-        serde_json::from_slice(&STANDARD.decode(text(secret, "/data/credential")).ok()?).ok()
+        let bytes = STANDARD.decode(text(secret, "/data/credential")).unwrap_or_default();
+        // The parser's own message could quote the key.
+        serde_json::from_slice(&bytes).map_err(|_| crate::object::undecodable(secret, &"it holds no credential")).ok()
     }
 }
 

@@ -7,7 +7,11 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::rest::text;
+use crate::client::text;
+use crate::cluster::Cluster;
+
+/// On a Cluster: the validity of the certificate that its agent received last.
+pub(crate) const VALIDITY_ANNOTATION: &str = "federation.quorate.io/agent-certificate-validity";
 
 /// In seconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +27,10 @@ impl Validity {
             "" => Self::of_token(text(user, "/token")),
             certificate => Self::of_certificate(&STANDARD.decode(certificate).ok()?),
         }
+    }
+
+    pub(crate) fn of_agent(cluster: &Cluster) -> Option<Self> {
+        Self::parse(cluster.metadata.annotations.get(VALIDITY_ANNOTATION)?)
     }
 
     pub(crate) fn of_certificate(pem: &[u8]) -> Option<Self> {

@@ -17,10 +17,10 @@ use super::Members;
 use super::link::Link;
 use super::report::Observed;
 use super::secret::{Origin, Stored};
+use crate::client::{Client, Error, Resource, api_client, reworded, text};
 use crate::cluster::{self, NAMESPACE, SECRETS};
 use crate::credentials::account_binding;
 use crate::credentials::validity::Validity;
-use crate::rest::{Error, Resource, Rest, text};
 use crate::token::{ACCOUNTS, BINDINGS};
 
 const FIELD_MANAGER: &str = "federation-members";
@@ -45,7 +45,7 @@ pub(super) struct Proven {
     pub(super) server: String,
     pub(super) is_spare: bool,
     pub(super) cluster_id: String,
-    pub(super) member: Rest,
+    pub(super) member: Client,
 }
 
 /// The last renewal by this leader. A token's own times are the member's, and are never compared with the hub's clock.
@@ -78,7 +78,7 @@ pub(super) fn name(link: &Link, stored: &Stored) -> String {
 
 /// Runs until it is dropped. A new leader renews at once, because it cannot know the token's age.
 pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observed>) {
-    let env = &members.0.hub.env;
+    let env = members.0.hub.env();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
     let (mut secret, mut replaced, mut renewed) = (String::new(), String::new(), None::<Renewed>);
     let (mut failures, mut not_before) = (0, env.clock.now());
@@ -109,8 +109,8 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
             Err(error) => {
                 tracing::warn!(cluster = link.name, %error, "failed to get a token for the hub's account");
                 (failures, not_before) = (failures + 1, env.clock.now() + backoff.next_delay());
-                if failures >= QUIET_FAILURES || !matches!(error.code, 0 | 409 | 429 | 500..) {
-                    observed.lock().account_failure = Some((stored.name.clone(), error.message));
+                if failures >= QUIET_FAILURES || !(error.is_transient() || error.is_conflict()) {
+                    observed.lock().account_failure = Some((stored.name.clone(), error.to_string()));
                 }
             }
         }
@@ -129,19 +129,19 @@ async fn renew(members: &Members, account: &str, proven: &Proven) -> Result<Vali
     let token = text(&issued, "/status/token");
     let granted = Validity::of_token(token).ok_or_else(|| invalid("the member issued no token".to_owned()))?;
     let client = (members.0.connect)(&stored.kubeconfig(&proven.server, Some(token))).map_err(invalid)?;
-    Box::pin(verify(&Rest::new(client, member.env.clone()), &proven.cluster_id)).await?;
+    Box::pin(verify(&api_client(client, member.env().clone()), &proven.cluster_id)).await?;
     // `join` edits the Secret's metadata meanwhile.
     let (hub, path) = (&members.0.hub, SECRETS.path(NAMESPACE, &stored.name));
     let current = hub.get(&path).await?.as_ref().and_then(Stored::of);
     let current = current.filter(|current| current.has_same_kubeconfig(stored) && current.origin == stored.origin);
-    let current = current.ok_or_else(|| Error { code: 409, message: "the Secret has changed".to_owned() })?;
+    let current = current.ok_or_else(|| Error::status(409, "the Secret has changed"))?;
     hub.patch(&path, &current.patch(account, (token, granted), proven.is_spare)).await?;
     Ok(granted)
 }
 
 /// The binding owns the account, so that one request revokes both: the hub has no right to a second.
-async fn create(member: &Rest, account: &str, hub_id: &str) -> Result<(), Error> {
-    cluster::ensure_namespace(member).await?;
+async fn create(member: &Client, account: &str, hub_id: &str) -> Result<(), Error> {
+    cluster::create_namespace(member).await?;
     let (name, labels) = (account_binding(account), json!({"federation.quorate.io/hub": hub_id}));
     let binding = json!({
         "apiVersion": BINDINGS.api_version, "kind": BINDINGS.kind, "metadata": {"name": name, "labels": labels},
@@ -189,22 +189,22 @@ fn flow_schema(account: &str, owner: &Value) -> Value {
 }
 
 /// A proxy in front of the member may accept only its own credentials.
-async fn verify(member: &Rest, cluster_id: &str) -> Result<(), Error> {
+async fn verify(member: &Client, cluster_id: &str) -> Result<(), Error> {
     let mut attempts = 1;
     loop {
-        match cluster::identity(member).await {
+        match cluster::read_identity(member).await {
             Ok(id) if id == cluster_id => return Ok(()),
             Ok(_) => return Err(invalid("the new token leads to another cluster".to_owned())),
-            Err(error) if matches!(error.code, 401 | 403) && attempts < VERIFY_ATTEMPTS => attempts += 1,
-            Err(error) => return Err(Error { message: format!("the new token does not work: {error}"), ..error }),
+            Err(error) if matches!(error.code(), Some(401 | 403)) && attempts < VERIFY_ATTEMPTS => attempts += 1,
+            Err(error) => return Err(reworded(&error, format!("the new token does not work: {error}"))),
         }
-        member.env.clock.sleep(VERIFY_INTERVAL).await;
+        member.env().clock.sleep(VERIFY_INTERVAL).await;
     }
 }
 
 /// Ends the account's rights at once. The member's garbage collector then deletes the account, and with it all tokens.
 /// Returns whether there was one.
-pub(super) async fn revoke(member: &Rest, account: &str) -> Result<bool, Error> {
+pub(super) async fn revoke(member: &Client, account: &str) -> Result<bool, Error> {
     let path = BINDINGS.path("", &account_binding(account));
     let exists = member.get(&path).await?.is_some();
     if exists {
@@ -214,5 +214,5 @@ pub(super) async fn revoke(member: &Rest, account: &str) -> Result<bool, Error> 
 }
 
 fn invalid(message: String) -> Error {
-    Error { code: 422, message }
+    Error::status(422, message)
 }

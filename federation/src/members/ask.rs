@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use http::Method;
 use quorate_env::Env;
 
 use super::direct::Route;
 use super::health::Problem;
+use crate::client::{Client, Error, Request, api_client};
 use crate::cluster::{self, Cluster, Mode};
-use crate::rest::{Error, Rest};
-use crate::throttle::Refusal;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// An overloaded server queues requests for longer than [`TIMEOUT`] before it answers 429, but not its health checks.
@@ -27,18 +25,19 @@ pub(super) async fn identity(
 ) -> Result<(Route, String), Problem> {
     let mut asking = FuturesUnordered::new();
     for (index, route) in routes.into_iter().enumerate() {
-        let rest = Rest::new(route.client.clone(), env.clone());
-        asking.push(async move { (index, ask(&rest).await.map(|id| (route, id))) }.boxed());
+        let rest = api_client(route.client.clone(), env.clone());
+        asking.push(async move { (index, route, ask(&rest).await) }.boxed());
     }
     let (mut other_cluster, mut problems) = (None, Vec::new());
-    while let Some((index, answer)) = asking.next().await {
+    while let Some((index, route, answer)) = asking.next().await {
         match answer {
-            Ok((route, id)) if known.is_empty() || id == known => return Ok((route, id)),
-            Ok(found) if index == 0 => other_cluster = Some(found),
+            Ok(Some(id)) if known.is_empty() || id == known => return Ok((route, id)),
+            Ok(Some(id)) if index == 0 => other_cluster = Some((route, id)),
             // The address of a former server may belong to another cluster by now.
-            Ok(_) => {}
-            Err(refusal) if index > 0 && refusal.error.code == 0 => {}
-            Err(refusal) => problems.push((index, problem(cluster, &refusal))),
+            Ok(Some(_)) => {}
+            Ok(None) => problems.push((index, busy(Duration::ZERO))),
+            Err(error) if index > 0 && error.is_no_answer() => {}
+            Err(error) => problems.push((index, problem(cluster, &error))),
         }
     }
     problems.sort_by_key(|(index, problem)| (problem.reason != BUSY, problem.is_silence, *index));
@@ -47,47 +46,49 @@ pub(super) async fn identity(
         .ok_or_else(|| problem.unwrap_or_else(|| Problem::refusal("Unreachable", "it has no server".to_owned())))
 }
 
-async fn ask(member: &Rest) -> Result<String, Refusal> {
-    let clock = &member.env.clock;
-    let mut is_ready = false;
+/// `None` if the member is ready, but has not answered in time.
+async fn ask(member: &Client) -> Result<Option<String>, Error> {
+    let clock = &member.env().clock;
+    let (request, mut is_ready) = (Request::get(cluster::IDENTITY_PATH), false);
     let check = Box::pin(async {
         clock.sleep(READY_CHECK_AFTER).await;
-        is_ready = member.send(Method::GET, "/readyz", None).await.is_ok();
+        is_ready = member.open(&Request::get("/readyz")).await.is_ok();
         std::future::pending::<()>().await;
     });
     let namespace = tokio::select! {
         biased;
-        answer = clock.timeout(TIMEOUT, member.attempt(Method::GET, cluster::IDENTITY_PATH, None)) => answer.ok(),
+        answer = clock.timeout(TIMEOUT, member.attempt(&request)) => answer.ok(),
         () = check => None,
     };
-    let late = format!("no answer within {} s", TIMEOUT.as_secs());
     match namespace {
-        Some(namespace) => Ok(cluster::identity_in(&namespace?)?),
-        None if is_ready => Err(Error { code: 429, message: format!("it is ready, but gave {late}") }.into()),
-        None => Err(Error { code: 0, message: late }.into()),
+        Some(namespace) => cluster::identity_in(&namespace?).map(Some),
+        None if is_ready => Ok(None),
+        None => Err(Error::NoAnswer(format!("no answer within {} s", TIMEOUT.as_secs()))),
     }
 }
 
-fn problem(cluster: &Cluster, Refusal { error, retry_after }: &Refusal) -> Problem {
+fn busy(retry_after: Duration) -> Problem {
+    let message = "the cluster's API server is overloaded; changes reach it late";
+    Problem { retry_after, ..Problem::refusal(BUSY, message.to_owned()) }
+}
+
+fn problem(cluster: &Cluster, error: &Error) -> Problem {
     // The TLS library's errors reach us only as text. An alert or a certificate comes from a server that runs.
-    let says = |words: &str| error.code == 0 && error.message.contains(words);
+    let says = |words: &str| error.is_no_answer() && error.message().contains(words);
     let is_certificate_refused = says("received fatal alert")
         && ["Certificate", "UnknownCA", "AccessDenied", "DecryptError"].into_iter().any(says);
-    match error.code {
-        429 => Problem {
-            retry_after: *retry_after,
-            ..Problem::refusal(BUSY, "the cluster's API server is overloaded; changes reach it late".to_owned())
-        },
-        403 => {
+    match error.code() {
+        _ if error.is_throttled() => busy(error.delay()),
+        Some(403) => {
             Problem::refusal("Forbidden", format!("{error}; bind the credential's user to cluster-admin in the member"))
         }
-        code if code == 401 || is_certificate_refused => Problem::refusal(
+        code if code == Some(401) || is_certificate_refused => Problem::refusal(
             UNAUTHORIZED,
             format!("the credential has expired or was revoked; {}", join_again(cluster)),
         ),
         _ if says("invalid peer certificate") => {
             // The rest of the text has the current time, which would rewrite the status every second.
-            let cause = error.message.split(": ").take(2).collect::<Vec<_>>().join(": ");
+            let cause = error.message().split(": ").take(2).collect::<Vec<_>>().join(": ");
             let next = format!("check the clocks of hub and member, or {}", join_again(cluster));
             Problem::refusal("UntrustedCertificate", format!("{cause}; {next}"))
         }

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::link::Link;
 use super::report::Observed;
 use super::{Member, Members};
+use crate::client::{Client, Resource, items, text};
 use crate::cluster::FENCING_LABEL;
-use crate::rest::{Resource, Rest, items, text};
-use crate::watch::{self, Event, Key, Source};
+use crate::watcher::{self, Event, Key, Source};
 
 /// Millicores, bytes and pods.
 type Amounts = [i64; 3];
@@ -38,7 +38,7 @@ pub(super) struct Capacity {
 }
 
 /// Keeps `observed.capacity` current until the future is dropped.
-pub(super) async fn follow(members: &Members, member: &Rest, link: &Link, observed: &Mutex<Observed>) {
+pub(super) async fn follow(members: &Members, member: &Client, link: &Link, observed: &Mutex<Observed>) {
     // Waiting spares the watches a back-off right after the join.
     drop(members.subscribe().wait_for(|all| all.get(&link.name).is_some_and(Member::is_reachable)).await);
     let nodes = Source::new(member, Resource::new("v1", "nodes", "Node"));
@@ -53,18 +53,18 @@ pub(super) async fn follow(members: &Members, member: &Rest, link: &Link, observ
             link.report_now.notify_one();
         }
     };
-    tokio::join!(watch::run(&nodes, &mut on_node), watch::run(&pods, &mut on_pod));
+    tokio::join!(watcher::run(&nodes, &mut on_node), watcher::run(&pods, &mut on_pod));
 }
 
 /// Returns whether anything that counts has changed.
 fn record<T: PartialEq>(known: &mut Option<BTreeMap<Key, T>>, event: Event, project: fn(&Value) -> Option<T>) -> bool {
     let (key, new) = match event {
         Event::Listed(objects) => {
-            *known = Some(objects.iter().filter_map(|object| Some((watch::key(object), project(object)?))).collect());
+            *known = Some(objects.iter().filter_map(|object| Some((watcher::key(object), project(object)?))).collect());
             return true;
         }
-        Event::Changed(object) => (watch::key(&object), project(&object)),
-        Event::Deleted(object) => (watch::key(&object), None),
+        Event::Changed(object) => (watcher::key(&object), project(&object)),
+        Event::Deleted(object) => (watcher::key(&object), None),
         Event::Failed(_) => return false,
     };
     let Some(known) = known else { return false };

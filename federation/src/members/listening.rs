@@ -8,8 +8,8 @@ use quorate_env::GraceClock;
 use quorate_env::clock::Instant;
 
 use super::{Members, Reach, Snapshot};
+use crate::client::{Error, text};
 use crate::cluster::{self, CLUSTERS};
-use crate::rest::{Error, text};
 
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long a successful check vouches for the hub.
@@ -48,7 +48,7 @@ impl Listening {
 
 /// Runs until it is dropped.
 pub(super) async fn run(members: &Members) {
-    let clock = &members.0.hub.env.clock;
+    let clock = &members.0.hub.env().clock;
     loop {
         let asked = clock.now();
         let is_current = matches!(clock.timeout(CONFIRMED_FOR, Box::pin(check(members))).await, Ok(Ok(())));
@@ -66,7 +66,7 @@ async fn check(members: &Members) -> Result<(), Error> {
     let (hub, snapshot) = (&members.0.hub, members.snapshot());
     let lost = snapshot.values().filter(|member| member.reach == Reach::Unreachable);
     let Some(name) = lost.max_by_key(|member| member.since).map(|member| member.cluster.name()) else {
-        return cluster::identity(hub).await.map(drop);
+        return cluster::read_identity(hub).await.map(drop);
     };
     let stored = hub.get(&CLUSTERS.path("", name)).await?;
     let revision = |text: &str| text.parse::<u64>().unwrap_or_default();

@@ -16,11 +16,14 @@ use super::link::Link;
 use super::report::{Observed, Recorded, Verdict};
 use super::timers::Marks;
 use super::{Member, Members, Reach};
+use crate::addresses;
+use crate::client::{Client, api_client};
 use crate::cluster::{self, Cluster, Mode};
-use crate::rest::Rest;
-use crate::{addresses, enrollment, throttle};
+use crate::credentials::validity::Validity;
 
 const PERIOD: Duration = Duration::from_secs(1);
+/// The fraction that is added at random to a `Retry-After`.
+const JITTER: f64 = 0.2;
 /// The member's Secret and version are read again after this many probes, and after every failure.
 const REFRESH_PROBES: u32 = 30;
 /// Its API servers are listed again after this many.
@@ -42,7 +45,7 @@ struct Prober<'a> {
 
 /// Runs until the Cluster is gone.
 pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observed>, recorded: Recorded) {
-    let env = &members.0.hub.env;
+    let env = members.0.hub.env();
     let Some(first) = members.of(link) else { return };
     let was_ready = first.cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
     let mut skipped = members.reading().skipped;
@@ -61,7 +64,8 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
     while let Some(member) = members.of(link) {
         let next = env.clock.now() + PERIOD;
         let problem = Box::pin(prober.probe(&member.cluster)).await.err();
-        let pause = throttle::jittered(problem.as_ref().map_or(Duration::ZERO, |problem| problem.retry_after), env);
+        let delay = problem.as_ref().map(|problem| problem.retry_after).filter(|delay| !delay.is_zero());
+        let pause = delay.map_or(Duration::ZERO, |delay| env.random.jitter(delay, JITTER));
         let reading = members.reading();
         if std::mem::replace(&mut skipped, reading.skipped) < reading.skipped {
             prober.health.interrupted();
@@ -119,9 +123,9 @@ impl Prober<'_> {
     }
 
     fn outlook(&self, cluster: &Cluster) -> Option<Outlook> {
-        let now = self.members.0.hub.env.clock.wall();
+        let now = self.members.0.hub.env().clock.wall();
         if cluster.spec.mode == Mode::Agent {
-            return Some(expiry::of_agent(cluster.name(), enrollment::validity(cluster)?, now));
+            return Some(expiry::of_agent(cluster.name(), Validity::of_agent(cluster)?, now));
         }
         let (stored, observed) = (self.direct.stored.as_ref()?, self.observed.lock());
         let failure = observed.account_failure.as_ref().filter(|(secret, _)| *secret == stored.name);
@@ -131,7 +135,7 @@ impl Prober<'_> {
 
     /// Opens the link if the member answers and is the right cluster.
     async fn probe(&mut self, cluster: &Cluster) -> Result<(), Problem> {
-        let env = self.members.0.hub.env.clone();
+        let env = self.members.0.hub.env().clone();
         let refresh =
             self.link.take_reload() || self.probes_until_refresh == 0 || self.generation != cluster.metadata.generation;
         let left = if refresh { REFRESH_PROBES } else { self.probes_until_refresh - 1 };
@@ -159,7 +163,7 @@ impl Prober<'_> {
             self.link.close("the hub has changed to another of its API servers");
         }
         self.link.open(route.client.clone());
-        let member = Rest::new(route.client, env.clone());
+        let member = api_client(route.client, env.clone());
         self.observed.lock().proven = self.direct.stored.clone().map(|stored| Proven {
             stored,
             server: route.server,
@@ -172,8 +176,8 @@ impl Prober<'_> {
         Ok(())
     }
 
-    async fn learn(&mut self, member: &Rest, refresh: bool) {
-        if refresh && let Ok(version) = cluster::version(member).await {
+    async fn learn(&mut self, member: &Client, refresh: bool) {
+        if refresh && let Ok(version) = cluster::read_version(member).await {
             self.version = version;
         }
         if self.probes_until_refresh.is_multiple_of(SERVERS_PROBES) && self.direct.may_follow() {
@@ -210,9 +214,9 @@ impl Prober<'_> {
 
     /// The API server turns an invalid certificate away before the tunnel, so that agent only seems to be silent.
     fn no_agent(&self, cluster: &Cluster) -> Problem {
-        let (name, now) = (cluster.name(), self.members.0.hub.env.clock.wall());
+        let (name, now) = (cluster.name(), self.members.0.hub.env().clock.wall());
         let was_silent = self.health.is_silent || self.lost_before.is_some();
-        if let Some(validity) = enrollment::validity(cluster).filter(|it| !was_silent && !it.contains(now)) {
+        if let Some(validity) = Validity::of_agent(cluster).filter(|it| !was_silent && !it.contains(now)) {
             let message = format!(
                 "the agent's certificate ({validity}) is not valid by the hub's clock; correct that clock, \
                  or restart the agent with a token from `quorate federation token {name}`"

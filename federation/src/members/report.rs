@@ -15,9 +15,9 @@ use super::health::{FLAP_LOSSES, FLAP_WINDOW, Problem};
 use super::link::Link;
 use super::timers::Silence;
 use super::withdrawal::Account;
+use crate::client::{Client, Error, Severity, condition, items, record_event, text};
 use crate::cluster::{self, API_VERSION, CLUSTERS, COPIES_FINALIZER, Cluster, DeletionPolicy};
 use crate::credentials;
-use crate::rest::{Error, Rest, condition, items, text};
 
 const FIELD_MANAGER: &str = "federation-members";
 /// A busy member causes at most one write in this time.
@@ -44,7 +44,7 @@ pub(super) struct Recorded {
 
 impl Recorded {
     pub(super) fn of(cluster: &Value) -> Self {
-        Self::deserialize(&cluster["status"]).unwrap_or_default()
+        crate::object::status(cluster).unwrap_or_default()
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
     let hub = &members.0.hub;
     // The status as last written, which may be newer than the registry's.
     let mut written = Value::Null;
-    let mut backoff = Backoff::new(WRITE_INTERVAL, RETRY_MAX, hub.env.random.clone());
+    let mut backoff = Backoff::new(WRITE_INTERVAL, RETRY_MAX, hub.env().random.clone());
     while let Some(member) = members.of(link) {
         let (verdict, capacity) = {
             let observed = observed.lock();
@@ -95,17 +95,17 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
         }
         if let Err(error) = outcome {
             tracing::debug!(%error, cluster = link.name, "retrying to update a Cluster");
-            hub.env.clock.sleep(backoff.next_delay()).await;
+            hub.env().clock.sleep(backoff.next_delay()).await;
         } else {
             backoff.reset();
-            hub.env.clock.sleep(WRITE_INTERVAL).await;
+            hub.env().clock.sleep(WRITE_INTERVAL).await;
             link.report_now.notified().await;
         }
     }
 }
 
 async fn write(
-    hub: &Rest,
+    hub: &Client,
     cluster: &Cluster,
     written: &mut Value,
     verdict: &Verdict,
@@ -120,10 +120,10 @@ async fn write(
     let object = json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": metadata, "status": status});
     hub.apply(&format!("{}/status", CLUSTERS.path("", cluster.name())), FIELD_MANAGER, &object).await?;
     for new in news(&previous, &status) {
-        let severity = if new["status"] == "True" { "Normal" } else { "Warning" };
+        let severity = if new["status"] == "True" { Severity::Normal } else { Severity::Warning };
         let (reason, message) = (text(new, "/reason"), text(new, "/message"));
         tracing::info!(cluster = cluster.name(), reason, "{message}");
-        hub.event(&object, severity, reason, message).await;
+        record_event(hub, &object, severity, reason, message).await;
     }
     *written = status;
     Ok(())
@@ -195,7 +195,7 @@ fn news<'a>(previous: &Value, status: &'a Value) -> Vec<&'a Value> {
 }
 
 /// Setting the policy back to Orphan also releases a Cluster whose copies cannot be deleted.
-async fn keep_finalizer(hub: &Rest, cluster: &Cluster) -> Result<(), Error> {
+async fn keep_finalizer(hub: &Client, cluster: &Cluster) -> Result<(), Error> {
     let mut finalizers = cluster.metadata.finalizers.clone();
     match (cluster.spec.deletion_policy, finalizers.iter().any(|name| name == COPIES_FINALIZER)) {
         (DeletionPolicy::Delete, false) if !cluster.is_leaving() => finalizers.push(COPIES_FINALIZER.to_owned()),

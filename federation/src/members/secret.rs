@@ -1,13 +1,16 @@
 //! The Secret with a member's kubeconfig: where its credential comes from, and how a new token is stored in it.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
+use crate::client::text;
 use crate::cluster::{KUBECONFIG_KEY, NAMESPACE};
 use crate::credentials::validity::{Validity, claims};
 use crate::credentials::{self, EXCHANGE_ANNOTATION};
-use crate::rest::text;
+use crate::object::{self, Meta};
 
 /// Names the ServiceAccount in the member whose token the hub has stored, and renews.
 const ACCOUNT_ANNOTATION: &str = "federation.quorate.io/account";
@@ -44,19 +47,20 @@ impl std::fmt::Debug for Stored {
 impl Stored {
     /// `None` if the Secret has no kubeconfig.
     pub(super) fn of(secret: &Value) -> Option<Self> {
-        let value = |key: &str| String::from_utf8(STANDARD.decode(secret["data"][key].as_str()?).ok()?).ok();
+        let (meta, data): (_, BTreeMap<String, String>) = (Meta::of(secret).ok()?, object::data(secret).ok()?);
+        let value = |key: &str| String::from_utf8(STANDARD.decode(data.get(key)?).ok()?).ok();
         let kubeconfig = value(KUBECONFIG_KEY)?;
         let minified = credentials::minify(&kubeconfig, None).unwrap_or_default();
-        let (user, annotations) = (&minified["users"][0]["user"], &secret["metadata"]["annotations"]);
-        let origin = match annotations[ACCOUNT_ANNOTATION].as_str() {
+        let user = &minified["users"][0]["user"];
+        let origin = match meta.annotations.get(ACCOUNT_ANNOTATION) {
             // The user may have put another credential in its place.
-            Some(name) if claims(text(user, "/token"))["sub"] == subject(name) => Origin::Account(name.to_owned()),
-            None if annotations[EXCHANGE_ANNOTATION] == "true" => Origin::ToExchange,
+            Some(name) if claims(text(user, "/token"))["sub"] == subject(name) => Origin::Account(name.clone()),
+            None if meta.annotation(EXCHANGE_ANNOTATION) == "true" => Origin::ToExchange,
             _ => Origin::Kept,
         };
         Some(Self {
-            name: text(secret, "/metadata/name").to_owned(),
-            resource_version: text(secret, "/metadata/resourceVersion").to_owned(),
+            name: meta.name,
+            resource_version: meta.resource_version,
             validity: Validity::of_user(user),
             spare: value(SPARE_KEY).filter(|_| matches!(origin, Origin::Account(_))),
             origin,

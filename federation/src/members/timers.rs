@@ -89,7 +89,9 @@ impl Members {
             let ready =
                 cluster.condition("Ready").filter(|it| matches!(&*it.reason, "Unreachable" | "AgentNotConnected"));
             let since: jiff::Timestamp = ready?.last_transition_time.parse().ok()?;
-            Some(self.first_count().saturating_sub(self.0.hub.env.clock.wall().duration_since(since).as_secs().max(0)))
+            Some(
+                self.first_count().saturating_sub(self.0.hub.env().clock.wall().duration_since(since).as_secs().max(0)),
+            )
         })
     }
 }

@@ -10,10 +10,9 @@ use serde_json::{Value, json};
 
 use super::link::Link;
 use super::{Members, account};
-use crate::cluster::{API_VERSION, NAMESPACE};
+use crate::client::{Client, Error, Severity, record_event};
+use crate::cluster::{self, API_VERSION, NAMESPACE};
 use crate::credentials::{REVOKED_REASON, account_binding};
-use crate::rest::{Error, Rest};
-use crate::{cluster, services};
 
 /// Longer than any `Retry-After` that is honoured.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -32,25 +31,25 @@ pub(super) struct Account {
 }
 
 /// `id` is the cluster's identity. If it joins again, under any name, its services stay.
-pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, account): (&Rest, Option<Account>)) {
+pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, account): (&Client, Option<Account>)) {
     let mut unreported = account.as_ref().filter(|account| account.is_in_use);
     let mut must_revoke = unreported.is_some();
-    let (clock, name) = (&member.env.clock, link.name.as_str());
-    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, member.env.random.clone());
+    let (clock, name) = (&member.env().clock, link.name.as_str());
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, member.env().random.clone());
     let deadline = members.now() + GIVE_UP_AFTER;
     let has_rejoined = || members.0.claims.lock().contains_key(id);
     while account.is_some() || !has_rejoined() {
         let is_late = members.now() >= deadline;
         let attempt = async {
             // Another cluster may answer at that address by now.
-            if cluster::identity(member).await? != id {
+            if cluster::read_identity(member).await? != id {
                 return if must_revoke {
-                    Err(Error { code: 409, message: "another cluster answers at its address".to_owned() })
+                    Err(Error::status(409, "another cluster answers at its address"))
                 } else {
                     Ok(())
                 };
             }
-            let withdrawn = if has_rejoined() { Ok(()) } else { services::withdraw(member).await };
+            let withdrawn = if has_rejoined() { Ok(()) } else { (members.0.withdraw)(member.clone()).await };
             // A cluster that leaves right after joining does not serve the kinds.
             let withdrawn = withdrawn.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) });
             if let Some(account) = account.as_ref().filter(|_| withdrawn.is_ok() || is_late) {
@@ -65,7 +64,7 @@ pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, accou
             report_unrevoked(members, link, &account.name, &error).await;
         }
         // A credential that is refused, or that reaches another cluster, revokes nothing.
-        if is_late && (!must_revoke || matches!(error.code, 401 | 403 | 409)) {
+        if is_late && (!must_revoke || matches!(error.code(), Some(401 | 403 | 409))) {
             let account = account.as_ref().map(|account| account.name.as_str());
             return tracing::warn!(
                 cluster = name,
@@ -81,10 +80,10 @@ pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, accou
 }
 
 /// `quorate federation leave` waits for the Event.
-async fn revoke(members: &Members, link: &Link, member: &Rest, account: &str) -> Result<(), Error> {
+async fn revoke(members: &Members, link: &Link, member: &Client, account: &str) -> Result<(), Error> {
     if account::revoke(member, account).await? {
         let message = format!("the hub has revoked its ServiceAccount {NAMESPACE}/{account} in the member");
-        members.0.hub.event(&subject(link), "Normal", REVOKED_REASON, &message).await;
+        record_event(&members.0.hub, &subject(link), Severity::Normal, REVOKED_REASON, &message).await;
     }
     Ok(())
 }
@@ -97,7 +96,7 @@ async fn report_unrevoked(members: &Members, link: &Link, account: &str, error: 
         account_binding(account)
     );
     tracing::warn!(cluster = link.name, "{message}");
-    members.0.hub.event(&subject(link), "Warning", "AccountNotRevoked", &message).await;
+    record_event(&members.0.hub, &subject(link), Severity::Warning, "AccountNotRevoked", &message).await;
 }
 
 fn subject(link: &Link) -> Value {

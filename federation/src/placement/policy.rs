@@ -10,9 +10,9 @@ use serde_json::Value;
 
 use super::fleet::Candidate;
 use super::{CLUSTER_PLACEMENTS, DRAIN_TAINT, PLACEMENTS, REBALANCE_ANNOTATION, is_system_namespace};
+use crate::client::{Resource, text};
 use crate::cluster::{Taint, TaintEffect};
-use crate::propagate::deletion;
-use crate::rest::{Resource, text};
+use crate::object::Meta;
 
 /// Names a Placement, or a ClusterPlacement if the namespace is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,26 +66,6 @@ pub struct Spec {
     pub move_claims: bool,
     pub failover: Option<Failover>,
     pub at_most_one: Option<AtMostOne>,
-}
-
-/// The fields of the spec that say when copies may go.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Safeguards {
-    /// `deletionPolicy: Orphan`, or a deletion with `--cascade=orphan`.
-    pub orphan: bool,
-    /// The policy's deletion waits until its decisions say `orphan`.
-    pub is_blocked: bool,
-    pub move_timeout: Option<Period>,
-}
-
-impl Safeguards {
-    pub(crate) fn of(object: &Value) -> Self {
-        Self {
-            orphan: object["spec"]["deletionPolicy"] == "Orphan" || deletion::Options::of(object).orphans(),
-            is_blocked: deletion::is_blocked(object),
-            move_timeout: Period::deserialize(&object["spec"]["moveTimeout"]).ok(),
-        }
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -227,8 +207,11 @@ pub struct Toleration {
 
 impl Policy {
     pub fn parse(object: &Value) -> Self {
-        let (namespace, name) = crate::watch::key(object);
-        let parsed = if is_system_namespace(&namespace) {
+        let (namespace, name) = crate::watcher::key(object);
+        let meta = Meta::of(object);
+        let parsed = if let Err(error) = &meta {
+            Err(error.to_string())
+        } else if is_system_namespace(&namespace) {
             Err(format!("{namespace} is a system namespace, which is never copied; use another namespace"))
         } else {
             let timeout = Option::<Period>::deserialize(&object["spec"]["moveTimeout"]);
@@ -236,12 +219,13 @@ impl Policy {
                 .and_then(|_| Spec::deserialize(&object["spec"]))
                 .map_err(|error| format!("{error}; correct the spec"))
         };
+        let meta = meta.unwrap_or_default();
         Self {
             name: PolicyName { namespace, name },
-            uid: text(object, "/metadata/uid").to_owned(),
-            generation: object["metadata"]["generation"].as_i64().unwrap_or_default(),
-            created: text(object, "/metadata/creationTimestamp").to_owned(),
-            rebalance: object["metadata"]["annotations"][REBALANCE_ANNOTATION].as_str().unwrap_or_default().to_owned(),
+            rebalance: meta.annotation(REBALANCE_ANNOTATION).to_owned(),
+            uid: meta.uid,
+            generation: meta.generation,
+            created: meta.creation_timestamp,
             invalid: parsed.as_ref().err().cloned(),
             spec: parsed.unwrap_or_default(),
         }

@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::Backoff;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::kinds::{self, DEFINITIONS, Kind, ObjectKey, within};
 use super::link::{Link, Observed, digest};
 use super::{MANAGED_LABEL, RETRY_MAX, RETRY_MIN};
-use crate::rest::{Error, Resource, items, text};
-use crate::watch::{self, Event, Source};
+use crate::client::{Error, Resource, items, text};
+use crate::object::{self, Meta, Reference};
+use crate::watcher::{self, Event, Source};
 
 const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
 const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
@@ -125,7 +127,7 @@ pub(super) async fn follow(link: &Link) {
         link.hub.mark(|dirty| dirty.claims = true);
     };
     let source = Source::new(&link.rest, CLAIMS);
-    tokio::join!(watch::run(&source, &mut sink), refresh(link));
+    tokio::join!(watcher::run(&source, &mut sink), refresh(link));
 }
 
 fn see(link: &Link, claims: &mut Claims, claim: &Value, exists: bool) {
@@ -134,7 +136,7 @@ fn see(link: &Link, claims: &mut Claims, claim: &Value, exists: bool) {
 }
 
 async fn refresh(link: &Link) {
-    let env = &link.rest.env;
+    let env = link.rest.env();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
     loop {
         link.inspect.notified().await;
@@ -175,34 +177,30 @@ fn take_stale(link: &Link) -> Vec<Arc<str>> {
 
 /// Reads the namespace's claims and their owners from the member, and informs the planner.
 pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Holdings>, Error> {
-    let mut claims = list(link, &CLAIMS, namespace).await?;
+    let mut claims = list(link, &CLAIMS, namespace, Meta::of).await?;
     if namespace.is_empty() {
-        claims.extend(list(link, &VOLUMES, "").await?);
+        claims.extend(list(link, &VOLUMES, "", Meta::of).await?);
     }
-    claims.retain(|claim| claim["metadata"]["deletionTimestamp"].is_null() && !is_ephemeral(claim));
+    claims.retain(|claim| !claim.is_deleting() && !is_ephemeral(claim));
     if namespace.is_empty() {
         claims.extend(Box::pin(containers(link, &claims)).await?);
-        claims.retain(is_owned);
+        claims.retain(|claim| !claim.owner_references.is_empty());
     }
-    let is_loose = |claim: &&Value| !is_owned(claim) && claim["metadata"]["labels"][MANAGED_LABEL].is_null();
-    let has_loose = claims.iter().any(|claim| is_loose(&claim));
-    let sets = if has_loose { list(link, &STATEFUL_SETS, namespace).await? } else { Vec::new() };
+    let has_loose = claims.iter().any(is_loose);
+    let sets =
+        if has_loose { list(link, &STATEFUL_SETS, namespace, object::whole::<StatefulSet>).await? } else { Vec::new() };
     let mut holdings = Holdings::default();
     for claim in &claims {
-        let name = text(claim, "/metadata/name");
-        holdings.names.insert(name.to_owned());
-        let by_pod = items(claim, "/metadata/ownerReferences").iter().any(|owner| owner["kind"] == "Pod");
+        holdings.names.insert(claim.name.clone());
+        let by_pod = claim.owner_references.iter().any(|owner| owner.kind == "Pod");
         add_owners(link, claim, if by_pod { &mut holdings.pod_owners } else { &mut holdings.owners }).await?;
-        if !is_loose(&claim) {
+        if !is_loose(claim) {
             continue;
         }
-        if let Some(set) = sets.iter().find(|set| is_claim_of(name, set)) {
-            add_owners(link, set, &mut holdings.operators).await?;
+        if let Some(set) = sets.iter().find(|set| set.has_claim(&claim.name)) {
+            add_owners(link, &set.metadata, &mut holdings.operators).await?;
         } else {
-            let labels = claim["metadata"]["labels"].as_object().into_iter().flatten();
-            holdings
-                .unexplained
-                .extend(labels.filter_map(|(_, value)| value.as_str()).chain([name]).map(str::to_owned));
+            holdings.unexplained.extend(claim.labels.values().chain([&claim.name]).cloned());
         }
     }
     holdings.owners.extend(holdings.pod_owners.iter().cloned());
@@ -214,69 +212,97 @@ pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Hol
 }
 
 /// What deletes claims along with itself without owning them: their Namespaces, and the definitions of their owners.
-async fn containers(link: &Link, claims: &[Value]) -> Result<Vec<Value>, Error> {
-    let namespaces: BTreeSet<_> = claims.iter().map(|claim| text(claim, "/metadata/namespace")).collect();
-    let mut found = if claims.is_empty() { Vec::new() } else { list(link, &NAMESPACES, "").await? };
-    found.retain(|namespace| namespaces.contains(text(namespace, "/metadata/name")));
+async fn containers(link: &Link, claims: &[Meta]) -> Result<Vec<Meta>, Error> {
+    let namespaces: BTreeSet<_> = claims.iter().map(|claim| &claim.namespace).collect();
+    let mut found = if claims.is_empty() { Vec::new() } else { list(link, &NAMESPACES, "", Meta::of).await? };
+    found.retain(|namespace| namespaces.contains(&namespace.name));
     let (mut owners, mut definitions) = (BTreeSet::new(), BTreeSet::new());
     for claim in claims {
         definitions.extend(add_owners(link, claim, &mut owners).await?);
     }
     for name in definitions {
-        found.extend(link.rest.get(&DEFINITIONS.path("", &name)).await?);
+        found.extend(get(link, &DEFINITIONS.path("", &name)).await?);
     }
     Ok(found)
 }
 
-async fn list(link: &Link, resource: &Resource, namespace: &str) -> Result<Vec<Value>, Error> {
+/// One object that does not decode fails the list, and with it the deletion that asked for it.
+async fn list<T>(
+    link: &Link,
+    resource: &Resource,
+    namespace: &str,
+    decode: fn(&Value) -> Result<T, Error>,
+) -> Result<Vec<T>, Error> {
     match link.rest.list(resource, namespace, "").await {
-        Ok(list) => Ok(list.items),
+        Ok(list) => list.items.iter().map(decode).collect(),
         Err(error) if error.is_not_found() => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }
 
-fn is_owned(object: &Value) -> bool {
-    !items(object, "/metadata/ownerReferences").is_empty()
+async fn get(link: &Link, path: &str) -> Result<Option<Meta>, Error> {
+    link.rest.get(path).await?.as_ref().map(Meta::of).transpose()
+}
+
+/// Neither an owner nor the hub accounts for the claim.
+fn is_loose(claim: &Meta) -> bool {
+    claim.owner_references.is_empty() && !claim.labels.contains_key(MANAGED_LABEL)
 }
 
 /// The claim of a generic ephemeral volume, which no pod outlives in any case.
-fn is_ephemeral(claim: &Value) -> bool {
-    let [owner] = items(claim, "/metadata/ownerReferences") else { return false };
-    owner["kind"] == "Pod"
-        && owner["controller"] == true
-        && text(claim, "/metadata/name").starts_with(&format!("{}-", text(owner, "/name")))
+fn is_ephemeral(claim: &Meta) -> bool {
+    let [owner] = &claim.owner_references[..] else { return false };
+    owner.kind == "Pod" && owner.controller && claim.name.starts_with(&format!("{}-", owner.name))
 }
 
-fn is_claim_of(claim: &str, set: &Value) -> bool {
-    let stem = |template| format!("{}-{}", text(template, "/metadata/name"), text(set, "/metadata/name"));
-    items(set, "/spec/volumeClaimTemplates")
-        .iter()
-        .any(|template| without_ordinal(claim) == Some(stem(template).as_str()))
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StatefulSet {
+    metadata: Meta,
+    spec: StatefulSetSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct StatefulSetSpec {
+    volume_claim_templates: Vec<ClaimTemplate>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ClaimTemplate {
+    metadata: Meta,
+}
+
+impl StatefulSet {
+    fn has_claim(&self, claim: &str) -> bool {
+        let mut stems =
+            self.spec.volume_claim_templates.iter().map(|it| format!("{}-{}", it.metadata.name, self.metadata.name));
+        stems.any(|stem| without_ordinal(claim) == Some(&stem))
+    }
 }
 
 /// Adds the UIDs of the object's owners, and of theirs. Each is read once, which also ends a cycle. Returns the names that
 /// the definitions of their kinds have, if they are custom.
-async fn add_owners(link: &Link, object: &Value, found: &mut BTreeSet<String>) -> Result<Vec<String>, Error> {
-    let (namespace, mut definitions) = (text(object, "/metadata/namespace"), Vec::new());
-    let mut open = items(object, "/metadata/ownerReferences").to_vec();
+async fn add_owners(link: &Link, object: &Meta, found: &mut BTreeSet<String>) -> Result<Vec<String>, Error> {
+    let (mut open, mut definitions) = (object.owner_references.clone(), Vec::new());
     while let Some(owner) = open.pop() {
-        if !found.insert(text(&owner, "/uid").to_owned()) {
+        if !found.insert(owner.uid.clone()) {
             continue;
         }
-        let Some(path) = path_of(link, namespace, &owner).await? else { continue };
-        let group = text(&owner, "/apiVersion").split_once('/').map(|(group, _)| group).filter(|it| it.contains('.'));
+        let Some(path) = path_of(link, &object.namespace, &owner).await? else { continue };
+        let group = owner.api_version.split_once('/').map(|(group, _)| group).filter(|it| it.contains('.'));
         definitions.extend(group.zip(path.rsplit('/').nth(1)).map(|(group, plural)| format!("{plural}.{group}")));
-        if let Some(object) = link.rest.get(&path).await?.filter(|object| object["metadata"]["uid"] == owner["uid"]) {
-            open.extend_from_slice(items(&object, "/metadata/ownerReferences"));
+        if let Some(object) = get(link, &path).await?.filter(|object| object.uid == owner.uid) {
+            open.extend(object.owner_references);
         }
     }
     Ok(definitions)
 }
 
 /// `None` if the member does not serve the owner's kind.
-async fn path_of(link: &Link, namespace: &str, owner: &Value) -> Result<Option<String>, Error> {
-    let (api_version, kind, name) = (text(owner, "/apiVersion"), text(owner, "/kind"), text(owner, "/name"));
+async fn path_of(link: &Link, namespace: &str, owner: &Reference) -> Result<Option<String>, Error> {
+    let (api_version, kind, name) = (&*owner.api_version, &*owner.kind, &*owner.name);
     let id = kinds::id(api_version, kind);
     let known: Option<Arc<Kind>> = link.hub.catalog.borrow().get(&id).cloned();
     if let Some(known) = known {

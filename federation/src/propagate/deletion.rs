@@ -10,8 +10,10 @@ use serde_json::{Value, json};
 
 use super::FIELD_MANAGER;
 use super::kinds::{self, Kind, ObjectKey};
+use crate::client::{Client, Error, Resource, text};
+use crate::object::{self, Meta};
+use crate::placement::policy::Period;
 use crate::placement::{CLUSTER_PLACEMENTS, PLACEMENTS};
-use crate::rest::{Error, Resource, Rest, items, text};
 
 /// On an object that is being deleted on the hub: its [`Options`], as JSON.
 const OPTIONS_ANNOTATION: &str = "federation.quorate.io/delete-options";
@@ -38,14 +40,14 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// How the object is being deleted. The default if it is not.
+    /// How the object is being deleted. The default if it is not; what does not decode deletes no dependents.
     pub(crate) fn of(object: &Value) -> Self {
-        if object["metadata"]["deletionTimestamp"].is_null() {
-            return Self::default();
-        }
-        let noted = object["metadata"]["annotations"][OPTIONS_ANNOTATION].as_str();
-        let has = |finalizer: &str| items(object, "/metadata/finalizers").iter().any(|name| name == finalizer);
-        noted.and_then(|noted| serde_json::from_str(noted).ok()).unwrap_or_else(|| Self::new(&has, None))
+        let decoded = Meta::of(object).and_then(|meta| match meta.annotation(OPTIONS_ANNOTATION) {
+            _ if !meta.is_deleting() => Ok(Self::default()),
+            "" => Ok(Self::new(&|name| meta.has_finalizer(name), None)),
+            noted => serde_json::from_str(noted).map_err(|error| object::undecodable(object, &error)),
+        });
+        decoded.unwrap_or(Self { propagation_policy: Propagation::Orphan, grace_period_seconds: None })
     }
 
     fn new(has_finalizer: &dyn Fn(&str) -> bool, grace_period_seconds: Option<i64>) -> Self {
@@ -56,6 +58,33 @@ impl Options {
 
     pub(crate) fn orphans(self) -> bool {
         self.propagation_policy == Propagation::Orphan
+    }
+}
+
+/// The fields of a policy that say when copies may go.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Safeguards {
+    /// `deletionPolicy: Orphan`, or a deletion with `--cascade=orphan`.
+    pub orphan: bool,
+    /// The policy's deletion waits until its decisions say `orphan`.
+    pub is_blocked: bool,
+    pub move_timeout: Option<Period>,
+}
+
+impl Safeguards {
+    pub(super) fn of(policy: &Value) -> Self {
+        #[derive(Default, Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        struct Spec {
+            deletion_policy: String,
+            move_timeout: String,
+        }
+        let spec = object::spec::<Spec>(policy).ok();
+        Self {
+            orphan: spec.as_ref().is_none_or(|spec| spec.deletion_policy == "Orphan") || Options::of(policy).orphans(),
+            is_blocked: is_blocked(policy),
+            move_timeout: spec.and_then(|spec| spec.move_timeout.try_into().ok()),
+        }
     }
 }
 
@@ -80,16 +109,17 @@ pub fn note_options(object: &mut Object, grace_period_seconds: Option<i64>) {
 
 /// Whether the object's deletion waits for [`unblock`].
 pub(crate) fn is_blocked(object: &Value) -> bool {
-    !object["metadata"]["deletionTimestamp"].is_null()
-        && items(object, "/metadata/finalizers").iter().any(|name| name == FINALIZER)
+    Meta::of(object).is_ok_and(|meta| meta.is_deleting() && meta.has_finalizer(FINALIZER))
 }
 
-pub(super) async fn unblock(hub: &Rest, path: &str, uid: &str) -> Result<(), Error> {
-    let Some(object) = hub.get(path).await?.filter(|it| it["metadata"]["uid"] == uid && is_blocked(it)) else {
+pub(super) async fn unblock(hub: &Client, path: &str, uid: &str) -> Result<(), Error> {
+    let object = hub.get(path).await?.filter(is_blocked).unwrap_or_default();
+    let mut meta = Meta::of(&object)?;
+    if object.is_null() || meta.uid != uid {
         return Ok(());
-    };
-    let others: Vec<_> = items(&object, "/metadata/finalizers").iter().filter(|name| *name != FINALIZER).collect();
-    let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"], "finalizers": others});
+    }
+    meta.finalizers.retain(|name| name != FINALIZER);
+    let metadata = json!({"resourceVersion": meta.resource_version, "finalizers": meta.finalizers});
     hub.patch(path, &json!({ "metadata": metadata })).await.map(drop)
 }
 
@@ -118,20 +148,26 @@ impl Tombstone {
         }
     }
 
-    pub(super) async fn load(hub: &Rest) -> Result<Vec<(String, Self)>, Error> {
+    pub(super) async fn load(hub: &Client) -> Result<Vec<(String, Self)>, Error> {
+        #[derive(Deserialize)]
+        struct Data {
+            uid: String,
+            kind: String,
+            namespace: String,
+            name: String,
+            options: String,
+        }
         let parse = |stored: &Value| {
-            let field = |name: &str| stored["data"][name].as_str();
-            let key = ObjectKey::new(&field("kind")?.into(), field("namespace")?, field("name")?);
-            let options = serde_json::from_str(field("options")?).ok()?;
-            Some((
-                field("uid")?.to_owned(),
-                Self { key, options, must_be_stored: true, is_stored: true, blocked: None },
-            ))
+            let data: Data = object::data(stored).ok()?;
+            let key = ObjectKey::new(&data.kind.into(), &data.namespace, &data.name);
+            let options =
+                serde_json::from_str(&data.options).map_err(|error| object::undecodable(stored, &error)).ok()?;
+            Some((data.uid, Self { key, options, must_be_stored: true, is_stored: true, blocked: None }))
         };
         Ok(hub.list(&CONFIG_MAPS, "kube-system", TOMBSTONE_LABEL).await?.items.iter().filter_map(parse).collect())
     }
 
-    pub(super) async fn store(&self, hub: &Rest, uid: &str) -> Result<(), Error> {
+    pub(super) async fn store(&self, hub: &Client, uid: &str) -> Result<(), Error> {
         let Self { key, options, .. } = self;
         let object = json!({
             "apiVersion": "v1", "kind": "ConfigMap",
@@ -145,7 +181,7 @@ impl Tombstone {
         hub.apply(&path, FIELD_MANAGER, &object).await.map(drop)
     }
 
-    pub(super) async fn erase(hub: &Rest, uid: &str) -> Result<(), Error> {
+    pub(super) async fn erase(hub: &Client, uid: &str) -> Result<(), Error> {
         hub.delete(&CONFIG_MAPS.path("kube-system", &name(uid)), None).await
     }
 }
@@ -166,6 +202,14 @@ mod tests {
         note_options(&mut object, grace);
         object.remove_finalizer(finalizer.unwrap_or_default());
         (json!(Options::of(&object.to_value())), is_blocked(&object.to_value()))
+    }
+
+    #[test]
+    fn what_does_not_decode_orphans() {
+        let metadata = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "annotations": {OPTIONS_ANNOTATION: "{"}});
+        assert!(Options::of(&json!({ "metadata": metadata })).orphans());
+        assert!(Safeguards::of(&json!({"spec": {"deletionPolicy": ["Delete"]}})).orphan);
+        assert!(!Safeguards::of(&json!({"spec": {}})).orphan);
     }
 
     #[test]

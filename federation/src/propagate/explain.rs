@@ -9,13 +9,15 @@ use serde_json::Value;
 use super::kinds::{DEFINITIONS, Kind, ObjectKey};
 use super::report::{Report, Row, State};
 use super::template::Template;
+use crate::client::{Client, Error, items};
 use crate::cluster::{CLUSTERS, Cluster};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{explain, find_kind};
 use crate::placement::DECISIONS;
 use crate::placement::decide::passed_over;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Health};
 use crate::placement::policy::Policy;
-use crate::rest::{Error, Rest, items};
 
 /// A PlacementDecision as the hub stores it.
 #[derive(Debug, Default, Deserialize)]
@@ -27,9 +29,9 @@ pub struct Stored {
 }
 
 impl Stored {
-    pub async fn list(hub: &Rest) -> Result<Vec<Self>, Error> {
+    pub async fn read_all(hub: &Client) -> Result<Vec<Self>, Error> {
         let objects = hub.list(&DECISIONS, "", "").await?.items;
-        Ok(objects.iter().filter_map(|object| Self::deserialize(object).ok()).collect())
+        Ok(objects.iter().filter_map(|object| crate::object::whole(object).ok()).collect())
     }
 
     /// Whether the status describes the spec.
@@ -47,7 +49,7 @@ pub struct Section {
 }
 
 /// The kind that kubectl would take this name for, if it can be copied.
-pub async fn find_kind(hub: &Rest, name: &str) -> Result<Option<Kind>, Error> {
+pub async fn kind_named(hub: &Client, name: &str) -> Result<Option<Kind>, Error> {
     let name = name.to_lowercase();
     let (short, group) = name.split_once('.').map_or((&*name, None), |(short, group)| (short, Some(group)));
     if let Some(row) = table().by_any_name(short).filter(|row| group.is_none_or(|group| group == row.group)) {
@@ -62,20 +64,20 @@ pub async fn find_kind(hub: &Rest, name: &str) -> Result<Option<Kind>, Error> {
 }
 
 /// One section for each policy of the namespace; with an object, only what concerns it.
-pub async fn explain(hub: &Rest, namespace: &str, object: Option<(Kind, &str)>) -> Result<Vec<Section>, Error> {
+pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)>) -> Result<Vec<Section>, Error> {
     let object = object.map(|(kind, name)| {
         (ObjectKey::new(&kind.id, if kind.namespaced { namespace } else { "" }, name), Arc::new(kind))
     });
     let namespace = object.as_ref().map_or(namespace, |(key, _)| &key.namespace);
     let mut units = Vec::new();
-    for stored in Stored::list(hub).await?.into_iter().filter(|stored| stored.spec.namespace == namespace) {
+    for stored in Stored::read_all(hub).await?.into_iter().filter(|stored| stored.spec.namespace == namespace) {
         let name = &stored.spec.placement;
         let policy = hub.get(&name.resource().path(&name.namespace, &name.name)).await?;
         units.push((policy.filter(|_| !stored.spec.retired).map(|policy| Policy::parse(&policy)), stored));
     }
     units.sort_by_key(|(policy, stored)| policy.as_ref().map(|policy| policy.precedence(Some(stored.spec.since))));
     let clusters = hub.list(&CLUSTERS, "", "").await?.items;
-    let clusters: Vec<_> = clusters.iter().filter_map(|cluster| Cluster::deserialize(cluster).ok()).collect();
+    let clusters: Vec<Cluster> = clusters.iter().filter_map(|cluster| crate::object::whole(cluster).ok()).collect();
     let Some((key, kind)) = &object else {
         let sections = units.iter().map(|(policy, stored)| of_namespace(policy.as_ref(), stored, &clusters));
         return Ok(sections.collect());

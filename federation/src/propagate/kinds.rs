@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_api::resource::{Verb, table};
 use serde_json::Value;
 
-use crate::rest::{Resource, items, text};
+use crate::client::{Resource, items, text};
 
 pub const NAMESPACE: &str = "namespace";
 pub const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";

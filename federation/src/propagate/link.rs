@@ -18,7 +18,8 @@ use super::render::{self, Target};
 use super::report::State;
 use super::template::remove;
 use super::{FIELD_MANAGER, Hub};
-use crate::rest::{Error, Rest, items, text};
+use crate::client::{Client, Error, items, text};
+use crate::object::Meta;
 
 /// Holds `spec.replicas` between the hub's letting go of it and the autoscaler's first write.
 pub(super) const HANDOVER_MANAGER: &str = "quorate-federation-handover";
@@ -94,8 +95,8 @@ pub(super) struct Observed {
 
 impl Observed {
     /// Also returns the text that the digest is taken of.
-    pub(super) fn new(kind: &Kind, mut object: Value) -> (Self, String) {
-        let annotation = |name: &str| object["metadata"]["annotations"][name].as_str().unwrap_or_default();
+    pub(super) fn new(kind: &Kind, mut object: Value) -> Result<(Self, String), Error> {
+        let meta = Meta::of(&object)?;
         let owners = kind.replicas.iter().flat_map(|pointer| {
             let field = format!("/fieldsV1{}", pointer.replace('/', "/f:"));
             items(&object, "/metadata/managedFields").iter().filter(move |entry| entry.pointer(&field).is_some())
@@ -103,18 +104,18 @@ impl Observed {
         let owners: Vec<&str> = owners.map(|entry| text(entry, "/manager")).collect();
         let replicas = kind.replicas.as_ref().and_then(|pointer| object.pointer(pointer)?.as_u64());
         let mut observed = Self {
-            uid: text(&object, "/metadata/uid").into(),
-            resource_version: text(&object, "/metadata/resourceVersion").into(),
-            decision: annotation(render::DECISION).into(),
-            template_uid: annotation(render::TEMPLATE_UID).into(),
-            hub_revision: annotation(render::REVISION).parse().unwrap_or_default(),
+            uid: meta.uid.as_str().into(),
+            resource_version: meta.resource_version.as_str().into(),
+            decision: meta.annotation(render::DECISION).into(),
+            template_uid: meta.annotation(render::TEMPLATE_UID).into(),
+            hub_revision: meta.annotation(render::REVISION).parse().unwrap_or_default(),
             digest: 0,
-            terminating: !object["metadata"]["deletionTimestamp"].is_null(),
-            generation: object["metadata"]["generation"].as_i64().unwrap_or_default(),
+            terminating: meta.is_deleting(),
+            generation: meta.generation,
             replicas: replicas.and_then(|replicas| replicas.try_into().ok()),
             owns_replicas: owners.contains(&FIELD_MANAGER),
             replicas_manager: owners.iter().find(|name| !name.starts_with(FIELD_MANAGER)).map(|name| (*name).into()),
-            marks: Marks::of(kind, &object),
+            marks: Marks::of(kind, &meta, &object),
             status: Value::Null,
         };
         if kind.merges_status {
@@ -125,7 +126,7 @@ impl Observed {
         }
         let content = object.to_string();
         observed.digest = digest(&content);
-        (observed, content)
+        Ok((observed, content))
     }
 
     /// Whether it is a StatefulSet whose retention policy deletes claims.
@@ -251,7 +252,7 @@ pub(super) struct Link {
     pub name: String,
     /// Of the Cluster.
     pub uid: String,
-    pub rest: Rest,
+    pub rest: Client,
     pub hub: Arc<Hub>,
     pub copies: Mutex<Copies>,
     pub wake: Notify,
@@ -272,7 +273,7 @@ pub(super) struct Neighbours<'a> {
 pub(super) type Otherwise<'a> = &'a dyn Fn(&Observed, Neighbours<'_>) -> Want;
 
 impl Link {
-    pub(super) fn new(name: &str, uid: &str, rest: Rest, hub: &Arc<Hub>) -> Self {
+    pub(super) fn new(name: &str, uid: &str, rest: Client, hub: &Arc<Hub>) -> Self {
         let (name, uid, hub) = (name.to_owned(), uid.to_owned(), Arc::clone(hub));
         Self { name, uid, rest, hub, copies: Mutex::default(), wake: Notify::new(), inspect: Notify::new() }
     }
@@ -351,7 +352,8 @@ impl Link {
     pub(super) fn observe(&self, kind: &Kind, object: Value, exists: bool, listed: bool) {
         let key = ObjectKey::of(&kind.id, &object);
         let is_marked = self.is_source_of(&key, &object);
-        let (observed, content) = Observed::new(kind, object);
+        // What was seen before stays, and its resourceVersion fails the precondition of any write.
+        let Ok((observed, content)) = Observed::new(kind, object) else { return };
         let (uid, revision) = (digest(&observed.uid), observed.resource_version.parse().unwrap_or(u64::MAX));
         let copies = &mut *self.copies.lock();
         let entry = match copies.entries.get_mut(&key) {
@@ -376,7 +378,7 @@ impl Link {
         }
         let replan = entry.want == Want::Undecided || changed && entry.target().is_none();
         if changed {
-            let now = self.rest.env.clock.now();
+            let now = self.rest.env().clock.now();
             let at = entry.written.map_or(now, |written| written + REPAIR_INTERVAL);
             copies.retry(&key, at);
             self.wake.notify_one();

@@ -4,8 +4,9 @@ use serde_json::Value;
 
 use super::kinds::{self, Kind};
 use super::{FIELD_MANAGER, render};
+use crate::client::{items, text};
 use crate::fencing::{self, NO_PODS_ANNOTATION};
-use crate::rest::{items, text};
+use crate::object::Meta;
 
 pub(super) const ADOPTED: &str = "adopted";
 pub(super) const CREATED: &str = "created";
@@ -45,8 +46,8 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    pub(super) fn of(kind: &Kind, object: &Value) -> Self {
-        let annotation = |name: &str| object["metadata"]["annotations"][name].as_str().unwrap_or_default();
+    pub(super) fn of(kind: &Kind, meta: &Meta, object: &Value) -> Self {
+        let annotation = |name: &str| meta.annotation(name);
         let is_client = |entry: &Value| {
             let manager = text(entry, "/manager");
             entry["subresource"].is_null() && !COMPONENTS.iter().any(|component| manager.contains(component))
@@ -65,7 +66,7 @@ impl Marks {
             was_stopped: annotation(render::HASH) == STOPPED,
             is_idle: stop_field(kind).is_some_and(|(field, stopped)| object["spec"][field] == stopped),
             is_fenced: fencing::is_decorated(object),
-            has_finalizers: !items(object, "/metadata/finalizers").is_empty(),
+            has_finalizers: !meta.finalizers.is_empty(),
             runs_no_pods: annotation(NO_PODS_ANNOTATION) == "true",
             scale: scale.and_then(|(replicas, generation)| Some((replicas.parse().ok()?, generation.parse().ok()?))),
             seen_revision: revision(render::SEEN_REVISION).max(revision(render::REVISION)),

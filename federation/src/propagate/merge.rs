@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::template::{Template, is_finished, remove};
-use crate::rest::{items, text};
+use crate::client::{items, text};
 
 const REPLICA_COUNTS: [&str; 5] =
     ["updatedReplicas", "readyReplicas", "availableReplicas", "currentReplicas", "fullyLabeledReplicas"];

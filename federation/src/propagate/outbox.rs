@@ -8,9 +8,9 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 
 use super::kinds::ObjectKey;
+use crate::client::Error;
 use crate::placement::policy::PolicyName;
 use crate::placement::record::Record;
-use crate::rest::Error;
 
 const WRITES_MAX: usize = 16;
 

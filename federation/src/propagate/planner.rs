@@ -17,24 +17,25 @@ use std::time::Duration;
 
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
-use serde::Deserialize;
 use serde_json::Value;
 
 use self::members::Peer;
+use super::deletion::Safeguards;
 use super::kinds::{DEFINITIONS, ObjectKey};
 use super::outbox::{Outbox, Slot, Written};
 use super::report::Report;
 use super::store::Store;
 use super::{Dirty, Hub, restore};
+use crate::client::{Client, Error, Resource};
 use crate::members::Members;
+use crate::object::{self, Meta};
 use crate::placement::decide::Note;
 use crate::placement::decision;
 use crate::placement::fleet::Fleet;
-use crate::placement::policy::{Policy, PolicyName, Safeguards};
+use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
 use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, PLACEMENTS};
-use crate::rest::{Error, Resource, Rest};
-use crate::watch::{Cache, Source};
+use crate::watcher::{Cache, Source};
 
 /// How often timers are checked: failover, failback and moves.
 const TICK: Duration = Duration::from_millis(500);
@@ -94,6 +95,10 @@ pub(super) struct Planner {
     /// The last status written for each policy.
     policy_statuses: BTreeMap<PolicyName, Value>,
     units: BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>>,
+    /// The names of the stored decisions that do not decode. Replacing one could move or delete its copies.
+    undecodable: BTreeSet<String>,
+    /// Watched only to notice that a user has deleted one of those.
+    decisions: Option<Cache>,
     /// For an object that several policies claim at one priority: the winner, and the others.
     conflicts: BTreeMap<ObjectKey, (PolicyName, Vec<PolicyName>)>,
     /// For each definition, the clusters that were sent objects of its kind, and by which decision.
@@ -115,22 +120,26 @@ fn watch_policies(hub: &Arc<Hub>, resource: Resource, scope: &Scope) -> Cache {
 
 impl Planner {
     /// Reads the stored decisions. They are not watched: the leader is their only writer.
-    pub(super) async fn load(rest: &Rest, members: &Members, scope: &Scope) -> Result<Self, Error> {
+    pub(super) async fn load(rest: &Client, members: &Members, scope: &Scope) -> Result<Self, Error> {
         let hub = Arc::new(Hub::new(rest).await?);
         let mut units: BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>> = BTreeMap::new();
+        let mut undecodable = BTreeSet::new();
         for object in rest.list(&DECISIONS, "", "").await?.items {
-            let Ok(stored) = Record::deserialize(&object["spec"]) else { continue };
+            let (Ok(meta), Ok(stored)) = (Meta::of(&object), object::spec::<Record>(&object)) else {
+                undecodable.insert(crate::watcher::key(&object).1);
+                continue;
+            };
             let (namespace, policy) = (stored.namespace.as_str().into(), stored.placement.clone());
             let unit = Unit {
                 name: decision::name(&policy, &stored.namespace).into(),
-                generation: object["metadata"]["generation"].as_i64().unwrap_or_default(),
+                generation: meta.generation,
                 moving: stored.moving.then(|| members.now()),
                 decision: Some(stored),
-                report: Report::deserialize(&object["status"]).unwrap_or_default(),
+                report: object::status(&object).unwrap_or_default(),
                 reported: true,
                 ..Unit::default()
             };
-            if object["metadata"]["name"] == *unit.name {
+            if meta.name == *unit.name {
                 units.entry(namespace).or_default().insert(policy, unit);
             }
         }
@@ -156,6 +165,8 @@ impl Planner {
             published_review: None,
             policy_statuses: BTreeMap::new(),
             units,
+            decisions: (!undecodable.is_empty()).then(|| Cache::start(scope, Source::new(rest, DECISIONS), |_| {})),
+            undecodable,
             conflicts: BTreeMap::new(),
             needed: BTreeMap::new(),
             dirty: Dirty::default(),
@@ -179,7 +190,7 @@ impl Planner {
 
     pub(super) async fn run(&mut self) {
         let (hub, mut members) = (Arc::clone(&self.hub), self.members.subscribe());
-        let clock = &hub.rest.env.clock;
+        let clock = &hub.rest.env().clock;
         self.synchronize().await;
         let started = clock.now();
         let (mut next_tick, mut next_report, mut warm) = (started, started, false);
@@ -221,6 +232,7 @@ impl Planner {
             self.tend_tombstones();
         }
         if is_tick {
+            self.forget_undecodable();
             self.unblock_policies();
             self.follow_anchor();
             self.review_restore();
@@ -278,7 +290,7 @@ impl Planner {
         if std::mem::take(&mut self.dirty.all_policies) {
             let objects = self.placements.all().into_iter().chain(self.cluster_placements.all());
             let names = objects
-                .map(|object| crate::watch::key(&object))
+                .map(|object| crate::watcher::key(&object))
                 .map(|(namespace, name)| PolicyName { namespace, name });
             self.dirty.policies.extend(names.chain(self.policies.keys().cloned()));
         }

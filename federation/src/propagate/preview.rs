@@ -5,21 +5,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use http::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::deletion::Safeguards;
 use super::kinds::{self, DEFINITIONS, Kind};
 use super::marks;
 use super::mistakes::{is_mistake, unused};
 use super::template::Template;
+use crate::client::{Client, Error, Request, text};
 use crate::cluster::{CLUSTERS, Cluster, Taint, TaintEffect};
+use crate::object;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Fleet, Health};
-use crate::placement::policy::{Policy, PolicyName, Safeguards};
+use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::{Record, Stateful};
 use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, DRAIN_TAINT, PLACEMENTS, REBALANCE_ANNOTATION};
-use crate::rest::{Error, Rest, escape, text};
 
 const BOTH_RUN: &str = "holds data; both copies run";
 
@@ -50,17 +50,17 @@ struct Unit {
 
 impl Preview {
     /// If `manager` applied this Placement. The hub validates it.
-    pub async fn place(hub: &Rest, manager: &str, placement: &Value) -> Result<Self, Error> {
+    pub async fn place(hub: &Client, manager: &str, placement: &Value) -> Result<Self, Error> {
         let mut world = World::read(hub).await?;
         let name = text(placement, "/metadata/name");
-        let path = format!("{}?dryRun=All&force=true&fieldManager={}", PLACEMENTS.path(name, name), escape(manager));
-        let applied = hub.request(Method::PATCH, &path, Some(("application/apply-patch+yaml", placement))).await?;
+        let request = Request::apply(&PLACEMENTS.path(name, name), manager, placement).query("dryRun", "All");
+        let applied = hub.request(&request).await?;
         world.after.insert(Policy::parse(&applied).name, applied);
         world.compare(hub, [name.to_owned()].into()).await
     }
 
     /// If the cluster were drained, or no longer were.
-    pub async fn drain(hub: &Rest, cluster: &str, is_drained: bool) -> Result<Self, Error> {
+    pub async fn drain(hub: &Client, cluster: &str, is_drained: bool) -> Result<Self, Error> {
         let mut world = World::read(hub).await?;
         if let Some(candidate) = world.fleet.clusters.get_mut(cluster) {
             let taint = Taint { key: DRAIN_TAINT.to_owned(), value: String::new(), effect: TaintEffect::NoExecute };
@@ -72,10 +72,10 @@ impl Preview {
     }
 
     /// If these policies were rebalanced.
-    pub async fn rebalance(hub: &Rest, policies: &[PolicyName]) -> Result<Self, Error> {
+    pub async fn rebalance(hub: &Client, policies: &[PolicyName]) -> Result<Self, Error> {
         let mut world = World::read(hub).await?;
         for (_, object) in world.after.iter_mut().filter(|(name, _)| policies.contains(name)) {
-            object["metadata"]["annotations"][REBALANCE_ANNOTATION] = json!(hub.env.clock.wall().to_string());
+            object["metadata"]["annotations"][REBALANCE_ANNOTATION] = json!(hub.env().clock.wall().to_string());
         }
         let concerned = world.records.iter().filter(|record| policies.contains(&record.placement));
         world.compare(hub, concerned.map(|record| record.namespace.clone()).collect()).await
@@ -83,24 +83,24 @@ impl Preview {
 }
 
 impl World {
-    async fn read(hub: &Rest) -> Result<Self, Error> {
+    async fn read(hub: &Client) -> Result<Self, Error> {
         let mut before = BTreeMap::new();
         for resource in [PLACEMENTS, CLUSTER_PLACEMENTS] {
             before.extend(hub.list(&resource, "", "").await?.items.into_iter().map(|it| (Policy::parse(&it).name, it)));
         }
         let clusters = hub.list(&CLUSTERS, "", "").await?.items;
-        let clusters = clusters.iter().filter_map(|it| Cluster::deserialize(it).ok()).filter(|it| !it.is_leaving());
+        let clusters = clusters.iter().filter_map(|it| object::whole::<Cluster>(it).ok()).filter(|it| !it.is_leaving());
         let candidates = clusters.map(|cluster| {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
             Candidate::new(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
         });
         let fleet = Fleet::new(candidates.collect(), false);
         let records = hub.list(&DECISIONS, "", "").await?.items;
-        let records = records.iter().filter_map(|stored| Record::deserialize(&stored["spec"]).ok()).collect();
+        let records = records.iter().filter_map(|stored| object::spec(stored).ok()).collect();
         Ok(Self { after: before.clone(), before, fleet, records })
     }
 
-    async fn compare(&self, hub: &Rest, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
+    async fn compare(&self, hub: &Client, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
         let mut preview = Preview::default();
         for (namespace, templates) in templates(hub, &namespaces).await? {
             let before = self.units(&self.before, &namespace, &templates);
@@ -181,7 +181,7 @@ impl World {
     }
 }
 
-async fn templates(hub: &Rest, namespaces: &BTreeSet<String>) -> Result<BTreeMap<String, Vec<Arc<Template>>>, Error> {
+async fn templates(hub: &Client, namespaces: &BTreeSet<String>) -> Result<BTreeMap<String, Vec<Arc<Template>>>, Error> {
     let mut found: BTreeMap<String, Vec<Arc<Template>>> = BTreeMap::new();
     let definitions = hub.list(&DEFINITIONS, "", "").await?.items;
     let only = namespaces.first().filter(|_| namespaces.len() == 1).map_or("", String::as_str);

@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use super::kinds::{ObjectKey, within};
 use super::link::{Copies, Entry, Kept, Listing, Step, Surplus, Want};
 use super::merge::{self, Part};
+use crate::client::{condition, items};
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::Policy;
-use crate::rest::{condition, items};
 
 /// The most copies that one status lists.
 const COPIES_MAX: usize = 200;

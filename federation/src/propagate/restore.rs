@@ -6,12 +6,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::FIELD_MANAGER;
 use super::deletion::CONFIG_MAPS;
-use crate::rest::{Error, Rest, text};
-use crate::watch::{Cache, Source};
+use crate::client::{Client, Error, text};
+use crate::object;
+use crate::watcher::{Cache, Source};
 
 const NAMESPACE: &str = "kube-system";
 const ANCHOR: &str = "quorate-federation-anchor";
@@ -20,6 +22,22 @@ const LABEL: &str = "federation.quorate.io/restore";
 const ANCHOR_LABEL: &str = "federation.quorate.io/anchor";
 /// What a restore adds to every revision by default. It is the only sign in a backup from before the anchor.
 const DEFAULT_BUMP: u64 = 1_000_000_000;
+
+/// The data of the second ConfigMap.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Data {
+    anchor: String,
+    restored: String,
+    released: String,
+    accepted: String,
+    noticed: String,
+    reviewed: String,
+    held: String,
+    unlisted: String,
+    changes: String,
+    token: String,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Restore {
@@ -40,14 +58,14 @@ pub(super) struct Restore {
 
 impl Restore {
     /// `revision` is the hub's present one.
-    pub(super) async fn load(hub: &Rest, revision: u64) -> Result<Self, Error> {
+    pub(super) async fn load(hub: &Client, revision: u64) -> Result<Self, Error> {
         let anchor = match hub.get(&CONFIG_MAPS.path(NAMESPACE, ANCHOR)).await? {
             Some(anchor) => anchor,
             None => write_anchor(hub).await?,
         };
-        let stored = hub.get(&path()).await?.unwrap_or_default();
+        let stored: Data = object::data(&hub.get(&path()).await?.unwrap_or_default())?;
         let restore = Self::new(text(&anchor, "/metadata/resourceVersion"), &stored, revision);
-        if text(&stored, "/data/anchor") != restore.anchor {
+        if stored.anchor != restore.anchor {
             let mut object = restore.object(&Review::default());
             object["data"]["reviewed"] = json!((!restore.happened).to_string());
             store(hub, &object).await?;
@@ -55,14 +73,14 @@ impl Restore {
         Ok(restore)
     }
 
-    fn new(anchor: &str, stored: &Value, revision: u64) -> Self {
+    fn new(anchor: &str, stored: &Data, revision: u64) -> Self {
         let mut restore = Self { anchor: anchor.to_owned(), ..Self::default() };
-        match text(stored, "/data/anchor") {
+        match stored.anchor.as_str() {
             recorded if recorded == anchor => {
-                restore.happened = stored["data"]["restored"] == "true";
-                restore.released = words(stored, "/data/released").collect();
-                restore.accepted = text(stored, "/data/accepted").parse().unwrap_or_default();
-                restore.noticed = text(stored, "/data/noticed").parse().unwrap_or_default();
+                restore.happened = stored.restored == "true";
+                restore.released = words(&stored.released).collect();
+                restore.accepted = stored.accepted.parse().unwrap_or_default();
+                restore.noticed = stored.noticed.parse().unwrap_or_default();
             }
             "" => restore.happened = revision >= DEFAULT_BUMP,
             _ => restore.happened = true,
@@ -127,31 +145,34 @@ pub struct Review {
 
 impl Review {
     /// `None` until a leader of the hub has looked at the members since the last restore.
-    pub async fn read(hub: &Rest) -> Result<Option<Self>, Error> {
+    pub async fn read(hub: &Client) -> Result<Option<Self>, Error> {
         let anchor = hub.get(&CONFIG_MAPS.path(NAMESPACE, ANCHOR)).await?;
-        let stored = hub.get(&path()).await?.unwrap_or_default();
-        let review = Self::of(&stored);
-        let is_current = anchor.is_some_and(|it| it["metadata"]["resourceVersion"] == stored["data"]["anchor"]);
-        Ok((is_current && stored["data"]["reviewed"] == "true").then_some(review))
+        let stored: Data = object::data(&hub.get(&path()).await?.unwrap_or_default())?;
+        let is_current = anchor.is_some_and(|it| it["metadata"]["resourceVersion"] == stored.anchor);
+        Ok((is_current && stored.reviewed == "true").then(|| Self::new(stored)))
     }
 
     /// The hub ignores a token that is not that of its present list.
-    pub async fn confirm(hub: &Rest, token: &str) -> Result<(), Error> {
+    pub async fn confirm(hub: &Client, token: &str) -> Result<(), Error> {
         hub.patch(&path(), &json!({"data": {"confirm": token}})).await.map(drop)
     }
 
     pub(crate) fn of(stored: &Value) -> Self {
+        Self::new(object::data(stored).unwrap_or_default())
+    }
+
+    fn new(stored: Data) -> Self {
         Self {
-            held: words(stored, "/data/held").collect(),
-            unlisted: words(stored, "/data/unlisted").collect(),
-            changes: text(stored, "/data/changes").lines().map(str::to_owned).collect(),
-            token: text(stored, "/data/token").to_owned(),
+            held: words(&stored.held).collect(),
+            unlisted: words(&stored.unlisted).collect(),
+            changes: stored.changes.lines().map(str::to_owned).collect(),
+            token: stored.token,
         }
     }
 }
 
-fn words<'a>(stored: &'a Value, pointer: &str) -> impl Iterator<Item = String> + use<'a> {
-    text(stored, pointer).split(',').filter(|word| !word.is_empty()).map(str::to_owned)
+fn words(list: &str) -> impl Iterator<Item = String> {
+    list.split(',').filter(|word| !word.is_empty()).map(str::to_owned)
 }
 
 fn path() -> String {
@@ -159,15 +180,15 @@ fn path() -> String {
 }
 
 /// Selects the one ConfigMap that carries the [`Review`].
-pub(crate) fn source(hub: &Rest) -> Source {
+pub(crate) fn source(hub: &Client) -> Source {
     Source::new(hub, CONFIG_MAPS).namespace(NAMESPACE).labels(LABEL)
 }
 
-pub(super) fn anchor_source(hub: &Rest) -> Source {
+pub(super) fn anchor_source(hub: &Client) -> Source {
     Source::new(hub, CONFIG_MAPS).namespace(NAMESPACE).labels(ANCHOR_LABEL)
 }
 
-pub(super) async fn write_anchor(hub: &Rest) -> Result<Value, Error> {
+pub(super) async fn write_anchor(hub: &Client) -> Result<Value, Error> {
     let metadata = json!({"name": ANCHOR, "labels": {ANCHOR_LABEL: "true"}});
     let anchor = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
     hub.apply(&CONFIG_MAPS.path(NAMESPACE, ANCHOR), FIELD_MANAGER, &anchor).await
@@ -177,7 +198,7 @@ pub(super) fn find_anchor(anchors: &Cache) -> Option<Arc<Value>> {
     anchors.get(NAMESPACE, ANCHOR)
 }
 
-pub(super) async fn store(hub: &Rest, object: &Value) -> Result<(), Error> {
+pub(super) async fn store(hub: &Client, object: &Value) -> Result<(), Error> {
     hub.apply(&path(), FIELD_MANAGER, object).await.map(drop)
 }
 
@@ -188,13 +209,13 @@ mod tests {
     #[test]
     fn a_restore_holds_every_member_and_an_upgrade_or_a_new_leader_holds_no_more() {
         let holds = |anchor, stored: &Value, revision| {
-            ["eu", "us"].map(|uid| Restore::new(anchor, stored, revision).holds(uid))
+            ["eu", "us"].map(|uid| Restore::new(anchor, &object::data(stored).unwrap(), revision).holds(uid))
         };
         assert_eq!(holds("900", &Value::Null, 901), [false, false], "an upgrade");
         assert_eq!(holds("1000000900", &Value::Null, 1_000_000_901), [true, true], "a backup of an earlier release");
-        let stored = Restore::new("5", &Value::Null, 6).object(&Review::default());
+        let stored = Restore::new("5", &Data::default(), 6).object(&Review::default());
         assert_eq!(holds("5", &stored, 2_000_000_000), [false, false]);
-        let mut restored = Restore::new("15", &stored, 30);
+        let mut restored = Restore::new("15", &object::data(&stored).unwrap(), 30);
         restored.released.insert("eu".to_owned());
         let stored = restored.object(&Review::default());
         assert_eq!(holds("15", &stored, 40), [false, true], "the next leader");

@@ -3,27 +3,26 @@
 //! The dry run is a create, because an override may set a field that cannot be changed on the template, such as a
 //! claim's storage class. A valid object gets as far as the storage, which finds that its name is taken.
 
-use http::Method;
 use serde_json::Value;
 
 use super::render::Target;
-use crate::rest::{Error, Rest, text};
+use crate::client::{Client, Error, Request, reworded, text};
 
 /// Why the hub refuses the copy, with the next step.
-pub(super) async fn violation(hub: &Rest, target: &Target, copy: &Value) -> Result<Option<String>, Error> {
+pub(super) async fn violation(hub: &Client, target: &Target, copy: &Value) -> Result<Option<String>, Error> {
     let kind = &target.template.kind;
     let collection = kind.resource.collection(text(copy, "/metadata/namespace"));
     let path = format!("{collection}?dryRun=All&fieldValidation=Strict");
-    let Err(error) = hub.request(Method::POST, &path, Some(("application/json", copy))).await else { return Ok(None) };
-    match error.code {
+    let Err(error) = hub.request(&Request::post(&path, copy)).await else { return Ok(None) };
+    match error.code() {
         // The hub would check addresses and node ports against its own ranges and allocations.
-        422 if &*kind.id == "service" => Ok(None),
-        400 | 413 | 422 => {
+        Some(422) if &*kind.id == "service" => Ok(None),
+        Some(400 | 413 | 422) => {
             let indexes: Vec<_> = target.overrides.iter().map(|(index, _)| index.to_string()).collect();
             Ok(Some(format!("spec.overrides[{}]: correct what the hub refuses: {error}", indexes.join(","))))
         }
         // Quotas, and references to objects that only the member has, are the member's to check.
-        403 | 404 | 409 => Ok(None),
-        code => Err(Error { code, message: format!("the hub cannot check the overrides: {error}") }),
+        Some(403 | 404 | 409) => Ok(None),
+        _ => Err(reworded(&error, format!("the hub cannot check the overrides: {error}"))),
     }
 }

@@ -12,9 +12,9 @@ use super::Hub;
 use super::deletion::{self, Tombstone};
 use super::kinds::{Kind, ObjectKey, within};
 use super::template::Template;
+use crate::client::text;
 use crate::placement::is_system_namespace;
-use crate::rest::text;
-use crate::watch::{self, Event, Source};
+use crate::watcher::{self, Event, Source};
 
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
@@ -77,7 +77,7 @@ impl Store {
             self.watches.insert(id, (Arc::clone(&kind), scope.clone()));
             scope.spawn_until_cancelled("watch templates", async move {
                 let source = Source::new(&shared.hub.rest, kind.resource.clone());
-                watch::run(&source, &mut |event| shared.receive(&kind, event)).await;
+                watcher::run(&source, &mut |event| shared.receive(&kind, event)).await;
             });
         }
     }

@@ -6,10 +6,10 @@ use serde_json::{Map, Value, json};
 
 use super::LOCAL_LABEL;
 use super::kinds::{self, Kind, ObjectKey};
+use crate::client::{items, text};
 use crate::placement::decision::{Assignment, Decision};
 use crate::placement::divide::divide;
 use crate::placement::is_system_namespace;
-use crate::rest::{items, text};
 
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 /// Labels that the hub's API server generated.

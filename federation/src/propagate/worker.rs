@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::watch::Receiver;
 
@@ -15,8 +16,9 @@ use super::kinds::{self, Kind, ObjectKey};
 use super::link::{Copies, Link, Listing, Want};
 use super::write::{self, Task};
 use super::{Catalog, MANAGED_LABEL, claims};
-use crate::rest::{Resource, escape, items, text};
-use crate::watch::{self, Event, Source};
+use crate::client::{Resource, escape, items, text};
+use crate::object::{self, Reference};
+use crate::watcher::{self, Event, Source};
 
 pub(super) const AUTOSCALERS: Resource =
     Resource::new("autoscaling/v2", "horizontalpodautoscalers", "HorizontalPodAutoscaler");
@@ -62,7 +64,7 @@ async fn survey(link: &Link, surveyed: &mut BTreeSet<Arc<str>>) {
                         link.copies.lock().kinds.entry(Arc::clone(&kind.id)).or_insert(Listing::Outstanding);
                         link.wake.notify_one();
                     }
-                    Err(error) if error.code != 403 => link.rest.env.clock.sleep(SURVEY_RETRY).await,
+                    Err(error) if error.code() != Some(403) => link.rest.env().clock.sleep(SURVEY_RETRY).await,
                     _ => break,
                 }
             }
@@ -76,7 +78,7 @@ async fn survey(link: &Link, surveyed: &mut BTreeSet<Arc<str>>) {
 }
 
 async fn work(link: &Link) {
-    let clock = &link.rest.env.clock;
+    let clock = &link.rest.env().clock;
     let mut catalog = link.hub.catalog.subscribe();
     let mut watched: BTreeMap<Arc<str>, (Arc<Kind>, AbortHandle)> = BTreeMap::new();
     let mut watches: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
@@ -169,20 +171,23 @@ async fn watch_copies(link: &Link, kind: Arc<Kind>) {
         Event::Deleted(object) => link.observe(&kind, object, false, false),
         Event::Listed(_) => end_list(link, &kind, &listed.take().unwrap_or_default(), Listing::Done),
         // The watch resumes where it broke off.
-        Event::Failed(error) if error.code == 0 && listed.is_none() => {}
+        Event::Failed(error) if error.is_no_answer() && listed.is_none() => {}
         Event::Failed(error) => {
             listed = Some(BTreeSet::new());
             if error.is_not_found() {
                 return end_list(link, &kind, &BTreeSet::new(), Listing::Failed(error));
             }
-            let listing =
-                if matches!(error.code, 0 | 410 | 429) { Listing::Outstanding } else { Listing::Failed(error) };
+            let listing = if matches!(error.code(), None | Some(410 | 429)) {
+                Listing::Outstanding
+            } else {
+                Listing::Failed(error)
+            };
             let copies = &mut *link.copies.lock();
             copies.kinds.insert(Arc::clone(&kind.id), listing);
             link.report_all(copies);
         }
     };
-    watch::run(&source, &mut sink).await;
+    watcher::run(&source, &mut sink).await;
 }
 
 fn end_list(link: &Link, kind: &Kind, listed: &BTreeSet<ObjectKey>, listing: Listing) {
@@ -208,9 +213,13 @@ fn end_list(link: &Link, kind: &Kind, listed: &BTreeSet<ObjectKey>, listing: Lis
 
 /// The workload that a HorizontalPodAutoscaler scales.
 pub(super) fn scale_target(autoscaler: &Value) -> ObjectKey {
-    let target = &autoscaler["spec"]["scaleTargetRef"];
-    let kind = kinds::id(text(target, "/apiVersion"), text(target, "/kind"));
-    ObjectKey::new(&kind, text(autoscaler, "/metadata/namespace"), text(target, "/name"))
+    #[derive(Default, Deserialize)]
+    #[serde(default, rename_all = "camelCase")]
+    struct Spec {
+        scale_target_ref: Reference,
+    }
+    let target = object::spec::<Spec>(autoscaler).unwrap_or_default().scale_target_ref;
+    ObjectKey::new(&kinds::id(&target.api_version, &target.kind), text(autoscaler, "/metadata/namespace"), &target.name)
 }
 
 async fn watch_autoscalers(link: &Link) {
@@ -233,7 +242,7 @@ async fn watch_autoscalers(link: &Link) {
                 copies.queue.extend(copies.entries.keys().cloned());
             }
             // Autoscalers that cannot be read must not stop every workload.
-            Event::Failed(error) if matches!(error.code, 403 | 404) && copies.autoscalers.is_none() => {
+            Event::Failed(error) if matches!(error.code(), Some(403 | 404)) && copies.autoscalers.is_none() => {
                 copies.autoscalers = Some(BTreeMap::new());
                 copies.queue.extend(copies.entries.keys().cloned());
             }
@@ -241,5 +250,5 @@ async fn watch_autoscalers(link: &Link) {
         }
         link.wake.notify_one();
     };
-    watch::run(&Source::new(&link.rest, AUTOSCALERS), &mut sink).await;
+    watcher::run(&Source::new(&link.rest, AUTOSCALERS), &mut sink).await;
 }

@@ -19,7 +19,7 @@ use super::report::State;
 use super::schema;
 use super::template::remove;
 use super::worker::{AUTOSCALERS, scale_target};
-use crate::rest::{Error, text};
+use crate::client::{Error, Request, text};
 
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -75,22 +75,22 @@ pub(super) async fn perform(link: &Link, mut task: Task) {
         tracing::debug!(%error, cluster = %link.name, object = %task.key, "failed to write a copy");
         let pending = if matches!(task.want, Want::Leave(_)) { State::DeletionPending } else { State::Pending };
         // The client has waited for Retry-After before it returned the error.
-        if error.code == 429 {
+        if error.is_throttled() {
             Done::Unsettled(pending, "the member is busy (HTTP 429); the write is retried".to_owned())
-        } else if matches!(error.code, 0 | 409) && task.failures < QUIET_FAILURES {
+        } else if (error.is_no_answer() || error.is_conflict()) && task.failures < QUIET_FAILURES {
             Done::Unsettled(pending, String::new())
         } else {
             Done::Unsettled(State::Failed, format!("{error}; correct the object, its overrides or the member"))
         }
     });
-    let (key, now) = (&task.key, link.rest.env.clock.now());
+    let (key, now) = (&task.key, link.rest.env().clock.now());
     let (wrote, absent) = (matches!(done, Done::Written(..)), matches!(done, Done::Absent));
     let (verified, unsettled) = match done {
         Done::Verified(hash, digest) => (Some((hash, digest)), None),
         Done::Written(hash, object) => {
-            let digest = Observed::new(&task.kind, object.clone()).0.digest;
+            let digest = Observed::new(&task.kind, object.clone()).map(|(copy, _)| copy.digest);
             link.observe(&task.kind, object, true, false);
-            (Some((hash, digest)), None)
+            (digest.ok().map(|digest| (hash, digest)), None)
         }
         Done::Absent => (None, None),
         Done::Unsettled(state, message) => (None, Some((state, message.into()))),
@@ -112,7 +112,7 @@ pub(super) async fn perform(link: &Link, mut task: Task) {
     if entry.want == task.want {
         entry.failures = if unsettled.is_some() { entry.failures.saturating_add(1) } else { 0 };
         let delay = (RETRY_MIN * (1 << entry.failures.min(10))).min(RETRY_MAX);
-        retry = unsettled.as_ref().map(|_| now + link.rest.env.random.jitter(delay, RETRY_JITTER));
+        retry = unsettled.as_ref().map(|_| now + link.rest.env().random.jitter(delay, RETRY_JITTER));
         entry.surplus = task.surplus;
         entry.outcome = Some(unsettled.unwrap_or((State::Applied, Box::default())));
     }
@@ -141,7 +141,7 @@ async fn attempt(link: &Link, task: &mut Task) -> Result<Done, Error> {
                 Some(target) if !is_ours && !target.adopt => return Ok(foreign(target)),
                 _ => {}
             }
-            let (mut observed, content) = Observed::new(&task.kind, live);
+            let (mut observed, content) = Observed::new(&task.kind, live)?;
             if !is_ours {
                 (observed.template_uid, observed.hub_revision) = (Box::default(), 0);
                 let is_adopted = target.as_ref().is_some_and(|target| target.adopts());
@@ -239,7 +239,8 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     }
     // Without force, a creation does not overwrite a foreign object that has appeared since the lookup.
     let path = format!("{path}?fieldManager={FIELD_MANAGER}&fieldValidation=Strict&force={}", task.copy.is_some());
-    let written = link.rest.request(Method::PATCH, &path, Some(("application/apply-patch+yaml", &body))).await?;
+    let written =
+        link.rest.request(&Request::new(Method::PATCH, &path, Some(("application/apply-patch+yaml", &body)))).await?;
     Ok(Done::Written(hash, written))
 }
 
@@ -251,7 +252,7 @@ async fn autoscaled_field<'a>(link: &Link, task: &'a Task, body: &Value) -> Resu
         // A new autoscaler's first write can arrive before the autoscaler itself does.
         return match link.rest.list(&AUTOSCALERS, &task.key.namespace, "").await {
             Ok(list) => Ok(list.items.iter().any(|found| scale_target(found) == task.key).then_some(pointer)),
-            Err(error) if matches!(error.code, 403 | 404) => Ok(None),
+            Err(error) if matches!(error.code(), Some(403 | 404)) => Ok(None),
             Err(error) => Err(error),
         };
     }

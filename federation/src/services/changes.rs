@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::model::{Endpoint, Port, State};
 use super::{MANAGER, SERVICE_LABEL, SLICE_MANAGER_LABEL, SLICE_SERVICE_LABEL, SLICES, digest, label, name};
-use crate::rest::{self, Resource, Rest, items, text};
-use crate::watch::Key;
+use crate::client::{self, Client, Resource, items, text};
+use crate::watcher::Key;
 
 /// A digest of what was applied. Without it, a field that is no longer wanted would go unnoticed.
 const DIGEST_ANNOTATION: &str = "federation.quorate.io/applied-digest";
@@ -98,7 +98,7 @@ impl Changes {
     ) {
         let previous = items(object, "/status/conditions");
         let render = |it: &Condition| {
-            let mut condition = rest::condition(previous, it.kind, it.status, &it.reason, &it.message, now);
+            let mut condition = client::condition(previous, it.kind, it.status, &it.reason, &it.message, now);
             condition["observedGeneration"] = json!(object["metadata"]["generation"].as_i64().unwrap_or(0));
             condition
         };
@@ -110,7 +110,7 @@ impl Changes {
     }
 
     /// Performs every write, in order, and returns the first failure.
-    pub(super) async fn run(&self, rest: &Rest) -> Result<(), rest::Error> {
+    pub(super) async fn run(&self, rest: &Client) -> Result<(), client::Error> {
         let mut outcome = Ok(());
         for write in &self.writes {
             let result = match write {
@@ -120,7 +120,7 @@ impl Changes {
             };
             match result {
                 // Without a response, the other writes would only wait for their timeouts too.
-                Err(error) if error.code == 0 => return Err(error),
+                Err(error) if error.is_no_answer() => return Err(error),
                 result => outcome = outcome.and(result),
             }
         }

@@ -6,7 +6,7 @@ use quorate_env::Backoff;
 use serde_json::Value;
 
 use super::{MANAGER, label, name};
-use crate::rest::{Error, Resource, Rest};
+use crate::client::{Client, Error, Resource};
 
 pub const EXPORT_DEFINITION: &str = include_str!("../../crds/serviceexports.yaml");
 const IMPORT_DEFINITION: &str = include_str!("../../crds/serviceimports.yaml");
@@ -25,21 +25,20 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(3);
 
 /// Retries until all documents are applied.
-pub(super) async fn install(rest: &Rest, documents: &[&str]) {
-    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env.random.clone());
+pub(super) async fn install(rest: &Client, documents: &[&str]) {
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env().random.clone());
     let mut reported = None;
     while let Err(error) = apply(rest, documents).await {
-        if matches!(error.code, 400..500) && reported.replace(error.code) != Some(error.code) {
+        if matches!(error.code(), Some(400..500)) && reported.replace(error.code()) != Some(error.code()) {
             tracing::warn!(%error, "cannot install the API of multi-cluster services; retrying");
         }
-        rest.env.clock.sleep(backoff.next_delay()).await;
+        rest.env().clock.sleep(backoff.next_delay()).await;
     }
 }
 
-async fn apply(rest: &Rest, documents: &[&str]) -> Result<(), Error> {
+async fn apply(rest: &Client, documents: &[&str]) -> Result<(), Error> {
     for yaml in documents {
-        let document: Value =
-            serde_saphyr::from_str(yaml).map_err(|error| Error { code: 400, message: error.to_string() })?;
+        let document: Value = serde_saphyr::from_str(yaml).map_err(|error| Error::status(400, error.to_string()))?;
         for object in document.as_array().map_or(std::slice::from_ref(&document), Vec::as_slice) {
             let resource = if object["kind"] == "ClusterRole" { CLUSTER_ROLES } else { DEFINITIONS };
             let path = resource.path("", name(object));

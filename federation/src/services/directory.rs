@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::changes::Condition;
 use super::offer::{Nodes, Offer};
 use super::worker::Queue;
-use crate::watch::Key;
+use crate::watcher::Key;
 
 /// The fields of a Cluster that matter to services.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,8 +12,8 @@ use super::import_plan::MAX_PROBED;
 use super::model::{Endpoint, Export, Group, Record, Route, State, count};
 use super::offer::Offer;
 use super::{EXPORTS, RECORDS, SERVICES, digest, gateway_name, merge};
-use crate::rest::items;
-use crate::watch::Key;
+use crate::client::items;
+use crate::watcher::Key;
 
 /// Makes Quorate's service proxy drop connections to the Service's node ports from any other source.
 const SOURCE_RANGES_ANNOTATION: &str = "quorate.io/node-port-source-ranges";
@@ -43,6 +43,9 @@ pub(super) struct Observed<'a> {
 pub(super) fn plan(observed: &Observed<'_>) -> (Changes, Vec<Condition>) {
     let mut changes = Changes::new(observed.key);
     let previous = Record::of(observed.record);
+    // A record that does not decode may hold the exports of a cluster that the hub has not reached.
+    let is_known = previous.is_some() || observed.sites.values().all(|site| site.offers.is_some());
+    let previous = previous.unwrap_or_default();
     let offer = observed.site.offers.as_ref().and_then(|offers| offers.get(observed.key));
     let needs_node_ports = offer.is_some_and(|it| !it.properties.headless) && !observed.site.settings.import_only;
     let record = Record {
@@ -53,7 +56,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> (Changes, Vec<Condition>) {
     gateway(observed, offer, &record, &mut changes);
     if observed.has_namespace && !record.exports.is_empty() {
         changes.ensure(&RECORDS, observed.record, json!({ "metadata": { "name": observed.key.1 }, "spec": record }));
-    } else {
+    } else if is_known {
         changes.remove(&RECORDS, observed.record);
     }
 

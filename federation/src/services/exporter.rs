@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
@@ -15,10 +16,10 @@ use super::model::{Record, Route};
 use super::offer::{self, Nodes};
 use super::worker::{Dirty, Queue, Worker};
 use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, gateway_name, hub_status};
+use crate::client::{Client, Error, Resource, api_client};
 use crate::cluster::Cluster;
 use crate::members::{Member, Members};
-use crate::rest::{Error, Resource, Rest};
-use crate::watch::{self, Source};
+use crate::watcher::{self, Source};
 
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
@@ -26,14 +27,14 @@ const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
 type Shared = Arc<Mutex<Directory>>;
 
 /// Starts the hub's tasks for multi-cluster services in `scope`.
-pub fn start(hub: &Rest, members: &Members, scope: &Scope) {
+pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
     let directory = Shared::default();
     let (rest, roles) = (hub.clone(), &[definitions::ROLES]);
     scope.spawn_until_cancelled("service-roles", async move { definitions::install(&rest, roles).await });
     let status = hub_status::run(hub.clone(), Arc::clone(&directory), scope.clone());
     scope.spawn_lasting_until_cancelled("export-status", status);
 
-    let (mut updates, env, parent) = (members.subscribe(), hub.env.clone(), scope.clone());
+    let (mut updates, env, parent) = (members.subscribe(), hub.env().clone(), scope.clone());
     scope.spawn_until_cancelled("exporters", async move {
         let mut running = BTreeMap::new();
         loop {
@@ -72,7 +73,7 @@ fn follow(
         site.settings = settings;
         if !running.contains_key(name) {
             let scope = parent.child(&format!("services of {name}"));
-            let worker = Worker::new(Rest::new(member.client.clone(), env.clone()), Arc::clone(&site.queue));
+            let worker = Worker::new(api_client(member.client.clone(), env.clone()), Arc::clone(&site.queue));
             scope.spawn_until_cancelled("exporter", run(name.clone(), worker, Arc::clone(shared), scope.clone()));
             running.insert(name.clone(), (member.cluster.metadata.uid.clone(), scope));
             changed = true;
@@ -119,13 +120,13 @@ struct Watches {
     topology: Option<[Mirror; 3]>,
     /// Services and EndpointSlices, once this cluster exports something.
     backends: Option<[Mirror; 2]>,
-    rest: Rest,
+    rest: Client,
     queue: Arc<Queue>,
     scope: Scope,
 }
 
 impl Watches {
-    fn new(rest: &Rest, queue: &Arc<Queue>, scope: Scope) -> Self {
+    fn new(rest: &Client, queue: &Arc<Queue>, scope: Scope) -> Self {
         let [exports, records] =
             [EXPORTS, RECORDS].map(|it| Mirror::start(&scope, Source::new(rest, it), Index::Name, queue));
         Self { exports, records, topology: None, backends: None, rest: rest.clone(), queue: Arc::clone(queue), scope }
@@ -202,18 +203,24 @@ impl Watches {
 
 /// For a cluster that leaves: closes the node ports of its exports and drops the other clusters' endpoints. Its own
 /// exports keep their `clusterset.local` names.
-pub async fn withdraw(member: &Rest) -> Result<(), Error> {
+pub(crate) fn withdraw_from(member: Client) -> BoxFuture<'static, Result<(), Error>> {
+    Box::pin(async move { withdraw(&member).await })
+}
+
+async fn withdraw(member: &Client) -> Result<(), Error> {
     for object in member.list(&RECORDS, "", "").await?.items {
-        let key = watch::key(&object);
+        let key = watcher::key(&object);
         let gateway = member.get(&SERVICES.path(&key.0, &gateway_name(&key.1))).await?;
-        let (mut record, mut changes) = (Record::of(Some(&object)), Changes::new(&key));
-        record.exports.retain(|export| export.route == Route::Local);
-        record.admitted.clear();
+        let mut changes = Changes::new(&key);
         changes.remove(&SERVICES, gateway.as_ref());
-        if record.exports.is_empty() {
-            changes.remove(&RECORDS, Some(&object));
-        } else {
-            changes.ensure(&RECORDS, Some(&object), json!({ "metadata": { "name": key.1 }, "spec": record }));
+        if let Some(mut record) = Record::of(Some(&object)) {
+            record.exports.retain(|export| export.route == Route::Local);
+            record.admitted.clear();
+            if record.exports.is_empty() {
+                changes.remove(&RECORDS, Some(&object));
+            } else {
+                changes.ensure(&RECORDS, Some(&object), json!({ "metadata": { "name": key.1 }, "spec": record }));
+            }
         }
         changes.run(member).await?;
     }

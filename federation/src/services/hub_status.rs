@@ -12,13 +12,13 @@ use super::changes::{Changes, Condition};
 use super::directory::{Directory, Site};
 use super::mirror::{Index, Mirror};
 use super::worker::Worker;
-use crate::rest::Rest;
-use crate::watch::{Key, Source};
+use crate::client::Client;
+use crate::watcher::{Key, Source};
 
 /// Clusters that one message names.
 const MAX_NAMED: usize = 10;
 
-pub(super) async fn run(hub: Rest, directory: Arc<Mutex<Directory>>, scope: Scope) {
+pub(super) async fn run(hub: Client, directory: Arc<Mutex<Directory>>, scope: Scope) {
     let queue = Arc::clone(&directory.lock().hub_queue);
     let exports = Mirror::start(&scope, Source::new(&hub, EXPORTS), Index::Name, &queue);
     let mut worker = Worker::new(hub, queue);

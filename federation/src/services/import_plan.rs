@@ -11,8 +11,8 @@ use super::model::{Export, Group, Port, Properties, Record, Route, State, groups
 use super::probe::{Health, Target};
 use super::tiers::{self, Capacity, Tier};
 use super::{IMPORTS, SERVICES, import_name, name};
-use crate::rest::{items, text};
-use crate::watch::Key;
+use crate::client::{items, text};
+use crate::watcher::Key;
 
 /// Endpoints of one export that are probed. The others are up while any of these is.
 pub(super) const MAX_PROBED: usize = 16;

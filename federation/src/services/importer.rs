@@ -13,11 +13,11 @@ use super::model::Record;
 use super::probe::Prober;
 use super::worker::{Queue, Worker};
 use super::{IMPORTS, RECORDS, SERVICES, SLICES};
-use crate::rest::Rest;
-use crate::watch::Source;
+use crate::client::Client;
+use crate::watcher::Source;
 
 /// Imports services into the cluster behind `rest`. Ends only by being dropped; its watches end with `scope`.
-pub fn import(rest: Rest, scope: Scope) -> BoxFuture<'static, ()> {
+pub(crate) fn run_import(rest: Client, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let queue = Arc::<Queue>::default();
         let mut worker = Worker::new(rest.clone(), Arc::clone(&queue));
@@ -39,7 +39,7 @@ pub fn import(rest: Rest, scope: Scope) -> BoxFuture<'static, ()> {
             worker.next().await;
         }
 
-        let mut prober = Prober::new(&queue, &rest.env, &scope);
+        let mut prober = Prober::new(&queue, rest.env(), &scope);
         queue.push_all();
         loop {
             let mut dirty = worker.next().await;
@@ -49,7 +49,8 @@ pub fn import(rest: Rest, scope: Scope) -> BoxFuture<'static, ()> {
             let (now, mut plans) = (rest.now(), Vec::new());
             for key in &dirty.keys {
                 let object = records.get(key);
-                let record = Record::of(object.as_deref());
+                // A newer hub may have written it. The import stays as it is.
+                let Some(record) = Record::of(object.as_deref()) else { continue };
                 plans.push(import_plan::plan(&Observed {
                     key,
                     object: object.as_deref(),

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::worker::Queue;
 use super::{SERVICE_LABEL, SLICE_SERVICE_LABEL, label, name};
-use crate::watch::{self, Event, Key, Source};
+use crate::watcher::{self, Event, Key, Source};
 
 /// How the objects of a watch relate to services.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ impl Mirror {
         let mirror = Self(Arc::default());
         let (content, queue) = (Arc::clone(&mirror.0), Arc::clone(queue));
         scope.spawn_until_cancelled(&format!("watch {}", source.resource.plural), async move {
-            watch::run(&source, &mut move |event| content.lock().update(event, index, &queue)).await;
+            watcher::run(&source, &mut move |event| content.lock().update(event, index, &queue)).await;
         });
         mirror
     }
@@ -95,7 +95,7 @@ impl Content {
             }
             Event::Changed(object) => self.put(object, index),
             Event::Deleted(object) => {
-                self.remove(&watch::key(&object)).map(|(service, _)| service).into_iter().collect()
+                self.remove(&watcher::key(&object)).map(|(service, _)| service).into_iter().collect()
             }
         };
         for service in changed {
@@ -108,12 +108,12 @@ impl Content {
 
     /// Returns the services whose objects have changed.
     fn put(&mut self, object: Value, index: Index) -> Vec<Key> {
-        let key = watch::key(&object);
+        let key = watcher::key(&object);
         let (service, object) = match index {
-            Index::Name => (key.clone(), watch::trim(object)),
+            Index::Name => (key.clone(), watcher::trim(object)),
             Index::Service => {
                 let service = label(&object, SERVICE_LABEL).or_else(|| label(&object, SLICE_SERVICE_LABEL));
-                ((key.0.clone(), service.unwrap_or_else(|| name(&object)).to_owned()), watch::trim(object))
+                ((key.0.clone(), service.unwrap_or_else(|| name(&object)).to_owned()), watcher::trim(object))
             }
             Index::All(project) => (key.clone(), Arc::new(project(&object))),
         };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{SLICE_SERVICE_LABEL, label};
-use crate::rest::{items, text};
+use crate::client::{items, text};
 
 /// The most endpoints that the API allows in one EndpointSlice.
 const MAX_GROUP: usize = 1000;
@@ -25,9 +25,9 @@ pub(super) struct Record {
 }
 
 impl Record {
-    /// The spec of a ClusterSetService. One that does not decode has no exports.
-    pub(super) fn of(object: Option<&Value>) -> Self {
-        object.and_then(|object| Self::deserialize(&object["spec"]).ok()).unwrap_or_default()
+    /// The spec of a ClusterSetService. A missing one has no exports; `None` if it does not decode.
+    pub(super) fn of(object: Option<&Value>) -> Option<Self> {
+        crate::object::spec(object.unwrap_or(&Value::Null)).ok()
     }
 }
 

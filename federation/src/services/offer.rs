@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::changes::{Condition, named};
 use super::model::{Group, Port, Properties, groups_of};
 use super::{SPILL_OVER_ANNOTATION, SpillOver, gateway_name, name};
-use crate::rest::{items, text};
+use crate::client::{items, text};
 
 /// On a Node: the address at which other clusters reach it, if that is neither its external nor its internal address.
 const ADDRESS_ANNOTATION: &str = "federation.quorate.io/address";

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::worker::Queue;
-use crate::watch::Key;
+use crate::watcher::Key;
 
 const INTERVAL: Duration = Duration::from_millis(450);
 const TIMEOUT: Duration = Duration::from_millis(600);

@@ -11,8 +11,8 @@ use super::model::Record;
 use super::offer::{self, Nodes};
 use super::probe::History;
 use super::{SpillOver, export_plan, gateway_name, import_name, import_plan, name};
-use crate::rest::{items, text};
-use crate::watch::Key;
+use crate::client::{items, text};
+use crate::watcher::Key;
 
 const NOW: &str = "2026-01-01T00:00:00Z";
 
@@ -116,7 +116,7 @@ impl World {
     /// What the importer applies while the probes of `down` fail.
     fn imported(&self, cluster: &str, down: &[&str]) -> Vec<Value> {
         let object = self.record(cluster);
-        let record = Record::of(Some(&object));
+        let record = Record::of(Some(&object)).unwrap();
         let targets = import_plan::targets(&record).into_iter();
         let health = targets.map(|it| (it.clone(), Some(!down.contains(&it.address.to_string().as_str())))).collect();
         let changes = import_plan::plan(&import_plan::Observed {
@@ -229,9 +229,18 @@ fn exports_of_a_cluster_that_the_hub_has_not_reached_are_kept() {
     let (writes, _) = world.hub_writes("paris", Some(&before));
     assert_eq!(writes.iter().map(name).collect::<Vec<_>>(), [gateway_name("web")], "the record is unchanged");
     world.0.remove("rome");
-    let after = Record::of(world.hub_writes("paris", Some(&before)).0.last());
+    let after = Record::of(world.hub_writes("paris", Some(&before)).0.last()).unwrap();
     assert_eq!(after.exports.iter().map(|export| &export.cluster).collect::<Vec<_>>(), ["paris", "ohio"]);
     assert_eq!(after.admitted.keys().collect::<Vec<_>>(), ["ohio"]);
+}
+
+#[test]
+fn a_record_that_does_not_decode_is_not_taken_for_an_empty_one() {
+    assert_eq!(Record::of(Some(&json!({"spec": {"exports": [{"route": "Tunnel"}]}}))), None);
+    assert_eq!(
+        [Record::of(None), Record::of(Some(&json!({"spec": {"exports": null}})))],
+        [0, 1].map(|_| Some(Record::default()))
+    );
 }
 
 #[test]

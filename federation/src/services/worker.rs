@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::changes::Changes;
-use crate::rest::{Error, Rest};
-use crate::watch::Key;
+use crate::client::{Client, Error};
+use crate::watcher::Key;
 
 /// Services whose writes to one cluster are in flight at once.
 const CONCURRENT_WRITES: usize = 16;
@@ -47,7 +47,7 @@ impl Queue {
 
 #[derive(Debug)]
 pub(super) struct Worker {
-    pub rest: Rest,
+    pub rest: Client,
     pub queue: Arc<Queue>,
     failed: BTreeMap<Key, Error>,
     backoff: Backoff,
@@ -55,14 +55,14 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub(super) fn new(rest: Rest, queue: Arc<Queue>) -> Self {
-        let backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env.random.clone());
+    pub(super) fn new(rest: Client, queue: Arc<Queue>) -> Self {
+        let backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env().random.clone());
         Self { rest, queue, failed: BTreeMap::new(), backoff, retry_at: None }
     }
 
     /// Waits for a change, or until failed writes are due again.
     pub(super) async fn next(&mut self) -> Dirty {
-        let clock = &self.rest.env.clock;
+        let clock = &self.rest.env().clock;
         match self.retry_at {
             Some(due) => tokio::select! {
                 () = self.queue.wake.notified() => {}
@@ -79,8 +79,8 @@ impl Worker {
 
     /// Why the server refused the last writes of a service, if retrying alone will not help.
     pub(super) fn refusal(&self, key: &Key) -> Option<&str> {
-        let error = self.failed.get(key).filter(|error| matches!(error.code, 400 | 403 | 413 | 422 | 500));
-        error.map(|error| error.message.as_str())
+        let error = self.failed.get(key).filter(|error| matches!(error.code(), Some(400 | 403 | 413 | 422 | 500)));
+        error.map(Error::message)
     }
 
     pub(super) async fn write(&mut self, plans: Vec<Changes>) {
@@ -104,7 +104,7 @@ impl Worker {
         if self.failed.is_empty() {
             self.backoff.reset();
         } else if self.retry_at.is_none() {
-            self.retry_at = Some(self.rest.env.clock.now() + self.backoff.next_delay());
+            self.retry_at = Some(self.rest.env().clock.now() + self.backoff.next_delay());
         }
     }
 }

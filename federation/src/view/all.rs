@@ -13,8 +13,8 @@ use super::fan_out::Reader;
 use super::merge::{self, Answers};
 use super::request::{self, Target};
 use super::{View, follow};
+use crate::client::text;
 use crate::members::Member;
-use crate::rest::text;
 use crate::routes::{self, Answer, Call};
 
 /// The subresources that are opened by POST and change no object.

@@ -11,8 +11,8 @@ use quorate_env::Clock;
 use serde_json::Value;
 
 use super::merge::Answers;
+use crate::client::Error;
 use crate::members::Member;
-use crate::rest::Error;
 use crate::routes::{self, Body, BoxError};
 
 /// A member that has not answered by now is pinged, because a large list may rightly take longer than a second.
@@ -43,12 +43,11 @@ pub(super) struct Failure {
     pub(super) error: Error,
     /// The member's own `Status`, which is passed on if no member succeeds.
     status: Option<Box<Status>>,
-    pub(super) retry_after: Duration,
 }
 
 impl From<String> for Failure {
     fn from(message: String) -> Self {
-        Self { error: Error { code: 0, message }, status: None, retry_after: Duration::ZERO }
+        Self { error: Error::NoAnswer(message), status: None }
     }
 }
 
@@ -60,15 +59,16 @@ impl Reader {
         }
         let mut request = Request::get(url).body(kube::client::Body::empty()).map_err(|error| error.to_string())?;
         request.headers_mut().clone_from(&self.headers);
-        let response = Box::pin(member.client.send(request)).await.map_err(|error| Error::transport(&error).message)?;
+        let response =
+            Box::pin(member.client.send(request)).await.map_err(|error| Error::transport(&error).to_string())?;
         let (code, response) = (response.status(), response.map(|body| body.map_err(BoxError::from).boxed_unsync()));
         if code.is_success() {
             return Ok(response);
         }
-        let retry_after = crate::throttle::retry_after(code, response.headers());
-        let body = routes::read_up_to(response.into_body(), ANSWER_BYTES_MAX).await?;
+        let (head, body) = response.into_parts();
+        let body = routes::read_up_to(body, ANSWER_BYTES_MAX).await?;
         let status = serde_json::from_slice::<Box<Status>>(&body).ok().filter(|status| status.code == code.as_u16());
-        Err(Failure { error: Error::response(code.as_u16(), &body), status, retry_after })
+        Err(Failure { error: Error::response(code.as_u16(), &head.headers, &body), status })
     }
 
     /// A member's answer and its content type.
@@ -119,7 +119,7 @@ impl Gathered {
         if !self.answers.is_empty() {
             return None;
         }
-        let rank = |(_, failure): &&(String, Failure)| (failure.error.code == 0, failure.error.is_not_found());
+        let rank = |(_, failure): &&(String, Failure)| (failure.error.is_no_answer(), failure.error.is_not_found());
         let status = match self.failures.iter().min_by_key(rank) {
             None => {
                 Status::service_unavailable("the federation has no members; add one with `quorate federation join`")
@@ -133,7 +133,7 @@ impl Gathered {
             },
         };
         let mut response = routes::failure(&status);
-        self.warn(response.headers_mut(), |error| error.code == 0);
+        self.warn(response.headers_mut(), Error::is_no_answer);
         Some(response)
     }
 
@@ -146,7 +146,7 @@ impl Gathered {
     fn warn(&self, headers: &mut HeaderMap, counts: fn(&Error) -> bool) {
         for (name, failure) in self.failures.iter().filter(|(_, failure)| counts(&failure.error)) {
             let printable = |letter: char| if letter.is_control() { ' ' } else { letter };
-            let why: String = failure.error.message.chars().take(WARNING_CHARS_MAX).map(printable).collect();
+            let why: String = failure.error.to_string().chars().take(WARNING_CHARS_MAX).map(printable).collect();
             let why = why.replace('\\', "\\\\").replace('"', "\\\"");
             let warning = format!("299 - \"cluster {name} is missing from this answer: {why}\"");
             if let Ok(value) = HeaderValue::from_bytes(warning.as_bytes()) {

@@ -20,8 +20,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::fan_out::Reader;
 use super::request::{Revisions, Target, decode_revisions};
 use super::{View, merge};
+use crate::client::{escape, text};
 use crate::members::Member;
-use crate::rest::{escape, text};
 use crate::routes::{self, Answer, BoxError};
 
 /// Events that wait for a slow client; beyond that the members' watches wait.
@@ -126,7 +126,7 @@ impl Watch {
         let mut list = match self.reader.get(member, &self.target.url("")).await {
             Ok((list, _)) => list,
             Err(failure) => {
-                crate::throttle::wait(failure.retry_after, &self.view.env).await;
+                failure.error.wait(&self.view.env).await;
                 return None;
             }
         };
@@ -154,9 +154,9 @@ impl Watch {
         let url = self.target.url(&format!("watch=true&allowWatchBookmarks=true&resourceVersion={}", escape(revision)));
         let mut body = match self.reader.open(member, &url).await {
             Ok(response) => response.into_body(),
-            Err(failure) if failure.error.code == 410 => return Stop::Expired,
+            Err(failure) if failure.error.code() == Some(410) => return Stop::Expired,
             Err(failure) => {
-                crate::throttle::wait(failure.retry_after, &self.view.env).await;
+                failure.error.wait(&self.view.env).await;
                 return Stop::Interrupted;
             }
         };

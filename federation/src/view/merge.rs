@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::request::{CLUSTER_KEY, encode_revisions};
-use crate::rest::{items, text};
-use crate::watch::{self, Key};
+use crate::client::{items, text};
+use crate::watcher::{self, Key};
 
 /// The lists in discovery documents, and what identifies an entry of one.
 const DISCOVERY_LISTS: [&str; 4] = ["items", "groups", "versions", "resources"];
@@ -87,13 +87,13 @@ pub(super) fn lists(answers: Answers, qualify_all: bool) -> Value {
     }
     let mut holders: BTreeMap<Key, usize> = BTreeMap::new();
     for object in answers.iter().flat_map(|(_, list)| items(list, "/items")) {
-        *holders.entry(watch::key(object)).or_default() += 1;
+        *holders.entry(watcher::key(object)).or_default() += 1;
     }
     let mut objects = Vec::new();
     for (cluster, mut list) in answers {
         for mut object in take(&mut list, "items") {
             mark(&mut object, &cluster);
-            if qualify_all || holders.get(&watch::key(&object)) > Some(&1) {
+            if qualify_all || holders.get(&watcher::key(&object)) > Some(&1) {
                 qualify(&mut object, &cluster);
             }
             objects.push(object);

@@ -8,8 +8,8 @@ use std::fmt::Write;
 use quorate_api::query::Query;
 use quorate_api::route::RequestInfo;
 
+use crate::client::escape;
 use crate::members::Member;
-use crate::rest::escape;
 
 /// Names an object's member: as an annotation on every object in the view, and as a term of a label selector.
 pub(super) const CLUSTER_KEY: &str = "federation.quorate.io/cluster";

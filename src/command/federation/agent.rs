@@ -6,12 +6,12 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use quorate_env::{Env, Scope};
-use quorate_federation::rest::Rest;
+use quorate_federation::client::api_client;
 use quorate_federation::token::Token;
 use quorate_federation::{agent, credentials};
 
 use crate::command;
-use crate::flags::cli::LogFormat;
+use crate::flags::commands::LogFormat;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::report_unfinished;
@@ -64,17 +64,15 @@ pub(super) fn run(flags: &Agent) -> anyhow::Result<()> {
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
         let scope = Scope::root("agent");
-        let config = agent::Config {
-            member: Rest::new(credentials::client(&member)?, Env::real()),
-            token,
-            name: flags.name.clone(),
-            hub_urls: flags.hub_url.clone(),
-            rotate_after: flags.rotate_after,
-            controllers_only: flags.controllers_only,
-        };
+        let member = api_client(credentials::kube_client(&member)?, Env::real());
+        let mut options = agent::Options::new(member, flags.rotate_after);
+        options.token = token;
+        options.name.clone_from(&flags.name);
+        options.hub_urls.clone_from(&flags.hub_url);
+        options.controllers_only = flags.controllers_only;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
-            ended = agent::run(config, scope.clone()) => ended.map_err(anyhow::Error::msg),
+            ended = agent::serve(options, scope.clone()) => ended.map_err(anyhow::Error::msg),
             failure = scope.failed() => Err(anyhow!("the agent has failed: {failure}")),
         };
         report_unfinished(scope.close(shutdown::CLOSE).await);

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use quorate_federation::client::Client;
 use quorate_federation::propagate::restore::Review;
-use quorate_federation::rest::Rest;
 
 use super::join::{Hub, POLL};
 use crate::{command, flags};
@@ -28,17 +28,17 @@ pub(super) fn run(flags: &ConfirmRestore) -> anyhow::Result<()> {
 
 /// The first review that is as wanted, or else the last one.
 async fn await_review(
-    hub: &Rest,
+    hub: &Client,
     timeout: Duration,
     is_wanted: &(dyn Fn(&Review) -> bool + Sync),
 ) -> anyhow::Result<Review> {
-    let deadline = hub.env.clock.now() + timeout;
+    let deadline = hub.env().clock.now() + timeout;
     loop {
-        let is_late = hub.env.clock.now() >= deadline;
+        let is_late = hub.env().clock.now() >= deadline;
         match Review::read(hub).await? {
             Some(review) if is_late || is_wanted(&review) => return Ok(review),
             None if is_late => bail!("the hub has not looked at its members; see its log"),
-            _ => hub.env.clock.sleep(POLL).await,
+            _ => hub.env().clock.sleep(POLL).await,
         }
     }
 }

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use quorate_federation::client::{Client, items};
 use quorate_federation::cluster::CLUSTERS;
 use quorate_federation::placement::DRAIN_TAINT;
 use quorate_federation::placement::decide::listed;
 use quorate_federation::propagate::explain::Stored;
 use quorate_federation::propagate::preview::Preview;
 use quorate_federation::propagate::report::State;
-use quorate_federation::rest::{Rest, items};
 use serde_json::json;
 
 use super::dry_run;
@@ -42,7 +42,7 @@ pub(super) fn run(flags: &Drain) -> anyhow::Result<()> {
     command::block_on(Box::pin(drain(flags)))
 }
 
-async fn set_taint(hub: &Rest, name: &str, drained: bool) -> anyhow::Result<()> {
+async fn set_taint(hub: &Client, name: &str, drained: bool) -> anyhow::Result<()> {
     for _ in 0..CONFLICT_RETRIES {
         let object = cluster(hub, name).await?;
         let mut taints = items(&object, "/spec/taints").to_vec();
@@ -77,13 +77,13 @@ async fn drain(flags: &Drain) -> anyhow::Result<()> {
     if flags.undo {
         return Ok(command::print(&format!("cluster {name} can be used again\n"))?);
     }
-    let deadline = hub.env.clock.now() + flags.timeout;
+    let deadline = hub.env().clock.now() + flags.timeout;
     loop {
         let object = cluster(&hub, name).await?;
         let is_ready =
             items(&object, "/status/conditions").iter().any(|it| it["type"] == "Ready" && it["status"] == "True");
         let (mut waiting, mut stuck, mut causes, mut warnings) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for decision in Stored::list(&hub).await? {
+        for decision in Stored::read_all(&hub).await? {
             let Stored { spec, status, .. } = &decision;
             let obstacle = status.notes.iter().find(|note| matches!(&*note.reason, "NoCluster" | "ClaimsPinned"));
             let is_clean = decision.is_reported()
@@ -112,9 +112,9 @@ async fn drain(flags: &Drain) -> anyhow::Result<()> {
         causes.extend(stuck);
         let causes = if causes.is_empty() { String::new() } else { format!("\n{}", listed(causes, "\n")) };
         ensure!(
-            hub.env.clock.now() < deadline,
+            hub.env().clock.now() < deadline,
             "cluster {name} is still draining; see `kubectl describe placementdecision` of {names}{causes}"
         );
-        hub.env.clock.sleep(POLL).await;
+        hub.env().clock.sleep(POLL).await;
     }
 }

@@ -1,12 +1,12 @@
 //! `--dry-run` of `place`, `drain` and `rebalance`.
 
+use quorate_federation::client::Client;
 use quorate_federation::propagate::preview::Preview;
 use quorate_federation::propagate::restore::Review;
-use quorate_federation::rest::Rest;
 
 use crate::command;
 
-pub(super) async fn print(hub: &Rest, mut preview: Preview) -> anyhow::Result<()> {
+pub(super) async fn print(hub: &Client, mut preview: Preview) -> anyhow::Result<()> {
     let mut text = String::new();
     if preview.rows.is_empty() {
         text.push_str("nothing would start or stop\n");

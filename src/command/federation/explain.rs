@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use quorate_federation::propagate::explain::{explain, find_kind};
+use quorate_federation::propagate::explain::{kind_named, sections};
 
 use super::join::Hub;
 use crate::command;
@@ -25,12 +25,12 @@ pub(super) fn run(flags: &Explain) -> anyhow::Result<()> {
 
 async fn show(flags: &Explain) -> anyhow::Result<()> {
     let hub = flags.hub.connect().await?;
-    let mut namespace = flags.namespace.as_deref().unwrap_or(hub.client.default_namespace());
+    let mut namespace = flags.namespace.as_deref().unwrap_or(hub.kube().default_namespace());
     let mut object = None;
     if let Some(given) = &flags.object {
         let parts = given.split_once('/').filter(|(_, name)| !name.is_empty());
         let (kind, name) = parts.with_context(|| format!("invalid object {given:?} (example: deployment/web)"))?;
-        let found = find_kind(&hub, kind).await?;
+        let found = kind_named(&hub, kind).await?;
         let kind =
             found.with_context(|| format!("{kind:?} is not a kind that the hub copies; see kubectl api-resources"))?;
         if kind.resource.kind == "Namespace" {
@@ -39,7 +39,7 @@ async fn show(flags: &Explain) -> anyhow::Result<()> {
             object = Some((kind, name));
         }
     }
-    let sections = explain(&hub, namespace, object).await?;
+    let sections = sections(&hub, namespace, object).await?;
     ensure!(!sections.is_empty(), "namespace {namespace} is not placed; see quorate federation place");
     let mut text = String::new();
     for section in sections {

@@ -4,12 +4,12 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use quorate_api::validate::dns1123_label;
 use quorate_env::Env;
-use quorate_federation::rest::{Rest, text};
+use quorate_federation::client::{Client, api_client, text};
 use quorate_federation::services::{EXPORTS, SERVICES, SPILL_OVER_ANNOTATION, SpillOver};
 use serde_json::{Value, json};
 
 use crate::command;
-use crate::flags::cli::{Client, Output};
+use crate::flags::commands::{self, Output};
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
@@ -23,7 +23,7 @@ pub(crate) struct Export {
     #[arg(long, conflicts_with = "spill_over_below")]
     undo: bool,
     #[command(flatten)]
-    client: Client,
+    client: commands::Client,
 }
 
 fn service(text: &str) -> Result<(String, String), String> {
@@ -40,7 +40,7 @@ fn threshold(text: &str) -> Result<String, String> {
 
 pub(crate) fn run(flags: &Export) -> anyhow::Result<()> {
     command::block_on(async {
-        let rest = Rest::new(command::token::connect(&flags.client).await?.0, Env::real());
+        let rest = api_client(command::token::connect(&flags.client).await?.0, Env::real());
         let (namespace, name) = &flags.service;
         let (object, outcome) = if flags.undo {
             let path = EXPORTS.path(namespace, name);
@@ -58,7 +58,7 @@ pub(crate) fn run(flags: &Export) -> anyhow::Result<()> {
     })
 }
 
-async fn export(rest: &Rest, flags: &Export) -> anyhow::Result<Value> {
+async fn export(rest: &Client, flags: &Export) -> anyhow::Result<Value> {
     let (namespace, name) = &flags.service;
     let Some(service) = rest.get(&SERVICES.path(namespace, name)).await? else {
         bail!("there is no Service {namespace}/{name}; create it first, for example with `kubectl expose`");

@@ -10,7 +10,7 @@ use quorate_federation::services::SERVICE_LABEL;
 use quorate_node::proxy::firewall;
 
 use crate::command;
-use crate::flags::cli::LogFormat;
+use crate::flags::commands::LogFormat;
 use crate::process::{logging, shutdown};
 
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(super) fn run(flags: &Firewall) -> anyhow::Result<()> {
     let levels = logging::start(&flags.log_level, LogFormat::Text)?;
     command::block_on(async move {
         logging::follow_signals(levels, &flags.log_level)?;
-        let client = credentials::client(&member)?;
+        let client = credentials::kube_client(&member)?;
         tracing::info!("restricting the node ports of exported services");
         tokio::select! {
             signal = shutdown::requested() => signal,

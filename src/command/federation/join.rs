@@ -10,12 +10,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use quorate_env::Env;
+use quorate_federation::client::{Client, Request, api_client, text};
 use quorate_federation::cluster::{self, ALL, API_VERSION, CLUSTERS, Cluster, KUBECONFIG_KEY, NAMESPACE, SECRETS};
 use quorate_federation::credentials;
-use quorate_federation::rest::{Rest, text};
 use serde_json::{Value, json};
 
-use crate::flags::cli::{Client, Output};
+use crate::flags::commands::{self, Output};
 use crate::{command, flags};
 
 pub(super) const POLL: Duration = Duration::from_millis(100);
@@ -75,9 +75,9 @@ pub(crate) struct Join {
 }
 
 impl Hub {
-    pub(super) async fn connect(&self) -> anyhow::Result<Rest> {
-        let flags = Client { kubeconfig: self.kubeconfig.clone(), output: Output::Text };
-        let hub = Rest::new(command::token::connect(&flags).await?.0, Env::real()).repeating();
+    pub(super) async fn connect(&self) -> anyhow::Result<Client> {
+        let flags = commands::Client { kubeconfig: self.kubeconfig.clone(), output: Output::Text };
+        let hub = api_client(command::token::connect(&flags).await?.0, Env::real()).repeating();
         let served = hub.get(&format!("/apis/{API_VERSION}")).await.context("cannot reach the hub")?;
         let serves_clusters = served.is_some_and(|served| {
             served["resources"].as_array().into_iter().flatten().any(|resource| resource["name"] == "clusters")
@@ -117,7 +117,7 @@ impl Description {
 }
 
 /// Creates or patches a Cluster. Returns it, and its previous form if it had one.
-pub(super) async fn write(hub: &Rest, name: &str, object: &Value) -> anyhow::Result<(Cluster, Option<Value>)> {
+pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::Result<(Cluster, Option<Value>)> {
     let path = CLUSTERS.path("", name);
     let previous = hub.get(&path).await?;
     let written = match &previous {
@@ -145,7 +145,7 @@ async fn join(flags: &Join, kubeconfig: &Value) -> anyhow::Result<()> {
     let secret_name = format!("{name}-{}", Env::real().random.suffix(5));
     let object = flags.description.object(json!({"mode": "Direct", "secretRef": {"name": secret_name}}))?;
     let hub = flags.hub.connect().await?;
-    cluster::ensure_namespace(&hub).await?;
+    cluster::create_namespace(&hub).await?;
     let annotations = json!({(credentials::EXCHANGE_ANNOTATION): (!flags.keep_credential).to_string()});
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret", "metadata": {"name": secret_name, "annotations": annotations},
@@ -205,13 +205,13 @@ pub(super) fn warn(text: &str) {
 }
 
 /// The name of the hub's account in the member, or why it has none.
-async fn account(hub: &Rest, written: &Cluster, timeout: Duration) -> anyhow::Result<Result<String, String>> {
-    let deadline = hub.env.clock.now() + timeout;
-    while hub.env.clock.now() < deadline {
+async fn account(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::Result<Result<String, String>> {
+    let deadline = hub.env().clock.now() + timeout;
+    while hub.env().clock.now() < deadline {
         let object = hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
         let cluster: Cluster = serde_json::from_value(object.clone())?;
         match cluster.condition(credentials::CONDITION) {
-            Some(condition) if condition.reason == "Exchanging" => hub.env.clock.sleep(POLL).await,
+            Some(condition) if condition.reason == "Exchanging" => hub.env().clock.sleep(POLL).await,
             Some(condition) if condition.reason == "Renewed" => {
                 return Ok(Ok(text(&object, "/status/credential/serviceAccount").to_owned()));
             }
@@ -223,13 +223,13 @@ async fn account(hub: &Rest, written: &Cluster, timeout: Duration) -> anyhow::Re
 }
 
 /// Why the hub does not accept this generation of the Cluster, or `None` if it does.
-async fn verdict(hub: &Rest, written: &Cluster, timeout: Duration) -> anyhow::Result<Option<String>> {
+async fn verdict(hub: &Client, written: &Cluster, timeout: Duration) -> anyhow::Result<Option<String>> {
     if timeout.is_zero() {
         return Ok(None);
     }
-    let deadline = hub.env.clock.now() + timeout;
+    let deadline = hub.env().clock.now() + timeout;
     let mut problem = "the hub gave no verdict; try a longer --timeout".to_owned();
-    while hub.env.clock.now() < deadline {
+    while hub.env().clock.now() < deadline {
         let cluster =
             hub.get(&CLUSTERS.path("", written.name())).await?.context("the Cluster was deleted meanwhile")?;
         let cluster: Cluster = serde_json::from_value(cluster)?;
@@ -240,18 +240,18 @@ async fn verdict(hub: &Rest, written: &Cluster, timeout: Duration) -> anyhow::Re
             Some(ready) => return Ok(Some(ready.message.clone())),
             None => {}
         }
-        hub.env.clock.sleep(POLL).await;
+        hub.env().clock.sleep(POLL).await;
     }
     Ok(Some(problem))
 }
 
-async fn undo(hub: &Rest, written: &Cluster, previous: Option<&Value>) -> anyhow::Result<()> {
+async fn undo(hub: &Client, written: &Cluster, previous: Option<&Value>) -> anyhow::Result<()> {
     let path = CLUSTERS.path("", written.name());
     let Some(previous) = previous else { return Ok(hub.delete(&path, Some(&written.metadata.uid)).await?) };
     let patch = json!([
         {"op": "add", "path": "/spec", "value": previous["spec"]},
         {"op": "add", "path": "/metadata/labels", "value": previous["metadata"].get("labels").unwrap_or(&json!({}))},
     ]);
-    hub.request(http::Method::PATCH, &path, Some(("application/json-patch+json", &patch))).await?;
+    hub.request(&Request::json_patch(&path, &patch)).await?;
     Ok(())
 }

@@ -6,8 +6,8 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use quorate_api::kubeconfig::{Kubeconfig as File, Section};
 use quorate_env::Env;
+use quorate_federation::client::text;
 use quorate_federation::cluster::{ALL, CLUSTERS};
-use quorate_federation::rest::text;
 use serde_json::json;
 
 use super::join::Hub;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::Args;
 use quorate_env::clock::Instant;
+use quorate_federation::client::{Client, escape, items, text};
 use quorate_federation::cluster::{CLUSTERS, COPIES_FINALIZER, Cluster};
 use quorate_federation::credentials::{REVOKED_REASON, account_binding};
-use quorate_federation::rest::{Rest, escape, items, text};
 use serde_json::json;
 
 use super::join::{Hub, POLL, warn};
@@ -49,16 +49,16 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
     let metadata = json!({"uid": cluster.metadata.uid, "finalizers": finalizers});
     hub.patch(&path, &json!({"metadata": metadata, "spec": {"deletionPolicy": policy}})).await?;
     hub.delete(&path, Some(&cluster.metadata.uid)).await?;
-    let deadline = hub.env.clock.now() + flags.timeout;
+    let deadline = hub.env().clock.now() + flags.timeout;
     while let Some(left) = hub.get(&path).await?.filter(|left| left["metadata"]["uid"] == cluster.metadata.uid) {
-        if hub.env.clock.now() >= deadline {
+        if hub.env().clock.now() >= deadline {
             bail!(
                 "cluster {name} is still leaving (finalizers: {}); see `kubectl describe cluster {name}`, \
                  or run `quorate federation leave {name}` to keep its copies",
                 left["metadata"]["finalizers"]
             );
         }
-        hub.env.clock.sleep(POLL).await;
+        hub.env().clock.sleep(POLL).await;
     }
     command::print(&format!("cluster {name} left\n"))?;
     if !account.is_empty() && !is_revoked(&hub, &cluster, deadline).await {
@@ -73,14 +73,14 @@ async fn leave(flags: &Leave) -> anyhow::Result<()> {
 }
 
 /// Waits for the hub's Event, unless the hub does not reach the member.
-async fn is_revoked(hub: &Rest, cluster: &Cluster, deadline: Instant) -> bool {
+async fn is_revoked(hub: &Client, cluster: &Cluster, deadline: Instant) -> bool {
     let selector = escape(&format!("involvedObject.uid={},reason={REVOKED_REASON}", cluster.metadata.uid));
     let path = format!("/api/v1/namespaces/default/events?fieldSelector={selector}");
     let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
-    let deadline = deadline.min(hub.env.clock.now() + REVOCATION_TIMEOUT);
-    while is_ready && hub.env.clock.now() < deadline {
+    let deadline = deadline.min(hub.env().clock.now() + REVOCATION_TIMEOUT);
+    while is_ready && hub.env().clock.now() < deadline {
         match hub.get(&path).await {
-            Ok(Some(events)) if items(&events, "/items").is_empty() => hub.env.clock.sleep(POLL).await,
+            Ok(Some(events)) if items(&events, "/items").is_empty() => hub.env().clock.sleep(POLL).await,
             found => return matches!(found, Ok(Some(_))),
         }
     }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use quorate_federation::client::{Client, Resource, items, text};
 use quorate_federation::cluster::CLUSTERS;
 use quorate_federation::placement::{PLACEMENTS, is_system_namespace};
 use quorate_federation::propagate::preview::Preview;
-use quorate_federation::rest::{Resource, Rest, items, text};
 use serde_json::{Value, json};
 
 use super::dry_run;
@@ -143,7 +143,7 @@ fn period(duration: Duration) -> String {
 }
 
 /// Fails with the next step unless the cluster has joined.
-pub(super) async fn cluster(hub: &Rest, name: &str) -> anyhow::Result<Value> {
+pub(super) async fn cluster(hub: &Client, name: &str) -> anyhow::Result<Value> {
     let found = if name.is_empty() { None } else { hub.get(&CLUSTERS.path("", name)).await? };
     found.with_context(|| format!("there is no cluster {name:?}; `kubectl get clusters` lists the members"))
 }
@@ -176,7 +176,7 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
         return dry_run::print(&hub, Preview::place(&hub, MANAGER, &object).await?).await;
     }
     let generation = hub.apply(&path, MANAGER, &object).await?["metadata"]["generation"].as_i64();
-    let deadline = hub.env.clock.now() + DECISION_TIMEOUT;
+    let deadline = hub.env().clock.now() + DECISION_TIMEOUT;
     loop {
         let status = hub.get(&path).await?.context("the Placement was deleted")?["status"].take();
         if status["observedGeneration"].as_i64() >= generation {
@@ -187,7 +187,7 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
             let warning = if problem.is_empty() { String::new() } else { format!("warning: {problem}\n") };
             return Ok(command::print(&format!("namespace {namespace} is placed in {clusters}\n{warning}"))?);
         }
-        ensure!(hub.env.clock.now() < deadline, "the Placement is stored, but the hub has not decided; see its log");
-        hub.env.clock.sleep(POLL).await;
+        ensure!(hub.env().clock.now() < deadline, "the Placement is stored, but the hub has not decided; see its log");
+        hub.env().clock.sleep(POLL).await;
     }
 }

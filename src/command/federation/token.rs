@@ -6,8 +6,8 @@ use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use quorate_federation::client::{Client, items, text};
 use quorate_federation::cluster::{self, CLUSTERS};
-use quorate_federation::rest::{Rest, items, text};
 use quorate_federation::token::{self, HubAddress};
 use serde_json::json;
 
@@ -52,11 +52,11 @@ async fn issue(flags: &Token) -> anyhow::Result<()> {
     );
     let address = address(flags, &hub).await?;
     let (cluster, _) = join::write(&hub, name, &object).await?;
-    let token = token::Token::issue(&hub, &cluster, address, flags.ttl).await?;
+    let token = token::Token::create(&hub, &cluster, address, flags.ttl).await?;
     Ok(command::print(&format!("{}\n", token.encode()))?)
 }
 
-async fn address(flags: &Token, hub: &Rest) -> anyhow::Result<HubAddress> {
+async fn address(flags: &Token, hub: &Client) -> anyhow::Result<HubAddress> {
     let path = default_paths::kubeconfig(flags.hub.kubeconfig.as_deref())?;
     let config = kube::Config::try_from(crate::client::kubeconfig::load(&path)?)?;
     let mut urls = flags.hub_url.clone();
@@ -69,5 +69,5 @@ async fn address(flags: &Token, hub: &Rest) -> anyhow::Result<HubAddress> {
         urls.insert(0, own);
     }
     let authorities = config.root_cert.iter().flatten().map(|der| STANDARD.encode(der)).collect();
-    Ok(HubAddress { urls, authorities, server_name: config.tls_server_name, id: cluster::identity(hub).await? })
+    Ok(HubAddress { urls, authorities, server_name: config.tls_server_name, id: cluster::read_identity(hub).await? })
 }

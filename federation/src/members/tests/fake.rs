@@ -11,11 +11,11 @@ use quorate_env::clock::Instant;
 use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
 
+use crate::client::{api_client, items, text};
 use crate::credentials::validity::Validity;
 use crate::credentials::{EXCHANGE_ANNOTATION, minify};
 use crate::members::Members;
 use crate::members::secret::Stored;
-use crate::rest::{Rest, items, text};
 use crate::routes::BoxError;
 
 pub(super) const MEMBER: &str = "192.0.2.1";
@@ -100,9 +100,10 @@ impl Fake {
         let (fake, scope) = (self.clone(), Scope::root("term"));
         let hub = crate::mock::server(move |method, path, body| fake.state().hub(method, path, body));
         let fake = self.clone();
-        let connect: crate::hub::Connect =
+        let connect: crate::config::Connect =
             Arc::new(move |kubeconfig: &str| Ok(fake.client(&minify(kubeconfig, None)?)));
-        (Members::start_with(&Rest::new(hub.client, self.env.clone()), connect, &scope).await, scope)
+        let hub = api_client(hub.kube().clone(), self.env.clone());
+        (Members::watch(&hub, connect, crate::services::withdraw_from, &scope).await, scope)
     }
 
     fn client(&self, kubeconfig: &Value) -> kube::Client {

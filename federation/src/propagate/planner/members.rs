@@ -10,6 +10,7 @@ use serde_json::json;
 use tokio::sync::watch;
 
 use super::Planner;
+use crate::client::api_client;
 use crate::cluster::{CLUSTERS, COPIES_FINALIZER};
 use crate::members::timers::Timers;
 use crate::members::{Member, Reach};
@@ -17,7 +18,6 @@ use crate::placement::fleet::{Candidate, Fleet, Health, STABLE_AFTER, brakes};
 use crate::propagate::link::Link;
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::worker;
-use crate::rest::Rest;
 
 pub(super) struct Peer {
     pub link: Arc<Link>,
@@ -124,7 +124,7 @@ impl Planner {
     }
 
     fn start_worker(&self, name: &str, member: &Member) -> Peer {
-        let rest = Rest::new(member.client.clone(), self.hub.rest.env.clone());
+        let rest = api_client(member.client.clone(), self.hub.rest.env().clone());
         let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.hub));
         let ((reachable, receiver), scope) = (watch::channel(false), self.scope.child(name));
         scope.spawn_until_cancelled("propagate", worker::run(Arc::clone(&link), receiver));

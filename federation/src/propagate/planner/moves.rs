@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::Planner;
+use crate::client::{items, text};
 use crate::members::Reach;
 use crate::placement::decide::listed;
 use crate::placement::policy::PolicyName;
@@ -17,7 +18,6 @@ use crate::propagate::link::{Copies, Entry, Kept, Listing, Surplus, Want};
 use crate::propagate::merge;
 use crate::propagate::render::Target;
 use crate::propagate::report::{self, State};
-use crate::rest::{items, text};
 
 struct Site<'a> {
     cluster: &'a str,

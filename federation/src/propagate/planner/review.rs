@@ -7,13 +7,13 @@ use futures::FutureExt;
 use super::Planner;
 use super::members::Peer;
 use super::status::settle;
+use crate::client::text;
 use crate::placement::stable_hash;
 use crate::propagate::kinds::DEFINITION;
 use crate::propagate::link::{Copies, Listing, Step, Surplus, Want};
 use crate::propagate::outbox::Slot;
 use crate::propagate::report::State;
 use crate::propagate::restore::{self, Review};
-use crate::rest::text;
 
 /// The size of the list, in bytes. A ConfigMap holds 1 MiB; the members that do not fit follow in the next round.
 const LIST_BYTES_MAX: usize = 900_000;

@@ -7,6 +7,7 @@ use quorate_env::Backoff;
 use serde_json::{Value, json};
 
 use super::{Planner, Unit};
+use crate::client::{Client, Severity, record_event};
 use crate::placement::DECISIONS;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{self, Decision};
@@ -15,7 +16,6 @@ use crate::placement::record::Record;
 use crate::propagate::kinds::ObjectKey;
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN};
-use crate::rest::Rest;
 
 impl Planner {
     pub(super) fn schedule(&mut self, namespace: &Arc<str>) {
@@ -33,10 +33,16 @@ impl Planner {
             let recorded = unit.decision.as_ref().is_some_and(|record| record.orphan);
             unit.orphans = self.safeguards.get(name).map_or(unit.orphans || recorded, |it| it.orphan);
             unit.is_ending = self.safeguards.get(name).is_some_and(|it| it.is_blocked);
+            if self.undecodable.contains(&*unit.name) {
+                let message =
+                    format!("the hub cannot decode PlacementDecision {}; delete it to decide anew", unit.name);
+                unit.notes = vec![Note::new("Invalid", message)];
+            }
         }
         self.dirty_policy_statuses.extend(units.keys().cloned());
         units.retain(|_, unit| unit.policy.is_some() || unit.decision.is_some() || unit.writing);
-        let idle: Vec<_> = units.iter().filter(|(_, unit)| !unit.writing).map(|(name, _)| name.clone()).collect();
+        let is_idle = |unit: &Unit| !unit.writing && !self.undecodable.contains(&*unit.name);
+        let idle: Vec<_> = units.iter().filter(|(_, unit)| is_idle(unit)).map(|(name, _)| name.clone()).collect();
         if units.is_empty() {
             self.units.remove(namespace);
         }
@@ -54,6 +60,16 @@ impl Planner {
             let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
             let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved));
             self.outbox.push(Slot::Decision(Arc::clone(namespace), name), write.boxed());
+        }
+    }
+
+    /// Lets a policy decide again once its undecodable decision is gone.
+    pub(super) fn forget_undecodable(&mut self) {
+        let Some(decisions) = self.decisions.as_ref().filter(|decisions| decisions.is_synced()) else { return };
+        let before = self.undecodable.len();
+        self.undecodable.retain(|name| decisions.get("", name).is_some());
+        if self.undecodable.len() < before {
+            self.dirty_all_namespaces();
         }
     }
 
@@ -101,10 +117,10 @@ impl Planner {
         for new in next.clusters.iter().filter(|new| !previous.clusters.is_empty() && !previous.assigns(&new.name)) {
             // Even after the clock has been set back, no existing Job may count as younger, and so move.
             let newest = self.store.templates(namespace).iter().map(|template| template.created).max();
-            next.added.insert(new.name.clone(), self.hub.rest.env.clock.wall().as_second().max(newest.unwrap_or(0)));
+            next.added.insert(new.name.clone(), self.hub.rest.env().clock.wall().as_second().max(newest.unwrap_or(0)));
         }
         if next.since == 0 && !next.retired {
-            next.since = self.hub.rest.env.clock.wall().as_millisecond();
+            next.since = self.hub.rest.env().clock.wall().as_millisecond();
         }
         // A cluster that was assigned until now may still have a write on its way.
         next.former.retain(|cluster| {
@@ -132,10 +148,10 @@ impl Planner {
 }
 
 /// Retries until it succeeds: a write with an unknown fate must not be followed by a different one.
-async fn store(rest: Rest, name: Arc<str>, decision: Record, announce: Option<Arc<Value>>) -> Written {
+async fn store(rest: Client, name: Arc<str>, decision: Record, announce: Option<Arc<Value>>) -> Written {
     let path = DECISIONS.path("", &name);
     let object = json!({"apiVersion": DECISIONS.api_version, "kind": DECISIONS.kind, "metadata": {"name": name}, "spec": decision});
-    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env.random.clone());
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env().random.clone());
     let stored = loop {
         let result = if decision.is_finished() {
             rest.delete(&path, None).await.map(|()| None)
@@ -147,7 +163,7 @@ async fn store(rest: Rest, name: Arc<str>, decision: Record, announce: Option<Ar
             Ok(None) => return Written::Done,
             Err(error) => tracing::warn!(%error, decision = %name, "retrying to store a placement decision"),
         }
-        rest.env.clock.sleep(backoff.next_delay()).await;
+        rest.env().clock.sleep(backoff.next_delay()).await;
     };
     if let Some(policy) = announce.filter(|_| !decision.clusters.is_empty()) {
         let clusters = listed(decision.clusters.iter().map(|assignment| &assignment.name), ", ");
@@ -155,8 +171,8 @@ async fn store(rest: Rest, name: Arc<str>, decision: Record, announce: Option<Ar
             "" => format!("cluster-scoped objects are placed in {clusters}"),
             namespace => format!("namespace {namespace} is placed in {clusters}"),
         };
-        let severity = if decision.reason == "FailedOver" { "Warning" } else { "Normal" };
-        rest.event(&policy, severity, &decision.reason, &message).await;
+        let severity = if decision.reason == "FailedOver" { Severity::Warning } else { Severity::Normal };
+        record_event(&rest, &policy, severity, &decision.reason, &message).await;
     }
     Written::Stored(Box::new(decision), stored["metadata"]["generation"].as_i64().unwrap_or_default())
 }

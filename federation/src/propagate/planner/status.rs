@@ -8,6 +8,7 @@ use quorate_api::patch::merge::diff;
 use serde_json::{Value, json};
 
 use super::{Planner, Unit};
+use crate::client::{Client, Error, Resource, Severity, items, record_event, text};
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::placement::DECISIONS;
 use crate::placement::decide::{Note, listed};
@@ -19,7 +20,6 @@ use crate::propagate::merge::{merge, summary_replica_set};
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::report::{self, Report, Site, State};
 use crate::propagate::template::Template;
-use crate::rest::{Error, Resource, Rest, items, text};
 
 const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaSet");
 const RETRY: Duration = Duration::from_millis(500);
@@ -83,7 +83,7 @@ impl Planner {
             match result.await {
                 // The watch brings the newer object, and with it another attempt.
                 Err(error) if error.is_conflict() || error.is_not_found() => Written::Done,
-                Err(error) if error.code == 422 => {
+                Err(error) if error.code() == Some(422) => {
                     tracing::warn!(%error, path, "the hub refused a merged status");
                     Written::Done
                 }
@@ -251,7 +251,8 @@ impl Planner {
         self.policy_statuses.insert(name.clone(), status);
         let write = async move {
             for warning in warnings {
-                rest.event(&object, "Warning", text(&warning, "/reason"), text(&warning, "/message")).await;
+                record_event(&rest, &object, Severity::Warning, text(&warning, "/reason"), text(&warning, "/message"))
+                    .await;
             }
             settle(&rest, rest.patch(&path, &patch).await).await
         };
@@ -269,14 +270,14 @@ fn is_same(left: &Value, right: &Value) -> bool {
 }
 
 /// Delays a failure, so that the retry does not spin.
-pub(super) async fn settle<T>(rest: &Rest, result: Result<T, Error>) -> Written {
+pub(super) async fn settle<T>(rest: &Client, result: Result<T, Error>) -> Written {
     let Some(error) = result.err() else { return Written::Done };
     tracing::debug!(%error, "failed to write to the hub");
-    rest.env.clock.sleep(RETRY).await;
+    rest.env().clock.sleep(RETRY).await;
     Written::Failed(error)
 }
 
-async fn write_summary(rest: &Rest, namespace: &str, replica_set: &Value, ready: u64) -> Result<(), Error> {
+async fn write_summary(rest: &Client, namespace: &str, replica_set: &Value, ready: u64) -> Result<(), Error> {
     let path = REPLICA_SETS.path(namespace, text(replica_set, "/metadata/name"));
     let generation = rest.apply(&path, FIELD_MANAGER, replica_set).await?["metadata"]["generation"].take();
     let status = json!({ "observedGeneration": generation, "replicas": ready, "readyReplicas": ready });

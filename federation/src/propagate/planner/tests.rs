@@ -611,3 +611,35 @@ async fn copies_and_decisions_of_an_earlier_release_are_neither_held_nor_lost() 
         [[None, Some(3)], [Some(1), None]]
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_decision_that_does_not_decode_is_reported_and_changes_no_copy_until_it_is_deleted() {
+    let mut lab = shop().await;
+    lab.depose();
+    let policy = crate::placement::policy::PolicyName { namespace: "shop".into(), name: "shop".into() };
+    let decision = crate::placement::decision::name(&policy, "shop");
+    let stored = lab.hub.patch("placementdecisions", "", &decision, &json!({"spec": {"pinned": "a newer form"}}));
+    lab.place("shop", with(only("us"), "moveTimeout", json!("1s"))).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(3), None]);
+    assert_eq!(lab.hub.get("placementdecisions", "", &decision), Some(stored));
+    let scheduled = &lab.hub.get("placements", "shop", "shop").unwrap()["status"]["conditions"][0];
+    assert!(scheduled["message"].as_str().unwrap().contains(&decision), "{scheduled}");
+    lab.hub.set("placementdecisions", "", &decision, None);
+    lab.settle().await;
+    assert_eq!(
+        [lab.copies("deployments", "web"), lab.copies("databases", "orders")],
+        [[None, Some(3)], [Some(1), None]]
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_copy_is_deleted_while_it_or_a_claim_beside_it_does_not_decode() {
+    for (plural, name) in [(CLAIMS, "data-pg-0"), ("deployments", "web")] {
+        let mut lab = shop().await;
+        lab.eu.patch(plural, "shop", name, &json!({"metadata": {"ownerReferences": "a newer form"}}));
+        lab.hub.set("placements", "shop", "shop", None);
+        lab.settle().await;
+        assert_eq!(lab.eu.deletions(), Vec::<Value>::new(), "{plural}");
+        lab.depose();
+    }
+}

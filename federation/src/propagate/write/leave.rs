@@ -1,15 +1,14 @@
 //! Takes a copy out of a member: deletes it, hands it back or stops it.
 
-use http::Method;
 use serde_json::{Map, Value, json};
 
 use super::{Done, Task, held};
+use crate::client::{Error, Request, items, text};
 use crate::propagate::deletion::Options;
 use crate::propagate::link::{Link, Observed, Step};
 use crate::propagate::render::{self, Target};
 use crate::propagate::report::State;
 use crate::propagate::{FIELD_MANAGER, MANAGED_LABEL, claims, kinds, marks};
-use crate::rest::{Error, items, text};
 
 pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) -> Result<Done, Error> {
     let pending = Done::Unsettled(State::DeletionPending, String::new());
@@ -67,7 +66,7 @@ async fn delete(link: &Link, task: &Task, copy: &Observed, options: Options) -> 
     let mut body = json!(options);
     (body["apiVersion"], body["kind"]) = (json!("v1"), json!("DeleteOptions"));
     body["preconditions"] = json!({ "uid": copy.uid, "resourceVersion": copy.resource_version });
-    match link.rest.request(Method::DELETE, &task.kind.path(&task.key), Some(("application/json", &body))).await {
+    match link.rest.request(&Request::delete(&task.kind.path(&task.key), &body)).await {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     }

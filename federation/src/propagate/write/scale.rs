@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use super::Task;
 use super::leave::holds_claims;
+use crate::client::Error;
 use crate::propagate::link::{Link, Surplus};
 use crate::propagate::marks::deletes_claims;
 use crate::propagate::render::Target;
-use crate::rest::Error;
 
 /// Raises the replicas in `body` to those that must stay, and says why.
 pub(super) async fn hold(

@@ -72,14 +72,14 @@ async fn a_busy_member_fails_no_copy_and_is_retried_with_jitter() {
     let mut delays = std::collections::BTreeSet::new();
     for name in ["a", "b", "c"] {
         let key = ObjectKey::new(&kind.id, "shop", name);
-        let copy = Some(Arc::new(Observed::new(&kind, json!({"metadata": {}})).0));
+        let copy = Some(Arc::new(Observed::new(&kind, json!({"metadata": {}})).unwrap().0));
         let mut entry = Entry { want: Want::Leave(Step::Remove), copy, failures: 20, ..Entry::default() };
         let task = Task::take(key.clone(), &kind, &mut entry, false);
         link.copies.lock().entries.insert(key.clone(), entry);
         perform(&link, task).await;
         let entry = link.copies.lock().entries.remove(&key).unwrap();
         assert_eq!(entry.outcome.unwrap().0, State::DeletionPending);
-        delays.insert(entry.retry_at.unwrap() - link.rest.env.clock.now());
+        delays.insert(entry.retry_at.unwrap() - link.rest.env().clock.now());
     }
     assert!(delays.len() > 1 && delays.iter().all(|delay| *delay >= RETRY_MAX), "{delays:?}");
 }

@@ -10,13 +10,13 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 use super::server::Server;
+use crate::client::{items, text};
 use crate::cluster::Cluster;
-use crate::members::{Member, Members, Reach};
+use crate::members::{Member, Reach};
 use crate::placement::decision;
 use crate::placement::fleet::{Candidate, Fleet, Health};
 use crate::placement::policy::PolicyName;
 use crate::propagate::planner::{Planner, TICK};
-use crate::rest::{items, text};
 
 pub(super) struct Lab {
     pub hub: Server,
@@ -60,7 +60,7 @@ impl Lab {
 
     async fn elect(&self) -> Planner {
         let (rest, scope) = (self.hub.rest(), Scope::root("leader"));
-        let mut planner = Planner::load(&rest, &Members::start(&rest, &scope).await, &scope).await.unwrap();
+        let mut planner = Planner::load(&rest, &crate::mock::members(&rest, &scope).await, &scope).await.unwrap();
         planner.synchronize().await;
         planner
     }
@@ -73,8 +73,8 @@ impl Lab {
             let cluster = json!({"metadata": metadata, "status": {"clusterID": name}});
             let member = Member {
                 cluster: Arc::new(Cluster::deserialize(&cluster).unwrap()),
-                since: rest.env.clock.now(),
-                client: rest.client,
+                since: rest.env().clock.now(),
+                client: rest.kube().clone(),
                 reach: if is_lost { Reach::Unreachable } else { Reach::Reachable },
                 error: String::new(),
                 left: CancellationToken::new(),
@@ -93,7 +93,7 @@ impl Lab {
             Some(planner) => planner,
             None => Box::pin(self.elect()).await,
         };
-        let clock = planner.hub.rest.env.clock.clone();
+        let clock = planner.hub.rest.env().clock.clone();
         let end = clock.now() + time;
         while clock.now() < end {
             self.show_members(&mut planner);

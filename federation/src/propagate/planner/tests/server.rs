@@ -14,7 +14,7 @@ use quorate_env::Env;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::rest::{Rest, text};
+use crate::client::{Client, api_client, text};
 
 /// Plural, namespace and name.
 type Key = (String, String, String);
@@ -153,7 +153,7 @@ impl Server {
         events.filter_map(line).boxed()
     }
 
-    pub(super) fn rest(&self) -> Rest {
+    pub(super) fn rest(&self) -> Client {
         let server = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
             let server = server.clone();
@@ -170,7 +170,7 @@ impl Server {
                 Ok::<_, Infallible>(Response::builder().status(code).body(body).unwrap())
             }
         });
-        Rest::new(kube::Client::new(service, "default"), Env::real())
+        api_client(kube::Client::new(service, "default"), Env::real())
     }
 }
 

@@ -7,14 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
 use http_body_util::BodyExt;
 use parking_lot::RwLock;
 use quorate_env::{Backoff, Scope};
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::rest::{Error, Resource, Rest, escape, text};
+use crate::client::{Client, Error, Request, Resource, escape, text};
 
 /// The server ends a watch after this long plus jitter; it then resumes from the last revision.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
@@ -36,8 +35,8 @@ pub fn key(object: &Value) -> Key {
 
 /// What to watch.
 #[derive(Clone, Debug)]
-pub struct Source {
-    pub rest: Rest,
+pub(crate) struct Source {
+    pub rest: Client,
     pub resource: Resource,
     /// "" for all namespaces.
     pub namespace: String,
@@ -50,32 +49,32 @@ pub struct Source {
 
 impl Source {
     /// All objects of the resource.
-    pub fn new(rest: &Rest, resource: Resource) -> Self {
+    pub(crate) fn new(rest: &Client, resource: Resource) -> Self {
         Self { rest: rest.clone(), resource, namespace: String::new(), labels: String::new(), streamed: false }
     }
 
-    pub fn namespace(self, namespace: &str) -> Self {
+    pub(crate) fn namespace(self, namespace: &str) -> Self {
         Self { namespace: namespace.to_owned(), ..self }
     }
 
-    pub fn labels(self, labels: &str) -> Self {
+    pub(crate) fn labels(self, labels: &str) -> Self {
         Self { labels: labels.to_owned(), ..self }
     }
 }
 
 #[derive(Debug)]
-pub enum Event {
+pub(crate) enum Event {
     /// The whole collection, which replaces everything seen before.
     Listed(Vec<Value>),
     Changed(Value),
     Deleted(Value),
-    /// A list or watch failed and will be retried. The code is 404 while the server does not serve the kind.
+    /// A list or watch failed and will be retried. It is a 404 while the server does not serve the kind.
     Failed(Error),
 }
 
 /// Lists and watches until the future is dropped.
-pub async fn run(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) {
-    let env = &source.rest.env;
+pub(crate) async fn run(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) {
+    let env = source.rest.env();
     let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, env.random.clone());
     let mut revision = String::new();
     loop {
@@ -83,7 +82,7 @@ pub async fn run(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) {
         if let Err(error) = Box::pin(resume(source, &mut revision, sink)).await {
             tracing::debug!(%error, resource = %source.resource.plural, "watch failed");
             // Any refusal may mean that the revision is useless: it was compacted, or the server was restored.
-            if error.code != 0 {
+            if !error.is_no_answer() {
                 revision.clear();
             }
             sink(Event::Failed(error));
@@ -98,7 +97,7 @@ pub async fn run(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) {
 /// Lists if there is no revision to resume from, then follows one watch to its end.
 async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Event) + Send)) -> Result<(), Error> {
     let Source { rest, resource, namespace, labels, streamed } = source;
-    let clock = &rest.env.clock;
+    let clock = &rest.env().clock;
     if revision.is_empty() && *streamed {
         *revision = rest.list_each(resource, namespace, labels, &mut |object| sink(Event::Changed(object))).await?;
         sink(Event::Listed(Vec::new()));
@@ -107,7 +106,7 @@ async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Ev
         *revision = list.resource_version;
         sink(Event::Listed(list.items));
     }
-    let timeout = rest.env.random.jitter(WATCH_TIMEOUT, 1.0);
+    let timeout = rest.env().random.jitter(WATCH_TIMEOUT, 1.0);
     let path = format!(
         "{}?watch=true&allowWatchBookmarks=true&timeoutSeconds={}&resourceVersion={}&labelSelector={}",
         resource.collection(namespace),
@@ -115,13 +114,12 @@ async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Ev
         escape(revision),
         escape(labels),
     );
-    let opened = clock.timeout(GRACE, rest.send(Method::GET, &path, None)).await;
-    let mut body = match opened.map_err(|error| Error::transport(&error))? {
+    let mut body = match rest.open(&Request::get(&path).timeout(GRACE)).await {
         Ok(body) => body,
-        Err(refusal) => {
-            let error = refusal.wait(&rest.env).await;
+        Err(error) => {
+            let error = error.wait(rest.env()).await;
             // The revision is still good, and a list is the last thing that a busy server needs.
-            return if error.code == 429 { Ok(()) } else { Err(error) };
+            return if error.is_throttled() { Ok(()) } else { Err(error) };
         }
     };
     let follow = async {
@@ -133,7 +131,7 @@ async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Ev
                 if line.ends_with(b"\n") {
                     deliver(&std::mem::take(&mut line), revision, sink)?;
                 } else if line.len() > EVENT_MAX {
-                    return Err(Error { code: 413, message: format!("a watch event exceeds {EVENT_MAX} bytes") });
+                    return Err(Error::status(413, format!("a watch event exceeds {EVENT_MAX} bytes")));
                 }
             }
         }
@@ -143,13 +141,13 @@ async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Ev
 }
 
 fn deliver(line: &[u8], revision: &mut String, sink: &mut (dyn FnMut(Event) + Send)) -> Result<(), Error> {
-    let invalid = |message: String| Error { code: 500, message: format!("invalid watch event: {message}") };
+    let invalid = |message: String| Error::status(500, format!("invalid watch event: {message}"));
     let mut event: Value = serde_json::from_slice(line).map_err(|error| invalid(error.to_string()))?;
     let object = event.get_mut("object").filter(|object| object.is_object()).map(Value::take);
     let object = object.ok_or_else(|| invalid("it has no object".to_owned()))?;
     if event["type"] == "ERROR" {
         let code = object["code"].as_u64().and_then(|code| u16::try_from(code).ok()).unwrap_or(500);
-        return Err(Error { code, message: text(&object, "/message").to_owned() });
+        return Err(Error::status(code, text(&object, "/message")));
     }
     text(&object, "/metadata/resourceVersion").clone_into(revision);
     match text(&event, "/type") {
@@ -164,7 +162,7 @@ fn deliver(line: &[u8], revision: &mut String, sink: &mut (dyn FnMut(Event) + Se
 ///
 /// While the server is unreachable the cache keeps what it has.
 #[derive(Clone, Debug)]
-pub struct Cache(Arc<Shared>);
+pub(crate) struct Cache(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -176,7 +174,7 @@ struct Shared {
 impl Cache {
     /// Watches until `scope` is cancelled. `changed` must not block; it is called after each change with the object's
     /// key, and with `None` after a list, when anything may have changed.
-    pub fn start(scope: &Scope, source: Source, changed: impl Fn(Option<&Key>) + Send + 'static) -> Self {
+    pub(crate) fn start(scope: &Scope, source: Source, changed: impl Fn(Option<&Key>) + Send + 'static) -> Self {
         Self::spawn(scope, source, Box::new(changed))
     }
 
@@ -190,33 +188,27 @@ impl Cache {
         cache
     }
 
-    pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<Value>> {
+    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<Arc<Value>> {
         self.0.objects.read().get(&(namespace.to_owned(), name.to_owned())).cloned()
     }
 
     /// All objects, ordered by key.
-    pub fn all(&self) -> Vec<Arc<Value>> {
+    pub(crate) fn all(&self) -> Vec<Arc<Value>> {
         self.0.objects.read().values().cloned().collect()
     }
 
-    pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<Value>> {
-        let objects = self.0.objects.read();
-        let from = objects.range((namespace.to_owned(), String::new())..);
-        from.take_while(|(key, _)| key.0 == namespace).map(|(_, object)| Arc::clone(object)).collect()
-    }
-
     /// Whether the first list has arrived. Until then a missing object means nothing.
-    pub fn is_synced(&self) -> bool {
+    pub(crate) fn is_synced(&self) -> bool {
         *self.0.synced.borrow()
     }
 
     /// Resolves once the first list has arrived.
-    pub async fn synced(&self) {
+    pub(crate) async fn synced(&self) {
         drop(self.0.synced.subscribe().wait_for(|synced| *synced).await);
     }
 
     /// The last failure, unless a list or an event has arrived since.
-    pub fn error(&self) -> Option<Error> {
+    pub(crate) fn error(&self) -> Option<Error> {
         self.0.error.read().clone()
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::mock;
 
 /// A hub with one at-most-one decision, for `eu`. Its writes fail while `deposed` is set, as those of an old term do.
-fn hub(deposed: Arc<AtomicBool>) -> Rest {
+fn hub(deposed: Arc<AtomicBool>) -> Client {
     mock::server(move |method, path, body| {
         let spec = json!({"namespace": "shop", "leaseSeconds": 10, "clusters": [{"name": "eu"}]});
         let decisions =
@@ -27,16 +27,16 @@ async fn a_deposed_leader_renews_no_lease() {
     let (hub, answered) = (hub(Arc::clone(&deposed)), Arc::new(Mutex::new(Vec::new())));
     let log = Arc::clone(&answered);
     let member = mock::server(move |_, _, patch| {
-        let answer: Value = serde_json::from_str(annotation(&patch, ANSWER_ANNOTATION).unwrap()).unwrap();
+        let answer: Value = serde_json::from_str(Meta::of(&patch).unwrap().annotation(ANSWER_ANNOTATION)).unwrap();
         log.lock().push(json!([answer["sequence"], answer["verdicts"][0]["granted"]["epoch"]]));
         (200, patch)
     });
     let mut service = Service {
-        members: Members::start(&hub, &scope).await,
+        members: mock::members(&hub, &scope).await,
         decisions: Cache::start(&scope, Source::new(&hub, DECISIONS), |_| {}),
         review: Cache::start(&scope, restore::source(&hub), |_| {}),
         last_holders: BTreeMap::new(),
-        started: hub.env.clock.now(),
+        started: hub.env().clock.now(),
         hub,
         scope: scope.clone(),
         inbox: Arc::default(),
@@ -54,7 +54,7 @@ async fn a_deposed_leader_renews_no_lease() {
         service.inbox.requests.lock().insert(origin, (Request { session: 1, sequence, claims }, member.clone()));
         assert_eq!(service.batch().await.is_ok(), sequence == 1);
         // Paused time advances only once every task is idle.
-        member.env.clock.sleep(ANSWER_TIMEOUT).await;
+        member.env().clock.sleep(ANSWER_TIMEOUT).await;
     }
     assert_eq!(*answered.lock(), [json!([1, 41])]);
     scope.cancel();

@@ -12,20 +12,23 @@ use futures::future::try_join_all;
 use parking_lot::Mutex;
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
-use super::WORKLOAD_ANNOTATION;
-use super::arbiter::{Answer, Arbiter, Assignment, Claim, Now, Origin, Record, Request, Verdict};
-use crate::cluster::{API_VERSION, FENCING_LABEL};
+use crate::client::{Client, Error, Resource, api_client, text};
+use crate::cluster::FENCING_LABEL;
+use crate::fencing::WORKLOAD_ANNOTATION;
+use crate::fencing::arbiter::{Answer, Arbiter, Assignment, Claim, Now, Origin, Record, Request, Verdict};
 use crate::members::{Member, Members};
+use crate::object::{self, Meta};
+use crate::placement::DECISIONS;
+use crate::placement::decision::Decision;
 use crate::propagate::restore::{self, Review};
-use crate::rest::{Error, Resource, Rest, text};
-use crate::watch::{self, Cache, Event, Source};
+use crate::watcher::{self, Cache, Event, Source};
 
 const LEASES: Resource = Resource::new("coordination.k8s.io/v1", "leases", "Lease");
-const DECISIONS: Resource = Resource::new(API_VERSION, "placementdecisions", "PlacementDecision");
 const NODE_LEASES: &str = "kube-node-lease";
 const REQUEST_ANNOTATION: &str = "federation.quorate.io/lease-request";
 const ANSWER_ANNOTATION: &str = "federation.quorate.io/lease-answer";
@@ -45,15 +48,22 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const WRITES_MAX: usize = 64;
 const RETRY: Duration = Duration::from_millis(200);
 
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct LeaseSpec {
+    holder_identity: String,
+    lease_duration_seconds: u32,
+}
+
 /// The newest unanswered request of each node.
 #[derive(Default)]
 struct Inbox {
-    requests: Mutex<BTreeMap<Origin, (Request, Rest)>>,
+    requests: Mutex<BTreeMap<Origin, (Request, Client)>>,
     wake: Notify,
 }
 
 struct Service {
-    hub: Rest,
+    hub: Client,
     members: Members,
     scope: Scope,
     decisions: Cache,
@@ -70,13 +80,13 @@ struct Service {
 }
 
 /// Grants Leases until the scope is cancelled. The writes of `hub` must be fenced by the leader's term.
-pub fn start(hub: Rest, members: Members, scope: &Scope) {
+pub(crate) fn start(hub: Client, members: Members, scope: &Scope) {
     let tasks = scope.clone();
     scope.spawn_lasting_until_cancelled("fencing", Box::pin(run(hub, members, tasks)));
 }
 
-async fn run(hub: Rest, members: Members, scope: Scope) {
-    let (clock, inbox) = (hub.env.clock.clone(), Arc::new(Inbox::default()));
+async fn run(hub: Client, members: Members, scope: Scope) {
+    let (clock, inbox) = (hub.env().clock.clone(), Arc::new(Inbox::default()));
     let (started, waker) = (clock.now(), inbox.clone());
     let decisions = Cache::start(&scope, Source::new(&hub, DECISIONS), move |_| waker.wake.notify_one());
     let review = Cache::start(&scope, restore::source(&hub), |_| {});
@@ -88,7 +98,7 @@ async fn run(hub: Rest, members: Members, scope: Scope) {
         clock.sleep(RETRY).await;
     };
     decisions.synced().await;
-    let arbiter = Arbiter::new(hub.env.random.u64(), Duration::ZERO, highest_epoch, stored.clone());
+    let arbiter = Arbiter::new(hub.env().random.u64(), Duration::ZERO, highest_epoch, stored.clone());
     let (watched, last_holders) = (BTreeSet::new(), BTreeMap::new());
     let mut service =
         Service { hub, members, scope, decisions, review, last_holders, inbox, watched, started, arbiter, stored };
@@ -102,15 +112,17 @@ async fn run(hub: Rest, members: Members, scope: Scope) {
     }
 }
 
-async fn load(hub: &Rest) -> Result<(u64, BTreeMap<String, Record>), Error> {
+async fn load(hub: &Client) -> Result<(u64, BTreeMap<String, Record>), Error> {
     let (mut highest_epoch, mut records) = (0, BTreeMap::new());
     for lease in hub.list(&LEASES, NAMESPACE, FENCING_LABEL).await?.items {
-        let epoch = annotation(&lease, EPOCH_ANNOTATION).and_then(|epoch| epoch.parse().ok()).unwrap_or_default();
+        let (meta, spec): (_, LeaseSpec) = (Meta::of(&lease)?, object::spec(&lease)?);
+        let epoch = meta.annotation(EPOCH_ANNOTATION).parse().unwrap_or_default();
         highest_epoch = highest_epoch.max(epoch);
-        if let Some(name) = annotation(&lease, WORKLOAD_ANNOTATION) {
-            let seconds = seconds(&lease["spec"]["leaseDurationSeconds"]).unwrap_or_default();
-            let holder = text(&lease, "/spec/holderIdentity").to_owned();
-            records.insert(name.to_owned(), Record { holder, epoch, seconds });
+        if let Some(name) = meta.annotations.get(WORKLOAD_ANNOTATION) {
+            records.insert(
+                name.clone(),
+                Record { holder: spec.holder_identity, epoch, seconds: spec.lease_duration_seconds },
+            );
         }
     }
     Ok((highest_epoch, records))
@@ -122,14 +134,14 @@ impl Service {
         let members = self.members.snapshot();
         self.watched.retain(|uid| members.values().any(|member| member.cluster.metadata.uid == *uid));
         let decisions = self.decisions.all();
-        let mut clusters: Vec<_> = decisions.iter().filter_map(|it| Some(assignment(it)?.cluster)).collect();
+        let mut clusters: Vec<_> = decisions.iter().filter_map(|it| Some(assignment(it)?.1.cluster)).collect();
         if !clusters.is_empty() {
             clusters.extend(self.held());
         }
         for cluster in clusters {
             let Some(member) = members.get(&cluster) else { continue };
             if self.watched.insert(member.cluster.metadata.uid.clone()) {
-                let rest = Rest::new(member.client.clone(), self.hub.env.clone());
+                let rest = api_client(member.client.clone(), self.hub.env().clone());
                 self.scope.spawn_until_cancelled("lease-requests", collect(member.clone(), rest, self.inbox.clone()));
             }
         }
@@ -141,7 +153,7 @@ impl Service {
 
     /// The decisions of a restored hub may be out of date. Until the administrator has confirmed them, a workload stays
     /// in the cluster that held its Lease last. The arbiter keeps Leases exclusive whichever cluster is assigned.
-    fn find_last_holders(&mut self, requests: &BTreeMap<Origin, (Request, Rest)>) -> Vec<String> {
+    fn find_last_holders(&mut self, requests: &BTreeMap<Origin, (Request, Client)>) -> Vec<String> {
         let mut held = self.held();
         if held.is_empty() {
             self.last_holders.clear();
@@ -163,13 +175,13 @@ impl Service {
     async fn batch(&mut self) -> Result<(), Error> {
         let requests = std::mem::take(&mut *self.inbox.requests.lock());
         let held = self.find_last_holders(&requests);
-        let clock = &self.hub.env.clock;
+        let clock = &self.hub.env().clock;
         let unix_millis = u64::try_from(clock.wall().as_millisecond()).unwrap_or_default();
         let now = Now { monotonic: clock.now() - self.started, unix_millis };
         let (decisions, last_holders) = (&self.decisions, &self.last_holders);
         let assigned = |claim: &Claim| {
             let decision = decisions.get("", &claim.decision)?;
-            let stored = assignment(&decision).filter(|_| text(&decision, "/spec/namespace") == claim.namespace)?;
+            let (_, stored) = assignment(&decision).filter(|(namespace, _)| *namespace == claim.namespace)?;
             match last_holders.get(&(claim.namespace.clone(), claim.workload.clone())) {
                 Some((_, cluster)) if held.contains(cluster) => Some(Assignment { cluster: cluster.clone(), ..stored }),
                 _ => Some(stored),
@@ -222,7 +234,7 @@ impl Service {
     /// The random value makes it a real write: one that changes nothing would not reach the Raft log.
     async fn confirm_leadership(&self) -> Result<(), Error> {
         let annotations = json!({EPOCH_ANNOTATION: self.arbiter.highest_epoch().to_string()});
-        let spec = json!({"holderIdentity": format!("batch-{:x}", self.hub.env.random.u64())});
+        let spec = json!({"holderIdentity": format!("batch-{:x}", self.hub.env().random.u64())});
         self.write(LEADER_LEASE, annotations, spec).await
     }
 
@@ -234,7 +246,7 @@ impl Service {
 }
 
 /// Puts the requests of one member's nodes into the inbox, until the member leaves.
-async fn collect(member: Member, rest: Rest, inbox: Arc<Inbox>) {
+async fn collect(member: Member, rest: Client, inbox: Arc<Inbox>) {
     let source = Source::new(&rest, LEASES).namespace(NODE_LEASES).labels(FENCING_LABEL);
     let cluster = &member.cluster.metadata;
     // A node's heartbeat and our own answer change the same object, and are no new request.
@@ -250,9 +262,11 @@ async fn collect(member: Member, rest: Rest, inbox: Arc<Inbox>) {
             Event::Failed(_) => return,
         };
         for lease in leases {
-            let request = annotation(&lease, REQUEST_ANNOTATION).map(serde_json::from_str::<Request>);
-            let Some(Ok(request)) = request else { continue };
-            let (node, id) = (text(&lease, "/metadata/name").to_owned(), (request.session, request.sequence));
+            let meta = Meta::of(&lease).unwrap_or_default();
+            let Some(request) = meta.annotations.get(REQUEST_ANNOTATION) else { continue };
+            let request = serde_json::from_str::<Request>(request).map_err(|error| object::undecodable(&lease, &error));
+            let Ok(request) = request else { continue };
+            let (node, id) = (meta.name, (request.session, request.sequence));
             if seen.insert(node.clone(), id) != Some(id) {
                 let origin = Origin { cluster: cluster.name.clone(), cluster_uid: cluster.uid.clone(), node };
                 inbox.requests.lock().insert(origin, (request, rest.clone()));
@@ -260,30 +274,26 @@ async fn collect(member: Member, rest: Rest, inbox: Arc<Inbox>) {
             }
         }
     };
-    member.left.run_until_cancelled(Box::pin(watch::run(&source, &mut sink))).await;
+    member.left.run_until_cancelled(Box::pin(watcher::run(&source, &mut sink))).await;
 }
 
-async fn send(member: Rest, node: String, answer: Answer) {
+async fn send(member: Client, node: String, answer: Answer) {
     let patch = json!({"metadata": {"annotations": {ANSWER_ANNOTATION: json!(answer).to_string()}}});
     let path = LEASES.path(NODE_LEASES, &node);
-    let sent = member.env.clock.timeout(ANSWER_TIMEOUT, Box::pin(member.patch(&path, &patch))).await;
+    let sent = member.env().clock.timeout(ANSWER_TIMEOUT, Box::pin(member.patch(&path, &patch))).await;
     if !matches!(sent, Ok(Ok(_))) {
         tracing::debug!(node, ?sent, "failed to answer an at-most-one Lease request");
     }
 }
 
-fn assignment(decision: &Value) -> Option<Assignment> {
-    let spec = &decision["spec"];
-    let [cluster] = spec["clusters"].as_array()?.as_slice() else { return None };
-    Some(Assignment { seconds: seconds(&spec["leaseSeconds"])?, cluster: cluster["name"].as_str()?.to_owned() })
-}
-
-fn seconds(value: &Value) -> Option<u32> {
-    u32::try_from(value.as_u64()?).ok().filter(|seconds| *seconds > 0)
-}
-
-fn annotation<'a>(object: &'a Value, key: &str) -> Option<&'a str> {
-    object["metadata"]["annotations"][key].as_str()
+/// The namespace and the holder of an at-most-one decision.
+fn assignment(decision: &Value) -> Option<(String, Assignment)> {
+    // Every batch looks at every decision, and decodes only the few that have a Lease.
+    decision["spec"].get("leaseSeconds")?;
+    let Decision { namespace, clusters, lease_seconds, .. } = object::spec(decision).ok()?;
+    let [cluster] = &clusters[..] else { return None };
+    let seconds = lease_seconds.filter(|seconds| *seconds > 0)?;
+    Some((namespace, Assignment { seconds, cluster: cluster.name.clone() }))
 }
 
 /// A readable, valid and unique object name for the Lease `NAMESPACE/KIND/NAME`.

@@ -1,0 +1,59 @@
+//! The untyped client of `quorate_reflector`, with the federation's limits, and what it writes to every kind.
+
+use std::time::Duration;
+
+use quorate_env::Env;
+pub use quorate_reflector::client::{Client, Error, Request, Resource, escape, items, text};
+pub(crate) use quorate_reflector::events::Severity;
+use quorate_reflector::events::{self, Event, Naming, Recorder};
+use serde_json::{Value, json};
+
+/// How long a request may take, including its response body.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Objects in one page of a list. A new leader holds a page of every member at once.
+const PAGE_SIZE: usize = 200;
+/// The longest message of an Event, in characters.
+const EVENT_MESSAGE_MAX: usize = 1000;
+
+/// A client of a hub or of a member.
+pub fn api_client(kube: kube::Client, env: Env) -> Client {
+    Client::new(kube, env).with_timeout(REQUEST_TIMEOUT).with_page_size(PAGE_SIZE)
+}
+
+/// The same failure in other words.
+pub(crate) fn reworded(error: &Error, message: String) -> Error {
+    match error.code() {
+        Some(code) => Error::status(code, message),
+        None => Error::NoAnswer(message),
+    }
+}
+
+/// Records an Event about `object`. A failure is only logged.
+pub(crate) async fn record_event(client: &Client, object: &Value, severity: Severity, reason: &str, message: &str) {
+    let recorder = Recorder::core(client.clone(), "federation").naming(Naming::Random).message_max(EVENT_MESSAGE_MAX);
+    Box::pin(recorder.publish(Event::new(events::reference(object), severity, reason.to_owned(), message))).await;
+}
+
+/// A condition for `status.conditions`. It keeps the `lastTransitionTime` of `previous` while its status is the same.
+pub(crate) fn condition(previous: &[Value], kind: &str, status: bool, reason: &str, message: &str, now: &str) -> Value {
+    let status = if status { "True" } else { "False" };
+    let same = previous.iter().find(|condition| condition["type"] == kind && condition["status"] == status);
+    let since = same.and_then(|condition| condition["lastTransitionTime"].as_str()).unwrap_or(now);
+    json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_repeats_a_throttled_request_for_a_while() {
+        for (refusals, expected) in [(3, Ok(serde_json::json!("sent"))), (100, Err(Some(429)))] {
+            let seen = AtomicU32::new(0);
+            let server = crate::mock::server(move |_, _, body| {
+                (if seen.fetch_add(1, Ordering::Relaxed) < refusals { 429 } else { 200 }, body)
+            });
+            assert_eq!(server.repeating().create("/a", &"sent".into()).await.map_err(|error| error.code()), expected);
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! What a hub is given by the process that runs it.
+
+use std::sync::Arc;
+
+use crate::credentials;
+use crate::routes::Routes;
+
+/// Issues a client certificate of the hub: from a certificate request in PEM, a user and a group.
+pub type Sign = Arc<dyn Fn(&str, &str, &str) -> Result<String, String> + Send + Sync>;
+
+/// Makes the client of a directly reached member from its kubeconfig.
+pub type Connect = Arc<dyn Fn(&str) -> Result<kube::Client, String> + Send + Sync>;
+
+/// Build it with [`Config::new`], so that fields can be added.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Config {
+    /// An administrator of the hub. Its writes commit only while the leader's term lasts.
+    pub client: kube::Client,
+    /// Where the API server looks for the handlers of the subresources of Clusters.
+    pub routes: Routes,
+    pub sign: Sign,
+    /// By default over HTTPS; a simulation connects in process.
+    pub connect: Connect,
+}
+
+impl Config {
+    pub fn new(client: kube::Client) -> Self {
+        let sign: Sign = Arc::new(|_, _, _| Err("this hub has no CA".to_owned()));
+        Self { client, routes: Routes::default(), sign, connect: Arc::new(credentials::member_client) }
+    }
+}
+
+impl std::fmt::Debug for Config {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Config").finish_non_exhaustive()
+    }
+}
