@@ -14,7 +14,7 @@
 //! | `admission` | plugins, policies and webhooks |
 //! | `server` | listeners, the filter chain, verbs, discovery, audit |
 //!
-//! Flow: [`Server::open`] → [`founding`] checks this member's settings → the member serves → the leader runs
+//! Flow: [`Server::open_with`] → [`founding`] checks this member's settings → the member serves → the leader runs
 //! [`bootstrap`] and [`signers`].
 //!
 //! Invariants: a cluster keeps the address ranges and the CA that it was created with ([`founding`]); every released path

@@ -42,6 +42,7 @@ pub mod backup;
 pub mod binding_guards;
 pub mod call;
 mod chain;
+mod compat;
 mod components;
 mod compress;
 pub mod convert_on_read;

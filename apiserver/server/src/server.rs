@@ -229,10 +229,6 @@ struct Shared {
 }
 
 impl Server {
-    pub fn open(config: Config, store: Store, env: Env, scope: Scope) -> Result<Self, OpenError> {
-        Self::open_with(config, Options::default(), store, env, scope)
-    }
-
     pub fn open_with(
         config: Config,
         options: Options,

@@ -32,6 +32,7 @@ async fn open(golden: &str, directory: &Path) -> World {
     copy(Path::new(golden), directory);
     let (env, scope) = (Env::real(), Scope::root("test"));
     let store = Store::open(StoreConfig::single("a", directory), env.clone(), scope.child("store")).await.unwrap();
+    #[expect(deprecated, reason = "the released function must keep working")]
     let world = World::of(Server::open(Config::default(), store.clone(), env, scope.child("api")).unwrap());
     world.await_field("/version", "", |_| store.is_ready() && store.feature_level() == FEATURE_LEVEL).await;
     world

@@ -11,7 +11,7 @@ use quorate_apiserver::bootstrap::{self, Settings, token::Token};
 use quorate_apiserver::identity::Peer;
 use quorate_apiserver::join::JOIN_PATH;
 use quorate_apiserver::pki::Pki;
-use quorate_apiserver::{Config, Identity, Server};
+use quorate_apiserver::{Config, Identity, Options, Server};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls_pki_types::CertificateDer;
@@ -45,7 +45,7 @@ pub(crate) async fn rooted_in(cluster: Settings) -> Rooted {
     let scope = Scope::root("test");
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let config = Config { pki: Some(pki.clone()), cluster, ..Config::default() };
-    let server = Server::open(config, store, env.clone(), scope.child("api")).unwrap();
+    let server = Server::open_with(config, Options::default(), store, env.clone(), scope.child("api")).unwrap();
     bootstrap::start(&server, &scope.child("bootstrap"));
     let ready = async {
         while !server.ready() {

@@ -2,7 +2,7 @@
 //! kube-apiserver's by the differential scripts of the same names.
 
 use quorate_apiserver::admission::Plugins;
-use quorate_apiserver::{Config, Server};
+use quorate_apiserver::{Config, Options, Server};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use serde_json::{Value, json};
@@ -25,8 +25,10 @@ async fn world(on: &str, configured: Option<(&str, Value)>) -> World {
     }
     let (env, scope) = (Env::real(), Scope::root("test"));
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-    let world =
-        World::of(Server::open(Config { plugins, ..Config::default() }, store, env, scope.child("api")).unwrap());
+    let world = World::of(
+        Server::open_with(Config { plugins, ..Config::default() }, Options::default(), store, env, scope.child("api"))
+            .unwrap(),
+    );
     world.namespace("a").await;
     world
 }
@@ -185,7 +187,8 @@ async fn a_plugin_without_defaults_needs_settings_and_always_deny_denies() {
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let open = |on: &str| {
         let config = Config { plugins: choose(on, "").unwrap(), ..Config::default() };
-        Server::open(config, store.clone(), env.clone(), scope.child("api")).map_err(|error| error.to_string())
+        Server::open_with(config, Options::default(), store.clone(), env.clone(), scope.child("api"))
+            .map_err(|error| error.to_string())
     };
     for name in ["EventRateLimit", "ImagePolicyWebhook"] {
         assert_eq!(

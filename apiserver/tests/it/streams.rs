@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use quorate_apiserver::body::Body;
 use quorate_apiserver::pki::{Leaf, Pki};
-use quorate_apiserver::{Config, Identity, Server, bootstrap};
+use quorate_apiserver::{Config, Identity, Options, Server, bootstrap};
 use quorate_apiserver_outbound::nodes::{Endpoint, Nodes};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
@@ -195,7 +195,7 @@ impl Cluster {
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
         let shared = Arc::new(Pki::open(&home.path().join("pki"), &env).unwrap());
         let config = Config { pki: Some(shared.clone()), ..Config::default() };
-        let server = Server::open(config, store, env.clone(), scope.child("api")).unwrap();
+        let server = Server::open_with(config, Options::default(), store, env.clone(), scope.child("api")).unwrap();
         bootstrap::start(&server, &scope.child("bootstrap"));
         let ready = async {
             while !server.ready() {

@@ -161,7 +161,7 @@ async fn whoever_does_not_read_is_left_behind_at_the_end() {
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let config = Config { pki: Some(pki.clone()), ..Config::default() };
     let api = scope.child("api");
-    let server = Server::open(config, store, env.clone(), api.clone()).unwrap();
+    let server = Server::open_with(config, Options::default(), store, env.clone(), api.clone()).unwrap();
     let world = World::of(server.clone());
     world.namespace("a").await;
     for index in 0..16 {

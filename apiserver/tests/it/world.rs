@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full};
-use quorate_apiserver::{Config, Fence, Identity, InProcess, Server};
+use quorate_apiserver::{Config, Fence, Identity, InProcess, Options, Server};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ impl World {
     pub(crate) async fn within(config: Config, scope: &Scope) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-        let server = Server::open(config, store, env, scope.child("api")).unwrap();
+        let server = Server::open_with(config, Options::default(), store, env, scope.child("api")).unwrap();
         let world = Self::of(server);
         world.namespace("a").await;
         world
@@ -86,7 +86,9 @@ impl World {
         let (scope, home) = (Scope::root("test"), tempfile::tempdir().unwrap());
         let pki = Some(quorate_apiserver::pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-        let world = Self::of(Server::open(Config { pki, ..config }, store, env, scope.child("api")).unwrap());
+        let world = Self::of(
+            Server::open_with(Config { pki, ..config }, Options::default(), store, env, scope.child("api")).unwrap(),
+        );
         quorate_apiserver::bootstrap::start(&world.server, &scope);
         world.await_field("/version", "", |_| world.server.ready()).await;
         world.namespace("a").await;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate_apiserver::{Server, bootstrap, founding};
+use quorate_apiserver::{Options, Server, bootstrap, founding};
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
 use quorate_raft_store::backup::{self, BUMP_REVISION, Restore, Restored};
-use quorate_raft_store::{Config, Disk, Network, SimulatedDisk, Store, Timers};
+use quorate_raft_store::{Config, Disk, Network, Sealing, SimulatedDisk, Store, Timers};
 
 use crate::history::HUB;
 use crate::leader::Parts;
@@ -139,7 +139,13 @@ impl Member {
             ..Config::in_memory(&self.host)
         };
         let store = Store::open(config, env.clone(), scope.child("store")).await?;
-        let server = Server::open(quorate_apiserver::Config::default(), store.clone(), env, scope.child("api"))?;
+        let server = Server::open_with(
+            quorate_apiserver::Config::default(),
+            Options::default(),
+            store.clone(),
+            env,
+            scope.child("api"),
+        )?;
         if self.cluster == HUB {
             server.set_start_check(HUB, Some("not finished".to_owned()));
             scope.spawn_until_cancelled("hub-role", bootstrap_hub(server.clone(), scope.clone()));
@@ -193,7 +199,8 @@ impl Member {
             bump_revision: BUMP_REVISION,
             replay: None,
         };
-        let restored = backup::restore(&restore, &self.random)?;
+        let restored =
+            backup::restore_sealed(&restore, &|_, _| Err("no keys".to_owned()), &Sealing::default(), &self.random)?;
         disk.set_slow(USUAL_SYNC, self.random.clone());
         *self.disk.lock() = disk;
         Ok(restored)
