@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::apps::v1::Deployment;
-use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
-use kube::api::{Api, PostParams};
+use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace};
+use kube::api::{Api, ListParams, PostParams};
 use quorate_api::name::ObjectKey;
 use quorate_apiserver::{Identity, Server};
 use quorate_controllers::action::{Action, Plan, Target};
@@ -22,7 +22,7 @@ use quorate_node::config::{ClusterNetwork, ServerConfig};
 use quorate_raft_store::Store;
 use serde_json::json;
 
-const DEADLINE: Duration = Duration::from_secs(120);
+pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 
 /// An API server on a store in memory.
@@ -81,10 +81,11 @@ impl Member {
         let deployments: Api<Deployment> = Api::default_namespaced(self.client.clone());
         let web = serde_json::from_value(json!({"metadata": {"name": "web"}, "spec": spec}))?;
         deployments.create(&PostParams::default(), &web).await?;
-        self.until("two ready pods", async || {
-            Ok(deployments.get("web").await?.status.and_then(|status| status.ready_replicas) == Some(2))
-        })
-        .await
+        let is_ready = async || Ok(deployments.get("web").await?.status.and_then(|s| s.ready_replicas) == Some(2));
+        let outcome = self.until("two ready pods", is_ready).await;
+        let events = Api::<Event>::all(self.client.clone()).list(&ListParams::default()).await?;
+        let messages: Vec<String> = events.into_iter().filter_map(|event| event.message).collect();
+        outcome.with_context(|| messages.join("\n"))
     }
 
     /// Runs one controller on a cache of its own.
@@ -114,7 +115,7 @@ pub(crate) fn node(root: &Path) -> Result<quorate_node::Config> {
         runtime: quorate_node::RuntimeChoice::Simulated,
         image_archives: Vec::new(),
         network: ClusterNetwork {
-            pod_cidr: None,
+            pod_cidr: Some("10.244.0.0/24".parse()?),
             service_cidr: "10.96.0.0/16".parse()?,
             dns: "10.96.0.10".parse()?,
             domain: "cluster.local".into(),

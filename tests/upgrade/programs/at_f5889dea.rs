@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Namespace;
 use quorate_federation::rest::{Resource, Rest, text};
 use serde_json::json;
 
-use crate::at_4ed1652::{Member, node};
+use crate::at_4ed1652::{DEADLINE, Member, node};
 
 const CONFIG_MAPS: Resource = Resource::new("v1", "configmaps", "ConfigMap");
 const EVENTS: Resource = Resource::new("v1", "events", "Event");
@@ -67,7 +67,7 @@ async fn the_reflector_lists() -> Result<()> {
     let member = Member::start().await?;
     let config = quorate_reflector::Config::default().fields("metadata.name=default");
     let events = quorate_reflector::watcher(kube::Api::<Namespace>::all(member.client.clone()), config);
-    let events: Vec<_> = events.take(3).collect().await;
+    let events: Vec<_> = member.env.clock.timeout(DEADLINE, events.take(3).collect()).await?;
     assert!(matches!(events[..], [Ok(_), Ok(quorate_reflector::Event::InitApply(_)), Ok(_)]), "{events:?}");
     member.scope.cancel();
     Ok(())
