@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::selector::{LabelSelector, Operator, Requirement};
 use serde_json::{Map, Value};
 
-use crate::pod::PodInfo;
-
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
@@ -15,8 +13,8 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 pub struct Term {
     pub topology_key: String,
     pub selector: LabelSelector,
-    namespaces: BTreeSet<String>,
-    namespace_selector: LabelSelector,
+    pub(crate) namespaces: BTreeSet<String>,
+    pub(crate) namespace_selector: LabelSelector,
 }
 
 /// All that a pod wants of the pods around it.
@@ -73,12 +71,6 @@ impl Term {
             namespaces,
             namespace_selector: selector(namespace_selector),
         }
-    }
-
-    /// Whether the term means `pod`, whose namespace has these labels.
-    pub fn selects(&self, pod: &PodInfo, namespace_labels: &BTreeMap<String, String>) -> bool {
-        (self.namespaces.contains(pod.namespace()) || self.namespace_selector.matches(namespace_labels))
-            && self.selector.matches(&pod.labels)
     }
 }
 

@@ -5,11 +5,11 @@ use std::fmt::Write;
 
 use quorate_api::requests::{CPU, MEMORY, PODS};
 
-use crate::filter::{Objection, Rule, Situation};
+use crate::filter::{CycleState, Rule, Status};
 use crate::pod::PodInfo;
-use crate::preemption;
-use crate::score::{SCORES, totals};
-use crate::view::{NodeState, View};
+use crate::score::PLUGINS;
+use crate::view::{NodeRef, NodeState, View};
+use crate::{preemption, profile};
 
 /// How many nodes are named for one reason, and ranked by score.
 const SHOWN: usize = 5;
@@ -33,15 +33,15 @@ pub fn explain(view: &View, pod: &PodInfo) -> String {
         ));
     }
     let unbound = PodInfo { node_name: String::new(), ..pod.clone() };
-    let situation = Situation::of(view, &unbound);
-    if let Some((_, obstacle)) = situation.obstacle() {
+    let cycle = CycleState::new(view, &unbound);
+    if let Some((_, obstacle)) = cycle.pre_filter() {
         lines.push(format!("No node can take it: {obstacle}."));
         return lines.join("\n") + "\n";
     }
     let (mut feasible, mut refused) = (Vec::new(), Vec::new());
-    for state in view.nodes() {
-        match situation.objection(state) {
-            Some(objection) => refused.push((state, objection)),
+    for state in view.node_refs() {
+        match cycle.filter(state) {
+            Some(status) => refused.push((state, status)),
             None => feasible.push(state),
         }
     }
@@ -57,10 +57,10 @@ pub fn explain(view: &View, pod: &PodInfo) -> String {
     lines.join("\n") + "\n"
 }
 
-fn reasons(refused: &[(&NodeState, Objection)]) -> Vec<String> {
+fn reasons(refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (state, objection) in refused {
-        for reason in &objection.refusal.reasons {
+    for (state, status) in refused {
+        for reason in &status.reasons {
             nodes.entry(reason).or_default().push(&state.node.name);
         }
     }
@@ -72,12 +72,12 @@ fn reasons(refused: &[(&NodeState, Objection)]) -> Vec<String> {
 }
 
 /// For each rule that rejects a node, what to change on the node that is closest to passing it.
-fn remedies(view: &View, pod: &PodInfo, refused: &[(&NodeState, Objection)]) -> Vec<String> {
+fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
     let mut closest: BTreeMap<u8, (&NodeState, Rule)> = BTreeMap::new();
-    for (state, objection) in refused {
-        let best = closest.entry(objection.rule as u8).or_insert((state, objection.rule));
-        if objection.rule == Rule::Resources && missing_permille(pod, state) < missing_permille(pod, best.0) {
-            best.0 = state;
+    for (state, status) in refused {
+        let best = closest.entry(status.rule as u8).or_insert((state.state, status.rule));
+        if status.rule == Rule::Resources && missing_permille(pod, state) < missing_permille(pod, best.0) {
+            best.0 = state.state;
         }
     }
     let is_too_small =
@@ -87,7 +87,7 @@ fn remedies(view: &View, pod: &PodInfo, refused: &[(&NodeState, Objection)]) -> 
     }
     // Rules run in order, so a node that fails a later one has passed more.
     let mut remedies: Vec<String> = closest.into_values().rev().map(|(state, rule)| remedy(pod, state, rule)).collect();
-    if let Some(plan) = preemption::plan(view, pod, 0).filter(|_| !pod.is_in_group()) {
+    if let Some(plan) = preemption::select_victims(view, pod, 0, &|_| Vec::new()).filter(|_| !pod.is_in_group()) {
         let victims: Vec<String> = plan.victims.iter().map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         remedies.insert(0, format!("wait: the scheduler preempts {} on node {}", victims.join(", "), plan.node));
     }
@@ -156,9 +156,9 @@ fn amount(resource: &str, amount: i64) -> String {
 }
 
 /// The best nodes and the pod's own, each with the scores in which the nodes differ.
-fn ranking(view: &View, pod: &PodInfo, feasible: &[&NodeState], own: &str) -> Vec<String> {
-    let totals = totals(view, pod, feasible);
-    let mut rated: Vec<_> = SCORES.iter().map(|score| (score, (score.rate)(view, pod, feasible))).collect();
+fn ranking(view: &View, pod: &PodInfo, feasible: &[NodeRef<'_>], own: &str) -> Vec<String> {
+    let totals = profile::DEFAULT.score(view, pod, feasible);
+    let mut rated: Vec<_> = PLUGINS.iter().map(|plugin| (plugin, (plugin.score)(view, pod, feasible))).collect();
     rated.retain(|(_, scores)| scores.iter().min() != scores.iter().max());
     let mut order: Vec<usize> = (0..feasible.len()).collect();
     order.sort_by_key(|at| std::cmp::Reverse(totals[*at]));

@@ -12,11 +12,15 @@ pub mod topology_spread;
 pub mod unschedulable;
 pub mod volumes;
 
+use std::collections::BTreeMap;
+
 pub(crate) use self::candidate::Candidate;
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::filter::{Objection, Refusal, Situation};
 use crate::node::NodeInfo;
-use crate::pod::PodInfo;
+use crate::pod::{PLACEHOLDER, PodInfo};
 use crate::view::selection::Selection;
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, View};
 
 /// The rules, in the order in which they are asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,26 +40,20 @@ pub enum Rule {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleSet(u16);
 
-/// What a rule holds against a node.
+/// Why a rule rejects a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    pub reasons: Vec<String>,
-    /// Whether it might go away with pods that stand on the node (else upstream's `UnschedulableAndUnresolvable`).
-    pub removable: bool,
+pub(crate) struct Status {
+    pub(crate) rule: Rule,
+    pub(crate) reasons: Vec<String>,
+    /// Whether preemption might help (else upstream's `UnschedulableAndUnresolvable`).
+    pub(crate) is_resolvable: bool,
 }
 
-/// A refusal with its rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Objection {
-    pub rule: Rule,
-    pub refusal: Refusal,
-}
-
-/// One pod before the whole view: what the rules about other pods count is counted once, not once per node.
+/// The scheduling cycle of one pod: what the rules about other pods count is counted once, not once per node.
 #[derive(Clone, Debug)]
-pub struct Situation<'a> {
-    pub view: &'a View,
-    pub pod: &'a PodInfo,
+pub(crate) struct CycleState<'a> {
+    pub(crate) view: &'a View,
+    pub(crate) pod: &'a PodInfo,
     requests: resources_fit::Requests<'a>,
     selection: Option<Selection>,
     spread: Vec<topology_spread::Count<'a>>,
@@ -63,20 +61,28 @@ pub struct Situation<'a> {
     volumes: volumes::Needs<'a>,
 }
 
-type Judge = fn(&Situation<'_>, &Candidate<'_>) -> Option<Refusal>;
+type Filter = fn(&CycleState<'_>, &Candidate<'_>) -> Option<Status>;
 
-/// The first rule that objects decides the reason, as upstream.
-const FILTERS: [(Rule, Judge); 9] = [
-    (Rule::Unschedulable, unschedulable::judge),
-    (Rule::NodeName, node_name::judge),
-    (Rule::Taints, taints::judge),
-    (Rule::NodeAffinity, node_affinity::judge),
-    (Rule::NodePorts, node_ports::judge),
-    (Rule::Resources, resources_fit::judge),
-    (Rule::Volumes, volumes::judge),
-    (Rule::TopologySpread, topology_spread::judge),
-    (Rule::InterPod, interpod::judge),
+/// The first rule that rejects a node decides the reason, as upstream.
+const FILTERS: [Filter; 9] = [
+    unschedulable::filter,
+    node_name::filter,
+    taints::filter,
+    node_affinity::filter,
+    node_ports::filter,
+    resources_fit::filter,
+    volumes::filter,
+    topology_spread::filter,
+    interpod::filter,
 ];
+
+/// Upstream's `FitError`: none of so many nodes will do, with the number of nodes for each reason.
+pub(crate) fn fit_error(nodes: usize, reasons: &BTreeMap<String, usize>) -> String {
+    let mut texts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+    texts.sort();
+    let texts = if texts.is_empty() { String::new() } else { format!(" {}.", texts.join(", ")) };
+    format!("0/{nodes} nodes are available:{texts}")
+}
 
 // === impl RuleSet ===
 
@@ -105,22 +111,22 @@ impl RuleSet {
     }
 }
 
-// === impl Refusal ===
+// === impl Status ===
 
-impl Refusal {
-    fn lasting(reason: &str) -> Self {
-        Self { reasons: vec![reason.to_owned()], removable: false }
+impl Status {
+    fn unschedulable(rule: Rule, reason: &str) -> Self {
+        Self { rule, reasons: vec![reason.to_owned()], is_resolvable: true }
     }
 
-    fn removable(reason: &str) -> Self {
-        Self { reasons: vec![reason.to_owned()], removable: true }
+    fn unresolvable(rule: Rule, reason: &str) -> Self {
+        Self { rule, reasons: vec![reason.to_owned()], is_resolvable: false }
     }
 }
 
-// === impl Situation ===
+// === impl CycleState ===
 
-impl<'a> Situation<'a> {
-    pub fn of(view: &'a View, pod: &'a PodInfo) -> Self {
+impl<'a> CycleState<'a> {
+    pub(crate) fn new(view: &'a View, pod: &'a PodInfo) -> Self {
         let spread = topology_spread::counts(view, pod);
         Self {
             view,
@@ -134,13 +140,13 @@ impl<'a> Situation<'a> {
     }
 
     /// As if a pod that stands on `node` were not there.
-    pub fn remove(&mut self, gone: &PodInfo, node: &NodeInfo) {
+    pub(crate) fn remove_pod(&mut self, gone: &PodInfo, node: &NodeInfo) {
         self.change(gone, node, -1);
         self.volumes.remove(gone);
     }
 
-    /// Undoes [`Self::remove`]; `original` is the situation before any removal.
-    pub(crate) fn restore(&mut self, original: &Self, pod: &PodInfo, node: &NodeInfo) {
+    /// Undoes [`Self::remove_pod`]; `original` is the state before any removal.
+    pub(crate) fn restore_pod(&mut self, original: &Self, pod: &PodInfo, node: &NodeInfo) {
         self.change(pod, node, 1);
         self.volumes.restore(&original.volumes, pod);
     }
@@ -152,39 +158,38 @@ impl<'a> Situation<'a> {
         self.neighbours.change(self.view, self.pod, other, node, delta);
     }
 
-    /// What keeps the pod off every node, whatever they are like (upstream's `PreFilter`), and the rule that says so.
-    pub fn obstacle(&self) -> Option<(Rule, String)> {
+    /// What keeps the pod off every node, whatever they are like, and the rule that says so.
+    pub(crate) fn pre_filter(&self) -> Option<(Rule, String)> {
         Some((Rule::Volumes, volumes::missing(self.view, self.pod)?))
     }
 
     /// What keeps the pod off the node, if anything.
-    pub fn objection(&self, state: &NodeState) -> Option<Objection> {
-        self.objection_to(&Candidate::of(self.view, state))
+    pub(crate) fn filter(&self, node: NodeRef<'_>) -> Option<Status> {
+        self.filter_candidate(&Candidate::of(node))
     }
 
-    pub(crate) fn objection_to(&self, candidate: &Candidate<'_>) -> Option<Objection> {
-        self.first_objection(candidate).or_else(|| self.objection_of_nominees(candidate))
+    pub(crate) fn filter_candidate(&self, candidate: &Candidate<'_>) -> Option<Status> {
+        self.run_filters(candidate).or_else(|| self.filter_with_nominees(candidate))
     }
 
     /// The pod must also fit once the pods nominated for the node have arrived, unless it outranks them.
-    fn objection_of_nominees(&self, candidate: &Candidate<'_>) -> Option<Objection> {
+    fn filter_with_nominees(&self, candidate: &Candidate<'_>) -> Option<Status> {
         let nominees = self.view.preemption.nominees(&candidate.node().name);
         // The binding of a group's pod takes no reservation, whatever its priority.
         let holds = |other: &PodInfo| {
-            other.priority >= self.pod.priority
-                || (self.pod.is_in_group() && other.key.1.starts_with(crate::tenancy::reservation::PLACEHOLDER))
+            other.priority >= self.pod.priority || (self.pod.is_in_group() && other.key.1.starts_with(PLACEHOLDER))
         };
         let mut nominees = nominees.filter(|other| holds(other) && other.key != self.pod.key).peekable();
         nominees.peek()?;
-        let (mut situation, mut filled) = (self.clone(), candidate.clone());
+        let (mut cycle, mut filled) = (self.clone(), candidate.clone());
         for nominee in nominees {
-            situation.change(nominee, candidate.node(), 1);
+            cycle.change(nominee, candidate.node(), 1);
             filled.add(nominee);
         }
-        situation.first_objection(&filled)
+        cycle.run_filters(&filled)
     }
 
-    fn first_objection(&self, candidate: &Candidate<'_>) -> Option<Objection> {
-        FILTERS.iter().find_map(|(rule, judge)| Some(Objection { rule: *rule, refusal: judge(self, candidate)? }))
+    fn run_filters(&self, candidate: &Candidate<'_>) -> Option<Status> {
+        FILTERS.iter().find_map(|filter| filter(self, candidate))
     }
 }

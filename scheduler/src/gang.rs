@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 
 use crate::filter::RuleSet;
-use crate::pod::{PodInfo, PodKey};
-use crate::preemption;
+use crate::pod::PodInfo;
+use crate::preemption::{self, Companions};
 use crate::schedule::{Decision, Diagnosis};
 use crate::view::View;
 
@@ -26,9 +26,6 @@ pub(crate) struct Shortfall {
     /// Of the first member that found none, with the rules against all of them.
     pub(crate) diagnosis: Option<Diagnosis>,
 }
-
-/// The pods that must leave together with a victim.
-pub(crate) type Companions<'a> = &'a dyn Fn(&PodKey) -> Vec<PodKey>;
 
 /// Places `needed` of `members`; with `preempting`, also in the place of pods of lower priority. Leaves the view as it was.
 pub(crate) fn plan(
@@ -95,7 +92,7 @@ pub(crate) fn plan(
 
 /// Takes the victims for one member off the view, and spends their budgets so that the next member's choice sees that.
 fn make_room(view: &mut View, pod: &PodInfo, companions: Companions<'_>, victims: &mut Vec<PodInfo>) -> Option<String> {
-    let found = preemption::plan_with(view, pod, victims.len() as u64, companions)?;
+    let found = preemption::select_victims(view, pod, victims.len() as u64, companions)?;
     for key in found.victims.iter().flat_map(|key| companions(key).into_iter().chain([key.clone()])) {
         if view.placed(&key).is_some_and(|other| other.priority < pod.priority)
             && let Some(victim) = view.remove_pod(&key)

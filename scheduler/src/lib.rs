@@ -1,11 +1,11 @@
-//! Chooses a node for each pending pod: `schedule(view, pod) → decision`, the queue, and the loop that feeds both.
+//! Chooses a node for each pending pod: `schedule_with(profile, view, pod) → decision`, the queue, and the loop that feeds both.
 //!
 //! Knows nothing of storage and of the API server's internals: it reads and writes through [`kube::Client`]s only, and
 //! trusts the store's guarded binding (409) rather than its own view to keep nodes from being over-committed.
 //!
-//! Start at [`schedule::schedule`] (the pure decision), then [`run`] (the loop).
+//! Start at [`schedule::schedule_with`] (the pure decision), then [`serve`] (the loop).
 //!
-//! Flow: watches ([`view::Source`]) → [`view::View`] and [`queue::Queue`] → [`schedule::schedule`] → [`filter`] →
+//! Flow: watches ([`view::Source`]) → [`view::View`] and [`queue::Queue`] → [`schedule::schedule_with`] → [`filter`] →
 //! [`score`] → `pods/binding` → the watch brings the bound pod back into the view. What fits nowhere waits in the queue
 //! until something that could turn one of the rules against it has changed, and its event says what was in the way.
 //!
@@ -19,30 +19,55 @@
 //! - an assumed placement stands until the watch shows the binding or the API denies it (`run::tests`);
 //! - no event or condition holds up a decision (`run::tests::notes_that_hang_hold_nothing_up`).
 //!
-//! Tasks: [`run::run`] owns the watches, the note writer, the requests in flight and the loop; all end with its scope. Bounds:
+//! Tasks: [`serve`] owns the watches, the note writer, the requests in flight and the loop; all end with its scope. Bounds:
 //! `queue::MAX_BACKOFF`, `run::ASSUMED_LIMIT`, `run::BINDINGS_IN_FLIGHT`, `run::report::WAITING`.
+//!
+//! # Module order
+//! A module imports only from the lines above its own.
+//! 1. `constraint`, `metrics`, `resources`
+//! 2. `pod`
+//! 3. `api`, `node`, `preemption_state`
+//! 4. `mirror`, `reservation`, `storage`
+//! 5. `link`, `view`
+//! 6. `filter`, `score`
+//! 7. `profile`, `queue`
+//! 8. `sample`
+//! 9. `preemption`
+//! 10. `explain`, `schedule`
+//! 11. `gang`
+//! 12. `quota`
+//! 13. `run`
+//! 14. `reschedule`
+//! 15. `tenancy`
 
+mod api;
+mod compat;
 pub mod constraint;
 pub mod explain;
 pub mod filter;
 mod gang;
+mod link;
 pub mod metrics;
+mod mirror;
 pub mod node;
 pub mod pod;
 pub mod preemption;
+mod preemption_state;
 pub mod profile;
 pub mod queue;
 mod quota;
 pub mod reschedule;
+mod reservation;
 pub mod resources;
 pub mod run;
 mod sample;
 pub mod schedule;
 pub mod score;
 mod storage;
-mod tally;
 pub mod tenancy;
 pub mod view;
 
-pub use run::{Config, Options, WhyError, feasible_nodes, run, run_with, why};
-pub use schedule::{Decision, schedule};
+#[expect(deprecated, reason = "a released path")]
+pub use compat::{Config, Options, run, run_with, schedule};
+pub use run::{Settings, WhyError, feasible_nodes, serve, why};
+pub use schedule::Decision;

@@ -5,8 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::requests::{AmountError, HostPort, Resources, host_ports, pod_requests};
 use serde_json::{Map, Value};
 
-use crate::constraint::{PodAffinity, Spread};
+use crate::constraint::{PodAffinity, Spread, Term};
 use crate::resources::pod_assumed_requests;
+
+/// Begins the name of a reservation's placeholder, which no real pod can have.
+pub(crate) const PLACEHOLDER: &str = "reservation:";
 
 /// Namespace and name.
 pub type PodKey = (String, String);
@@ -123,6 +126,14 @@ impl PodInfo {
     pub fn value(&self, path: &[&str]) -> Option<&Value> {
         let (first, rest) = path.split_first()?;
         rest.iter().try_fold(self.spec.get(*first)?, |value, field| value.get(field))
+    }
+}
+
+impl Term {
+    /// Whether the term means `pod`, whose namespace has these labels.
+    pub fn selects(&self, pod: &PodInfo, namespace_labels: &BTreeMap<String, String>) -> bool {
+        (self.namespaces.contains(pod.namespace()) || self.namespace_selector.matches(namespace_labels))
+            && self.selector.matches(&pod.labels)
     }
 }
 

@@ -17,14 +17,16 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_env::Scope;
+use quorate_reflector::client::{Client, Error};
+use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::api::{self, BUDGETS, NODES, POD_GROUPS, PODS, POOLS, Subject};
+use crate::link::{Admission, Link};
+use crate::mirror::Mirror;
 use crate::node::NodeInfo;
-use crate::tenancy::mirror::Mirror;
-use crate::tenancy::rest::{BUDGETS, CONFLICT, NODES, NOT_FOUND, PODS, POOLS, Resource, Rest, Subject};
-use crate::tenancy::{Admission, Link};
 use crate::view::View;
 use limits::Budget;
 pub(crate) use model::is_resource_name;
@@ -34,7 +36,6 @@ pub(crate) use status::quantity;
 
 /// The reason of the condition `PodScheduled` on a pod that its pool has not admitted.
 pub(crate) const WAITING: &str = "WaitingForQuota";
-const POD_GROUPS: Resource = Resource::new("scheduling.k8s.io/v1beta1", "podgroups", "PodGroup");
 /// Between rounds, so that a burst of pods shares one write of the status.
 const PAUSE: Duration = Duration::from_millis(25);
 /// After a failed write, and while an eviction is refused.
@@ -45,7 +46,7 @@ const PROTECTED_FOR: Duration = Duration::from_secs(2);
 const WRITES_PER_ROUND: usize = 64;
 
 struct Controller {
-    rest: Rest,
+    client: Client,
     wake: Arc<Notify>,
     pods: Mirror<Pod>,
     budgets: Mirror<Budget>,
@@ -72,14 +73,14 @@ struct Memory {
 }
 
 /// Ends only by being dropped.
-pub(crate) async fn run(rest: Rest, link: Link, scope: Scope) {
+pub(crate) async fn run(client: Client, link: Link, scope: Scope) {
     let wake = Arc::default();
-    let pools = Mirror::start(&rest, &scope, (POOLS, None), |pool| Some(Pool::from_json(pool)), &wake);
+    let pools = Mirror::start(&client, &scope, (POOLS, None), |pool| Some(Pool::from_json(pool)), &wake);
     let (mut controller, mut is_settled) = (None, true);
     loop {
         tokio::select! {
             () = wake.notified() => {}
-            () = rest.env.clock.sleep(RETRY), if !is_settled => {}
+            () = client.env().clock.sleep(RETRY), if !is_settled => {}
         }
         let Some(all) = pools.all() else { continue };
         if all.is_empty() {
@@ -88,18 +89,18 @@ pub(crate) async fn run(rest: Rest, link: Link, scope: Scope) {
             continue;
         }
         let controller = controller.get_or_insert_with(|| Controller {
-            pods: Mirror::start(&rest, &scope, (PODS, None), Pod::from_json, &wake),
-            budgets: Mirror::start(&rest, &scope, (BUDGETS, None), Budget::from_json, &wake),
-            nodes: Mirror::start(&rest, &scope, (NODES, None), |node| NodeInfo::from_json(node).ok(), &wake),
+            pods: Mirror::start(&client, &scope, (PODS, None), Pod::from_json, &wake),
+            budgets: Mirror::start(&client, &scope, (BUDGETS, None), Budget::from_json, &wake),
+            nodes: Mirror::start(&client, &scope, (NODES, None), |node| NodeInfo::from_json(node).ok(), &wake),
             empty: None,
-            rest: rest.clone(),
+            client: client.clone(),
             wake: Arc::clone(&wake),
             groups: None,
             scope: scope.clone(),
             memory: BTreeMap::new(),
         });
         is_settled = controller.round(all.into_values().collect(), &link).await;
-        rest.env.clock.sleep(PAUSE).await;
+        client.env().clock.sleep(PAUSE).await;
     }
 }
 
@@ -113,7 +114,7 @@ impl Controller {
             let spec = match spec {
                 Ok(spec) => spec,
                 Err(invalid) => {
-                    is_settled &= self.publish(pool, status::invalid(pool, &invalid, &self.rest.now())).await;
+                    is_settled &= self.publish(pool, status::invalid(pool, &invalid, &self.client.now())).await;
                     continue;
                 }
             };
@@ -121,7 +122,7 @@ impl Controller {
             let mut memory = self.memory.remove(&pool.uid).unwrap_or_default();
             let Some(plan) = self.plan(pool, spec, &mut memory).await else { continue };
             let refusal = memory.protected.values().next().map(|(_, why)| why.as_str());
-            is_settled &= self.publish(pool, status::valid(pool, spec, &plan, refusal, &self.rest.now())).await;
+            is_settled &= self.publish(pool, status::valid(pool, spec, &plan, refusal, &self.client.now())).await;
             admission.pods.extend(plan.admitted.iter().map(|pod| pod.uid.clone()));
             plans.push((pool, plan, memory));
         }
@@ -160,7 +161,7 @@ impl Controller {
             // Other members, or another minCount, may make a gang fit.
             memory.fits.retain(|uid, (fits, size)| is_bound.get(uid) == Some(&false) && (*fits || *size == 1));
         }
-        let now = self.rest.env.clock.now();
+        let now = self.client.env().clock.now();
         memory.protected.retain(|_, (since, _)| now < *since + PROTECTED_FOR);
         let mut allowed = BTreeSet::new();
         loop {
@@ -182,7 +183,7 @@ impl Controller {
                 return Some(plan);
             }
             for some in untried.chunks(WRITES_PER_ROUND) {
-                let tries: Vec<_> = some.iter().map(|pod| self.rest.evict(&pod.key, &pod.uid, true)).collect();
+                let tries: Vec<_> = some.iter().map(|pod| api::evict(&self.client, &pod.key, &pod.uid, true)).collect();
                 for (pod, answer) in some.iter().zip(join_all(tries).await) {
                     memory.note(pod, answer, now, true);
                 }
@@ -192,7 +193,7 @@ impl Controller {
 
     fn groups(&mut self, spec: &Spec, pods: &[Vec<Arc<Pod>>]) -> Vec<BTreeMap<String, Group>> {
         if self.groups.is_none() && pods.iter().flatten().any(|pod| pod.group.is_some()) {
-            self.groups = Some(Mirror::start(&self.rest, &self.scope, (POD_GROUPS, None), model::group, &self.wake));
+            self.groups = Some(Mirror::start(&self.client, &self.scope, (POD_GROUPS, None), model::group, &self.wake));
         }
         let of = |namespace: &str| self.groups.as_ref().and_then(|groups| groups.within(namespace)).unwrap_or_default();
         spec.tenants.iter().map(|tenant| of(&tenant.namespace).iter().map(|own| (**own).clone()).collect()).collect()
@@ -202,24 +203,25 @@ impl Controller {
         if pool.object["status"] == status {
             return true;
         }
-        let written = self.rest.set_status(Subject(POOLS, &pool.key, &pool.uid), &status).await;
+        let written = Subject(POOLS, &pool.key, &pool.uid).set_status(&self.client, &status).await;
         written.inspect_err(|error| tracing::warn!(%error, pool = pool.key.1, "cannot write the pool's status")).is_ok()
     }
 
     async fn reclaim(&self, pool: &Pool, plan: &Plan, memory: &mut Memory) -> bool {
-        let (rest, victims) = (&self.rest, &plan.victims[..plan.victims.len().min(WRITES_PER_ROUND)]);
+        let (client, victims) = (&self.client, &plan.victims[..plan.victims.len().min(WRITES_PER_ROUND)]);
         let message =
             &format!("Evicted to give its resources to a pod with a better claim in QuotaPool {}", pool.key.1);
         let mut evictions = Vec::new();
         for pod in victims {
             evictions.push(async move {
-                rest.evict(&pod.key, &pod.uid, false).await?;
-                rest.event(Subject(PODS, &pod.key, &pod.uid), "Normal", "QuotaReclaimed", message).await;
+                api::evict(client, &pod.key, &pod.uid, false).await?;
+                let event = Subject(PODS, &pod.key, &pod.uid).event(Severity::Normal, "QuotaReclaimed", message);
+                api::record(client, event).await;
                 Ok(())
             });
         }
         for (pod, answer) in victims.iter().zip(join_all(evictions).await) {
-            memory.note(pod, answer, rest.env.clock.now(), false);
+            memory.note(pod, answer, client.env().clock.now(), false);
         }
         victims.is_empty()
     }
@@ -230,16 +232,16 @@ impl Controller {
         let is_new =
             |(pod, why): &&(Arc<Pod>, String)| pod.reported != *why && memory.reported.get(&pod.uid) != Some(why);
         let new: Vec<&(Arc<Pod>, String)> = plan.waiting.iter().filter(is_new).take(WRITES_PER_ROUND).collect();
-        let (rest, mut writes) = (&self.rest, Vec::new());
+        let (client, mut writes) = (&self.client, Vec::new());
         for (pod, why) in &new {
             let condition = json!({
-                "type": "PodScheduled", "status": "False", "reason": WAITING, "message": why, "lastTransitionTime": rest.now(),
+                "type": "PodScheduled", "status": "False", "reason": WAITING, "message": why, "lastTransitionTime": client.now(),
             });
             // The version guards a pod that has been bound since.
             let patch = json!({"metadata": {"resourceVersion": pod.version}, "status": {"conditions": [condition]}});
             writes.push(async move {
-                rest.patch(&format!("{}/status", PODS.path(&pod.key.0, &pod.key.1)), &patch).await.ok()?;
-                rest.event(Subject(PODS, &pod.key, &pod.uid), "Normal", WAITING, why).await;
+                api::patch_status(client, &PODS, &pod.key, &patch).await.ok()?;
+                api::record(client, Subject(PODS, &pod.key, &pod.uid).event(Severity::Normal, WAITING, why)).await;
                 Some((pod.uid.clone(), why.clone()))
             });
         }
@@ -260,10 +262,10 @@ impl Memory {
         all
     }
 
-    fn note(&mut self, pod: &Pod, answer: Result<(), crate::tenancy::ApiError>, now: Instant, dry_run: bool) {
+    fn note(&mut self, pod: &Pod, answer: Result<(), Error>, now: Instant, dry_run: bool) {
         match answer {
             Ok(()) if dry_run => {}
-            Err(error) if !matches!(error.code, NOT_FOUND | CONFLICT) => {
+            Err(error) if !error.is_not_found() && !error.is_conflict() => {
                 let why = format!("cannot evict pod {}/{}: {error}", pod.key.0, pod.key.1);
                 self.protected.insert(pod.uid.clone(), (now, why));
             }

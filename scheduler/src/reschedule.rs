@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_env::Env;
+use quorate_reflector::client::{self, Client, escape};
 
-use crate::tenancy::ApiError;
-use crate::tenancy::rest::Rest;
+use crate::api::{self, ApiError};
 use cluster::Cluster;
 pub use plan::Plan;
 pub use request::Request;
@@ -48,6 +48,12 @@ pub enum Error {
     TimedOut(String),
     #[error(transparent)]
     Api(#[from] ApiError),
+}
+
+impl From<client::Error> for Error {
+    fn from(error: client::Error) -> Self {
+        Self::Api(error.into())
+    }
 }
 
 impl Error {
@@ -94,30 +100,30 @@ pub fn run<'a>(
     report: Report<'a>,
 ) -> BoxFuture<'a, Result<Plan, Error>> {
     Box::pin(async move {
-        let rest = Rest::new(client, env);
+        let client = api::client(client, env);
         if apply {
-            apply::prepare(&rest, request, report).await?;
+            apply::prepare(&client, request, report).await?;
         }
-        let plan = make_plan(&rest, request, report).await?;
+        let plan = make_plan(&client, request, report).await?;
         if apply {
-            apply::apply(&rest, request, &plan, report).await?;
+            apply::apply(&client, request, &plan, report).await?;
         }
         Ok(plan)
     })
 }
 
-async fn make_plan(rest: &Rest, request: &Request, report: Report<'_>) -> Result<Plan, Error> {
+async fn make_plan(client: &Client, request: &Request, report: Report<'_>) -> Result<Plan, Error> {
     let mut doubts = BTreeMap::new();
     for _ in 0..MAX_PLANS {
-        let started = rest.env.clock.now();
-        let mut cluster = Cluster::read(rest).await?;
+        let started = client.env().clock.now();
+        let mut cluster = Cluster::read(client).await?;
         cluster.facts.doubts.extend(doubts.clone());
-        let (read, own) = (rest.env.clock.now(), request.clone());
+        let (read, own) = (client.env().clock.now(), request.clone());
         let mut plan = quorate_env::blocking(move || goals::plan(&mut cluster, &own)).await;
-        let (planning, new) = (rest.env.clock.now() - read, replacement::doubts(rest, &plan).await?);
+        let (planning, new) = (client.env().clock.now() - read, replacement::doubts(client, &plan).await?);
         if new.is_empty() {
             for name in &request.namespaces {
-                if rest.get(&format!("/api/v1/namespaces/{name}")).await?.is_none() {
+                if client.get(&format!("/api/v1/namespaces/{}", escape(name))).await?.is_none() {
                     plan.unmet.push(format!("namespace {name} does not exist"));
                 }
             }

@@ -6,11 +6,15 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
+use quorate_reflector::client::Client;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::{Config, Options, run, run_with};
 use crate::filter::{Rule, RuleSet};
+use crate::link::Link;
 use crate::metrics::Metrics;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, PodKey};
@@ -18,7 +22,6 @@ use crate::profile::{self, Profile};
 use crate::queue::{INITIAL_BACKOFF, Queue};
 use crate::schedule::{Decision, Diagnosis, schedule_with};
 use crate::storage::Kind;
-use crate::tenancy::Link;
 use crate::view::{Claim, OwnerKind, Source, View};
 
 mod bind;
@@ -51,31 +54,35 @@ const DECISIONS_PER_TURN: usize = 64;
 /// How often the queue is looked at when nothing happens.
 const IDLE: Duration = Duration::from_secs(30);
 
+/// Build it with [`Settings::new`], so that fields can be added.
 #[derive(Clone)]
-pub struct Config {
+#[non_exhaustive]
+pub struct Settings {
     /// Acts as `system:kube-scheduler`.
     pub client: kube::Client,
-    /// Whose pods are scheduled: `spec.schedulerName`.
+    /// Names this scheduler in events. Without profiles, it schedules the pods of this `spec.schedulerName`.
     pub scheduler_name: String,
     pub metrics: Metrics,
-}
-
-impl std::fmt::Debug for Config {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Config").field("scheduler_name", &self.scheduler_name).finish_non_exhaustive()
-    }
-}
-
-/// Settings beside [`Config`]. Each has a default, so new ones can be added without breaking callers.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Options {
-    /// Whose pods are scheduled, and how. If empty, those of [`Config::scheduler_name`], with the default scores.
+    /// Whose pods are scheduled, and how.
     pub profiles: Vec<Profile>,
     /// Decide on a thread of its own, so that no decision delays a request of the API. Needs a multi-threaded runtime.
     pub own_thread: bool,
     /// To the controllers of quota pools and reservations, if they run in this process.
     pub link: Option<Link>,
+}
+
+impl Settings {
+    /// The default scheduler, with the default scores.
+    pub fn new(client: kube::Client, metrics: Metrics) -> Self {
+        let scheduler_name = profile::DEFAULT_NAME.to_owned();
+        Self { client, scheduler_name, metrics, profiles: Vec::new(), own_thread: false, link: None }
+    }
+}
+
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings").field("scheduler_name", &self.scheduler_name).finish_non_exhaustive()
+    }
 }
 
 /// Everything that makes the loop turn.
@@ -112,32 +119,22 @@ enum Done {
 }
 
 /// Schedules until the scope is cancelled.
-pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
-    run_with(config, Options::default(), env, scope)
-}
-
-/// [`run`] with other than the default options.
-pub fn run_with(config: Config, options: Options, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
-    if !options.own_thread {
-        return run_loop(config, options, env, scope);
+pub fn serve(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
+    if !settings.own_thread {
+        return run_loop(settings, env, scope);
     }
     Box::pin(async move {
         // Watches and requests are spawned, so they stay on the runtime's workers.
         let runtime = tokio::runtime::Handle::current();
-        quorate_env::blocking(move || runtime.block_on(run_loop(config, options, env, scope))).await;
+        quorate_env::blocking(move || runtime.block_on(run_loop(settings, env, scope))).await;
     })
 }
 
-fn run_loop(config: Config, options: Options, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
+fn run_loop(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let (causes, mut inbox) = mpsc::channel(CAUSES);
-        observe::start(&config.client, &causes, &env, &scope);
-        let reporter = Reporter::start(&config.client, &config.scheduler_name, &env, &scope);
-        let mut scheduler = Scheduler::new(config, reporter, env.clone());
-        if !options.profiles.is_empty() {
-            scheduler.profiles = options.profiles;
-        }
-        scheduler.tenancy = Tenancy::new(options.link.as_ref());
+        observe::start(&settings.client, &causes, &env, &scope);
+        let mut scheduler = Scheduler::new(settings, env.clone(), &scope);
         scheduler.await_lists();
         let mut bindings = Requests::new(scope.clone());
         loop {
@@ -178,7 +175,8 @@ fn run_loop(config: Config, options: Options, env: Env, scope: Scope) -> BoxFutu
 }
 
 struct Scheduler {
-    config: Config,
+    client: Client,
+    metrics: Metrics,
     env: Env,
     reporter: Reporter,
     view: View,
@@ -203,11 +201,17 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    fn new(config: Config, reporter: Reporter, env: Env) -> Self {
+    fn new(settings: Settings, env: Env, scope: &Scope) -> Self {
+        let Settings { client, scheduler_name, metrics, mut profiles, link, .. } = settings;
+        let reporter = Reporter::start(&client, &scheduler_name, &env, scope);
+        if profiles.is_empty() {
+            profiles.push(Profile { name: scheduler_name, ..Profile::default() });
+        }
         Self {
-            profiles: vec![Profile { name: config.scheduler_name.clone(), ..Profile::default() }],
+            profiles,
             reporter,
-            config,
+            client: Client::new(client, env.clone()),
+            metrics,
             env,
             view: View::default(),
             queue: Queue::default(),
@@ -219,7 +223,7 @@ impl Scheduler {
             awaits_budgets: false,
             gangs: gang::Gangs::default(),
             sequence: 0,
-            tenancy: Tenancy::default(),
+            tenancy: Tenancy::new(link.as_ref()),
         }
     }
 
@@ -396,7 +400,7 @@ impl Scheduler {
         self.sequence += 1;
         let started = self.env.clock.now();
         let decision = self.choose(&pod);
-        self.config.metrics.duration.observe((self.env.clock.now() - started).as_secs_f64());
+        self.metrics.duration.observe((self.env.clock.now() - started).as_secs_f64());
         match decision {
             Decision::Bind { node } => self.assume(pod, attempts, node),
             Decision::Unschedulable(diagnosis) => {
@@ -422,17 +426,17 @@ impl Scheduler {
     }
 
     fn bind(&self, pod: PodInfo, attempts: u32, node: String) -> BoxFuture<'static, Done> {
-        let (client, env) = (self.config.client.clone(), self.env.clone());
+        let client = self.client.clone();
         let span = tracing::info_span!("schedule", pod = %pod.key.1, namespace = %pod.key.0, node);
         let binding = async move {
-            let outcome = bind::bind(&client, &pod, &node, &env).await;
+            let outcome = bind::bind(&client, &pod, &node).await;
             Done::Bound(Box::new(Bound { pod, attempts, node, outcome }))
         };
         Box::pin(binding.instrument(span))
     }
 
     fn refuse(&mut self, pod: PodInfo, attempts: u32, diagnosis: &Diagnosis) {
-        self.config.metrics.attempts.with_label_values(&["unschedulable"]).inc();
+        self.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         self.reporter.unschedulable(&pod, &diagnosis.to_string());
         // A pod is often seen a moment before its claims, and a preemptor waits only for its victims: neither's first
         // attempt costs a back-off.
@@ -446,7 +450,7 @@ impl Scheduler {
         let Bound { pod, attempts, node, outcome } = bound;
         match outcome {
             Outcome::Bound => {
-                self.config.metrics.attempts.with_label_values(&["scheduled"]).inc();
+                self.metrics.attempts.with_label_values(&["scheduled"]).inc();
                 self.reporter.scheduled(&pod, &node);
             }
             // The watch tells of the end of the pod.
@@ -454,7 +458,7 @@ impl Scheduler {
                 self.release_assumed(&pod);
             }
             Outcome::Refused(why) => {
-                self.config.metrics.attempts.with_label_values(&["error"]).inc();
+                self.metrics.attempts.with_label_values(&["error"]).inc();
                 tracing::info!(pod = %pod.key.1, namespace = %pod.key.0, node, why, "binding refused, trying again");
                 if self.release_assumed(&pod) && self.pending.contains_key(&pod.key) {
                     // Bindings that were shed together must not all return together.
@@ -480,7 +484,7 @@ impl Scheduler {
     fn count_queue(&self) {
         let (active, backoff, unschedulable) = self.queue.lengths();
         for (queue, length) in [("active", active), ("backoff", backoff), ("unschedulable", unschedulable)] {
-            self.config.metrics.pending.with_label_values(&[queue]).set(i64::try_from(length).unwrap_or(i64::MAX));
+            self.metrics.pending.with_label_values(&[queue]).set(i64::try_from(length).unwrap_or(i64::MAX));
         }
     }
 }

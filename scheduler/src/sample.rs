@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::pod::PodInfo;
 use crate::profile::Profile;
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, View};
 
 /// Upstream's `minFeasibleNodesToFind`. Smaller clusters are searched whole.
 const MIN_FEASIBLE: usize = 100;
@@ -24,15 +24,14 @@ pub(crate) fn size(nodes: usize, pod: &PodInfo, profile: &Profile) -> usize {
 
 /// Every node once. Successive sequence numbers start at successive samples, and neighbours in the order are far apart
 /// in the cluster, whose nodes are often registered zone by zone.
-pub(crate) fn order(view: &View, sequence: u64, sample: usize) -> Box<dyn Iterator<Item = &NodeState> + '_> {
-    let slots = view.slots();
-    let count = slots.len();
+pub(crate) fn order(view: &View, sequence: u64, sample: usize) -> Box<dyn Iterator<Item = NodeRef<'_>> + '_> {
+    let count = view.slots().len();
     if count <= MIN_FEASIBLE {
-        return Box::new(view.nodes());
+        return Box::new(view.node_refs());
     }
     let stride = (count * 618 / 1000..count).find(|stride| gcd(*stride, count) == 1).unwrap_or(1);
     let start = usize::try_from(sequence % count as u64).unwrap_or(0) * sample % count;
-    Box::new((start..start + count).map(move |step| &slots[step * stride % count]))
+    Box::new((start..start + count).map(move |step| view.at(step * stride % count)))
 }
 
 /// The one node that the pod's required affinity names, as a DaemonSet's pods do.

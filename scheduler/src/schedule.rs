@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::filter::{Objection, RuleSet, Situation};
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::schedule;
+use crate::filter::{CycleState, RuleSet, Status, fit_error};
 use crate::pod::PodInfo;
-use crate::profile::{self, Profile};
-use crate::score::totals_with;
-use crate::view::{NodeState, View};
+use crate::profile::Profile;
+use crate::view::{NodeRef, View};
 use crate::{preemption, sample};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,29 +39,16 @@ impl std::fmt::Display for Diagnosis {
         }
         match &self.obstacle {
             Some(obstacle) => write!(f, "0/{} nodes are available: {obstacle}.", self.nodes)?,
-            None => f.write_str(&unavailable(self.nodes, &self.reasons))?,
+            None => f.write_str(&fit_error(self.nodes, &self.reasons))?,
         }
         self.preemption.as_ref().map_or(Ok(()), |outlook| write!(f, " preemption: {outlook}"))
     }
 }
 
-/// How many nodes of how many will do (none), and why.
-pub(crate) fn unavailable(nodes: usize, reasons: &BTreeMap<String, usize>) -> String {
-    let mut texts: Vec<String> = reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
-    texts.sort();
-    let texts = if texts.is_empty() { String::new() } else { format!(" {}.", texts.join(", ")) };
-    format!("0/{nodes} nodes are available:{texts}")
-}
-
 /// `sequence` takes the place of upstream's random choice among equals: it makes pods rotate over nodes of equal score.
-pub fn schedule(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
-    schedule_with(&profile::DEFAULT, view, pod, sequence)
-}
-
-/// [`schedule`] with a profile's scores.
 pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u64) -> Decision {
-    let situation = Situation::of(view, pod);
-    if let Some((rule, obstacle)) = situation.obstacle() {
+    let cycle = CycleState::new(view, pod);
+    if let Some((rule, obstacle)) = cycle.pre_filter() {
         let nodes = view.nodes().len();
         return Decision::Unschedulable(Diagnosis {
             nodes,
@@ -68,37 +56,36 @@ pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u6
             reasons: BTreeMap::new(),
             // The nodes were not asked: any of them may be in the way too, once this is not.
             rules: if nodes == 0 { RuleSet::ALL } else { RuleSet::of(&[rule]) },
-            preemption: Some(preemption::outlook_everywhere(&situation, nodes)),
+            preemption: Some(preemption::unresolvable_message(pod, nodes)),
         });
     }
     let expected = view.preemption.nomination(&pod.key).or_else(|| sample::named_node(pod));
-    if let Some(state) = expected.and_then(|name| view.node(name)).filter(|state| situation.objection(state).is_none())
-    {
+    if let Some(state) = expected.and_then(|name| view.node_ref(name)).filter(|state| cycle.filter(*state).is_none()) {
         return Decision::Bind { node: state.node.name.clone() };
     }
     let wanted = sample::size(view.nodes().len(), pod, profile);
     let (mut feasible, mut refused) = (Vec::new(), Vec::new());
     for state in sample::order(view, sequence, wanted) {
-        match situation.objection(state) {
-            Some(objection) => refused.push((state, objection)),
+        match cycle.filter(state) {
+            Some(status) => refused.push((state, status)),
             None => feasible.push(state),
         }
         if feasible.len() == wanted {
             break;
         }
     }
-    match best(&totals_with(profile, view, pod, &feasible), &feasible, profile.fit.packs, sequence) {
+    match best(&profile.score(view, pod, &feasible), &feasible, profile.fit.packs, sequence) {
         Some(state) => Decision::Bind { node: state.node.name.clone() },
-        None => Decision::Unschedulable(diagnose(&situation, &refused)),
+        None => Decision::Unschedulable(diagnose(&cycle, &refused)),
     }
 }
 
-fn diagnose(situation: &Situation<'_>, refused: &[(&NodeState, Objection)]) -> Diagnosis {
+fn diagnose(cycle: &CycleState<'_>, refused: &[(NodeRef<'_>, Status)]) -> Diagnosis {
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
     let mut rules = if refused.is_empty() { RuleSet::ALL } else { RuleSet::default() };
-    for (_, objection) in refused {
-        rules.insert(objection.rule);
-        for reason in &objection.refusal.reasons {
+    for (_, status) in refused {
+        rules.insert(status.rule);
+        for reason in &status.reasons {
             match reasons.get_mut(reason) {
                 Some(count) => *count += 1,
                 None => {
@@ -107,20 +94,25 @@ fn diagnose(situation: &Situation<'_>, refused: &[(&NodeState, Objection)]) -> D
             }
         }
     }
-    let preemption = preemption::outlook(situation, refused);
+    let preemption = preemption::failure_message(cycle, refused);
     Diagnosis { nodes: refused.len(), obstacle: None, reasons, rules, preemption }
 }
 
 /// Scores are whole points, so a small pod changes none. Of equals, the node with the fewest pods wins, or the most if it `packs`.
-fn best<'a>(totals: &[i64], feasible: &[&'a NodeState], packs: bool, sequence: u64) -> Option<&'a NodeState> {
+fn best<'a>(totals: &[i64], feasible: &[NodeRef<'a>], packs: bool, sequence: u64) -> Option<NodeRef<'a>> {
     let highest = totals.iter().copied().max()?;
-    let mut equals: Vec<&NodeState> =
+    let mut equals: Vec<NodeRef<'a>> =
         feasible.iter().zip(totals).filter(|(_, total)| **total == highest).map(|(s, _)| *s).collect();
     let counts = equals.iter().map(|state| state.pods.len());
     let count = if packs { counts.max() } else { counts.min() }?;
     equals.retain(|state| state.pods.len() == count);
     let turn = sequence % u64::try_from(equals.len()).ok()?;
     equals.get(usize::try_from(turn).ok()?).copied()
+}
+
+#[cfg(test)]
+fn decide(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
+    schedule_with(&crate::profile::DEFAULT, view, pod, sequence)
 }
 
 #[cfg(test)]

@@ -7,9 +7,10 @@ pub mod resources;
 pub mod spread;
 pub mod taints;
 
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::score::{SCORES, Score, totals};
 use crate::pod::PodInfo;
-use crate::profile::{self, Profile};
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, View};
 
 pub const MAX_SCORE: i64 = 100;
 /// The rule whose strategy a profile chooses.
@@ -18,40 +19,21 @@ pub(crate) const RESOURCES_FIT: &str = "NodeResourcesFit";
 /// A rule: its name upstream, its weight, and the raw scores of all feasible nodes at once, since some rules compare
 /// nodes with each other.
 #[derive(Clone, Copy, Debug)]
-pub struct Score {
-    pub name: &'static str,
-    pub weight: i64,
-    pub rate: fn(&View, &PodInfo, &[&NodeState]) -> Vec<i64>,
+pub(crate) struct Plugin {
+    pub(crate) name: &'static str,
+    pub(crate) weight: i64,
+    pub(crate) score: fn(&View, &PodInfo, &[NodeRef<'_>]) -> Vec<i64>,
 }
 
-pub const SCORES: [Score; 7] = [
-    Score { name: "TaintToleration", weight: 3, rate: taints::rate },
-    Score { name: "NodeAffinity", weight: 2, rate: node_affinity::rate },
-    Score { name: "PodTopologySpread", weight: 2, rate: spread::rate },
-    Score { name: "InterPodAffinity", weight: 2, rate: interpod::rate },
-    Score { name: RESOURCES_FIT, weight: 1, rate: resources::least_allocated },
-    Score { name: "NodeResourcesBalancedAllocation", weight: 1, rate: resources::balanced },
-    Score { name: "ImageLocality", weight: 1, rate: image_locality::rate },
+pub(crate) const PLUGINS: [Plugin; 7] = [
+    Plugin { name: "TaintToleration", weight: 3, score: taints::score },
+    Plugin { name: "NodeAffinity", weight: 2, score: node_affinity::score },
+    Plugin { name: "PodTopologySpread", weight: 2, score: spread::score },
+    Plugin { name: "InterPodAffinity", weight: 2, score: interpod::score },
+    Plugin { name: RESOURCES_FIT, weight: 1, score: resources::least_allocated },
+    Plugin { name: "NodeResourcesBalancedAllocation", weight: 1, score: resources::balanced },
+    Plugin { name: "ImageLocality", weight: 1, score: image_locality::score },
 ];
-
-/// The weighted sum for each node.
-pub fn totals(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
-    totals_with(&profile::DEFAULT, view, pod, nodes)
-}
-
-pub(crate) fn totals_with(profile: &Profile, view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
-    let mut totals = vec![0; nodes.len()];
-    for (score, weight) in SCORES.iter().zip(profile.weights).filter(|(_, weight)| *weight > 0) {
-        let rated = match score.name {
-            RESOURCES_FIT => resources::allocated(&profile.fit, view, pod, nodes),
-            _ => (score.rate)(view, pod, nodes),
-        };
-        for (total, rated) in totals.iter_mut().zip(rated) {
-            *total += weight * rated;
-        }
-    }
-    totals
-}
 
 /// Scales raw values so that the largest becomes [`MAX_SCORE`]; `reverse` prefers small ones (upstream's
 /// `DefaultNormalizeScore`).

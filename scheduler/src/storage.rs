@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_reflector::client::items;
 use serde_json::Value;
 
-use self::objects::{Capacity, Class, items};
+use self::objects::{Capacity, Class};
 pub(crate) use self::objects::{Request, Volume, class_of};
 use crate::node::NodeInfo;
 use crate::pod::PodKey;
@@ -61,7 +62,7 @@ fn limits(csi_node: &Value) -> BTreeMap<String, usize> {
     let limit = |driver: &Value| {
         Some((driver["name"].as_str()?.to_owned(), usize::try_from(driver["allocatable"]["count"].as_u64()?).ok()?))
     };
-    items(&csi_node["spec"]["drivers"]).iter().filter_map(limit).collect()
+    items(csi_node, "/spec/drivers").iter().filter_map(limit).collect()
 }
 
 impl Storage {

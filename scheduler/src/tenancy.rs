@@ -4,10 +4,7 @@
 //! Each starts when its definition is installed and stops when it is deleted, so a cluster that uses none of them pays for
 //! one idle watch. What the scheduling loop must know of them reaches it through a [`Link`].
 
-mod link;
-pub(crate) mod mirror;
-pub(crate) mod reservation;
-pub(crate) mod rest;
+mod reservations;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,14 +12,18 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
+use quorate_reflector::client::{Resource, text};
 use serde_json::Value;
 
-pub use link::Link;
-pub(crate) use link::{Admission, Reservations, State};
-use mirror::Mirror;
-pub use rest::ApiError;
-use rest::{DEFINITIONS, POLICIES, POOLS, RESERVATIONS, Rest, condition};
+pub use crate::api::ApiError;
+use crate::api::{self, POLICIES, POOLS, RESERVATIONS, condition};
+pub use crate::link::Link;
+use crate::link::{Admission, Reservations};
+use crate::mirror::Mirror;
+use crate::reschedule::policy::{self, Schedulers};
 
+const DEFINITIONS: Resource =
+    Resource::new("apiextensions.k8s.io/v1", "customresourcedefinitions", "CustomResourceDefinition");
 /// On the definitions of `crds/`.
 const API_LABEL: &str = "scheduling.quorate.io/api";
 /// If pools and reservations cannot be read within this time, the scheduler starts without them.
@@ -58,15 +59,15 @@ impl std::fmt::Debug for Config {
 /// Runs until the scope is cancelled.
 pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (rest, wake) = (Rest::new(config.client.clone(), env), Arc::default());
+        let (client, wake) = (api::client(config.client.clone(), env), Arc::default());
         let established = |definition: &Value| is_established(definition).then_some(());
-        let definitions = Mirror::start(&rest, &scope, (DEFINITIONS, Some(API_LABEL)), established, &wake);
-        let (link, clock) = (config.link.clone(), rest.env.clock.clone());
+        let definitions = Mirror::start(&client, &scope, (DEFINITIONS, Some(API_LABEL)), established, &wake);
+        let (link, clock) = (config.link.clone(), client.env().clock.clone());
         scope.spawn_until_cancelled("start-limit", async move {
             clock.sleep(START_LIMIT).await;
             link.open();
         });
-        let mut running: BTreeMap<&str, Scope> = BTreeMap::new();
+        let mut running: BTreeMap<String, Scope> = BTreeMap::new();
         loop {
             tokio::select! {
                 () = scope.cancelled() => return,
@@ -74,8 +75,8 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
             }
             let Some(installed) = definitions.all() else { continue };
             for resource in [POOLS, RESERVATIONS, POLICIES] {
-                let (plural, link) = (resource.plural, config.link.clone());
-                if !installed.contains_key(&(String::new(), resource.definition())) {
+                let (plural, link) = (&*resource.plural, config.link.clone());
+                if !installed.contains_key(&(String::new(), format!("{plural}.{}", resource.group()))) {
                     if let Some(part) = running.remove(plural) {
                         part.cancel();
                     }
@@ -85,16 +86,17 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                         link.reserve(Reservations::new());
                     }
                 } else if !running.contains_key(plural) {
-                    let (rest, part, names) = (rest.clone(), scope.child(plural), config.scheduler_names.clone());
+                    let (client, part, names) = (client.clone(), scope.child(plural), config.scheduler_names.clone());
                     let controller: BoxFuture<'static, ()> = if resource == POOLS {
-                        Box::pin(crate::quota::run(rest, link, part.clone()))
+                        Box::pin(crate::quota::run(client, link, part.clone()))
                     } else if resource == RESERVATIONS {
-                        Box::pin(reservation::run(rest, link, names, part.clone()))
+                        Box::pin(reservations::run(client, link, names, part.clone()))
                     } else {
-                        Box::pin(crate::reschedule::policy::run(rest, config.clone(), part.clone()))
+                        let schedulers = Schedulers { names, packing: config.packing.clone() };
+                        Box::pin(policy::run(client, schedulers, part.clone()))
                     };
                     part.spawn_until_cancelled(plural, controller);
-                    running.insert(plural, part);
+                    running.insert(plural.to_owned(), part);
                 }
             }
         }
@@ -128,18 +130,18 @@ impl Feature {
 /// Applies the feature's definitions and waits until they are served. Returns their names.
 pub fn install(client: kube::Client, feature: Feature, env: Env) -> BoxFuture<'static, Result<Vec<String>, ApiError>> {
     Box::pin(async move {
-        let (rest, mut names) = (Rest::new(client, env), Vec::new());
+        let (client, mut names) = (api::client(client, env), Vec::new());
         for yaml in feature.definitions() {
             let definition: Value = serde_saphyr::from_str(yaml).map_err(ApiError::local)?;
-            let name = rest::text(&definition, "/metadata/name").to_owned();
-            let (path, deadline) = (DEFINITIONS.path("", &name), rest.env.clock.now() + ESTABLISH_LIMIT);
-            while !is_established(&rest.apply(&path, &definition).await?) {
-                if rest.env.clock.now() > deadline {
+            let name = text(&definition, "/metadata/name").to_owned();
+            let (path, deadline) = (DEFINITIONS.path("", &name), client.env().clock.now() + ESTABLISH_LIMIT);
+            while !is_established(&client.apply(&path, api::TENANCY, &definition).await?) {
+                if client.env().clock.now() > deadline {
                     return Err(ApiError::local(format!(
                         "{name} is not established: see `kubectl describe crd {name}`"
                     )));
                 }
-                rest.env.clock.sleep(ESTABLISH_POLL).await;
+                client.env().clock.sleep(ESTABLISH_POLL).await;
             }
             names.push(name);
         }

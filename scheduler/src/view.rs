@@ -4,8 +4,8 @@
 pub(crate) mod row;
 pub(crate) mod selection;
 pub(crate) mod symbol;
+pub(crate) mod tally;
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::object::StringMap;
@@ -15,12 +15,12 @@ use serde_json::Value;
 
 use self::row::{Names, Row, image_name};
 use self::selection::{Selection, Selections};
+use self::tally::{Held, Index, Place, Query, Tally};
 use crate::constraint::selector;
 use crate::node::NodeInfo;
 use crate::pod::{Owner, PodInfo, PodKey, string_map};
-use crate::preemption;
+use crate::preemption_state::PreemptionState;
 use crate::storage::{Storage, class_of};
-use crate::tally::{Held, Index, Place, Query, Tally};
 
 /// On claims: both sides agree on the binding.
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
@@ -64,6 +64,23 @@ impl NodeState {
     }
 }
 
+/// A node with its row, as filters and scores take it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NodeRef<'a> {
+    pub(crate) state: &'a NodeState,
+    pub(crate) row: &'a Row,
+    /// `None` for a node that is not the view's own.
+    pub(crate) slot: Option<usize>,
+}
+
+impl std::ops::Deref for NodeRef<'_> {
+    type Target = NodeState;
+
+    fn deref(&self) -> &NodeState {
+        self.state
+    }
+}
+
 /// All nodes by name, each with its pods.
 #[derive(Clone, Debug, Default)]
 pub struct View {
@@ -76,7 +93,7 @@ pub struct View {
     /// The slot of each node.
     nodes: BTreeMap<String, usize>,
     index: Index,
-    pub(crate) preemption: preemption::state::State,
+    pub(crate) preemption: PreemptionState,
     /// Where each occupying pod stands.
     places: BTreeMap<PodKey, String>,
     /// Pods on nodes that are not known (yet).
@@ -179,15 +196,17 @@ impl View {
         self.nodes.get(name).map(|slot| &self.slots[*slot])
     }
 
-    /// The slot of a node that was borrowed from this view, found by its address.
-    pub(crate) fn slot_of(&self, state: &NodeState) -> Option<usize> {
-        let offset = std::ptr::from_ref(state).addr().checked_sub(self.slots.as_ptr().addr())?;
-        Some(offset / size_of::<NodeState>()).filter(|slot| *slot < self.slots.len())
+    pub(crate) fn at(&self, slot: usize) -> NodeRef<'_> {
+        NodeRef { state: &self.slots[slot], row: &self.rows[slot], slot: Some(slot) }
     }
 
-    /// Callers of the public filters and scores may pass a changed copy of a node, whose row is made on the spot.
-    pub(crate) fn row(&self, state: &NodeState) -> Cow<'_, Row> {
-        self.slot_of(state).map_or_else(|| Cow::Owned(self.names.row(state)), |slot| Cow::Borrowed(&self.rows[slot]))
+    pub(crate) fn node_ref(&self, name: &str) -> Option<NodeRef<'_>> {
+        self.nodes.get(name).map(|slot| self.at(*slot))
+    }
+
+    /// In the order of their names.
+    pub(crate) fn node_refs(&self) -> impl Iterator<Item = NodeRef<'_>> {
+        self.nodes.values().map(|slot| self.at(*slot))
     }
 
     pub(crate) fn selection(&self, pod: &PodInfo) -> Option<Selection> {

@@ -1,16 +1,14 @@
 //! A node as the filters see it: what stands on it, plus and minus the pods of a what-if. Nothing is copied.
 
-use std::borrow::Cow;
-
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 use crate::view::row::{Amounts, Row};
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, NodeState};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate<'a> {
     state: &'a NodeState,
-    pub(super) row: Cow<'a, Row>,
+    pub(super) row: &'a Row,
     /// `None` for a node that is not the view's own.
     pub(super) slot: Option<usize>,
     pub(super) free: Amounts,
@@ -20,14 +18,12 @@ pub(crate) struct Candidate<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    pub(crate) fn of(view: &'a View, state: &'a NodeState) -> Self {
-        let row = view.row(state);
+    pub(crate) fn of(NodeRef { state, row, slot }: NodeRef<'a>) -> Self {
         let free = Amounts {
             cpu: row.allocatable.cpu.saturating_sub(row.requested.cpu),
             memory: row.allocatable.memory.saturating_sub(row.requested.memory),
         };
-        let (slot, free_pods) = (view.slot_of(state), row.free_pods);
-        Self { state, row, slot, free, free_pods, added: Vec::new(), removed: Vec::new() }
+        Self { state, row, slot, free, free_pods: row.free_pods, added: Vec::new(), removed: Vec::new() }
     }
 
     pub(super) fn node(&self) -> &'a NodeInfo {

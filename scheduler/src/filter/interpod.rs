@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Candidate, Refusal, Situation};
+use super::{Candidate, CycleState, Rule, Status};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::tally::{Held, Query, Tally};
 use crate::view::View;
 use crate::view::row::Row;
 use crate::view::symbol::Symbol;
+use crate::view::tally::{Held, Query, Tally};
 
 /// The pods that matter to one pod, by their domains.
 #[derive(Clone, Debug)]
@@ -23,15 +23,17 @@ pub(super) struct Neighbours<'a> {
     repelling_changes: BTreeMap<(Symbol, Symbol), i64>,
 }
 
-pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
-    let (neighbours, node) = (&situation.neighbours, &*candidate.row);
-    if !neighbours.affinity_holds(situation, node) {
-        return Some(Refusal::lasting("node(s) didn't match pod affinity rules"));
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
+    let (neighbours, node) = (&cycle.neighbours, candidate.row);
+    if !neighbours.affinity_holds(cycle, node) {
+        return Some(Status::unresolvable(Rule::InterPod, "node(s) didn't match pod affinity rules"));
     }
     if neighbours.avoided.iter().any(|tally| tally.at(node).is_some_and(|count| count > 0)) {
-        return Some(Refusal::removable("node(s) didn't match pod anti-affinity rules"));
+        return Some(Status::unschedulable(Rule::InterPod, "node(s) didn't match pod anti-affinity rules"));
     }
-    neighbours.is_repelled(node).then(|| Refusal::removable("node(s) didn't satisfy existing pods anti-affinity rules"))
+    neighbours
+        .is_repelled(node)
+        .then(|| Status::unschedulable(Rule::InterPod, "node(s) didn't satisfy existing pods anti-affinity rules"))
 }
 
 impl<'a> Neighbours<'a> {
@@ -70,11 +72,11 @@ impl<'a> Neighbours<'a> {
     }
 
     /// Every affinity term has a match in the node's domain. The first pod of a group that selects itself may be alone.
-    fn affinity_holds(&self, situation: &Situation<'_>, node: &Row) -> bool {
+    fn affinity_holds(&self, cycle: &CycleState<'_>, node: &Row) -> bool {
         if self.wanted.iter().all(|tally| tally.at(node).is_some_and(|count| count > 0)) {
             return true;
         }
-        let (pod, labels) = (situation.pod, situation.view.namespace_labels(situation.pod.namespace()));
+        let (pod, labels) = (cycle.pod, cycle.view.namespace_labels(cycle.pod.namespace()));
         self.wanted.iter().all(|tally| tally.at(node).is_some() && tally.total() == 0)
             && pod.affinity.required.iter().all(|term| term.selects(pod, labels))
     }

@@ -2,13 +2,13 @@
 
 use quorate_api::placement::chooses_node;
 
-use super::{Candidate, Refusal, Situation};
+use super::{Candidate, CycleState, Rule, Status};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 
-pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
-    let chosen = situation.selection.as_ref()?.get_or(candidate.slot, || matches(situation.pod, candidate.node()));
-    (!chosen).then(|| Refusal::lasting("node(s) didn't match Pod's node affinity/selector"))
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
+    let chosen = cycle.selection.as_ref()?.get_or(candidate.slot, || matches(cycle.pod, candidate.node()));
+    (!chosen).then(|| Status::unresolvable(Rule::NodeAffinity, "node(s) didn't match Pod's node affinity/selector"))
 }
 
 /// Whether selector and required affinity let the pod onto the node.

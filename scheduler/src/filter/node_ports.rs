@@ -1,12 +1,13 @@
 //! Host ports can be had once.
 
-use super::{Candidate, Refusal, Situation};
+use super::{Candidate, CycleState, Rule, Status};
 
-pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
-    if situation.pod.host_ports.is_empty() {
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
+    if cycle.pod.host_ports.is_empty() {
         return None;
     }
     let mut taken = candidate.pods().flat_map(|other| &other.host_ports);
-    let conflict = taken.any(|taken| situation.pod.host_ports.iter().any(|wanted| wanted.conflicts_with(taken)));
-    conflict.then(|| Refusal::removable("node(s) didn't have free ports for the requested pod ports"))
+    let conflict = taken.any(|taken| cycle.pod.host_ports.iter().any(|wanted| wanted.conflicts_with(taken)));
+    conflict
+        .then(|| Status::unschedulable(Rule::NodePorts, "node(s) didn't have free ports for the requested pod ports"))
 }

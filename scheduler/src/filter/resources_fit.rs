@@ -2,7 +2,7 @@
 
 use quorate_api::requests::{CPU, MEMORY};
 
-use super::{Candidate, Refusal, Situation};
+use super::{Candidate, CycleState, Rule, Status};
 use crate::pod::PodInfo;
 use crate::view::row::Amounts;
 
@@ -20,17 +20,17 @@ impl<'a> Requests<'a> {
     }
 }
 
-pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
-    let (Requests { common, others }, whole) = (&situation.requests, candidate.row.allocatable);
-    let mut refusal = Refusal { reasons: Vec::new(), removable: true };
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
+    let (Requests { common, others }, whole) = (&cycle.requests, candidate.row.allocatable);
+    let mut status = Status { rule: Rule::Resources, reasons: Vec::new(), is_resolvable: true };
     if candidate.free_pods < 1 {
-        refusal.reasons.push("Too many pods".to_owned());
+        status.reasons.push("Too many pods".to_owned());
     }
     let mut check = |name: &str, wanted: i64, free: i64, allocatable: i64| {
         if wanted > 0 && wanted > free {
-            refusal.reasons.push(["Insufficient ", name].concat());
+            status.reasons.push(["Insufficient ", name].concat());
             // What an empty node would not have either, no other pod can make room for.
-            refusal.removable &= wanted <= allocatable;
+            status.is_resolvable &= wanted <= allocatable;
         }
     };
     check(CPU, common.cpu, candidate.free.cpu, whole.cpu);
@@ -38,5 +38,5 @@ pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Opt
     for (name, wanted) in others {
         check(name, *wanted, candidate.free_of(name), candidate.node().allocatable.get(name));
     }
-    (!refusal.reasons.is_empty()).then_some(refusal)
+    (!status.reasons.is_empty()).then_some(status)
 }

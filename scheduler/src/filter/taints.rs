@@ -1,12 +1,12 @@
 //! Taints with effect NoSchedule or NoExecute must be tolerated.
 
-use super::{Candidate, Refusal, Situation};
+use super::{Candidate, CycleState, Rule, Status};
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
 
-pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
-    let is_repelled = !candidate.row.is_plain && !tolerates(situation.pod, candidate.node());
-    is_repelled.then(|| Refusal::lasting("node(s) had untolerated taint(s)"))
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
+    let is_repelled = !candidate.row.is_plain && !tolerates(cycle.pod, candidate.node());
+    is_repelled.then(|| Status::unresolvable(Rule::Taints, "node(s) had untolerated taint(s)"))
 }
 
 /// Whether the pod tolerates every taint that keeps pods away.

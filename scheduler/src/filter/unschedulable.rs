@@ -1,9 +1,9 @@
 //! Cordoned nodes take only pods that tolerate it.
 
-use super::{Candidate, Refusal, Situation};
+use super::{Candidate, CycleState, Rule, Status};
 use crate::node::Taint;
 
-pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
     if candidate.row.is_plain || !candidate.node().unschedulable {
         return None;
     }
@@ -12,6 +12,6 @@ pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Opt
         value: String::new(),
         effect: "NoSchedule".to_owned(),
     };
-    let kept_off = !cordon.is_tolerated(situation.pod.list(&["tolerations"]));
-    kept_off.then(|| Refusal::lasting("node(s) were unschedulable"))
+    let kept_off = !cordon.is_tolerated(cycle.pod.list(&["tolerations"]));
+    kept_off.then(|| Status::unresolvable(Rule::Unschedulable, "node(s) were unschedulable"))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Candidate, Refusal, Situation};
+use super::{Candidate, CycleState, Rule, Status};
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, PodKey};
 use crate::storage::{Request, Volume};
@@ -125,18 +125,18 @@ impl<'a> Needs<'a> {
     }
 }
 
-pub(super) fn judge(situation: &Situation<'_>, candidate: &Candidate<'_>) -> Option<Refusal> {
-    if situation.pod.claims.is_empty() {
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
+    if cycle.pod.claims.is_empty() {
         return None;
     }
-    let (view, needs) = (situation.view, &situation.volumes);
+    let (view, needs) = (cycle.view, &cycle.volumes);
     if !needs.rivals.is_empty() {
-        return Some(Refusal::removable(IN_USE));
+        return Some(Status::unschedulable(Rule::Volumes, IN_USE));
     }
     if needs.exceeds_limit(view, candidate) {
-        return Some(Refusal::removable(TOO_MANY));
+        return Some(Status::unschedulable(Rule::Volumes, TOO_MANY));
     }
-    needs.choose(view, candidate.node()).err().map(Refusal::lasting)
+    needs.choose(view, candidate.node()).err().map(|reason| Status::unresolvable(Rule::Volumes, reason))
 }
 
 /// What is wrong with the pod's claims whatever the node.

@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-use crate::filter::{Candidate, Situation};
-use crate::gang::Companions;
+use crate::filter::{Candidate, CycleState};
 use crate::pod::{PodInfo, PodKey};
 use crate::sample;
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, View};
 
 /// The search stops at this many candidate nodes, unless all of them break a budget (upstream's `minCandidateNodesAbsolute`).
 const CANDIDATES: usize = 100;
@@ -27,20 +26,18 @@ pub struct Plan {
 /// the number of victims, and the latest start among the most important victims.
 type Cost = (usize, i64, i64, usize, Reverse<Timestamp>);
 
-/// None if no set of lower-priority pods makes room, or if the pod may not preempt.
-pub fn plan(view: &View, pod: &PodInfo, sequence: u64) -> Option<Plan> {
-    plan_with(view, pod, sequence, &|_| Vec::new())
-}
+/// The pods that must leave together with a victim.
+pub(crate) type Companions<'a> = &'a dyn Fn(&PodKey) -> Vec<PodKey>;
 
+/// None if no set of lower-priority pods makes room, or if the pod may not preempt.
 /// The pods that would leave with a victim count in the cost, but are not listed.
-pub(crate) fn plan_with(view: &View, pod: &PodInfo, sequence: u64, companions: Companions<'_>) -> Option<Plan> {
-    let situation = Situation::of(view, pod);
-    if pod.never_preempts || situation.obstacle().is_some() {
+pub(crate) fn select_victims(view: &View, pod: &PodInfo, sequence: u64, companions: Companions<'_>) -> Option<Plan> {
+    let cycle = CycleState::new(view, pod);
+    if pod.never_preempts || cycle.pre_filter().is_some() {
         return None;
     }
     let mut best: Option<(Cost, Plan)> = None;
-    let candidates =
-        sample::order(view, sequence, CANDIDATES).filter_map(|state| on_node(&situation, state, companions));
+    let candidates = sample::order(view, sequence, CANDIDATES).filter_map(|state| on_node(&cycle, state, companions));
     for (found, candidate) in (1..).zip(candidates) {
         if best.as_ref().is_none_or(|(cost, _)| candidate.0 < *cost) {
             best = Some(candidate);
@@ -54,25 +51,25 @@ pub(crate) fn plan_with(view: &View, pod: &PodInfo, sequence: u64, companions: C
 
 /// Whether the pod's earlier victims are still terminating, in which case it waits instead of preempting more.
 pub(crate) fn is_waiting(view: &View, pod: &PodInfo) -> bool {
-    let Some(state) = view.preemption.nomination(&pod.key).and_then(|node| view.node(node)) else { return false };
+    let Some(state) = view.preemption.nomination(&pod.key).and_then(|node| view.node_ref(node)) else { return false };
     state.pods.values().any(|other| other.priority < pod.priority && view.preemption.is_leaving(other))
-        && Situation::of(view, pod).objection(state).is_none_or(|objection| objection.refusal.removable)
+        && CycleState::new(view, pod).filter(state).is_none_or(|status| status.is_resolvable)
 }
 
 /// Removes every pod of lower priority, then puts back as many as possible: first those that a budget protects, and within
 /// each group the most important first.
-fn on_node(original: &Situation<'_>, state: &NodeState, companions: Companions<'_>) -> Option<(Cost, Plan)> {
-    let (view, pod) = (original.view, original.pod);
+fn on_node(original: &CycleState<'_>, node: NodeRef<'_>, companions: Companions<'_>) -> Option<(Cost, Plan)> {
+    let (view, pod, state) = (original.view, original.pod, node.state);
     let mut lower: Vec<&PodInfo> = state.pods.values().filter(|other| other.priority < pod.priority).collect();
-    if lower.is_empty() || !original.objection(state)?.refusal.removable {
+    if lower.is_empty() || !original.filter(node)?.is_resolvable {
         return None;
     }
-    let (mut situation, mut emptied) = (original.clone(), Candidate::of(view, state));
+    let (mut cycle, mut emptied) = (original.clone(), Candidate::of(node));
     for other in &lower {
         emptied.remove(other);
-        situation.remove(other, &state.node);
+        cycle.remove_pod(other, &state.node);
     }
-    if situation.objection_to(&emptied).is_some() {
+    if cycle.filter_candidate(&emptied).is_some() {
         return None;
     }
     let started = |pod: &PodInfo| view.preemption.started.get(&pod.key).copied().unwrap_or(Timestamp::MAX);
@@ -85,10 +82,10 @@ fn on_node(original: &Situation<'_>, state: &NodeState, companions: Companions<'
     let mut victims = Vec::new();
     for (_, other) in order {
         emptied.add(other);
-        situation.restore(original, other, &state.node);
-        if situation.objection_to(&emptied).is_some() {
+        cycle.restore_pod(original, other, &state.node);
+        if cycle.filter_candidate(&emptied).is_some() {
             emptied.remove(other);
-            situation.remove(other, &state.node);
+            cycle.remove_pod(other, &state.node);
             victims.push(other);
         }
     }

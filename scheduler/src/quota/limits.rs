@@ -7,10 +7,11 @@ use quorate_api::selector::LabelSelector;
 use serde_json::Value;
 
 use super::model::Pod;
+use crate::api::key;
 use crate::constraint::{PodAffinity, selector};
 use crate::pod::{PodInfo, PodKey};
-use crate::schedule::schedule;
-use crate::tenancy::rest::key;
+use crate::profile;
+use crate::schedule::schedule_with;
 use crate::view::View;
 
 #[derive(Debug, PartialEq)]
@@ -61,5 +62,6 @@ pub(super) fn could_fit(empty: &mut View, pods: &[Arc<Pod>]) -> bool {
         ..pod.clone()
     };
     let members: Vec<PodInfo> = pods.iter().filter_map(|pod| pod.placement.as_deref()).map(alone).collect();
-    crate::gang::plan(empty, &members, members.len(), |view, pod| schedule(view, pod, 0), None).is_ok()
+    let choose = |view: &View, pod: &PodInfo| schedule_with(&profile::DEFAULT, view, pod, 0);
+    crate::gang::plan(empty, &members, members.len(), choose, None).is_ok()
 }

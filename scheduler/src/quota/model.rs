@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_api::requests::{self, CPU, MEMORY, Resources, pod_requests};
+use quorate_reflector::client::{items, text};
 use serde_json::{Value, json};
 
 use super::WAITING;
 use super::status::quantity;
+use crate::api::{condition, key};
 use crate::pod::{PodInfo, PodKey};
-use crate::tenancy::rest::{condition, items, key, text};
 
 /// One amount for each resource of a pool, in the order of [`Spec::resources`].
 pub(super) type Amounts = Vec<i64>;
@@ -67,7 +68,7 @@ impl Spec {
         let (resources, capacity): (Vec<String>, Amounts) =
             capacity.iter().map(|(name, amount)| (name.to_owned(), amount)).unzip();
         let mut tenants = Vec::new();
-        for tenant in items(&spec["tenants"]) {
+        for tenant in items(spec, "/tenants") {
             let (namespace, guarantee) = (text(tenant, "/namespace").to_owned(), read(tenant.get("guarantee"))?);
             if let Some((name, _)) = guarantee.iter().find(|(name, _)| !resources.iter().any(|own| own == name)) {
                 let why = format!("namespace {namespace} is guaranteed {name}: add that to spec.capacity");
@@ -95,7 +96,7 @@ pub(super) fn in_force(pools: &[Arc<Pool>]) -> Vec<(&Pool, Result<&Spec, Invalid
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     for pool in pools {
         let Ok(spec) = &pool.spec else { continue };
-        let held = items(&pool.object["status"]["tenants"]).iter().map(|tenant| text(tenant, "/namespace"));
+        let held = items(&pool.object, "/status/tenants").iter().map(|tenant| text(tenant, "/namespace"));
         let kept = held.filter(|name| spec.tenants.iter().any(|tenant| tenant.namespace == *name));
         owners.extend(kept.map(|name| (name, pool.key.1.as_str())));
     }
@@ -143,7 +144,7 @@ impl Pod {
     pub(super) fn from_json(pod: &Value) -> Option<Self> {
         let (spec, bound) = (&pod["spec"], !text(pod, "/spec/nodeName").is_empty());
         let deleting = pod.pointer("/metadata/deletionTimestamp").is_some();
-        let is_held = deleting || !items(&spec["schedulingGates"]).is_empty();
+        let is_held = deleting || !items(spec, "/schedulingGates").is_empty();
         if matches!(text(pod, "/status/phase"), "Succeeded" | "Failed") || (!bound && is_held) {
             return None;
         }

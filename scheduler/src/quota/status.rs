@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::model::{Invalid, Pool, Spec};
 use super::plan::{Plan, add};
-use crate::tenancy::rest::next_condition;
+use crate::api::next_condition;
 
 /// An amount as users write it.
 pub(crate) fn quantity(resource: &str, amount: i64) -> String {

@@ -5,18 +5,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_api::time::Time;
 use quorate_env::Backoff;
+use quorate_reflector::client::{self, Client, text};
+use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster::{Budget, Cluster, Facts, is_ready, owner_of};
 use super::plan::{Move, Plan};
 use super::{Error, Progress, Report, Request, goals, history};
+use crate::api::{self, ApiError, BUDGETS, NODES, PODS, RESERVATIONS, Subject};
 use crate::pod::{PodInfo, PodKey};
 use crate::quota::quantity;
-use crate::tenancy::ApiError;
-use crate::tenancy::reservation::{HELD, NO_SCHEDULER};
-use crate::tenancy::rest::{BUDGETS, CONFLICT, NODES, NOT_FOUND, PODS, RESERVATIONS, Rest, Subject, text, time_text};
+use crate::reservation::{HELD, NO_SCHEDULER};
 
 const POLL_FIRST: Duration = Duration::from_millis(20);
 const POLL_MAX: Duration = Duration::from_secs(1);
@@ -26,32 +28,33 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(30);
 const MAX_GRACE_SECONDS: u64 = 86_400;
 
 /// Cordons before the cluster is read, so that no pod arrives that the plan does not know.
-pub(super) async fn prepare(rest: &Rest, request: &Request, report: Report<'_>) -> Result<(), Error> {
-    if !rest.each(&RESERVATIONS.path("", ""), &mut |_| {}).await? {
+pub(super) async fn prepare(client: &Client, request: &Request, report: Report<'_>) -> Result<(), Error> {
+    if !api::each(client, &RESERVATIONS, "", &mut |_| {}).await? {
         return Err(Error::NotInstalled);
     }
+    let cordon = json!({"spec": {"unschedulable": true}});
     for node in &request.goals.empty_nodes {
-        match rest.patch(&NODES.path("", node), &json!({"spec": {"unschedulable": true}})).await {
+        match client.request(&client::Request::strategic_patch(&NODES.path("", node), &cordon)).await {
             Ok(_) => report(Progress::Cordoned(node)),
-            Err(error) if error.code == NOT_FOUND => {}
+            Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error.into()),
         }
     }
     Ok(())
 }
 
-pub(super) async fn apply(rest: &Rest, request: &Request, plan: &Plan, report: Report<'_>) -> Result<(), Error> {
-    let long_ago = rest.env.clock.wall().as_second() - request.limits.budget_event_after_seconds;
+pub(super) async fn apply(client: &Client, request: &Request, plan: &Plan, report: Report<'_>) -> Result<(), Error> {
+    let long_ago = client.env().clock.wall().as_second() - request.limits.budget_event_after_seconds;
     for (key, budget) in &plan.blocking {
         if budget.blocked_since.is_some_and(|since| since.as_second() <= long_ago) {
-            warn_of(rest, key, budget).await;
+            warn_of(client, key, budget).await;
         }
     }
     for moves in &plan.waves {
-        await_budgets(rest, request, moves).await?;
-        let mut cluster = Cluster::read(rest).await?;
+        await_budgets(client, request, moves).await?;
+        let mut cluster = Cluster::read(client).await?;
         goals::verify(&mut cluster, request, moves).map_err(Error::Stale)?;
-        let mut wave = Wave::new(rest, request, moves, &cluster.facts);
+        let mut wave = Wave::new(client, request, moves, &cluster.facts);
         drop(cluster);
         let outcome = wave.run(request).await;
         wave.release().await;
@@ -63,38 +66,39 @@ pub(super) async fn apply(rest: &Rest, request: &Request, plan: &Plan, report: R
     Ok(())
 }
 
-async fn warn_of(rest: &Rest, key: &PodKey, budget: &Budget) {
+async fn warn_of(client: &Client, key: &PodKey, budget: &Budget) {
     let message = "It allows no eviction, which keeps the rescheduler from moving its pods";
-    rest.warn_once(Subject(BUDGETS, key, &budget.uid), "BlocksRescheduling", message).await;
+    let event = Subject(BUDGETS, key, &budget.uid).event(Severity::Warning, "BlocksRescheduling", message);
+    api::record(client, event.named(format!("{}.blocksrescheduling", budget.uid))).await;
 }
 
 /// Paces a loop up to a deadline.
-struct Poll<'a>(&'a Rest, Backoff, Instant);
+struct Poll<'a>(&'a Client, Backoff, Instant);
 
 impl<'a> Poll<'a> {
-    fn new(rest: &'a Rest, limit: Duration) -> Self {
-        Self(rest, Backoff::new(POLL_FIRST, POLL_MAX, rest.env.random.clone()), rest.env.clock.now() + limit)
+    fn new(client: &'a Client, limit: Duration) -> Self {
+        Self(client, Backoff::new(POLL_FIRST, POLL_MAX, client.env().random.clone()), client.env().clock.now() + limit)
     }
 
     async fn again(&mut self) -> bool {
-        self.0.env.clock.sleep(self.1.next_delay()).await;
-        self.0.env.clock.now() < self.2
+        self.0.env().clock.sleep(self.1.next_delay()).await;
+        self.0.env().clock.now() < self.2
     }
 }
 
 /// A budget recovers from the wave before a moment after its replacements are ready.
-async fn await_budgets(rest: &Rest, request: &Request, moves: &[Move]) -> Result<(), Error> {
+async fn await_budgets(client: &Client, request: &Request, moves: &[Move]) -> Result<(), Error> {
     let mut needed: BTreeMap<&PodKey, i64> = BTreeMap::new();
     for key in moves.iter().filter_map(|own| own.budget.as_ref()) {
         *needed.entry(key).or_default() += 1;
     }
-    let mut poll = Poll::new(rest, request.limits.timeout());
+    let mut poll = Poll::new(client, request.limits.timeout());
     for (key, needed) in needed {
-        while let Some(budget) = rest.get(&BUDGETS.path(&key.0, &key.1)).await?.as_ref().map(Budget::from_json)
+        while let Some(budget) = client.get(&BUDGETS.path(&key.0, &key.1)).await?.as_ref().map(Budget::from_json)
             && budget.allowed < needed
         {
             if !poll.again().await {
-                warn_of(rest, key, &budget).await;
+                warn_of(client, key, &budget).await;
                 let why =
                     format!("disruption budget {}/{} allows {} of {needed} evictions", key.0, key.1, budget.allowed);
                 return Err(Error::Blocked(why));
@@ -105,7 +109,7 @@ async fn await_budgets(rest: &Rest, request: &Request, moves: &[Move]) -> Result
 }
 
 struct Wave<'a> {
-    rest: &'a Rest,
+    client: &'a Client,
     moves: &'a [Move],
     /// The UIDs of the pods that the wave's namespaces had before it.
     earlier: BTreeSet<String>,
@@ -131,12 +135,12 @@ fn lost(own: &Move, how: &str) -> Error {
 }
 
 impl<'a> Wave<'a> {
-    fn new(rest: &'a Rest, request: &Request, moves: &'a [Move], facts: &Facts) -> Self {
+    fn new(client: &'a Client, request: &Request, moves: &'a [Move], facts: &Facts) -> Self {
         let near = facts.pods.iter().filter(|(key, _)| moves.iter().any(|own| own.pod.key.0 == key.0));
         let grace = moves.iter().filter_map(|own| facts.pods.get(&own.pod.key)).map(|pod| pod.grace_seconds).max();
         let limit = request.limits.timeout() + Duration::from_secs(grace.unwrap_or(0).min(MAX_GRACE_SECONDS));
         Self {
-            rest,
+            client,
             moves,
             earlier: near.map(|(_, pod)| pod.uid.clone()).collect(),
             limit,
@@ -149,7 +153,7 @@ impl<'a> Wave<'a> {
     async fn run(&mut self, request: &Request) -> Result<(), Error> {
         self.reserve().await?;
         self.await_confirmation().await?;
-        history::debit(self.rest, self.moves.len(), request.limits.max_moves_per_hour).await?;
+        history::debit(self.client, self.moves.len(), request.limits.max_moves_per_hour).await?;
         let evicted = self.evict().await;
         // Also after a refusal: the pods that are evicted need their reservations.
         self.await_replacements().await?;
@@ -157,7 +161,8 @@ impl<'a> Wave<'a> {
     }
 
     async fn reserve(&mut self) -> Result<(), Error> {
-        let expires = time_text(self.rest.env.clock.wall().checked_add(self.limit).map_err(ApiError::local)?);
+        let expires = self.client.env().clock.wall().checked_add(self.limit).map_err(ApiError::local)?;
+        let expires = Time::from_timestamp(expires).to_string();
         for own in self.moves {
             let (pod, (_, kind, name)) = (&own.pod, owner_of(&own.pod).unwrap_or_default());
             let requests: BTreeMap<&str, String> =
@@ -174,11 +179,11 @@ impl<'a> Wave<'a> {
                     "requests": requests, "ports": ports.collect::<Value>(),
                 },
             });
-            let created = self.rest.create(&RESERVATIONS.path(&pod.key.0, ""), &reservation).await;
+            let created = self.client.create(&RESERVATIONS.collection(&pod.key.0), &reservation).await;
             // One whose fate is unknown is released too.
-            self.reserved += usize::from(!created.as_ref().is_err_and(ApiError::is_refusal));
+            self.reserved += usize::from(!created.as_ref().is_err_and(client::Error::is_refused));
             match created {
-                Err(error) if error.code == CONFLICT => return Err(Error::Stale(error.message)),
+                Err(error) if error.is_conflict() => return Err(Error::Stale(error.to_string())),
                 created => drop(created?),
             }
         }
@@ -186,11 +191,11 @@ impl<'a> Wave<'a> {
     }
 
     async fn await_confirmation(&self) -> Result<(), Error> {
-        let mut poll = Poll::new(self.rest, CONFIRM_LIMIT);
+        let mut poll = Poll::new(self.client, CONFIRM_LIMIT);
         for own in self.moves {
             loop {
                 match self
-                    .rest
+                    .client
                     .get(&reservation_path(own))
                     .await
                     .map(|found| found.map(|own| own["status"]["phase"].clone()))
@@ -212,20 +217,21 @@ impl<'a> Wave<'a> {
         for own in self.moves {
             // A replacement may have used a sibling's reservation, so only the first of an owner can be checked.
             let is_first = !self.moves[..self.evicted].iter().any(|other| owner_of(&other.pod) == owner_of(&own.pod));
-            if is_first && self.rest.get(&reservation_path(own)).await?.is_none() {
+            if is_first && self.client.get(&reservation_path(own)).await?.is_none() {
                 return Err(lost(own, "was lost before the eviction"));
             }
-            let answer = self.rest.evict(&own.pod.key, &own.pod.uid, false).await;
-            self.evicted += usize::from(!answer.as_ref().is_err_and(ApiError::is_refusal));
+            let answer = api::evict(self.client, &own.pod.key, &own.pod.uid, false).await;
+            self.evicted += usize::from(!answer.as_ref().is_err_and(client::Error::is_refused));
             answer.map_err(|error| Error::Blocked(format!("cannot evict pod {}: {error}", own.name())))?;
             let message = format!("Evicted to move from node {} to node {}: {}", own.pod.node_name, own.to, own.reason);
-            self.rest.event(Subject(PODS, &own.pod.key, &own.pod.uid), "Normal", "Rescheduled", &message).await;
+            let event = Subject(PODS, &own.pod.key, &own.pod.uid).event(Severity::Normal, "Rescheduled", &message);
+            api::record(self.client, event).await;
         }
         Ok(())
     }
 
     async fn await_replacements(&mut self) -> Result<(), Error> {
-        let mut poll = Poll::new(self.rest, self.limit);
+        let mut poll = Poll::new(self.client, self.limit);
         loop {
             let awaited = match self.awaited().await {
                 Ok(None) => break,
@@ -247,7 +253,7 @@ impl<'a> Wave<'a> {
         let (moves, mut is_held, mut pods) = (&self.moves[..self.evicted], Vec::new(), Vec::<(PodInfo, bool)>::new());
         // Reservations first: one that a binding has consumed is then explained by the pods.
         for own in moves {
-            is_held.push(self.rest.get(&reservation_path(own)).await?.is_some());
+            is_held.push(self.client.get(&reservation_path(own)).await?.is_some());
         }
         for namespace in moves.iter().map(|own| own.pod.namespace()).collect::<BTreeSet<_>>() {
             let mut note = |pod: &Value| {
@@ -257,7 +263,7 @@ impl<'a> Wave<'a> {
                     pods.extend(PodInfo::from_json(pod).ok().map(|info| (info, is_up)));
                 }
             };
-            self.rest.each(&PODS.path(namespace, ""), &mut note).await?;
+            api::each(self.client, &PODS, namespace, &mut note).await?;
         }
         let (old, mut new): (Vec<_>, Vec<_>) = pods.into_iter().partition(|(pod, _)| self.earlier.contains(&pod.uid));
         new.retain(|(pod, _)| !pod.node_name.is_empty());
@@ -294,7 +300,7 @@ impl<'a> Wave<'a> {
 
     async fn release(&self) {
         for own in &self.moves[..self.reserved] {
-            if let Err(error) = self.rest.delete(&reservation_path(own), json!({})).await {
+            if let Err(error) = self.client.delete(&reservation_path(own), None).await {
                 tracing::debug!(%error, pod = own.name(), "a reservation is left to expire");
             }
         }

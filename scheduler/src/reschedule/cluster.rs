@@ -5,27 +5,26 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_api::selector::LabelSelector;
+use quorate_reflector::client::{Client, Resource, items, text};
 use serde_json::{Value, json};
 
 use super::history;
+use crate::api::{self, ApiError, BUDGETS, PODS, POOLS, RESERVATIONS, VOLUMES, condition, key};
 use crate::constraint::selector;
 use crate::pod::{PodInfo, PodKey};
-use crate::tenancy::ApiError;
-use crate::tenancy::reservation::Reservation;
-use crate::tenancy::rest::{BUDGETS, PODS, POOLS, RESERVATIONS, Resource, Rest, condition, items, key, text};
+use crate::reservation::Reservation;
 use crate::view::View;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 /// With the value `false`, either keeps a pod where it is.
 const OPT_OUT: [&str; 2] = ["scheduling.quorate.io/reschedule", "cluster-autoscaler.kubernetes.io/safe-to-evict"];
 /// The controllers whose templates are compared with their pods.
-pub(super) const OWNERS: [Resource; 4] = [
+pub(super) static OWNERS: [Resource; 4] = [
     Resource::new("apps/v1", "replicasets", "ReplicaSet"),
     Resource::new("apps/v1", "statefulsets", "StatefulSet"),
     Resource::new("v1", "replicationcontrollers", "ReplicationController"),
     Resource::new("batch/v1", "jobs", "Job"),
 ];
-const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
 
 /// Namespace, kind and name.
 pub(super) type OwnerKey = (String, String, String);
@@ -102,14 +101,14 @@ pub(super) fn is_ready(pod: &Value) -> bool {
 }
 
 impl Cluster {
-    pub(super) async fn read(rest: &Rest) -> Result<Self, ApiError> {
-        let view = crate::run::snapshot(rest.client.clone(), "default-scheduler", &rest.env, LIST_TIMEOUT);
+    pub(super) async fn read(client: &Client) -> Result<Self, ApiError> {
+        let view = crate::run::snapshot(client.kube().clone(), "default-scheduler", client.env(), LIST_TIMEOUT);
         // The lists come first in the join because they report a missing right at once, where a watch retries.
         let lists = async {
             let mut cluster = Self::default();
-            cluster.facts.recent_moves = history::recent(rest).await?;
-            for resource in OWNERS.into_iter().chain([VOLUMES, BUDGETS, POOLS, RESERVATIONS, PODS]) {
-                rest.each(&resource.path("", ""), &mut |object| cluster.put(resource.kind, object)).await?;
+            cluster.facts.recent_moves = history::recent(client).await?;
+            for resource in OWNERS.iter().cloned().chain([VOLUMES, BUDGETS, POOLS, RESERVATIONS, PODS]) {
+                api::each(client, &resource, "", &mut |object| cluster.put(&resource.kind, object)).await?;
             }
             Ok(cluster)
         };
@@ -134,7 +133,7 @@ impl Cluster {
                     .insert((text(spec, "/claimRef/namespace").into(), text(spec, "/claimRef/name").into()));
             }
             "QuotaPool" if object["status"]["waitingPods"].as_i64() > Some(0) => {
-                facts.contended.extend(items(&spec["tenants"]).iter().map(|own| text(own, "/namespace").to_owned()));
+                facts.contended.extend(items(spec, "/tenants").iter().map(|own| text(own, "/namespace").to_owned()));
             }
             "Reservation" => {
                 facts.busy_owners.insert((
@@ -164,19 +163,19 @@ impl Cluster {
 impl Facts {
     fn put_pod(&mut self, pod: &Value) {
         let (key, spec, status) = (key(pod), &pod["spec"], &pod["status"]);
-        let owner = items(&pod["metadata"]["ownerReferences"]).iter().find(|owner| owner["controller"] == true);
+        let owner = items(pod, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
         if text(spec, "/nodeName").is_empty()
             && let Some(info) = PodInfo::from_json(pod).ok().filter(|info| !info.finished && !info.deleting)
         {
             self.busy_owners.extend(owner_of(&info));
             self.pending.insert(key.clone(), info);
         }
-        let statuses = items(&status["containerStatuses"]).iter().chain(items(&status["initContainerStatuses"]));
+        let statuses = items(status, "/containerStatuses").iter().chain(items(status, "/initContainerStatuses"));
         let facts = Pod {
             uid: text(pod, "/metadata/uid").to_owned(),
             pinned: self.pinned(pod, owner),
             belongs_to_node: owner.is_some_and(|owner| owner["kind"] == "DaemonSet" || owner["kind"] == "Node"),
-            has_empty_dir: items(&spec["volumes"]).iter().any(|volume| volume["emptyDir"].is_object()),
+            has_empty_dir: items(spec, "/volumes").iter().any(|volume| volume["emptyDir"].is_object()),
             ready: is_ready(pod),
             restarts: statuses.filter_map(|own| own["restartCount"].as_i64()).max().unwrap_or(0),
             grace_seconds: spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(0),
@@ -196,14 +195,14 @@ impl Facts {
         if OPT_OUT.iter().any(|name| pod["metadata"]["annotations"][name] == "false") {
             return Some("it has opted out");
         }
-        if items(&spec["volumes"]).iter().any(is_local) {
+        if items(spec, "/volumes").iter().any(is_local) {
             return Some("it has a node-local volume");
         }
-        if spec["schedulingGroup"].is_object() || !items(&spec["resourceClaims"]).is_empty() {
+        if spec["schedulingGroup"].is_object() || !items(spec, "/resourceClaims").is_empty() {
             return Some("it is in a PodGroup or has a resource claim");
         }
-        let known = OWNERS.iter().find(|own| owner["kind"] == own.kind && owner["apiVersion"] == own.api_version)?;
-        match self.templates.get(&(namespace.to_owned(), known.kind.to_owned(), text(owner, "/name").to_owned())) {
+        let known = OWNERS.iter().find(|own| owner["kind"] == *own.kind && owner["apiVersion"] == *own.api_version)?;
+        match self.templates.get(&(namespace.to_owned(), known.kind.to_string(), text(owner, "/name").to_owned())) {
             None => Some("its controller is gone"),
             Some(template) if template["nodeName"].is_string() => Some("its controller's template names its node"),
             Some(template) if !is_within(template, &placement(spec)) => Some("its controller's template has changed"),
@@ -214,7 +213,7 @@ impl Facts {
 
 /// The fields of a pod's spec by which its replacement could fit elsewhere than it does.
 fn placement(spec: &Value) -> Value {
-    let containers = items(&spec["containers"]).iter().chain(items(&spec["initContainers"]));
+    let containers = items(spec, "/containers").iter().chain(items(spec, "/initContainers"));
     let containers =
         containers.map(|own| json!({"name": own["name"], "resources": own["resources"], "ports": own["ports"]}));
     let fields =
@@ -229,7 +228,7 @@ fn is_within(part: &Value, whole: &Value) -> bool {
     match part {
         Value::Null => true,
         Value::Object(fields) => fields.iter().all(|(name, own)| is_within(own, &whole[name])),
-        Value::Array(list) => list.iter().all(|own| items(whole).iter().any(|other| is_within(own, other))),
+        Value::Array(list) => list.iter().all(|own| items(whole, "").iter().any(|other| is_within(own, other))),
         _ => part == whole,
     }
 }

@@ -10,7 +10,7 @@ use super::cluster::{Cluster, owner_of};
 use super::plan::{Move, Plan};
 use super::planner::{Motive, Planner, SAMPLE, unbound};
 use super::request::{Defragment, Request};
-use crate::filter::{Rule, Situation};
+use crate::filter::{CycleState, Rule};
 use crate::pod::{PodInfo, PodKey};
 
 /// Leaves the view as the plan would leave the cluster.
@@ -47,8 +47,8 @@ pub(super) fn verify(cluster: &mut Cluster, request: &Request, wave: &[Move]) ->
         let to = planner.index(&own.to).ok_or_else(|| format!("node {} is gone", own.to))?;
         planner.permission(&pod).map_err(|why| format!("pod {name} cannot be moved: {why}"))?;
         let next = unbound(&pod);
-        let obstacle = Situation::of(planner.view, &next).obstacle().map(|(_, why)| why);
-        if let Some(why) = obstacle.or_else(|| Some(planner.objection(&next, to)?.refusal.reasons.join(", "))) {
+        let obstacle = CycleState::new(planner.view, &next).pre_filter().map(|(_, why)| why);
+        if let Some(why) = obstacle.or_else(|| Some(planner.filter(&next, to)?.reasons.join(", "))) {
             return Err(format!("pod {name} no longer fits on node {}: {why}", own.to));
         }
         planner.settle(pod, Some(to), &own.reason);
@@ -79,7 +79,7 @@ impl Planner<'_> {
             }
             return;
         };
-        let obstacle = Situation::of(self.view, &pod).obstacle().map(|(_, why)| why);
+        let obstacle = CycleState::new(self.view, &pod).pre_filter().map(|(_, why)| why);
         let waits = self.facts.contended.contains(&key.0).then(|| "pods are waiting in its QuotaPool".to_owned());
         let member = pod.is_in_group().then(|| "it is bound only with its PodGroup".to_owned());
         if let Some(why) =
@@ -111,7 +111,7 @@ impl Planner<'_> {
             for node in nodes {
                 let mut is_due = may_move;
                 while found < *count
-                    && (self.objection(&pod, node).is_none()
+                    && (self.filter(&pod, node).is_none()
                         || (std::mem::take(&mut is_due) && self.clear(&pod, node, motive)))
                 {
                     found += 1;
@@ -209,7 +209,7 @@ impl Planner<'_> {
     fn improve(&mut self, key: &PodKey, node: usize) -> bool {
         let Some(pod) = self.lift(key) else { return false };
         let next = unbound(&pod);
-        let broken = self.objection(&next, node).and_then(|objection| match objection.rule {
+        let broken = self.filter(&next, node).and_then(|status| match status.rule {
             Rule::Taints => Some("does not tolerate a taint"),
             Rule::NodeAffinity => Some("breaks its node affinity"),
             Rule::TopologySpread => Some("breaks its topology spread"),

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use quorate_reflector::client::{Client, Resource, text};
 use serde_json::{Value, json};
 
 use super::Error;
-use crate::tenancy::ApiError;
-use crate::tenancy::rest::{CONFLICT, Resource, Rest, text};
+use crate::api::{ApiError, TENANCY};
 
 const CONFIG_MAPS: Resource = Resource::new("v1", "configmaps", "ConfigMap");
 const NAMESPACE: &str = "kube-system";
@@ -16,24 +16,24 @@ const HOUR: i64 = 3600;
 const ATTEMPTS: usize = 8;
 
 /// Moves by Unix second, and the resourceVersion that they were read at.
-async fn read(rest: &Rest) -> Result<(BTreeMap<i64, usize>, Value), ApiError> {
-    let object = rest.get(&CONFIG_MAPS.path(NAMESPACE, NAME)).await?.unwrap_or_default();
+async fn read(client: &Client) -> Result<(BTreeMap<i64, usize>, Value), ApiError> {
+    let object = client.get(&CONFIG_MAPS.path(NAMESPACE, NAME)).await?.unwrap_or_default();
     let mut moves: BTreeMap<i64, usize> = serde_json::from_str(text(&object, "/data/moves")).unwrap_or_default();
     // Moves from a clock that was ahead would use up the limit until that date.
-    let now = rest.env.clock.wall().as_second();
+    let now = client.env().clock.wall().as_second();
     moves.retain(|second, _| (now - HOUR..=now + HOUR).contains(second));
     Ok((moves, object["metadata"]["resourceVersion"].clone()))
 }
 
-pub(super) async fn recent(rest: &Rest) -> Result<usize, ApiError> {
-    Ok(read(rest).await?.0.values().sum())
+pub(super) async fn recent(client: &Client) -> Result<usize, ApiError> {
+    Ok(read(client).await?.0.values().sum())
 }
 
 /// Counts moves before they are made.
-pub(super) async fn debit(rest: &Rest, count: usize, limit: usize) -> Result<(), Error> {
+pub(super) async fn debit(client: &Client, count: usize, limit: usize) -> Result<(), Error> {
     for _ in 0..ATTEMPTS {
-        let (mut moves, version) = read(rest).await?;
-        *moves.entry(rest.env.clock.wall().as_second()).or_default() += count;
+        let (mut moves, version) = read(client).await?;
+        *moves.entry(client.env().clock.wall().as_second()).or_default() += count;
         if moves.values().sum::<usize>() > limit {
             break;
         }
@@ -43,8 +43,8 @@ pub(super) async fn debit(rest: &Rest, count: usize, limit: usize) -> Result<(),
         }
         let data = json!({"moves": json!(moves).to_string()});
         let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
-        match rest.apply(&CONFIG_MAPS.path(NAMESPACE, NAME), &object).await {
-            Err(error) if error.code == CONFLICT => {}
+        match client.apply(&CONFIG_MAPS.path(NAMESPACE, NAME), TENANCY, &object).await {
+            Err(error) if error.is_conflict() => {}
             written => return Ok(written.map(drop)?),
         }
     }

@@ -8,10 +8,11 @@ use quorate_api::requests::{CPU, MEMORY, PODS};
 use super::cluster::{Cluster, Facts, owner_of};
 use super::plan::{Move, Plan, waves};
 use super::request::Request;
-use crate::filter::{Objection, Situation};
+use crate::filter::{CycleState, Status};
 use crate::pod::{PodInfo, PodKey};
-use crate::score::{SCORES, totals};
-use crate::view::{NodeState, View};
+use crate::profile;
+use crate::score::PLUGINS;
+use crate::view::{NodeRef, NodeState, View};
 
 /// Feasible nodes compared for one move.
 pub(super) const SAMPLE: usize = 32;
@@ -86,6 +87,10 @@ impl<'a> Planner<'a> {
 
     pub(super) fn state(&self, node: usize) -> Option<&NodeState> {
         self.view.node(&self.names[node])
+    }
+
+    fn node_ref(&self, node: usize) -> Option<NodeRef<'_>> {
+        self.view.node_ref(&self.names[node])
     }
 
     /// The pods of a node that a goal may want to move, largest first.
@@ -201,9 +206,9 @@ impl<'a> Planner<'a> {
     }
 
     /// What keeps an unbound pod off the node.
-    pub(super) fn objection(&mut self, pod: &PodInfo, node: usize) -> Option<Objection> {
+    pub(super) fn filter(&mut self, pod: &PodInfo, node: usize) -> Option<Status> {
         self.probes += 1;
-        Situation::of(self.view, pod).objection(self.state(node)?)
+        CycleState::new(self.view, pod).filter(self.node_ref(node)?)
     }
 
     /// What the pod needs of each resource, with what each node has free. No column means that no node has any.
@@ -214,14 +219,14 @@ impl<'a> Planner<'a> {
 
     /// Up to `wanted` open nodes that `accept` names and the filters pass.
     pub(super) fn targets(&mut self, pod: &PodInfo, wanted: usize, accept: &dyn Fn(usize) -> bool) -> Vec<usize> {
-        let (situation, count, mut found) = (Situation::of(self.view, pod), self.names.len(), Vec::new());
-        let Some(needs) = Self::needs(&self.free, pod).filter(|_| situation.obstacle().is_none()) else { return found };
+        let (cycle, count, mut found) = (CycleState::new(self.view, pod), self.names.len(), Vec::new());
+        let Some(needs) = Self::needs(&self.free, pod).filter(|_| cycle.pre_filter().is_none()) else { return found };
         for node in (self.cursor..count).chain(0..self.cursor) {
             if needs.iter().any(|(amount, free)| free[node] < *amount) || self.closed[node] || !accept(node) {
                 continue;
             }
             self.probes += 1;
-            if self.view.node(&self.names[node]).is_some_and(|state| situation.objection(state).is_none()) {
+            if self.node_ref(node).is_some_and(|state| cycle.filter(state).is_none()) {
                 found.push(node);
             }
             if found.len() == wanted {
@@ -239,12 +244,12 @@ impl<'a> Planner<'a> {
 
     /// Comparable among these nodes only.
     pub(super) fn preferences(&self, pod: &PodInfo, nodes: &[usize]) -> Vec<Preference> {
-        let states: Vec<&NodeState> = nodes.iter().filter_map(|node| self.state(*node)).collect();
+        let states: Vec<NodeRef<'_>> = nodes.iter().filter_map(|node| self.node_ref(*node)).collect();
         let mut all = vec![Preference::default(); states.len()];
         let is_packed = self.is_packed(pod) && pod.spread.is_empty();
-        for score in SCORES.iter().filter(|score| !is_packed || score.name != "PodTopologySpread") {
-            let Some(at) = PREFERENCES.iter().position(|name| *name == score.name) else { continue };
-            for (own, rated) in all.iter_mut().zip((score.rate)(self.view, pod, &states)) {
+        for plugin in PLUGINS.iter().filter(|plugin| !is_packed || plugin.name != "PodTopologySpread") {
+            let Some(at) = PREFERENCES.iter().position(|name| *name == plugin.name) else { continue };
+            for (own, rated) in all.iter_mut().zip((plugin.score)(self.view, pod, &states)) {
                 own[at] = rated;
             }
         }
@@ -252,13 +257,13 @@ impl<'a> Planner<'a> {
     }
 
     fn best(&self, pod: &PodInfo, nodes: &[usize], pack: bool) -> Option<usize> {
-        let states: Vec<&NodeState> = nodes.iter().filter_map(|node| self.state(*node)).collect();
+        let states: Vec<NodeRef<'_>> = nodes.iter().filter_map(|node| self.node_ref(*node)).collect();
         let at = if pack {
             let preferences = self.preferences(pod, nodes);
             (0..states.len())
                 .min_by_key(|at| (Reverse(preferences[*at]), states[*at].free(CPU), states[*at].free(MEMORY)))
         } else {
-            let totals = totals(self.view, pod, &states);
+            let totals = profile::DEFAULT.score(self.view, pod, &states);
             (0..states.len()).min_by_key(|at| Reverse(totals[*at]))
         };
         at.map(|at| nodes[at])
@@ -281,7 +286,7 @@ impl<'a> Planner<'a> {
             let cascade = Motive { reason: &reason, depth: motive.depth - 1, ..motive };
             to = self.candidates(&next).into_iter().take(CASCADE_WIDTH).find(|node| self.clear(&next, *node, cascade));
             self.lift(key);
-            to = to.filter(|to| self.objection(&next, *to).is_none());
+            to = to.filter(|to| self.filter(&next, *to).is_none());
         }
         self.closed[from] = was_closed;
         let is_moved = self.settle(pod, to, motive.reason);
@@ -304,8 +309,8 @@ impl<'a> Planner<'a> {
 
     /// Moves pods off the node until the unbound pod fits there; all or nothing.
     pub(super) fn clear(&mut self, pod: &PodInfo, node: usize, motive: Motive<'_>) -> bool {
-        let Some(objection) = self.objection(pod, node) else { return true };
-        if !objection.refusal.removable || self.is_exhausted() {
+        let Some(status) = self.filter(pod, node) else { return true };
+        if !status.is_resolvable || self.is_exhausted() {
             return false;
         }
         let (mark, was_closed) = (self.moves.len(), std::mem::replace(&mut self.closed[node], true));
@@ -313,7 +318,7 @@ impl<'a> Planner<'a> {
         let is_clear = self
             .in_the_way(pod, node, motive.depth)
             .is_some_and(|keys| keys.iter().all(|key| self.relocate(key, motive)))
-            && self.objection(pod, node).is_none();
+            && self.filter(pod, node).is_none();
         (self.closed[node], self.plan.skipped) = (was_closed, skipped);
         if !is_clear {
             self.undo(mark);
@@ -333,7 +338,7 @@ impl<'a> Planner<'a> {
                 continue;
             }
             lifted.push(other);
-            fits = self.objection(pod, node).is_none();
+            fits = self.filter(pod, node).is_none();
             if fits {
                 break;
             }
@@ -342,7 +347,7 @@ impl<'a> Planner<'a> {
         for other in lifted {
             let key = other.key.clone();
             self.place(other);
-            if fits && self.objection(pod, node).is_some() {
+            if fits && self.filter(pod, node).is_some() {
                 needed.extend(self.lift(&key));
             }
         }

@@ -6,23 +6,32 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate_env::Scope;
+use quorate_reflector::client::{Client, text};
+use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::{Progress, Request};
-use crate::tenancy::Config;
-use crate::tenancy::mirror::Mirror;
-use crate::tenancy::rest::{POLICIES, Rest, Subject, key, next_condition, text};
+use crate::api::{self, POLICIES, Subject, key, next_condition};
+use crate::mirror::Mirror;
 
 /// Lines of a plan in the status.
 const SHOWN: usize = 50;
 /// Each run holds a reading of the cluster. Reservations keep concurrent ones apart.
 const RUNS_AT_ONCE: usize = 4;
 
+/// The names that the linked scheduler serves.
+#[derive(Clone)]
+pub(crate) struct Schedulers {
+    pub(crate) names: Vec<String>,
+    /// Those whose profile does not spread pods.
+    pub(crate) packing: Vec<String>,
+}
+
 /// Ends only by being dropped. A policy that is changed or deleted stops where it is.
-pub(crate) async fn run(rest: Rest, config: Config, scope: Scope) {
+pub(crate) async fn run(client: Client, schedulers: Schedulers, scope: Scope) {
     let (wake, turn) = (Arc::default(), Arc::new(Semaphore::new(RUNS_AT_ONCE)));
-    let policies = Mirror::start(&rest, &scope, (POLICIES, None), |policy| Some(policy.clone()), &wake);
+    let policies = Mirror::start(&client, &scope, (POLICIES, None), |policy| Some(policy.clone()), &wake);
     let mut running: BTreeMap<(String, Option<i64>), Scope> = BTreeMap::new();
     loop {
         wake.notified().await;
@@ -32,7 +41,7 @@ pub(crate) async fn run(rest: Rest, config: Config, scope: Scope) {
             let id = (text(&policy, "/metadata/uid").to_owned(), policy["metadata"]["generation"].as_i64());
             let part = earlier.remove(&id).unwrap_or_else(|| {
                 let (part, policy) = (scope.child("policy"), Value::clone(&policy));
-                part.spawn_until_cancelled("run", keep(rest.clone(), policy, config.clone(), Arc::clone(&turn)));
+                part.spawn_until_cancelled("run", keep(client.clone(), policy, schedulers.clone(), Arc::clone(&turn)));
                 part
             });
             running.insert(id, part);
@@ -43,18 +52,18 @@ pub(crate) async fn run(rest: Rest, config: Config, scope: Scope) {
     }
 }
 
-async fn keep(rest: Rest, mut policy: Value, config: Config, turn: Arc<Semaphore>) {
+async fn keep(client: Client, mut policy: Value, schedulers: Schedulers, turn: Arc<Semaphore>) {
     let interval = Duration::from_secs(policy["spec"]["intervalSeconds"].as_u64().unwrap_or(600));
     loop {
         let is_current = policy["status"]["observedGeneration"] == policy["metadata"]["generation"];
         if let (true, Ok(last)) = (is_current, text(&policy, "/status/lastRunTime").parse::<Timestamp>()) {
-            let passed = Duration::try_from(rest.env.clock.wall().duration_since(last)).unwrap_or_default();
-            rest.env.clock.sleep(interval.saturating_sub(passed)).await;
+            let passed = Duration::try_from(client.env().clock.wall().duration_since(last)).unwrap_or_default();
+            client.env().clock.sleep(interval.saturating_sub(passed)).await;
         }
         let _turn = turn.acquire().await;
-        let status = once(&rest, &policy, &config).await;
+        let status = once(&client, &policy, &schedulers).await;
         if let Err(error) =
-            rest.set_status(Subject(POLICIES, &key(&policy), text(&policy, "/metadata/uid")), &status).await
+            Subject(POLICIES, &key(&policy), text(&policy, "/metadata/uid")).set_status(&client, &status).await
         {
             tracing::warn!(%error, policy = key(&policy).1, "cannot write the policy's status");
         }
@@ -63,8 +72,8 @@ async fn keep(rest: Rest, mut policy: Value, config: Config, turn: Arc<Semaphore
 }
 
 /// Gives the status after the run.
-async fn once(rest: &Rest, policy: &Value, config: &Config) -> Value {
-    let (started, dry_run) = (rest.now(), policy["spec"]["dryRun"] == true);
+async fn once(client: &Client, policy: &Value, schedulers: &Schedulers) -> Value {
+    let (started, dry_run) = (client.now(), policy["spec"]["dryRun"] == true);
     let (mut lines, mut planned, mut moved) = (Vec::new(), 0, 0_usize);
     let mut note = |progress: Progress<'_>| match progress {
         Progress::Planned { plan, .. } => {
@@ -73,10 +82,10 @@ async fn once(rest: &Rest, policy: &Value, config: &Config) -> Value {
         Progress::Moved { .. } => moved += 1,
         Progress::Cordoned(_) => {}
     };
-    let outcome = match Request::from_json(&policy["spec"], config.scheduler_names.clone())
-        .map(|own| own.with_packing(config.packing.clone()))
+    let outcome = match Request::from_json(&policy["spec"], schedulers.names.clone())
+        .map(|own| own.with_packing(schedulers.packing.clone()))
     {
-        Ok(request) => super::run(rest.client.clone(), &request, !dry_run, rest.env.clone(), &mut note).await,
+        Ok(request) => super::run(client.kube().clone(), &request, !dry_run, client.env().clone(), &mut note).await,
         Err(error) => Err(error),
     };
     let (is_complete, reason, message) = match outcome {
@@ -90,10 +99,12 @@ async fn once(rest: &Rest, policy: &Value, config: &Config) -> Value {
         Err(error) => (false, error.reason(), error.to_string()),
     };
     if !is_complete && text(policy, "/status/conditions/0/message") != message {
-        rest.event(Subject(POLICIES, &key(policy), text(policy, "/metadata/uid")), "Warning", reason, &message).await;
+        let event =
+            Subject(POLICIES, &key(policy), text(policy, "/metadata/uid")).event(Severity::Warning, reason, &message);
+        api::record(client, event).await;
     }
     json!({
         "observedGeneration": policy["metadata"]["generation"], "lastRunTime": started, "planned": planned, "moved": moved,
-        "plan": lines, "conditions": [next_condition(policy, "Complete", is_complete, (reason, &message), &rest.now())],
+        "plan": lines, "conditions": [next_condition(policy, "Complete", is_complete, (reason, &message), &client.now())],
     })
 }

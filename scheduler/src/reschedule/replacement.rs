@@ -2,28 +2,28 @@
 
 use std::collections::BTreeMap;
 
+use quorate_reflector::client::{Client, items, text};
 use serde_json::{Value, json};
 
 use super::Plan;
 use super::cluster::{OWNERS, OwnerKey, owner_of};
+use crate::api::{ApiError, PODS};
 use crate::pod::PodInfo;
-use crate::tenancy::ApiError;
-use crate::tenancy::rest::{PODS, Rest, items, text};
 
 /// Refusals that say nothing of the replacement: the evicted pod frees its quota, and the controller has other rights.
 const IRRELEVANT: [&str; 2] = ["exceeded quota", "cannot create resource"];
 
 /// The controllers of the plan's pods whose next pod would be refused, or placed by other rules; each with the reason.
-pub(super) async fn doubts(rest: &Rest, plan: &Plan) -> Result<BTreeMap<OwnerKey, String>, ApiError> {
+pub(super) async fn doubts(client: &Client, plan: &Plan) -> Result<BTreeMap<OwnerKey, String>, ApiError> {
     let pods: BTreeMap<OwnerKey, &PodInfo> =
         plan.waves.iter().flatten().filter_map(|own| Some((owner_of(&own.pod)?, &own.pod))).collect();
     let mut found = BTreeMap::new();
     for (key, pod) in pods {
         let Some(resource) = OWNERS.iter().find(|resource| resource.kind == key.1) else { continue };
-        let Some(owner) = rest.get(&resource.path(&key.0, &key.2)).await? else { continue };
-        let doubt = match rest.create(&format!("{}?dryRun=All", PODS.path(&key.0, "")), &next_pod(&owner)).await {
+        let Some(owner) = client.get(&resource.path(&key.0, &key.2)).await? else { continue };
+        let doubt = match client.create(&format!("{}?dryRun=All", PODS.collection(&key.0)), &next_pod(&owner)).await {
             Ok(next) => differs(pod, &next).then(|| "its controller's template has changed".to_owned()),
-            Err(error) if IRRELEVANT.iter().any(|words| error.message.contains(words)) => None,
+            Err(error) if IRRELEVANT.iter().any(|words| error.message().contains(words)) => None,
             Err(error) => Some(format!("its replacement would be refused: {error}")),
         };
         found.extend(doubt.map(|doubt| (key, doubt)));
@@ -38,8 +38,8 @@ fn next_pod(owner: &Value) -> Value {
     pod["metadata"] =
         json!({"generateName": "replacement-", "labels": metadata["labels"], "annotations": metadata["annotations"]});
     let claims: Vec<&str> =
-        items(&owner["spec"]["volumeClaimTemplates"]).iter().map(|own| text(own, "/metadata/name")).collect();
-    let others = items(&pod["spec"]["volumes"]).iter().filter(|own| !claims.contains(&text(own, "/name"))).cloned();
+        items(owner, "/spec/volumeClaimTemplates").iter().map(|own| text(own, "/metadata/name")).collect();
+    let others = items(&pod, "/spec/volumes").iter().filter(|own| !claims.contains(&text(own, "/name"))).cloned();
     let claimed = claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
     pod["spec"]["volumes"] = others.chain(claimed).collect();
     pod
@@ -47,7 +47,7 @@ fn next_pod(owner: &Value) -> Value {
 
 /// In what a template cannot show, because defaults and admission add to it.
 fn differs(pod: &PodInfo, next: &Value) -> bool {
-    let kept = items(&next["spec"]["tolerations"]);
+    let kept = items(next, "/spec/tolerations");
     next["spec"]["schedulerName"] != pod.scheduler_name
         || pod.list(&["tolerations"]).iter().any(|own| !kept.contains(own))
 }

@@ -186,7 +186,7 @@ impl Scheduler {
             schedule_with(profile.unwrap_or(&profile::DEFAULT), view, pod, *sequence)
         };
         let companions = |victim: &PodKey| gangs.groups.companions(victim);
-        gang::plan(view, members, needed, choose, preempts.then_some(&companions as gang::Companions<'_>))
+        gang::plan(view, members, needed, choose, preempts.then_some(&companions as preemption::Companions<'_>))
     }
 
     fn try_gang(&mut self, key: &PodKey, members: &[PodInfo], needed: usize, attempts: u32) {
@@ -212,7 +212,7 @@ impl Scheduler {
         }
         let cause = shortfall.diagnosis.as_ref().map(|diagnosis| format!(": {diagnosis}")).unwrap_or_default();
         let why = format!("PodGroup {:?} needs {needed} pods at once, and only {} fit{cause}", key.1, shortfall.placed);
-        self.config.metrics.attempts.with_label_values(&["unschedulable"]).inc();
+        self.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         for pod in members {
             self.reporter.unschedulable(pod, &why);
             self.park(pod, attempts, shortfall.rules());
@@ -282,7 +282,7 @@ impl Scheduler {
                 broken.push((key.clone(), format!("pod {} is gone, or its claims could not be bound", lost.key.1)));
             } else if !attempt.placements.iter().any(|pod| self.waiting.contains_key(&pod.key)) {
                 attempt.is_sent = true;
-                self.gangs.work.push(api::bind(&self.config.client, &self.env, key, &attempt.placements));
+                self.gangs.work.push(api::bind(&self.client, key, &attempt.placements));
             }
         }
         for (key, why) in broken {
@@ -292,7 +292,7 @@ impl Scheduler {
 
     fn start_reports(&mut self) {
         for (key, uid, conditions) in self.gangs.groups.take_reports() {
-            self.gangs.work.push(api::report(&self.config.client, &self.env, key, &uid, &conditions));
+            self.gangs.work.push(api::report(&self.client, key, &uid, &conditions));
         }
     }
 

@@ -19,7 +19,7 @@ use super::Cause;
 use super::preempt::Observed;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, PodKey, Unreadable, string_map};
-use crate::preemption::state::Budget;
+use crate::preemption_state::Budget;
 use crate::storage::{Kind, Update};
 use crate::view::{Claim, OwnerKind, Source};
 

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use quorate_reflector::client::{Client, Error, Request};
 use serde_json::{Value, json};
 
 use super::report::Reporter;
 use super::{Done, Scheduler};
+use crate::api::{self, PODS};
 use crate::filter::RuleSet;
 use crate::pod::{PodInfo, PodKey};
-use crate::preemption::state::Budget;
 use crate::preemption::{self, Plan};
+use crate::preemption_state::Budget;
 
 /// For all requests of one preemption together.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -106,9 +106,10 @@ impl Scheduler {
         if preemption::is_waiting(&self.view, pod) {
             return None;
         }
-        let client = self.config.client.clone();
+        let client = self.client.clone();
         let companions = |victim: &PodKey| self.gangs.companions(victim);
-        let plan = would_help.then(|| preemption::plan_with(&self.view, pod, self.sequence, &companions)).flatten();
+        let plan =
+            would_help.then(|| preemption::select_victims(&self.view, pod, self.sequence, &companions)).flatten();
         let Some(Plan { node, victims: keys, .. }) = plan else {
             self.view.preemption.nomination(&pod.key)?;
             self.withdraw_nomination(&pod.key);
@@ -154,7 +155,7 @@ impl Scheduler {
     ) -> BoxFuture<'static, Done> {
         let keys = victims.iter().map(|victim| victim.key.clone()).collect();
         let failed = placements.first().map(|pod| Failed { pod: pod.clone(), attempts, victims: keys });
-        let (client, reporter, now) = (self.config.client.clone(), self.reporter.clone(), self.env.clock.wall());
+        let (client, reporter, now) = (self.client.clone(), self.reporter.clone(), self.env.clock.wall());
         let work = async move {
             for some in victims.chunks(GANG_REQUESTS) {
                 let evictions = some.iter().map(|victim| evict(&client, &reporter, victim, &placements[0], now));
@@ -174,7 +175,7 @@ impl Scheduler {
 
     fn limited(
         &self,
-        work: impl Future<Output = kube::Result<()>> + Send + 'static,
+        work: impl Future<Output = Result<(), Error>> + Send + 'static,
         failed: Option<Failed>,
     ) -> BoxFuture<'static, Done> {
         let clock = self.env.clock.clone();
@@ -202,37 +203,33 @@ impl Scheduler {
 
 /// A preemption deletes without asking the eviction API: budgets guide the choice of victims, but cannot block it.
 async fn evict(
-    client: &kube::Client,
+    client: &Client,
     reporter: &Reporter,
     victim: &PodInfo,
     preemptor: &PodInfo,
     now: Timestamp,
-) -> kube::Result<()> {
-    let api: Api<Pod> = Api::namespaced(client.clone(), victim.namespace());
+) -> Result<(), Error> {
     let condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler",
         "message": format!("{}: preempting to accommodate a higher priority pod", preemptor.scheduler_name),
         "lastTransitionTime": now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
     });
-    patch_status(&api, victim, json!({"conditions": [condition]})).await?;
-    let preconditions = Some(Preconditions { uid: Some(victim.uid.clone()), resource_version: None });
-    let deleted = api.delete(&victim.key.1, &DeleteParams { preconditions, ..DeleteParams::default() }).await;
+    patch_status(client, victim, json!({"conditions": [condition]})).await?;
+    let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": victim.uid}});
+    let deleted = client.request(&Request::delete(&PODS.path(&victim.key.0, &victim.key.1), &options)).await;
     unless_moot(deleted.map(|_| reporter.preempted(victim, preemptor)))
 }
 
-async fn nominate(client: &kube::Client, pod: &PodInfo, node: Option<&str>) -> kube::Result<()> {
-    patch_status(&Api::namespaced(client.clone(), pod.namespace()), pod, json!({"nominatedNodeName": node})).await
+async fn nominate(client: &Client, pod: &PodInfo, node: Option<&str>) -> Result<(), Error> {
+    patch_status(client, pod, json!({"nominatedNodeName": node})).await
 }
 
-async fn patch_status(api: &Api<Pod>, pod: &PodInfo, status: Value) -> kube::Result<()> {
-    let patch = Patch::Strategic(json!({"metadata": {"uid": pod.uid}, "status": status}));
-    unless_moot(api.patch_status(&pod.key.1, &PatchParams::default(), &patch).await.map(drop))
+async fn patch_status(client: &Client, pod: &PodInfo, status: Value) -> Result<(), Error> {
+    let patch = json!({"metadata": {"uid": pod.uid}, "status": status});
+    unless_moot(api::patch_status(client, &PODS, &pod.key, &patch).await.map(drop))
 }
 
 /// The pod is gone (404), is another one of that name (409, 422), or has been bound meanwhile (422).
-fn unless_moot(outcome: kube::Result<()>) -> kube::Result<()> {
-    match outcome {
-        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 422) => Ok(()),
-        outcome => outcome,
-    }
+fn unless_moot(outcome: Result<(), Error>) -> Result<(), Error> {
+    outcome.or_else(|error| if matches!(error.code(), Some(404 | 409 | 422)) { Ok(()) } else { Err(error) })
 }

@@ -5,14 +5,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
-use k8s_openapi::api::core::v1::{ObjectReference, Pod};
-use kube::api::{Api, Patch, PatchParams};
-use kube::runtime::events::{Event, EventType, Recorder};
+use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_env::{Clock, Env, Scope};
-use serde_json::json;
+use quorate_reflector::client::{self, Client};
+use quorate_reflector::events::{Event, Recorder, Severity};
+use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::api::{PODS, Subject, patch_status};
 use crate::pod::{PodInfo, PodKey};
 
 /// Notes that wait to be written; more are dropped, and what they said is said again at the next attempt.
@@ -61,11 +62,8 @@ enum Outcome {
 }
 
 struct Writer {
-    client: kube::Client,
-    identity: kube::runtime::events::Reporter,
-    /// Of pending pods, by uid. Each has its own: a recorder scans all its recent events whenever it publishes one.
-    recorders: Mutex<BTreeMap<String, Recorder>>,
-    env: Env,
+    client: Client,
+    recorder: Recorder,
     reporter: Reporter,
 }
 
@@ -73,17 +71,10 @@ impl Reporter {
     pub fn start(client: &kube::Client, scheduler_name: &str, env: &Env, scope: &Scope) -> Self {
         let (queue, mut inbox) = mpsc::channel(WAITING);
         let reporter = Self { queue, told: Arc::default(), clock: env.clock.clone() };
-        let identity = kube::runtime::events::Reporter {
-            controller: scheduler_name.to_owned(),
-            instance: Some(format!("{scheduler_name}-{}", env.random.suffix(8))),
-        };
-        let writer = Writer {
-            client: client.clone(),
-            identity,
-            recorders: Mutex::default(),
-            env: env.clone(),
-            reporter: reporter.clone(),
-        };
+        let client = Client::new(client.clone(), env.clone()).with_timeout(WRITE_LIMIT);
+        let instance = format!("{scheduler_name}-{}", env.random.suffix(8));
+        let recorder = Recorder::series(client.clone(), scheduler_name, &instance).aggregating(REMEMBERED);
+        let writer = Writer { client, recorder, reporter: reporter.clone() };
         scope.spawn_until_cancelled("scheduler-notes", async move {
             let notes = futures::stream::poll_fn(move |context| inbox.poll_recv(context));
             notes.for_each_concurrent(IN_FLIGHT, |note| writer.write(note)).await;
@@ -144,10 +135,7 @@ impl Writer {
         if note.outcome == Outcome::Unschedulable && !self.set_condition(&note).await {
             self.reporter.forget(&note.key);
         }
-        let published = self.env.clock.timeout(WRITE_LIMIT, self.publish(&note)).await;
-        if !matches!(published, Ok(Ok(()))) {
-            tracing::debug!(pod = %note.key.1, ?published, "an event could not be written");
-        }
+        self.recorder.publish(event(note)).await;
     }
 
     /// Returns whether it was written. The view keeps no generations, and nearly all pending pods are in their first; for the
@@ -157,68 +145,40 @@ impl Writer {
             tracing::debug!(pod = %note.key.1, "the PodScheduled condition could not be written");
             return false;
         };
-        match (stored.metadata.generation, stored.metadata.resource_version) {
-            (Some(generation @ 2..), Some(version)) => self.patch_condition(note, &version, generation).await.is_some(),
+        let version = client::text(&stored, "/metadata/resourceVersion");
+        match stored["metadata"]["generation"].as_i64() {
+            Some(generation @ 2..) => self.patch_condition(note, version, generation).await.is_some(),
             _ => true,
         }
     }
 
     /// The version guards a pod that has been bound since.
-    async fn patch_condition(&self, note: &Note, version: &str, generation: i64) -> Option<Pod> {
-        let now = self.env.clock.wall().round(jiff::Unit::Second).map(|now| now.to_string()).unwrap_or_default();
+    async fn patch_condition(&self, note: &Note, version: &str, generation: i64) -> Option<Value> {
+        let now =
+            self.client.env().clock.wall().round(jiff::Unit::Second).map(|now| now.to_string()).unwrap_or_default();
         let condition = json!({
             "type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": note.text,
             "lastProbeTime": null, "lastTransitionTime": now, "observedGeneration": generation,
         });
         let patch =
             json!({"metadata": {"uid": note.uid, "resourceVersion": version}, "status": {"conditions": [condition]}});
-        let api: Api<Pod> = Api::namespaced(self.client.clone(), &note.key.0);
-        let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
-        self.env.clock.timeout(WRITE_LIMIT, api.patch_status(&note.key.1, &params, &patch)).await.ok()?.ok()
+        patch_status(&self.client, &PODS, &note.key, &patch).await.ok()
     }
+}
 
-    async fn publish(&self, note: &Note) -> Result<(), kube::Error> {
-        let (type_, reason, action) = match note.outcome {
-            Outcome::Scheduled => (EventType::Normal, "Scheduled", "Binding"),
-            Outcome::Preempted => (EventType::Normal, "Preempted", "Preempting"),
-            Outcome::Unschedulable | Outcome::StillUnschedulable => {
-                (EventType::Warning, "FailedScheduling", "Scheduling")
-            }
-        };
-        let event = Event {
-            type_,
-            reason: reason.to_owned(),
-            note: Some(note.text.clone()),
-            action: action.to_owned(),
-            secondary: None,
-        };
-        let subject = ObjectReference {
-            api_version: Some("v1".to_owned()),
-            kind: Some("Pod".to_owned()),
-            name: Some(note.key.1.clone()),
-            namespace: Some(note.key.0.clone()),
-            uid: Some(note.uid.clone()),
-            resource_version: Some(note.resource_version.clone()),
-            ..ObjectReference::default()
-        };
-        self.recorder(note).publish(&event, &subject).await
-    }
-
-    /// Only `FailedScheduling` repeats, and is counted in a series.
-    fn recorder(&self, note: &Note) -> Recorder {
-        let mut identity = self.identity.clone();
+/// Only `FailedScheduling` repeats, and is counted in a series.
+fn event(Note { key, uid, resource_version, scheduler_name, outcome, text }: Note) -> Event {
+    let pod = ObjectReference { resource_version: Some(resource_version), ..Subject(PODS, &key, &uid).reference() };
+    match outcome {
+        Outcome::Scheduled => {
+            Event::new(pod, Severity::Normal, "Scheduled", text).action("Binding").reported_by(scheduler_name).unique()
+        }
         // A victim may belong to another scheduler.
-        if note.outcome != Outcome::Preempted {
-            identity.controller.clone_from(&note.scheduler_name);
+        Outcome::Preempted => Event::new(pod, Severity::Normal, "Preempted", text).action("Preempting").unique(),
+        Outcome::Unschedulable | Outcome::StillUnschedulable => {
+            Event::new(pod, Severity::Warning, "FailedScheduling", text)
+                .action("Scheduling")
+                .reported_by(scheduler_name)
         }
-        let new = || Recorder::new(self.client.clone(), identity);
-        let mut recorders = self.recorders.lock().unwrap_or_else(PoisonError::into_inner);
-        if matches!(note.outcome, Outcome::Scheduled | Outcome::Preempted) {
-            return recorders.remove(&note.uid).unwrap_or_else(new);
-        }
-        if recorders.len() >= REMEMBERED {
-            recorders.clear();
-        }
-        recorders.entry(note.uid.clone()).or_insert_with(new).clone()
     }
 }

@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{Done, Scheduler};
-use crate::filter::{RuleSet, Situation};
+use crate::filter::{CycleState, RuleSet};
+use crate::link::{Link, Reservations, State};
 use crate::pod::{PodInfo, PodKey};
-use crate::tenancy::{Link, Reservations, State};
 
 #[derive(Default)]
 pub(super) struct Tenancy {
@@ -110,9 +110,9 @@ impl Scheduler {
             }
             let (placeholder, node) = (&reservation.placeholder, &reservation.placeholder.node_name);
             self.view.preemption.withdraw(&placeholder.key);
-            let situation = Situation::of(&self.view, pod);
-            if situation.obstacle().is_none()
-                && self.view.node(node).is_some_and(|state| situation.objection(state).is_none())
+            let cycle = CycleState::new(&self.view, pod);
+            if cycle.pre_filter().is_none()
+                && self.view.node_ref(node).is_some_and(|state| cycle.filter(state).is_none())
             {
                 self.tenancy.claims.insert(key.clone(), pod.key.clone());
                 return ControlFlow::Break(self.assume(pod.clone(), attempts, node.clone()));

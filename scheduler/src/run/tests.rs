@@ -57,9 +57,7 @@ fn stage(client: kube::Client) -> Stage {
     let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
     let scope = Scope::root("test");
     let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
-    let reporter = Reporter::start(&client, "default-scheduler", &env, &scope);
-    let config = Config { client, scheduler_name: "default-scheduler".to_owned(), metrics };
-    let mut scheduler = Scheduler::new(config, reporter, env);
+    let mut scheduler = Scheduler::new(Settings::new(client, metrics), env, &scope);
     scheduler.learn(Cause::Node(Box::new(node("n"))));
     for source in Source::ALL {
         let keys = if source == Source::Nodes { vec![(String::new(), "n".to_owned())] } else { Vec::new() };
@@ -192,9 +190,27 @@ async fn an_unknown_fate_is_asked_for() {
         Some(json_answer(200, &found))
     });
     let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
-    let outcome = bind::bind(&client, &pod("x", "x", "", "1"), "n", &env).await;
+    let outcome = bind::bind(&Client::new(client, env), &pod("x", "x", "", "1"), "n").await;
     assert!(matches!(outcome, Outcome::Bound), "{outcome:?}");
     assert_eq!(*asked.lock().unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_throttled_binding_waits_for_retry_after_but_an_eviction_that_a_budget_refuses_does_not() {
+    let throttled = client(|request| {
+        let cause = json!({"reason": "DisruptionBudget", "message": "needs 2 healthy pods"});
+        let refusal = json!({"message": "Cannot evict", "details": {"causes": [cause]}});
+        let mut answer =
+            json_answer(429, if request.uri().path().ends_with("/eviction") { &refusal } else { &Value::Null });
+        answer.headers_mut().insert(http::header::RETRY_AFTER, 10.into());
+        Some(answer)
+    });
+    let client = Client::new(throttled, Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1));
+    let (pod, began) = (pod("x", "x", "", "1"), client.env().clock.now());
+    let error = crate::api::evict(&client, &pod.key, &pod.uid, true).await.unwrap_err();
+    assert_eq!((error.message(), client.env().clock.now()), ("needs 2 healthy pods", began));
+    assert!(matches!(bind::bind(&client, &pod, "n").await, Outcome::Refused(_)));
+    assert!((10..=12).contains(&(client.env().clock.now() - began).as_secs()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -231,8 +247,7 @@ async fn notes_that_hang_hold_nothing_up() {
     });
     let (env, scope) = (Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1), Scope::root("test"));
     let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
-    let config = Config { client, scheduler_name: "default-scheduler".to_owned(), metrics };
-    scope.spawn("scheduler", run(config, env.clone(), scope.child("scheduler")));
+    scope.spawn("scheduler", serve(Settings::new(client, metrics), env.clone(), scope.child("scheduler")));
     // Both small pods stand behind the huge ones, whose conditions and events are never answered.
     let both = bindings.wait_for(|count| *count == 2);
     assert!(env.clock.timeout(Duration::from_millis(500), both).await.is_ok());

@@ -5,15 +5,14 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kube::api::{Api, ApiResource, DynamicObject, Patch, PatchParams};
-use quorate_env::Env;
 use quorate_env::clock::Instant;
+use quorate_reflector::client::{Client, Error, Resource, text};
 use serde_json::{Value, json};
 
 use super::bind::Outcome;
 use super::observe::Input;
 use super::{Bound, Done, Scheduler};
+use crate::api::VOLUMES;
 use crate::filter::volumes::{Choice, Needs};
 use crate::filter::{Rule, RuleSet};
 use crate::pod::{PodInfo, PodKey};
@@ -21,7 +20,7 @@ use crate::storage::{SELECTED_NODE, Update};
 
 /// Upstream's `bindTimeoutSeconds`.
 const BIND_LIMIT: Duration = Duration::from_secs(600);
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
 
 /// An assumed pod whose claims are being bound.
 pub(super) struct Waiting {
@@ -43,7 +42,7 @@ struct Write {
 /// Each write with the resulting version, or why it failed.
 pub(super) struct Written {
     pod: PodKey,
-    outcomes: Vec<(Write, Result<u64, String>)>,
+    outcomes: Vec<(Write, Result<u64, Error>)>,
 }
 
 impl Scheduler {
@@ -87,11 +86,11 @@ impl Scheduler {
             claims.iter().filter_map(|(key, choice)| self.assume_choice(key, choice, &node)).collect();
         let (key, deadline) = (pod.key.clone(), self.env.clock.now() + BIND_LIMIT);
         self.waiting.insert(key.clone(), Waiting { pod, attempts, node, deadline, claims });
-        let (client, env) = (self.config.client.clone(), self.env.clone());
+        let client = self.client.clone();
         Some(Box::pin(async move {
             let mut outcomes = Vec::new();
             for write in writes {
-                let outcome = send(&client, &write, &env).await;
+                let outcome = send(&client, &write).await;
                 outcomes.push((write, outcome));
             }
             Done::Written(Box::new(Written { pod: key, outcomes }))
@@ -122,7 +121,7 @@ impl Scheduler {
     pub(super) fn settle_writes(&mut self, Written { pod, outcomes }: Written) {
         for (write, outcome) in outcomes {
             if let Err(why) = &outcome {
-                tracing::info!(pod = %pod.1, namespace = %pod.0, claim = write.claim.1, why, "a claim could not be bound");
+                tracing::info!(pod = %pod.1, namespace = %pod.0, claim = write.claim.1, %why, "a claim could not be bound");
                 self.wake(RuleSet::of(&[Rule::Volumes]));
             }
             match write.volume {
@@ -199,16 +198,10 @@ impl Scheduler {
     }
 }
 
-async fn send(client: &kube::Client, write: &Write, env: &Env) -> Result<u64, String> {
-    let (namespace, claim) = &write.claim;
-    let (api, name): (Api<DynamicObject>, _) = match &write.volume {
-        Some((name, _)) => (Api::all_with(client.clone(), &ApiResource::erase::<PersistentVolume>(&())), name),
-        None => {
-            (Api::namespaced_with(client.clone(), namespace, &ApiResource::erase::<PersistentVolumeClaim>(&())), claim)
-        }
+async fn send(client: &Client, write: &Write) -> Result<u64, Error> {
+    let path = match &write.volume {
+        Some((name, _)) => VOLUMES.path("", name),
+        None => CLAIMS.path(&write.claim.0, &write.claim.1),
     };
-    let (parameters, patch) = (PatchParams::default(), Patch::Merge(&write.patch));
-    let answer = env.clock.timeout(ANSWER_LIMIT, api.patch(name, &parameters, &patch)).await;
-    let object = answer.map_err(|elapsed| elapsed.to_string())?.map_err(|error| error.to_string())?;
-    Ok(object.metadata.resource_version.and_then(|text| text.parse().ok()).unwrap_or(0))
+    Ok(text(&client.patch(&path, &write.patch).await?, "/metadata/resourceVersion").parse().unwrap_or(0))
 }

@@ -8,15 +8,14 @@ use quorate_env::{Env, Scope};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::report::Reporter;
-use super::{CAUSES, Config, Scheduler, observe};
+use super::{CAUSES, Scheduler, Settings, observe};
+use crate::api::{self, RESERVATIONS, condition};
 use crate::explain::explain;
-use crate::filter::Situation;
+use crate::filter::CycleState;
 use crate::metrics::Metrics;
 use crate::pod::{PodInfo, PodKey, Unreadable};
 use crate::quota;
-use crate::tenancy::reservation::Reservation;
-use crate::tenancy::rest::{RESERVATIONS, Rest, condition};
+use crate::reservation::Reservation;
 use crate::view::View;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -64,9 +63,9 @@ pub fn feasible_nodes(
     Box::pin(async move {
         let (view, pod, _) = read(client, key, env).await?;
         let unbound = PodInfo { node_name: String::new(), ..pod };
-        let situation = Situation::of(&view, &unbound);
-        let is_open = situation.obstacle().is_none();
-        let feasible = view.nodes().filter(|state| is_open && situation.objection(state).is_none());
+        let cycle = CycleState::new(&view, &unbound);
+        let is_open = cycle.pre_filter().is_none();
+        let feasible = view.node_refs().filter(|state| is_open && cycle.filter(*state).is_none());
         Ok(feasible.map(|state| state.node.name.clone()).collect())
     })
 }
@@ -88,7 +87,7 @@ fn read(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Resul
                 view.preemption.nominate(&placeholder, &placeholder.node_name);
             }
         };
-        let _explained_without_them = Rest::new(client, env).each(&RESERVATIONS.path("", ""), &mut reserve).await;
+        let _explained_without_them = api::each(&api::client(client, env), &RESERVATIONS, "", &mut reserve).await;
         Ok((view, pod, object))
     })
 }
@@ -99,9 +98,8 @@ pub(crate) async fn snapshot(client: kube::Client, name: &str, env: &Env, limit:
     let (scope, (inputs, mut inbox)) = (Scope::root("snapshot"), mpsc::channel(CAUSES));
     let _ends_the_watches = scope.token().drop_guard();
     observe::start(&client, &inputs, env, &scope);
-    let reporter = Reporter::start(&client, name, env, &scope);
-    let config = Config { client, scheduler_name: name.to_owned(), metrics };
-    let mut scheduler = Scheduler::new(config, reporter, env.clone());
+    let settings = Settings { scheduler_name: name.to_owned(), ..Settings::new(client, metrics) };
+    let mut scheduler = Scheduler::new(settings, env.clone(), &scope);
     scheduler.await_lists();
     let listing = async {
         while !scheduler.is_listed()

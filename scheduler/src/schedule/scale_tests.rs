@@ -9,9 +9,10 @@ use serde_json::{Value, json};
 use super::*;
 use crate::explain::explain;
 use crate::node::{HOSTNAME_LABEL, NodeInfo, ZONE_LABEL};
-use crate::preemption::plan;
-use crate::preemption::state::Budget;
-use crate::score::{SCORES, totals};
+use crate::preemption::select_victims;
+use crate::preemption_state::Budget;
+use crate::profile;
+use crate::score::PLUGINS;
 
 fn node(name: &str, zone: &str) -> NodeInfo {
     let labels = json!({HOSTNAME_LABEL: name, ZONE_LABEL: zone});
@@ -61,7 +62,7 @@ fn rule(kind: usize, key: &str, app: &str) -> Value {
 fn place_all(view: &mut View, count: u64, spec: &Value) -> Vec<String> {
     let place = |sequence| {
         let pod = pod(&format!("web-{sequence}"), "", 0, spec.clone());
-        let Decision::Bind { node } = schedule(view, &pod, sequence) else { panic!("pod {sequence} fits") };
+        let Decision::Bind { node } = decide(view, &pod, sequence) else { panic!("pod {sequence} fits") };
         view.put_pod(PodInfo { node_name: node.clone(), ..pod });
         node
     };
@@ -73,7 +74,7 @@ fn sampling_finds_the_last_feasible_node() {
     let mut view = cluster(250, Vec::new());
     let anti = rule(0, HOSTNAME_LABEL, "web");
     assert_eq!(place_all(&mut view, 250, &anti).into_iter().collect::<BTreeSet<_>>().len(), 250);
-    let Decision::Unschedulable(diagnosis) = schedule(&view, &pod("web-x", "", 0, anti), 7) else { panic!() };
+    let Decision::Unschedulable(diagnosis) = decide(&view, &pod("web-x", "", 0, anti), 7) else { panic!() };
     assert_eq!((diagnosis.nodes, diagnosis.reasons.values().sum::<usize>()), (250, 250));
 }
 
@@ -98,7 +99,7 @@ fn ranked(name: &str, node: &str, cpu: u32, priority: i64) -> PodInfo {
 }
 
 fn victims(view: &View, pod: &PodInfo) -> Option<String> {
-    let plan = plan(view, pod, 0)?;
+    let plan = select_victims(view, pod, 0, &|_| Vec::new())?;
     Some(format!("{}: {}", plan.node, plan.victims.into_iter().map(|key| key.1).collect::<Vec<_>>().join(" ")))
 }
 
@@ -124,7 +125,7 @@ fn a_budget_is_kept_where_there_is_a_choice() {
     view.preemption.budgets.insert(("a".to_owned(), "pdb".to_owned()), Budget::from_json(&budget));
     assert_eq!(victims(&view, &high).unwrap(), "n1: free");
     view.remove_node("n1");
-    assert_eq!(plan(&view, &high, 0).unwrap().violations, 1);
+    assert_eq!(select_victims(&view, &high, 0, &|_| Vec::new()).unwrap().violations, 1);
 }
 
 #[test]
@@ -143,7 +144,7 @@ fn anti_affinity_is_cured_by_preemption_in_both_directions() {
 fn a_nomination_holds_room_against_all_but_higher_priorities() {
     let (mut view, nominee) = (cluster(1, Vec::new()), ranked("p", "", 3, 5));
     view.preemption.nominate(&nominee, "n0");
-    let fits = |pod: &PodInfo| matches!(schedule(&view, pod, 0), Decision::Bind { .. });
+    let fits = |pod: &PodInfo| matches!(decide(&view, pod, 0), Decision::Bind { .. });
     let pods = [nominee, ranked("q", "", 2, 5), ranked("q", "", 1, 0), ranked("q", "", 2, 6)];
     assert_eq!(pods.each_ref().map(fits), [true, false, true, true]);
 }
@@ -197,10 +198,10 @@ fn images_count_by_size_and_by_the_share_of_nodes_that_have_them() {
     }
     view.put_image_size("big:latest", 1000 << 20);
     view.put_image_size("r.example/small:1", 40 << 20);
-    let locality = SCORES.iter().find(|score| score.name == "ImageLocality").unwrap();
+    let locality = PLUGINS.iter().find(|score| score.name == "ImageLocality").unwrap();
     let rate = |image: &str| {
         let pod = PodInfo { images: [image.to_owned()].into(), ..pod("p", "", 1, json!({})) };
-        (locality.rate)(&view, &pod, &view.nodes().collect::<Vec<_>>())
+        (locality.score)(&view, &pod, &view.node_refs().collect::<Vec<_>>())
     };
     assert_eq!([rate("big"), rate("r.example/small:1")], [[48, 48, 0, 0], [0; 4]]);
 }
@@ -208,10 +209,10 @@ fn images_count_by_size_and_by_the_share_of_nodes_that_have_them() {
 #[test]
 fn a_selector_follows_a_change_of_labels() {
     let (mut view, picky) = (cluster(2, Vec::new()), pod("p", "", 1, json!({"nodeSelector": {ZONE_LABEL: "z1"}})));
-    assert_eq!(schedule(&view, &picky, 0), Decision::Bind { node: "n1".to_owned() });
+    assert_eq!(decide(&view, &picky, 0), Decision::Bind { node: "n1".to_owned() });
     view.put_node(node("n1", "z0"));
     view.put_node(node("n0", "z1"));
-    assert_eq!(schedule(&view, &picky, 0), Decision::Bind { node: "n0".to_owned() });
+    assert_eq!(decide(&view, &picky, 0), Decision::Bind { node: "n0".to_owned() });
 }
 
 proptest! {
@@ -246,13 +247,14 @@ proptest! {
             for probe in (0..6).flat_map(|kind| [HOSTNAME_LABEL, ZONE_LABEL].map(|key| rule(kind, key, "web"))) {
                 let probe = self::pod("web-probe", "", 0, probe);
                 let outcome = |view: &View| {
-                    let (situation, all) = (Situation::of(view, &probe), view.nodes().collect::<Vec<_>>());
-                    (all.iter().map(|state| situation.objection(state)).collect::<Vec<_>>(), totals(view, &probe, &all))
+                    let (cycle, all) = (CycleState::new(view, &probe), view.node_refs().collect::<Vec<_>>());
+                    (all.iter().map(|state| cycle.filter(*state)).collect::<Vec<_>>(), profile::DEFAULT.score(view, &probe, &all))
                 };
                 prop_assert_eq!(outcome(&view), outcome(&fresh));
-                let situation = Situation::of(&view, &probe);
-                for state in view.nodes() {
-                    prop_assert_eq!(situation.objection(&state.clone()), situation.objection(state), "a copy of a node");
+                let cycle = CycleState::new(&view, &probe);
+                for node in view.node_refs() {
+                    let copy = NodeRef { state: &node.state.clone(), row: &view.names.row(node.state), slot: None };
+                    prop_assert_eq!(cycle.filter(copy), cycle.filter(node), "a copy of a node");
                 }
             }
         }

@@ -46,7 +46,7 @@ fn place(view: &mut View, pod: PodInfo, node: &str) {
 }
 
 fn choice(view: &View, pod: &PodInfo) -> String {
-    match schedule(view, pod, 0) {
+    match decide(view, pod, 0) {
         Decision::Bind { node } => node,
         Decision::Unschedulable(diagnosis) => diagnosis.to_string(),
     }
@@ -123,7 +123,7 @@ fn a_controllers_pods_spread_over_zones() {
     };
     let mut zones = Vec::new();
     for name in ["p1", "p2", "p3", "p4"] {
-        let Decision::Bind { node } = schedule(&nodes, &owned(name), 0) else { panic!("{name} fits") };
+        let Decision::Bind { node } = decide(&nodes, &owned(name), 0) else { panic!("{name} fits") };
         zones.push(node[..1].to_owned());
         place(&mut nodes, owned(name), &node);
     }
@@ -304,9 +304,9 @@ proptest! {
     fn a_chosen_node_passes_every_filter(cpus in prop::collection::vec(0_u8..6, 1..8), wanted in 0_u8..6, sequence: u64) {
         let nodes = view(cpus.iter().enumerate().map(|(i, cpu)| node(&format!("n{i}"), &cpu.to_string(), &json!({}))).collect());
         let pod = pod("p", &wanted.to_string(), &json!({}));
-        match schedule(&nodes, &pod, sequence) {
+        match decide(&nodes, &pod, sequence) {
             Decision::Bind { node } => {
-                prop_assert_eq!(Situation::of(&nodes, &pod).objection(nodes.node(&node).unwrap()), None);
+                prop_assert_eq!(CycleState::new(&nodes, &pod).filter(nodes.node_ref(&node).unwrap()), None);
             }
             Decision::Unschedulable(diagnosis) => prop_assert_eq!(diagnosis.reasons.values().sum::<usize>(), cpus.len()),
         }
@@ -316,6 +316,6 @@ proptest! {
     fn same_input_same_decision(sequence: u64) {
         let nodes = view((0..5).map(|i| node(&format!("n{i}"), "4", &json!({}))).collect());
         let pod = pod("p", "1", &json!({}));
-        prop_assert_eq!(schedule(&nodes, &pod, sequence), schedule(&nodes, &pod, sequence));
+        prop_assert_eq!(decide(&nodes, &pod, sequence), decide(&nodes, &pod, sequence));
     }
 }

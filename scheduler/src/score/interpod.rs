@@ -2,10 +2,10 @@
 
 use super::MAX_SCORE;
 use crate::pod::PodInfo;
-use crate::tally::{Held, Query, Tally};
-use crate::view::{NodeState, View};
+use crate::view::tally::{Held, Query, Tally};
+use crate::view::{NodeRef, View};
 
-pub(super) fn rate(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+pub(super) fn score(view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let preferred = pod.affinity.preferred.iter().map(|(weight, term)| (*weight, term));
     let terms = preferred.chain(pod.affinity.preferred_anti.iter().map(|(weight, term)| (-weight, term)));
     let own: Vec<(i64, Tally)> = terms.map(|(weight, term)| (weight, view.tally(Query::term(term)))).collect();
@@ -14,8 +14,8 @@ pub(super) fn rate(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64>
     if own.is_empty() && held.is_empty() {
         return vec![0; nodes.len()];
     }
-    let sum = |state: &&NodeState| {
-        let node = &*view.row(state);
+    let sum = |state: &NodeRef<'_>| {
+        let node = state.row;
         let own = own.iter().filter_map(|(weight, tally)| Some(weight * tally.at(node)?));
         let held = held.iter().filter_map(|held| Some(held.weight? * held.at(node)));
         own.chain(held).sum()

@@ -5,11 +5,11 @@ use serde_json::Value;
 
 use super::normalize;
 use crate::pod::PodInfo;
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, View};
 
-pub(super) fn rate(_view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+pub(super) fn score(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let preferred = pod.list(&["affinity", "nodeAffinity", "preferredDuringSchedulingIgnoredDuringExecution"]);
-    let weight = |state: &&NodeState| {
+    let weight = |state: &NodeRef<'_>| {
         let matching = preferred.iter().filter(|term| {
             let preference = term.get("preference");
             preference.is_some_and(|own| node_term_matches(own, &state.node.name, &state.node.labels))

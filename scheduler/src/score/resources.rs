@@ -5,18 +5,31 @@ use quorate_api::requests::{CPU, MEMORY};
 
 use super::MAX_SCORE;
 use crate::pod::PodInfo;
-use crate::profile::{self, Fit};
 use crate::view::row::Amounts;
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, View};
 
 const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 
-pub(super) fn least_allocated(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
-    allocated(&profile::DEFAULT.fit, view, pod, nodes)
+/// The `scoringStrategy` of `NodeResourcesFit`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Fit {
+    pub(crate) packs: bool,
+    /// With their weights.
+    pub(crate) resources: Vec<(String, i64)>,
+}
+
+impl Default for Fit {
+    fn default() -> Self {
+        Self { packs: false, resources: vec![(CPU.to_owned(), 1), (MEMORY.to_owned(), 1)] }
+    }
+}
+
+pub(super) fn least_allocated(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+    allocated(&Fit::default(), pod, nodes)
 }
 
 /// The weighted mean over the resources that a node has. An extended resource counts only for a pod that requests it.
-pub(super) fn allocated(fit: &Fit, view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+pub(crate) fn allocated(fit: &Fit, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let mut sums = vec![(0_i64, 0_i64); nodes.len()];
     for (name, weight) in &fit.resources {
         let (wanted, is_cpu, is_memory) = (pod.assumed_requests.get(name), name == CPU, name == MEMORY);
@@ -24,7 +37,7 @@ pub(super) fn allocated(fit: &Fit, view: &View, pod: &PodInfo, nodes: &[&NodeSta
             continue;
         }
         for ((sum, weights), state) in sums.iter_mut().zip(nodes) {
-            let row = view.row(state);
+            let row = state.row;
             let (capacity, used) = match (is_cpu, is_memory) {
                 (true, _) => (row.allocatable.cpu, row.assumed.cpu),
                 (_, true) => (row.allocatable.memory, row.assumed.memory),
@@ -42,13 +55,13 @@ pub(super) fn allocated(fit: &Fit, view: &View, pod: &PodInfo, nodes: &[&NodeSta
 }
 
 /// From 50 to 100, and 75 where the pod leaves the balance as it is. Says nothing of a pod that requests neither.
-pub(super) fn balanced(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+pub(super) fn balanced(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let wanted = Amounts::of(&pod.requests);
     if wanted.cpu == 0 && wanted.memory == 0 {
         return vec![0; nodes.len()];
     }
-    let gain = |state: &&NodeState| {
-        let row = view.row(state);
+    let gain = |state: &NodeRef<'_>| {
+        let row = state.row;
         let Amounts { cpu, memory } = row.requested;
         let with_pod = Amounts { cpu: cpu.saturating_add(wanted.cpu), memory: memory.saturating_add(wanted.memory) };
         let gain = balance(with_pod, row.allocatable) - balance(row.requested, row.allocatable);

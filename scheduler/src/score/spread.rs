@@ -5,14 +5,14 @@ use super::MAX_SCORE;
 use crate::constraint::Spread;
 use crate::node::{HOSTNAME_LABEL, ZONE_LABEL};
 use crate::pod::PodInfo;
-use crate::tally::{Query, Tally};
 use crate::view::row::Row;
-use crate::view::{NodeState, View};
+use crate::view::tally::{Query, Tally};
+use crate::view::{NodeRef, View};
 
 /// Upstream's default constraints and their skews.
 const DEFAULTS: [(&str, i64); 2] = [(HOSTNAME_LABEL, 3), (ZONE_LABEL, 5)];
 
-pub(super) fn rate(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+pub(super) fn score(view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     // A node without a zone still takes part in spreading by default, but not in what a pod asks for itself.
     let defaulted = pod.spread.is_empty();
     let constraints =
@@ -25,14 +25,13 @@ pub(super) fn rate(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64>
     let tallies: Vec<Tally> =
         constraints.iter().map(|constraint| view.tally(Query::spread(constraint, pod, keys.clone()))).collect();
     let counts_in = |row: &Row| defaulted || tallies.iter().all(|tally| tally.domain(row).is_some());
-    let rows: Vec<_> = nodes.iter().map(|state| view.row(state)).collect();
-    let rated: Vec<&Row> = rows.iter().map(|row| &**row).filter(|row| counts_in(row)).collect();
+    let rated: Vec<&Row> = nodes.iter().map(|state| state.row).filter(|row| counts_in(row)).collect();
     let mut crowds = vec![0.0; rated.len()];
     for (constraint, tally) in constraints.iter().zip(&tallies) {
         weigh(constraint, tally, &rated, &mut crowds);
     }
     let mut scores = spread_out(&crowds).into_iter();
-    rows.iter().map(|row| if counts_in(row) { scores.next().unwrap_or(0) } else { 0 }).collect()
+    nodes.iter().map(|state| if counts_in(state.row) { scores.next().unwrap_or(0) } else { 0 }).collect()
 }
 
 /// The more domains there are, the more a pod in one of them counts; a larger skew waters differences down.

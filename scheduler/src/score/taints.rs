@@ -2,12 +2,12 @@
 
 use super::normalize;
 use crate::pod::PodInfo;
-use crate::view::{NodeState, View};
+use crate::view::{NodeRef, View};
 
-pub(super) fn rate(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+pub(super) fn score(_view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let tolerations = pod.list(&["tolerations"]);
-    let soft = |state: &&NodeState| {
-        if view.row(state).is_plain {
+    let soft = |state: &NodeRef<'_>| {
+        if state.row.is_plain {
             return 0;
         }
         let taints = state.node.taints.iter().filter(|taint| taint.effect == "PreferNoSchedule");

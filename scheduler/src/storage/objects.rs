@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::placement::node_term_matches;
 use quorate_api::quantity::Quantity;
 use quorate_api::selector::LabelSelector;
+use quorate_reflector::client::items;
 use serde_json::Value;
 
 use super::SELECTED_NODE;
@@ -74,10 +75,6 @@ fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().to_owned()
 }
 
-pub(super) fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
-}
-
 fn bytes(value: &Value) -> Option<i64> {
     Quantity::parse(value.as_str()?).ok().map(|quantity| quantity.value())
 }
@@ -97,7 +94,7 @@ pub(crate) fn class_of(object: &Value) -> String {
 impl Request {
     pub(super) fn from_json(claim: &Value) -> Self {
         let (metadata, spec) = (&claim["metadata"], &claim["spec"]);
-        let controller = items(&metadata["ownerReferences"]).iter().find(|owner| owner["controller"] == true);
+        let controller = items(metadata, "/ownerReferences").iter().find(|owner| owner["controller"] == true);
         Self {
             uid: text(&metadata["uid"]),
             version: version_of(claim),
@@ -105,7 +102,7 @@ impl Request {
             volume: text(&spec["volumeName"]),
             class: class_of(claim),
             bytes: bytes(&spec["resources"]["requests"]["storage"]).unwrap_or(0),
-            access_modes: items(&spec["accessModes"]).iter().map(text).collect(),
+            access_modes: items(spec, "/accessModes").iter().map(text).collect(),
             selected_node: metadata["annotations"].get(SELECTED_NODE).map(text),
             is_block: spec["volumeMode"] == "Block",
             attributes_class: text(&spec["volumeAttributesClassName"]),
@@ -125,13 +122,13 @@ impl Volume {
             bytes: bytes(&spec["capacity"]["storage"]).unwrap_or(0),
             csi: spec.get("csi").map(|csi| (text(&csi["driver"]), text(&csi["volumeHandle"]))),
             class: class_of(volume),
-            access_modes: items(&spec["accessModes"]).iter().map(text).collect(),
+            access_modes: items(spec, "/accessModes").iter().map(text).collect(),
             is_block: spec["volumeMode"] == "Block",
             is_available: volume["status"]["phase"] == "Available",
             is_deleting: metadata.get("deletionTimestamp").is_some(),
             attributes_class: text(&spec["volumeAttributesClassName"]),
             labels: string_map(metadata.get("labels")),
-            node_terms: required.map(|required| items(&required["nodeSelectorTerms"]).to_vec()),
+            node_terms: required.map(|required| items(required, "/nodeSelectorTerms").to_vec()),
         }
     }
 
@@ -177,17 +174,17 @@ impl Class {
     pub(super) fn from_json(class: &Value) -> Self {
         Self {
             provisioner: text(&class["provisioner"]),
-            allowed_topologies: items(&class["allowedTopologies"]).to_vec(),
+            allowed_topologies: items(class, "/allowedTopologies").to_vec(),
         }
     }
 
     pub(super) fn allows(&self, node: &NodeInfo) -> bool {
         let holds = |expression: &Value| {
             let own = expression["key"].as_str().and_then(|key| node.labels.get(key));
-            own.is_some_and(|own| items(&expression["values"]).iter().any(|value| value == own))
+            own.is_some_and(|own| items(expression, "/values").iter().any(|value| value == own))
         };
         let matches = |term: &Value| {
-            let expressions = items(&term["matchLabelExpressions"]);
+            let expressions = items(term, "/matchLabelExpressions");
             !expressions.is_empty() && expressions.iter().all(holds)
         };
         self.allowed_topologies.is_empty() || self.allowed_topologies.iter().any(matches)

@@ -74,7 +74,7 @@ impl Names {
         }
     }
 
-    pub(super) fn row(&self, state: &NodeState) -> Row {
+    pub(crate) fn row(&self, state: &NodeState) -> Row {
         let node = &state.node;
         let labels = node.labels.iter().map(|(key, value)| (self.labels.get(key), self.labels.get(value)));
         let mut row = Row {

@@ -35,11 +35,9 @@ fn pod(name: &str, node: &str, claims: &[&str]) -> PodInfo {
 /// For each node, the objection; empty if there is none.
 fn objections(view: &View, claims: &[&str]) -> Vec<String> {
     let pod = pod("p", "", claims);
-    let situation = Situation::of(view, &pod);
-    view.nodes()
-        .map(|state| {
-            judge(&situation, &Candidate::of(view, state)).map(|own| own.reasons.join(", ")).unwrap_or_default()
-        })
+    let cycle = CycleState::new(view, &pod);
+    view.node_refs()
+        .map(|state| filter(&cycle, &Candidate::of(state)).map(|own| own.reasons.join(", ")).unwrap_or_default())
         .collect()
 }
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::reservation::Reservation;
 use crate::pod::PodKey;
+use crate::reservation::Reservation;
 
 pub(crate) type Reservations = BTreeMap<PodKey, Arc<Reservation>>;
 
@@ -28,7 +28,7 @@ pub(crate) struct State {
     pub(crate) reservations: Option<Arc<Reservations>>,
 }
 
-/// Give one clone to [`super::run`] and one to the scheduler.
+/// Give one clone to [`crate::tenancy::run`] and one to the scheduler.
 #[derive(Clone, Debug, Default)]
 pub struct Link(watch::Sender<State>);
 
@@ -42,7 +42,7 @@ impl Link {
     }
 
     /// Lets the scheduler start on what is known.
-    pub(super) fn open(&self) {
+    pub(crate) fn open(&self) {
         self.0.send_modify(|state| {
             state.admission.get_or_insert_default();
             state.reservations.get_or_insert_default();

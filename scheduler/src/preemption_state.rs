@@ -30,7 +30,7 @@ impl Budget {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct State {
+pub(crate) struct PreemptionState {
     pub(crate) budgets: BTreeMap<PodKey, Budget>,
     pub(crate) started: BTreeMap<PodKey, Timestamp>,
     /// Victims, from the decision on: the watch shows their deletion only later.
@@ -40,7 +40,7 @@ pub(crate) struct State {
     nominations: BTreeMap<PodKey, String>,
 }
 
-impl State {
+impl PreemptionState {
     /// The budgets that the pod's deletion would spend.
     pub(crate) fn budgets_of<'a>(&'a self, pod: &'a PodInfo) -> impl Iterator<Item = (&'a PodKey, &'a Budget)> {
         let first = (pod.namespace().to_owned(), String::new());

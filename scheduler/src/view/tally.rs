@@ -11,13 +11,12 @@ use quorate_api::placement::chooses_node;
 use quorate_api::selector::{Operator, Requirement};
 use serde_json::{Map, Value};
 
+use super::View;
+use super::row::Row;
+use super::symbol::{Symbol, SymbolMap, Symbols};
 use crate::constraint::{Spread, Term};
-use crate::filter::topology_spread::is_selected;
 use crate::node::NodeInfo;
 use crate::pod::PodInfo;
-use crate::view::View;
-use crate::view::row::Row;
-use crate::view::symbol::{Symbol, SymbolMap, Symbols};
 
 /// Every pod event is matched against each cached query, so their number is bounded. The least recently used one goes.
 const MAX_CACHED: usize = 256;
@@ -103,6 +102,14 @@ impl Query {
         }
         counts
     }
+}
+
+/// As upstream, a terminating pod does not count, and a selector of everything counts no pod.
+fn is_selected(constraint: &Spread, namespace: &str, other: &PodInfo) -> bool {
+    other.namespace() == namespace
+        && !other.deleting
+        && !constraint.selector.is_everything()
+        && constraint.selector.matches(&other.labels)
 }
 
 /// Keeps no zeros. Returns the old count.

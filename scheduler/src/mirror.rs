@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
-use kube::api::{Api, DynamicObject};
+use kube::api::{Api, ApiResource, DynamicObject, GroupVersionKind};
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Scope};
+use quorate_reflector::client::{Client, Resource};
 use quorate_reflector::{Config, Event};
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use super::rest::{Resource, Rest, key};
+use crate::api::key;
 use crate::pod::PodKey;
 
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
@@ -37,17 +38,20 @@ impl<T> Drop for Mirror<T> {
 impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
     /// Keeps what `project` makes of each object that has the label, and notifies `wake` when that changes.
     pub(crate) fn start(
-        rest: &Rest,
+        client: &Client,
         scope: &Scope,
         (resource, label): (Resource, Option<&str>),
         project: fn(&Value) -> Option<T>,
         wake: &Arc<Notify>,
     ) -> Self {
-        let mirror = Self { objects: Arc::default(), version: Arc::default(), scope: scope.child(resource.plural) };
-        let api: Api<DynamicObject> = Api::all_with(rest.client.clone(), &resource.erased());
+        let mirror = Self { objects: Arc::default(), version: Arc::default(), scope: scope.child(&resource.plural) };
+        let version = resource.api_version.rsplit('/').next().unwrap_or_default();
+        let kind = GroupVersionKind::gvk(resource.group(), version, &resource.kind);
+        let erased = ApiResource::from_gvk_with_plural(&kind, &resource.plural);
+        let api: Api<DynamicObject> = Api::all_with(client.kube().clone(), &erased);
         let config = Config { label_selector: label.map(str::to_owned), ..Config::default() };
         let mut events = quorate_reflector::watcher(api, config);
-        let (objects, wake, env) = (Arc::clone(&mirror.objects), Arc::clone(wake), rest.env.clone());
+        let (objects, wake, env) = (Arc::clone(&mirror.objects), Arc::clone(wake), client.env().clone());
         let version = Arc::clone(&mirror.version);
         mirror.scope.spawn_until_cancelled("watch", async move {
             let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
@@ -63,7 +67,7 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
                         }
                     }
                     Err(error) => {
-                        tracing::debug!(%error, resource = resource.plural, "watch interrupted");
+                        tracing::debug!(%error, resource = &*resource.plural, "watch interrupted");
                         env.clock.sleep(backoff.next_delay()).await;
                     }
                 }

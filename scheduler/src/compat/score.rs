@@ -1,0 +1,41 @@
+//! The score plugins, for any `NodeState`.
+
+use super::filter::detached;
+use crate::pod::PodInfo;
+use crate::profile;
+use crate::score::PLUGINS;
+use crate::view::row::Row;
+use crate::view::{NodeRef, NodeState, View};
+
+/// A rule: its name upstream, its weight, and the raw scores of all feasible nodes at once, since some rules compare
+/// nodes with each other.
+#[deprecated(note = "internal to the scheduler; `explain::explain` shows the scores")]
+#[derive(Clone, Copy, Debug)]
+pub struct Score {
+    pub name: &'static str,
+    pub weight: i64,
+    pub rate: fn(&View, &PodInfo, &[&NodeState]) -> Vec<i64>,
+}
+
+#[deprecated(note = "internal to the scheduler; `explain::explain` shows the scores")]
+pub const SCORES: [Score; 7] =
+    [score::<0>(), score::<1>(), score::<2>(), score::<3>(), score::<4>(), score::<5>(), score::<6>()];
+
+const fn score<const AT: usize>() -> Score {
+    Score { name: PLUGINS[AT].name, weight: PLUGINS[AT].weight, rate: rate::<AT> }
+}
+
+fn rate<const AT: usize>(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+    with_rows(view, nodes, |nodes| (PLUGINS[AT].score)(view, pod, nodes))
+}
+
+/// The weighted sum for each node.
+#[deprecated(note = "internal to the scheduler; `explain::explain` shows the scores")]
+pub fn totals(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
+    with_rows(view, nodes, |nodes| profile::DEFAULT.score(view, pod, nodes))
+}
+
+fn with_rows(view: &View, nodes: &[&NodeState], score: impl FnOnce(&[NodeRef<'_>]) -> Vec<i64>) -> Vec<i64> {
+    let rows: Vec<Row> = nodes.iter().map(|state| view.names.row(state)).collect();
+    score(&nodes.iter().zip(&rows).map(|(state, row)| detached(state, row)).collect::<Vec<_>>())
+}
