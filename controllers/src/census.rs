@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::projection::{Node, Projected};
+use crate::objects::{Node, Projected};
 
 /// Nodes with this label do not count for the rate of evictions.
 pub(crate) const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";

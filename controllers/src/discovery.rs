@@ -3,7 +3,7 @@
 use kube::Discovery;
 use kube::discovery::{Scope, verbs};
 
-use crate::resource::ResourceType;
+use crate::kind::ResourceType;
 
 /// A resource and what can be done with it.
 #[derive(Clone, Debug, PartialEq, Eq)]

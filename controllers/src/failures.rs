@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_env::clock::Instant;
 
-use crate::projection::{Pod, Projected};
+use crate::objects::{Pod, Projected};
 
 /// The first wait, and the longest; it doubles with each failure in between.
 const INITIAL: Duration = Duration::from_secs(1);

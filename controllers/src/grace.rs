@@ -15,9 +15,9 @@ use serde::de::DeserializeOwned;
 
 use self::ledger::Ledger;
 use self::skipped::Skipped;
-use crate::action::{Plan, Target};
-use crate::cache::Cache;
-use crate::execute::object_path;
+use crate::executor::object_path;
+use crate::informer::Cache;
+use crate::plan::{Plan, Target};
 
 mod ledger;
 mod probe;
@@ -33,7 +33,7 @@ const GAP_MAX: Duration = TICK.saturating_add(ANSWER_LIMIT);
 /// A waiting controller renews its request for probes at least this often.
 const RECHECK_MAX: Duration = Duration::from_secs(20);
 
-/// The default is for a controller that runs on its own, outside [`crate::run`]: it trusts its clock and its cache.
+/// The default is for a controller that runs on its own, outside [`crate::run_controllers`]: it trusts its clock and its cache.
 #[derive(Clone, Default)]
 pub(crate) struct Grace(Option<Arc<Shared>>);
 

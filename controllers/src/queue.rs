@@ -26,6 +26,7 @@ pub struct Queue {
     due: BTreeMap<ObjectKey, Instant>,
     failures: BTreeMap<ObjectKey, u32>,
     started: BTreeMap<ObjectKey, Instant>,
+    held: BTreeMap<ObjectKey, Instant>,
 }
 
 impl Queue {
@@ -57,7 +58,16 @@ impl Queue {
         self.later.insert((at, key));
     }
 
+    /// Keeps a key that is about to be retried from running before `until`, whatever wakes it.
+    pub(crate) fn hold(&mut self, key: ObjectKey, until: Instant) {
+        self.held.insert(key, until);
+    }
+
     fn enter(&mut self, key: ObjectKey, now: Instant) {
+        if let Some(until) = self.held.get(&key).copied().filter(|until| *until > now) {
+            return self.add_at(key, until);
+        }
+        self.held.remove(&key);
         self.waiting.insert(key.clone(), now);
         self.ready.push_back(key);
     }
@@ -97,13 +107,8 @@ impl Queue {
         self.leave(key, now);
     }
 
-    /// The pass of a key failed: it comes back after its delay, which is returned.
-    pub fn failed(&mut self, key: &ObjectKey, now: Instant) -> Duration {
-        self.failed_with(key, now, |delay| delay)
-    }
-
-    /// Like [`Queue::failed`], with the delay passed through `adjust`.
-    pub(crate) fn failed_with(
+    /// The pass of a key failed: it comes back after its delay, which passes through `adjust` and is returned.
+    pub(crate) fn retry(
         &mut self,
         key: &ObjectKey,
         now: Instant,
@@ -163,11 +168,11 @@ mod tests {
     #[test]
     fn failures_double_their_delay_up_to_the_cap() {
         let (mut queue, now) = (Queue::default(), start());
-        let delays: Vec<u128> = (0..20).map(|_| queue.failed(&key("a"), now).as_millis()).collect();
+        let delays: Vec<u128> = (0..20).map(|_| queue.retry(&key("a"), now, |delay| delay).as_millis()).collect();
         assert_eq!(delays[..4], [5, 10, 20, 40]);
         assert_eq!(delays[19], 1_000_000);
         queue.done(&key("a"), now);
-        assert_eq!(queue.failed(&key("a"), now), BACKOFF_INITIAL);
+        assert_eq!(queue.retry(&key("a"), now, |delay| delay), BACKOFF_INITIAL);
     }
 
     #[test]

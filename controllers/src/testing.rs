@@ -7,8 +7,8 @@ use quorate_api::patch::{json_patch, merge, strategic};
 use quorate_api::schema;
 use serde_json::{Value, json};
 
-use crate::action::{Action, Delete, PatchKind, Propagation, Target};
-use crate::execute::object_path;
+use crate::executor::object_path;
+use crate::plan::{Action, Delete, PatchKind, Propagation, Target};
 
 mod service;
 
@@ -258,6 +258,7 @@ impl World {
             Action::CreatePods { pods, .. } => pods.iter().try_for_each(|pod| self.create_as(pod).map(|_| ())),
             Action::DeletePods { pods, .. } => pods.iter().try_for_each(|pod| self.delete_as(pod)),
             Action::Delete(delete) => self.delete_as(delete),
+            Action::WarnOnRefusal { action, .. } => self.perform(action),
             Action::Patch(patch) => {
                 let subresource = patch.subresource.unwrap_or_default().to_owned();
                 let place = Place { address: Address::of(&patch.target), subresource };
@@ -270,11 +271,11 @@ impl World {
             Action::DeleteCollection { .. }
             | Action::ConfirmOwner { .. }
             | Action::ConfirmAbsent { .. }
-            | Action::Note(_) => Ok(()),
+            | Action::Event(_) => Ok(()),
         }
     }
 
-    fn create_as(&mut self, create: &crate::action::Create) -> Result<Value, Refusal> {
+    fn create_as(&mut self, create: &crate::plan::Create) -> Result<Value, Refusal> {
         let place = Place::parse(&create.resource.path(create.namespace.as_deref())).unwrap();
         self.create(place.address, create.body.clone())
     }

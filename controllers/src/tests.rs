@@ -5,8 +5,9 @@ use std::sync::Arc;
 use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
 
+use crate::settings::Settings;
 use crate::testing::{Address, Fake, Place, World};
-use crate::{Config, DEFAULT_NODE_GRACE, Metrics, run};
+use crate::{Metrics, run_controllers};
 
 mod autoscalers;
 mod cronjobs;
@@ -15,6 +16,18 @@ mod leader;
 mod scenes;
 mod stalls;
 mod statefulsets;
+mod throttling;
+
+fn settings(client: kube::Client) -> Settings {
+    let (own, metrics) = (client.clone(), Metrics::register(&prometheus::Registry::new()).unwrap());
+    Settings::new(
+        client,
+        Arc::new(move |_| own.clone()),
+        Arc::new(|_| Ok("TOKEN".to_owned())),
+        metrics,
+        "PEM".to_owned(),
+    )
+}
 
 struct Cluster {
     fake: Fake,
@@ -34,20 +47,7 @@ impl Cluster {
         });
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
         let client = fake.client();
-        let client_for = {
-            let client = client.clone();
-            Arc::new(move |_: &str| client.clone())
-        };
-        let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
-        let config = Config {
-            client,
-            client_for,
-            sign_token: Arc::new(|_| Ok("TOKEN".to_owned())),
-            metrics,
-            cluster_ca_pem: "PEM".to_owned(),
-            node_grace: DEFAULT_NODE_GRACE,
-        };
-        scope.spawn("controllers", run(config, env, scope.child("controllers")));
+        scope.spawn("controllers", run_controllers(settings(client), env, scope.child("controllers")));
         Self { fake, scope }
     }
 
@@ -60,7 +60,7 @@ impl Cluster {
         let namespace = if plural == "nodes" || plural == "namespaces" { "" } else { "a" };
         let address = Address::new(group, plural, namespace, name);
         let place = Place { address, subresource: subresource.to_owned() };
-        self.fake.act(|world| world.patch(&place, crate::action::PatchKind::Merge, patch).unwrap());
+        self.fake.act(|world| world.patch(&place, crate::plan::PatchKind::Merge, patch).unwrap());
     }
 
     /// Stands in for scheduler and node: every pod that has no node yet gets one and becomes ready.
@@ -93,7 +93,7 @@ fn step_pod(world: &mut World) {
     let serial = world.revision % 250;
     let bind = json!({"spec": {"nodeName": "n1"}});
     let place = Place { address: address.clone(), subresource: String::new() };
-    world.patch(&place, crate::action::PatchKind::Merge, &bind).unwrap();
+    world.patch(&place, crate::plan::PatchKind::Merge, &bind).unwrap();
     let status = json!({"status": {
         "phase": "Running",
         "podIP": format!("10.0.0.{serial}"),
@@ -101,7 +101,7 @@ fn step_pod(world: &mut World) {
         "conditions": [{"type": "Ready", "status": "True", "lastTransitionTime": "2026-01-01T00:00:00Z"}],
     }});
     let place = Place { address, subresource: "status".to_owned() };
-    world.patch(&place, crate::action::PatchKind::Merge, &status).unwrap();
+    world.patch(&place, crate::plan::PatchKind::Merge, &status).unwrap();
 }
 
 fn node() -> Value {

@@ -258,7 +258,7 @@ fn files_stay_below_their_bound() {
 /// Controllers meet in the objects that they write: what two of them need is a module of its own.
 #[test]
 fn no_controller_knows_another() {
-    let home = repository().join("controllers/src/controller");
+    let home = repository().join("controllers/src/builtin");
     let text = |path: &Path| std::fs::read_to_string(path).unwrap();
     let begins =
         |path: &Path| text(path).lines().any(|line| line.contains("-> Pure {") || line.contains("impl Controller for"));

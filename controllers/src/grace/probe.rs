@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::ANSWER_LIMIT;
 use super::ledger::ANNOTATION;
-use crate::cache::{Cache, Effect, Pending, parse_revision};
-use crate::projection::{Lease, Projected};
-use crate::resource::Kind;
+use crate::informer::{Cache, Effect, Write, parse_revision};
+use crate::kind::Kind;
+use crate::objects::{Lease, Projected};
 
 const NAMESPACE: &str = "kube-node-lease";
 const NAME: &str = "quorate-heartbeat-probe";
@@ -52,7 +52,7 @@ pub(super) async fn run(
     };
     let revision = parse_revision(lease.resource_version());
     let effect = Effect::Written(revision);
-    let written = Pending { kind: Kind::Lease, key: lease.key(), uid: lease.uid().to_owned(), effect };
+    let written = Write { kind: Kind::Lease, key: lease.key(), uid: lease.uid().to_owned(), effect };
     let left = limit.saturating_sub(clock.now() - started);
     clock.timeout(left, cache.shown(&written)).await.map_err(|_elapsed| "the watch of Leases lags".to_owned())?;
     Ok(Some(revision))

@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::{Address, Place, Refusal, World};
-use crate::action::PatchKind;
+use crate::kind::Kind;
+use crate::plan::PatchKind;
 
 type Answer = Response<UnsyncBoxBody<Bytes, Infallible>>;
 
@@ -208,11 +209,8 @@ fn status((code, reason, message): Refusal) -> Value {
 
 /// The kinds of this world: those of the cache, and one defined by a user.
 fn discovery(core: bool) -> Value {
-    use crate::resource::Kind;
-    let base = Kind::ALL.iter().filter(|kind| **kind != Kind::TokenSecret).map(|kind| kind.resource());
-    let extended = crate::extension::Kind::ALL.iter().map(|kind| kind.resource());
-    let mut rows: Vec<(String, String, String, bool)> = base
-        .chain(extended.filter(|own| !Kind::ALL.iter().any(|kind| own.is(*kind))))
+    let kinds = Kind::ALL.iter().filter(|kind| **kind != Kind::TokenSecret).map(|kind| kind.resource());
+    let mut rows: Vec<(String, String, String, bool)> = kinds
         .map(|own| (own.group.to_string(), own.plural.to_string(), own.kind.to_string(), own.namespaced))
         .collect();
     rows.push(("example.org".to_owned(), "widgets".to_owned(), "Widget".to_owned(), true));

@@ -9,9 +9,9 @@ use kube::client::Body;
 use quorate_env::{Env, Scope};
 use serde_json::{Value, json};
 
-use crate::action::PatchKind;
+use crate::plan::PatchKind;
+use crate::run_controllers;
 use crate::testing::{Address, Fake, Place, World};
-use crate::{Config, DEFAULT_NODE_GRACE, Metrics, run};
 
 /// Everything lives in the namespace `a`.
 pub(super) struct Leader {
@@ -47,16 +47,8 @@ impl Leader {
                 upstream.send(request).await
             }
         });
-        let client = kube::Client::new(service, "default");
-        let config = Config {
-            client: client.clone(),
-            client_for: Arc::new(move |_: &str| client.clone()),
-            sign_token: Arc::new(|_| Ok("TOKEN".to_owned())),
-            metrics: Metrics::register(&prometheus::Registry::new()).unwrap(),
-            cluster_ca_pem: "PEM".to_owned(),
-            node_grace: DEFAULT_NODE_GRACE,
-        };
-        self.scope.spawn("controllers", run(config, self.env.clone(), self.scope.child("controllers")));
+        let settings = super::settings(kube::Client::new(service, "default"));
+        self.scope.spawn("controllers", run_controllers(settings, self.env.clone(), self.scope.child("controllers")));
     }
 
     /// Starts a new term, with empty memory. It dies after this many writes.

@@ -240,7 +240,7 @@ async fn a_silent_node_loses_its_pods() {
             beating.act(|world| {
                 if world.objects.contains_key(&at) {
                     let place = crate::testing::Place { address: at, subresource: String::new() };
-                    world.patch(&place, crate::action::PatchKind::Merge, &body).unwrap();
+                    world.patch(&place, crate::plan::PatchKind::Merge, &body).unwrap();
                 } else {
                     world.create(at, body).unwrap();
                 }

@@ -10,7 +10,7 @@ use kube::client::Body;
 use serde_json::{Value, json};
 
 use super::leader::{Leader, conditions, job_spec};
-use crate::action::PatchKind;
+use crate::plan::PatchKind;
 use crate::testing::{Address, Fake, Place};
 
 const START: &str = "2026-01-01T00:00:00Z";
@@ -225,7 +225,7 @@ async fn a_step_of_the_clock_ends_no_job_and_deletes_no_token() {
         json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": spec}),
     );
     let data = json!({"expiration": k8s_openapi::ByteString(b"2026-01-01T00:15:00Z".to_vec())});
-    let token = json!({"metadata": {"name": "t"}, "type": crate::controller::tokencleaner::SECRET_TYPE, "data": data});
+    let token = json!({"metadata": {"name": "t"}, "type": crate::objects::Secret::TYPE, "data": data});
     leader.wait(1).await;
     leader.fake.act(|world| world.create(Address::new("", "secrets", "kube-system", ""), token).unwrap());
     leader.wait(9).await;

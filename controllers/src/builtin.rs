@@ -1,0 +1,201 @@
+//! The controllers. None knows of another: they meet in the objects they write.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_api::name::ObjectKey;
+use quorate_api::selector::LabelSelector;
+use quorate_env::Env;
+use serde_json::{Value, json};
+
+use crate::control_loop::Controller;
+use crate::informer::Delta;
+use crate::kind::Kind;
+use crate::objects::{Pod, Projected};
+use crate::plan::{Plan, Target};
+use crate::settings::Settings;
+
+mod autoscaler;
+mod backends;
+pub(crate) mod claim;
+mod cronjob;
+pub(crate) mod daemonset;
+pub(crate) mod deployment;
+pub(crate) mod disruption;
+pub(crate) mod endpoints;
+pub(crate) mod endpointslice;
+pub(crate) mod garbage;
+mod job;
+mod loadbalancer;
+pub(crate) mod migration;
+pub(crate) mod mirror;
+pub(crate) mod namespace;
+pub(crate) mod nodefit;
+pub(crate) mod nodelifecycle;
+pub(crate) mod podgc;
+pub(crate) mod protection;
+mod rank;
+pub(crate) mod replicaset;
+pub(crate) mod resourcequota;
+pub(crate) mod revisions;
+pub(crate) mod roles;
+pub(crate) mod rootca;
+pub(crate) mod serviceaccount;
+pub(crate) mod servicecidr;
+pub(crate) mod slices;
+pub(crate) mod statefulset;
+pub(crate) mod tainteviction;
+mod templates;
+pub(crate) mod tokencleaner;
+pub(crate) mod tokens;
+mod volumes;
+
+/// The controllers that work from the shared cache alone. The garbage collector, the quota counter and the storage
+/// version migrator bring their own watches.
+pub(crate) fn all(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
+    let mut controllers: Vec<Box<dyn Controller>> = vec![
+        Box::new(servicecidr::controller()),
+        Box::new(namespace::NamespaceController::new((settings.client_for)(namespace::ACCOUNT))),
+        Box::new(serviceaccount::controller()),
+        Box::new(rootca::RootCa::new(settings.cluster_ca_pem.clone())),
+        Box::new(tokencleaner::controller()),
+        Box::new(tokens::Tokens::new(settings)),
+        Box::new(roles::controller()),
+        Box::new(protection::claims()),
+        Box::new(protection::volumes()),
+        Box::new(protection::attributes_classes()),
+        Box::new(job::ttl::controller()),
+    ];
+    // A hub's objects are templates, so nothing may create pods or endpoints for them.
+    if !settings.is_hub {
+        controllers.extend(for_workloads(settings, env));
+    }
+    controllers
+}
+
+fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
+    let node_lifecycle = nodelifecycle::NodeLifecycle::new(settings.node_grace, env.clone());
+    let mut controllers: Vec<Box<dyn Controller>> = vec![
+        Box::new(deployment::controller()),
+        Box::new(replicaset::replica_set_controller()),
+        Box::new(replicaset::replication_controller()),
+        Box::new(daemonset::controller(env)),
+        Box::new(statefulset::controller(env)),
+        Box::new(job::JobController::default()),
+        Box::new(job::orphans::controller()),
+        Box::new(cronjob::controller()),
+        Box::new(autoscaler::Autoscaler::new(settings, env)),
+        Box::new(disruption::controller()),
+        Box::new(endpoints::controller()),
+        Box::new(endpointslice::controller()),
+        Box::new(mirror::controller()),
+        Box::new(node_lifecycle.with_zone_failover(settings.zone_failover)),
+        Box::new(tainteviction::controller().with_zone_failover(settings.zone_failover)),
+        Box::new(podgc::PodCollector::new(podgc::TERMINATED_LIMIT)),
+        Box::new(volumes::binder::controller()),
+        Box::new(volumes::lifecycle::controller()),
+        Box::new(volumes::ephemeral::controller()),
+        Box::new(volumes::unused::controller()),
+        Box::new(volumes::provision::controller()),
+        Box::new(volumes::reclaim::controller()),
+        Box::new(volumes::attach::AttachDetach::default()),
+        Box::new(volumes::attach::node_status_controller()),
+        Box::new(volumes::default_class::DefaultClass::new(!settings.without_local_storage)),
+    ];
+    if settings.load_balancer_nodes {
+        controllers.push(Box::new(loadbalancer::controller()));
+    }
+    controllers
+}
+
+/// What an event is about.
+fn reference(kind: Kind, object: &impl Projected) -> ObjectReference {
+    let resource = kind.resource();
+    ObjectReference {
+        api_version: Some(resource.api_version()),
+        kind: Some(resource.kind.into_owned()),
+        name: Some(object.name().to_owned()),
+        namespace: object.metadata().namespace.clone(),
+        uid: object.metadata().uid.clone(),
+        resource_version: object.metadata().resource_version.clone(),
+        ..ObjectReference::default()
+    }
+}
+
+/// The reference by which an object is managed.
+fn controller_reference(kind: Kind, owner: &impl Projected) -> Value {
+    let resource = kind.resource();
+    json!({
+        "apiVersion": resource.api_version(),
+        "kind": resource.kind,
+        "name": owner.name(),
+        "uid": owner.uid(),
+        "controller": true,
+        "blockOwnerDeletion": true,
+    })
+}
+
+/// The manager of an object in either of its states; for one without a manager, those that would have it.
+fn owners_of<K: Projected>(delta: &Delta<K>, kind: Kind, candidates: impl Fn(&K) -> Vec<ObjectKey>) -> Vec<ObjectKey> {
+    let (kind, mut keys) = (kind.resource().kind, Vec::new());
+    for object in delta.states() {
+        match object.controller() {
+            Some(owner) if owner.kind == kind => {
+                keys.push(ObjectKey::namespaced(object.namespace(), &owner.name));
+            }
+            Some(_) => {}
+            None => keys.extend(candidates(object)),
+        }
+    }
+    keys.dedup();
+    keys
+}
+
+/// The selector of a workload; one that cannot be read selects nothing.
+fn selector_of(selector: &Value) -> LabelSelector {
+    LabelSelector::from_json(Some(selector)).unwrap_or_else(|_unreadable| LabelSelector::nothing())
+}
+
+/// Pods that are ready but not yet available will be without any change that would tell.
+fn look_when_available<'a>(
+    plan: &mut Plan,
+    pods: impl IntoIterator<Item = &'a Arc<Pod>>,
+    min_ready_seconds: i32,
+    now: Timestamp,
+) {
+    let waits = pods.into_iter().filter_map(|pod| pod.availability(min_ready_seconds, now).err()?);
+    if let Some(seconds) = waits.min() {
+        plan.look_again_in(Duration::from_secs(u64::try_from(seconds).unwrap_or(1)));
+    }
+}
+
+/// Plans another pass for a time in Unix seconds. Timers do not follow a step of the wall clock, so long waits are split.
+fn look_again_at(plan: &mut Plan, second: i64, now: Timestamp) {
+    const LONGEST_WAIT: Duration = Duration::from_secs(600);
+    let millis = second.saturating_mul(1000).saturating_sub(now.as_millisecond());
+    plan.look_again_in(Duration::from_millis(u64::try_from(millis).unwrap_or(0)).min(LONGEST_WAIT));
+}
+
+fn target(kind: Kind, object: &dyn Projected) -> Target {
+    Target::namespaced(kind.resource(), object.namespace(), object.name())
+}
+
+fn whole_second(time: Timestamp) -> Time {
+    Time(Timestamp::from_second(time.as_second()).unwrap_or(time))
+}
+
+/// A JSON object of strings.
+fn string_map(value: Option<&Value>) -> BTreeMap<String, String> {
+    let map = value.and_then(Value::as_object);
+    let pairs = map.into_iter().flatten().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
+    pairs.collect()
+}
+
+/// The API's form of a time: whole seconds.
+fn seconds(time: Timestamp) -> Value {
+    json!(quorate_api::time::Time::from_timestamp(time))
+}

@@ -1,0 +1,134 @@
+//! EndpointSlices of services with a selector: the pods behind each service, by address family and ports.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_api::name::ObjectKey;
+
+use super::backends::{HEADLESS_LABEL, family_of, hostname, ports, selects, services_of_pod, target_ref};
+use super::controller_reference;
+use super::slices::{self, Group, SliceOwner};
+use crate::control_loop::{Pass, Pure};
+use crate::informer::{Cache, Change};
+use crate::kind::Kind;
+use crate::objects::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice, Node, Pod, Projected, Service};
+use crate::plan::Plan;
+
+mod hints;
+mod proportion;
+#[cfg(test)]
+mod tests;
+
+pub const MANAGER: &str = "endpointslice-controller.k8s.io";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Observed {
+    pub(crate) service: Arc<Service>,
+    pub(crate) pods: Vec<Arc<Pod>>,
+    pub(crate) slices: Vec<Arc<EndpointSlice>>,
+    /// Node name → zone.
+    pub(crate) zones: BTreeMap<String, String>,
+}
+
+pub(crate) fn controller() -> Pure {
+    Pure {
+        name: "endpoint_slice",
+        account: "endpointslice-controller",
+        component: "endpoint-slice-controller",
+        wakes,
+        plan: |pass, key| {
+            let Some(observed) = observe(pass, key) else { return Plan::nothing() };
+            hints::amend(plan(&observed, pass.now), &hints::Mode::of(&observed, &pass.cache), &observed.slices)
+        },
+    }
+}
+
+fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+    match change {
+        Change::Service(delta) => vec![delta.key.clone()],
+        Change::Pod(delta) => services_of_pod(cache, delta),
+        Change::EndpointSlice(delta) => slices::service_of_slice(delta, MANAGER),
+        Change::Node(delta) => {
+            let zone = |node: &Option<Arc<Node>>| node.as_ref().and_then(|node| node.zone().cloned());
+            if zone(&delta.old) != zone(&delta.new) {
+                return keys_with_selector(cache);
+            }
+            if delta.old.as_deref().map(Node::is_ready) == delta.new.as_deref().map(Node::is_ready) {
+                return Vec::new();
+            }
+            // The zones' shares of the CPUs have changed.
+            let services = cache.services.all();
+            services.iter().filter(|own| hints::is_auto(own.annotations())).map(|own| own.key()).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn keys_with_selector(cache: &Cache) -> Vec<ObjectKey> {
+    let services = cache.services.all();
+    services.iter().filter(|service| !service.spec.selector.is_empty()).map(|service| service.key()).collect()
+}
+
+fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {
+    let service = pass.cache.services.get(key)?;
+    let pods = pass.cache.pods.select(service.namespace(), |pod| selects(&service, pod));
+    let slices = slices::managed_slices(&pass.cache, key, MANAGER);
+    let nodes = pods.iter().filter_map(|pod| pass.cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name)));
+    let zones = nodes.filter_map(|node| Some((node.name().to_owned(), node.zone()?.clone()))).collect();
+    Some(Observed { service, pods, slices, zones })
+}
+
+pub(crate) fn plan(observed: &Observed, now: jiff::Timestamp) -> Plan {
+    let service = observed.service.as_ref();
+    if service.spec.kind == "ExternalName" || service.spec.selector.is_empty() || service.is_deleting() {
+        return Plan::nothing();
+    }
+    let mut labels = service.labels().clone();
+    if service.is_headless() {
+        labels.insert(HEADLESS_LABEL.to_owned(), String::new());
+    } else {
+        labels.remove(HEADLESS_LABEL);
+    }
+    let owner = SliceOwner {
+        namespace: service.namespace().to_owned(),
+        service: service.name().to_owned(),
+        manager: MANAGER,
+        labels,
+        reference: controller_reference(Kind::Service, service),
+    };
+    let families =
+        if service.spec.ip_families.is_empty() { vec!["IPv4".to_owned()] } else { service.spec.ip_families.clone() };
+    let groups = families.iter().flat_map(|family| groups(observed, family)).collect();
+    Plan::of(slices::reconcile(&owner, &observed.slices, groups, now))
+}
+
+/// Pods with the same ports share slices; a family without any still gets one empty slice.
+fn groups(observed: &Observed, family: &str) -> Vec<Group> {
+    let mut by_ports: BTreeMap<Vec<EndpointPort>, Vec<Endpoint>> = BTreeMap::new();
+    for pod in &observed.pods {
+        let address = pod.addresses().into_iter().find(|ip| family_of(ip) == family).map(str::to_owned);
+        let Some(address) = address.filter(|_| !pod.is_finished()) else { continue };
+        let ports = ports(&observed.service, pod);
+        by_ports.entry(ports).or_default().push(endpoint(observed, pod, address));
+    }
+    if by_ports.is_empty() {
+        by_ports.insert(Vec::new(), Vec::new());
+    }
+    let group = |(ports, endpoints)| Group { address_type: family.to_owned(), ports, endpoints };
+    by_ports.into_iter().map(group).collect()
+}
+
+fn endpoint(observed: &Observed, pod: &Pod, address: String) -> Endpoint {
+    let service = &observed.service;
+    let (serving, terminating) = (pod.is_ready(), pod.is_deleting());
+    let ready = service.spec.publish_not_ready_addresses || (serving && !terminating);
+    let node = &pod.spec.node_name;
+    Endpoint {
+        addresses: vec![address],
+        conditions: EndpointConditions { ready: Some(ready), serving: Some(serving), terminating: Some(terminating) },
+        hostname: hostname(service, pod),
+        node_name: Some(node.clone()).filter(|node| !node.is_empty()),
+        target_ref: Some(target_ref(pod)),
+        zone: observed.zones.get(node).cloned(),
+    }
+}

@@ -1,0 +1,256 @@
+//! Attach and detach: a VolumeAttachment for each CSI volume on each node whose pods need it.
+//!
+//! The driver's attacher acts on these objects. A volume is detached only after its node has stopped reporting it in
+//! `status.volumesInUse`, unless the node is out of service or has not been ready for [`UNMOUNT_LIMIT`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use quorate_api::name::ObjectKey;
+use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
+
+use super::{target, warning};
+use crate::control_loop::{Controller, Pass, PassError, Pure};
+use crate::informer::{Cache, Change};
+use crate::kind::Kind;
+use crate::objects::persistent::{CsiSource, PersistentVolume, VolumeAttachment};
+use crate::objects::{Node, Pod, Projected, condition};
+use crate::plan::{Action, Create, Delete, Plan};
+
+const ACCOUNT: &str = "attachdetach-controller";
+/// On nodes that leave attaching to this controller.
+const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+/// How long a node that is not ready may keep a volume that no pod needs.
+pub(crate) const UNMOUNT_LIMIT: Duration = Duration::from_secs(6 * 60);
+const CONFIRM_AHEAD: Duration = Duration::from_secs(30);
+
+/// Keys are volumes, so that one pass decides on all attachments of a volume.
+#[derive(Debug, Default)]
+pub(crate) struct AttachDetach {
+    /// By volume and node: since when an attachment has not been needed, by the grace clock.
+    unneeded: Mutex<BTreeMap<String, BTreeMap<String, Timestamp>>>,
+}
+
+/// The name of a volume in a node's status.
+fn unique_name(csi: &CsiSource) -> String {
+    format!("kubernetes.io/csi/{}^{}", csi.driver, csi.volume_handle)
+}
+
+/// Nodes compute the same name to find their attachment.
+fn attachment_name(csi: &CsiSource, node: &str) -> String {
+    let digest = Sha256::digest(format!("{}{}{node}", csi.volume_handle, csi.driver));
+    digest.iter().fold("csi-".to_owned(), |mut name, byte| {
+        let _infallible = write!(name, "{byte:02x}");
+        name
+    })
+}
+
+fn volume_key(attachment: &VolumeAttachment) -> ObjectKey {
+    ObjectKey::cluster(&attachment.spec.source.persistent_volume_name)
+}
+
+/// The pods that need the volume attached, by node.
+fn users(cache: &Cache, volume: &PersistentVolume, csi: &CsiSource) -> BTreeMap<String, Vec<Arc<Pod>>> {
+    let mut users: BTreeMap<String, Vec<Arc<Pod>>> = BTreeMap::new();
+    let driver = cache.csi_drivers.get(&ObjectKey::cluster(&csi.driver));
+    let is_required = driver.is_none_or(|driver| driver.spec.attach_required != Some(false));
+    let claim = volume.spec.claim_ref.as_ref().and_then(|own| cache.claims.get(&own.key()));
+    let Some(claim) =
+        claim.filter(|claim| is_required && volume.is_for(claim) && claim.spec.volume_name == volume.name())
+    else {
+        return users;
+    };
+    for pod in cache.pods.select(claim.namespace(), |pod| !pod.is_finished() && pod.uses(&*claim)) {
+        let node = cache.nodes.get(&ObjectKey::cluster(&pod.spec.node_name));
+        if node.is_some_and(|node| node.annotations().contains_key(MANAGED)) {
+            users.entry(pod.spec.node_name.clone()).or_default().push(pod);
+        }
+    }
+    users
+}
+
+impl AttachDetach {
+    /// Whether the nodes that are about to lose the volume by timeout are not ready by the API's word too.
+    async fn is_cache_confirmed(&self, pass: &Pass, key: &ObjectKey) -> bool {
+        let waiting = self.unneeded.lock().unwrap_or_else(PoisonError::into_inner).get(&key.name).cloned();
+        // A little early, because the plan reads the clock again.
+        let due = UNMOUNT_LIMIT.saturating_sub(CONFIRM_AHEAD);
+        let now = pass.grace.now(pass.now);
+        for (name, since) in waiting.unwrap_or_default() {
+            let is_due = Duration::try_from(now.duration_since(since)).is_ok_and(|waited| waited >= due);
+            let Some(node) = pass.cache.nodes.get(&ObjectKey::cluster(&name)).filter(|node| is_due && !node.is_ready())
+            else {
+                continue;
+            };
+            let live = pass.grace.read(&target(node.as_ref()), Some(Arc::clone(&node))).await;
+            if !live.is_ok_and(|live| live.is_none_or(|live| !live.is_ready())) {
+                return false;
+            }
+        }
+        true
+    }
+
+    pub(super) fn plan(&self, pass: &Pass, key: &ObjectKey) -> Plan {
+        let mut unneeded = self.unneeded.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = unneeded.remove(&key.name).unwrap_or_default();
+        let (cache, mut plan) = (&pass.cache, Plan::nothing());
+        let Some(volume) = cache.volumes.get(key) else { return plan };
+        let Some(csi) = &volume.spec.csi else { return plan };
+        let (users, now) = (users(cache, &volume, csi), pass.grace.now(pass.now));
+        let mut present = cache.attachments.all();
+        present.retain(|own| own.spec.source.persistent_volume_name == key.name);
+        for attachment in present.iter().filter(|own| !own.is_deleting()) {
+            let name = &attachment.spec.node_name;
+            // An attachment under another name is not this controller's to delete.
+            if users.contains_key(name) || attachment.name() != attachment_name(csi, name) {
+                continue;
+            }
+            let since = before.get(name).copied().unwrap_or(now);
+            let waited = Duration::try_from(now.duration_since(since)).unwrap_or_default();
+            let node = cache.nodes.get(&ObjectKey::cluster(name));
+            if node.is_some_and(|node| holds(&node, csi, waited)) {
+                unneeded.entry(key.name.clone()).or_default().insert(name.clone(), since);
+                if waited < UNMOUNT_LIMIT {
+                    plan.look_again_in(UNMOUNT_LIMIT.saturating_sub(waited));
+                }
+            } else {
+                let uid = Some(attachment.uid().to_owned());
+                plan.actions.push(Action::Delete(Delete::of(target(attachment.as_ref()), uid)));
+            }
+        }
+        plan.actions.extend(attach(&volume, csi, &users, &present));
+        plan
+    }
+}
+
+/// Whether the node may still be writing to the volume.
+fn holds(node: &Node, csi: &CsiSource, waited: Duration) -> bool {
+    let is_ready = condition(&node.status.conditions, "Ready").is_some_and(|ready| ready.status == "True");
+    node.status.volumes_in_use.contains(&unique_name(csi))
+        && !node.spec.taints.iter().any(|taint| taint.key == OUT_OF_SERVICE)
+        && (is_ready || waited < UNMOUNT_LIMIT)
+}
+
+fn attach(
+    volume: &PersistentVolume,
+    csi: &CsiSource,
+    users: &BTreeMap<String, Vec<Arc<Pod>>>,
+    present: &[Arc<VolumeAttachment>],
+) -> Vec<Action> {
+    let is_shared = volume.spec.access_modes.iter().any(|mode| mode.ends_with("Many"));
+    let mut holder = present.first().map(|attachment| &attachment.spec.node_name);
+    let (name, mut actions) = (volume.name(), Vec::new());
+    for (node, pods) in users {
+        let trouble = match (present.iter().find(|own| own.spec.node_name == *node), holder) {
+            (Some(own), _) => {
+                let error = own.status.attach_error.as_ref();
+                error.map(|error| format!("AttachVolume.Attach failed for volume {name:?} : {}", error.message))
+            }
+            (None, Some(other)) if !is_shared => {
+                Some(format!("Multi-Attach error for volume {name:?}: it is still attached to node {other:?}"))
+            }
+            (None, _) => {
+                holder = Some(node);
+                let body = json!({
+                    "apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment",
+                    "metadata": {"name": attachment_name(csi, node)},
+                    "spec": {"attacher": csi.driver, "nodeName": node, "source": {"persistentVolumeName": name}},
+                });
+                actions.push(Action::Create(Create {
+                    resource: Kind::VolumeAttachment.resource(),
+                    namespace: None,
+                    body,
+                }));
+                None
+            }
+        };
+        if let Some(text) = trouble {
+            actions.extend(pods.iter().map(|pod| warning(pod.as_ref(), "FailedAttachVolume", text.clone())));
+        }
+    }
+    actions
+}
+
+impl Controller for AttachDetach {
+    fn name(&self) -> &'static str {
+        "attach_detach"
+    }
+
+    fn account(&self) -> &'static str {
+        ACCOUNT
+    }
+
+    fn wakes(&self, cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+        let csi_volumes =
+            || cache.volumes.all().iter().filter(|own| own.spec.csi.is_some()).map(|own| own.key()).collect();
+        match change {
+            Change::PersistentVolume(delta) => vec![delta.key.clone()],
+            Change::VolumeAttachment(delta) => delta.states().map(|own| volume_key(own)).collect(),
+            Change::PersistentVolumeClaim(delta) => {
+                delta.states().map(|claim| ObjectKey::cluster(&claim.spec.volume_name)).collect()
+            }
+            Change::Pod(delta) => {
+                let claims = delta.states().flat_map(|pod| pod.claim_keys()).filter_map(|key| cache.claims.get(&key));
+                claims.map(|claim| ObjectKey::cluster(&claim.spec.volume_name)).collect()
+            }
+            Change::CsiDriver(_) => csi_volumes(),
+            Change::Node(delta) => {
+                let is_managed =
+                    |node: Option<&Node>| node.is_some_and(|node| node.annotations().contains_key(MANAGED));
+                if is_managed(delta.old.as_deref()) != is_managed(delta.new.as_deref()) {
+                    return csi_volumes();
+                }
+                cache.attachments.on_node(&delta.key.name).iter().map(|own| volume_key(own)).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
+        Box::pin(async move {
+            if !self.is_cache_confirmed(&pass, &key).await {
+                return Ok(pass.grace.postponed());
+            }
+            Ok(pass.grace.awaited(self.plan(&pass, &key)))
+        })
+    }
+}
+
+/// Keeps `status.volumesAttached` of nodes, which a kubelet waits for. Keys are nodes.
+pub(crate) fn node_status_controller() -> Pure {
+    Pure {
+        name: "attach_detach_node_status",
+        account: ACCOUNT,
+        component: ACCOUNT,
+        wakes: |_, change| match change {
+            Change::VolumeAttachment(delta) => {
+                delta.states().map(|own| ObjectKey::cluster(&own.spec.node_name)).collect()
+            }
+            Change::Node(delta) if delta.old.is_none() => vec![delta.key.clone()],
+            _ => Vec::new(),
+        },
+        plan: node_status,
+    }
+}
+
+fn node_status(pass: &Pass, key: &ObjectKey) -> Plan {
+    let cache = &pass.cache;
+    let Some(node) = cache.nodes.get(key).filter(|node| node.annotations().contains_key(MANAGED)) else {
+        return Plan::nothing();
+    };
+    let attached =
+        cache.attachments.on_node(&key.name).into_iter().filter(|own| own.status.attached && !own.is_deleting());
+    let volumes = attached.filter_map(|own| cache.volumes.get(&volume_key(&own)));
+    let names: BTreeSet<String> = volumes.filter_map(|volume| volume.spec.csi.as_ref().map(unique_name)).collect();
+    if node.status.volumes_attached.iter().map(|own| &own.name).eq(&names) {
+        return Plan::nothing();
+    }
+    let listed: Vec<Value> = names.iter().map(|name| json!({"name": name, "devicePath": ""})).collect();
+    Plan::of(vec![Action::merge_status(target(node.as_ref()), json!({"status": {"volumesAttached": listed}}))])
+}

@@ -1,0 +1,233 @@
+//! The claim's side of binding: find a volume or ask a provisioner for one, then complete the binding.
+//!
+//! The volume's `claimRef` is written first and conditionally on its version, so two claims never get the same volume.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use quorate_api::name::ObjectKey;
+use quorate_api::quantity::Quantity;
+use serde_json::{Value, json};
+
+use super::{BOUND_BY_CONTROLLER, LOCAL_PROVISIONER, at_uid, at_version, normal, target, warning};
+use crate::builtin::{reference, selector_of};
+use crate::control_loop::Pure;
+use crate::informer::{Cache, Change};
+use crate::kind::Kind;
+use crate::objects::Projected;
+use crate::objects::persistent::{
+    PersistentVolume, PersistentVolumeClaim, SELECTED_NODE, STORAGE_PROVISIONER, StorageClass,
+};
+use crate::plan::{Action, Plan};
+
+const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
+const BETA_STORAGE_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
+/// On volumes: the size of the file system while an expansion is unfinished.
+const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
+
+pub(crate) fn controller() -> Pure {
+    Pure {
+        name: "persistentvolume_claims",
+        account: "persistent-volume-binder",
+        component: "persistentvolume-controller",
+        wakes,
+        plan: |pass, key| {
+            pass.cache.claims.get(key).map_or_else(Plan::nothing, |claim| Plan::of(actions(&pass.cache, &claim)))
+        },
+    }
+}
+
+fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+    let claims = |wanted: &dyn Fn(&PersistentVolumeClaim) -> bool| -> Vec<ObjectKey> {
+        cache.claims.all().iter().filter(|claim| wanted(claim)).map(|claim| claim.key()).collect()
+    };
+    match change {
+        Change::PersistentVolumeClaim(delta) => vec![delta.key.clone()],
+        Change::PersistentVolume(delta) => claims(&|claim| {
+            let is_free = |volume: &PersistentVolume| {
+                volume.spec.claim_ref.is_none() && volume.class() == claim.class().unwrap_or_default()
+            };
+            claim.spec.volume_name == delta.key.name
+                || (claim.spec.volume_name.is_empty() && delta.states().any(|own| is_free(own) || own.is_for(claim)))
+        }),
+        Change::StorageClass(delta) => {
+            claims(&|claim| claim.spec.volume_name.is_empty() && claim.class().is_none_or(|own| own == delta.key.name))
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn actions(cache: &Cache, claim: &PersistentVolumeClaim) -> Vec<Action> {
+    let is_completed = claim.annotations().contains_key(BIND_COMPLETED);
+    let name = &claim.spec.volume_name;
+    if name.is_empty() && !is_completed {
+        return unbound(cache, claim);
+    }
+    let Some(volume) = cache.volumes.get(&ObjectKey::cluster(name)) else {
+        let text = "Bound claim has lost its PersistentVolume. Data on the volume is lost!";
+        let waits =
+            || vec![normal(claim, "FailedBinding", format!("waiting for volume {name:?}, which does not exist"))];
+        return if is_completed { lost(claim, "ClaimLost", text) } else { waits() };
+    };
+    if volume.is_for(claim) || (is_completed && volume.spec.claim_ref.is_none()) {
+        return bind(&volume, claim);
+    }
+    if is_completed {
+        return lost(claim, "ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly");
+    }
+    if volume.spec.claim_ref.is_some() {
+        return vec![warning(claim, "FailedBinding", format!("volume {name:?} already bound to a different claim."))];
+    }
+    match mismatch(&volume, claim).or_else(|| other_class(&volume, claim)) {
+        Some(why) => vec![warning(claim, "VolumeMismatch", format!("Cannot bind to requested volume {name:?}: {why}"))],
+        None => bind(&volume, claim),
+    }
+}
+
+/// Why the volume cannot serve the claim, even if it is reserved for it.
+fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    let checks = [
+        (volume.is_deleting(), "the volume is marked for deletion"),
+        (volume.bytes() < claim.bytes(), "requested PV is too small"),
+        (
+            volume.spec.volume_attributes_class_name != claim.spec.volume_attributes_class_name,
+            "volumeAttributesClassName does not match",
+        ),
+        (volume.spec.is_block() != claim.spec.is_block(), "incompatible volumeMode"),
+        (
+            !claim.spec.access_modes.iter().all(|mode| volume.spec.access_modes.contains(mode)),
+            "incompatible accessMode",
+        ),
+    ];
+    checks.into_iter().find_map(|(fails, why)| fails.then_some(why))
+}
+
+fn other_class(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<&'static str> {
+    (volume.class() != claim.class().unwrap_or_default()).then_some("storageClassName does not match")
+}
+
+/// A reserved volume comes first; of the free ones, the smallest with the fewest access modes. With delayed binding the
+/// scheduler chooses among the free ones.
+fn best_match(cache: &Cache, claim: &PersistentVolumeClaim, is_delayed: bool) -> Option<Arc<PersistentVolume>> {
+    let selector = claim.spec.selector.as_ref().map(selector_of);
+    let is_free = |volume: &PersistentVolume| {
+        volume.spec.claim_ref.is_none()
+            && volume.status.phase == "Available"
+            && other_class(volume, claim).is_none()
+            && selector.as_ref().is_none_or(|selector| selector.matches(volume.labels()))
+    };
+    let candidates = cache.volumes.all().into_iter().filter(|own| own.is_for(claim) || (!is_delayed && is_free(own)));
+    candidates
+        .filter(|volume| mismatch(volume, claim).is_none())
+        .min_by_key(|volume| (!volume.is_for(claim), volume.spec.access_modes.len(), volume.bytes()))
+}
+
+fn unbound(cache: &Cache, claim: &PersistentVolumeClaim) -> Vec<Action> {
+    let name = claim.class().unwrap_or_default();
+    let class = cache.storage_classes.get(&ObjectKey::cluster(name));
+    let is_delayed = class.as_ref().is_some_and(|class| class.waits_for_consumer());
+    if let Some(volume) = best_match(cache, claim, is_delayed) {
+        return bind(&volume, claim);
+    }
+    if claim.is_deleting() {
+        return Vec::new();
+    }
+    if claim.class().is_none() {
+        let defaults = cache.storage_classes.all().into_iter().filter(|class| class.is_default());
+        if let Some(newest) = defaults.min_by_key(|class| Reverse(class.created())) {
+            let patch = json!({"spec": {"storageClassName": newest.name()}});
+            return vec![Action::merge(target(claim), at_version(claim, patch))];
+        }
+    }
+    match class {
+        None if name.is_empty() => {
+            let text = "no persistent volumes available for this claim and no storage class is set";
+            vec![normal(claim, "FailedBinding", text)]
+        }
+        None => vec![warning(claim, "ProvisioningFailed", format!("storageclass.storage.k8s.io {name:?} not found"))],
+        Some(_) if is_delayed && !claim.annotations().contains_key(SELECTED_NODE) => {
+            vec![normal(claim, "WaitForFirstConsumer", "waiting for first consumer to be created before binding")]
+        }
+        Some(class) => ask_provisioner(claim, &class),
+    }
+}
+
+fn ask_provisioner(claim: &PersistentVolumeClaim, class: &StorageClass) -> Vec<Action> {
+    let provisioner = &class.provisioner;
+    if provisioner.starts_with("kubernetes.io/") {
+        let text = format!(
+            "no volume plugin matched name: {provisioner}; create a PersistentVolume for this claim, or use a class \
+             with a CSI driver"
+        );
+        return vec![warning(claim, "ProvisioningFailed", text)];
+    }
+    if claim.annotations().get(STORAGE_PROVISIONER) == Some(provisioner) {
+        return Vec::new();
+    }
+    let annotations = json!({STORAGE_PROVISIONER: provisioner, BETA_STORAGE_PROVISIONER: provisioner});
+    let mut actions =
+        vec![Action::merge(target(claim), at_uid(claim, json!({"metadata": {"annotations": annotations}})))];
+    if provisioner != LOCAL_PROVISIONER {
+        let text = format!(
+            "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the \
+             system administrator. If this takes long, check that the provisioner is running."
+        );
+        actions.push(normal(claim, "ExternalProvisioning", text));
+    }
+    actions
+}
+
+fn lost(claim: &PersistentVolumeClaim, reason: &'static str, text: &str) -> Vec<Action> {
+    if claim.status.phase == "Lost" {
+        return Vec::new();
+    }
+    let status =
+        json!({"phase": "Lost", "accessModes": null, "capacity": null, "currentVolumeAttributesClassName": null});
+    vec![
+        Action::merge_status(target(claim), at_version(claim, json!({"status": status}))),
+        warning(claim, reason, text),
+    ]
+}
+
+fn bind(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Action> {
+    // The claim is written only once the cache shows that the volume is its own.
+    if volume.spec.claim_ref.as_ref().is_none_or(|own| own.uid != claim.uid()) {
+        let mut patch = json!({"spec": {"claimRef": reference(Kind::PersistentVolumeClaim, claim)}});
+        if !volume.is_for(claim) {
+            patch["metadata"]["annotations"][BOUND_BY_CONTROLLER] = json!("yes");
+        }
+        return vec![Action::merge(target(volume), at_version(volume, patch))];
+    }
+    let mut actions = Vec::new();
+    if volume.status.phase != "Bound" {
+        actions.push(super::lifecycle::set_phase(volume, "Bound", None));
+    }
+    if !claim.annotations().contains_key(BIND_COMPLETED) {
+        let mut patch =
+            json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}, "spec": {"volumeName": volume.name()}});
+        if claim.spec.volume_name.is_empty() {
+            patch["metadata"]["annotations"][BOUND_BY_CONTROLLER] = json!("yes");
+        }
+        actions.push(Action::merge(target(claim), at_uid(claim, patch)));
+    }
+    let status = bound_status(volume, claim).map(|status| at_uid(claim, json!({"status": status})));
+    actions.extend(status.map(|patch| Action::merge_status(target(claim), patch)));
+    actions
+}
+
+/// The capacity is copied only once: afterwards it belongs to the resizer and the node.
+fn bound_status(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<Value> {
+    let mut status = json!({"phase": "Bound", "accessModes": volume.spec.access_modes});
+    if claim.status.phase == "Bound" {
+        return (claim.status.access_modes != volume.spec.access_modes).then_some(status);
+    }
+    let before_resize = volume.annotations().get(PRE_RESIZE_CAPACITY);
+    status["capacity"] = match before_resize.filter(|size| size.parse::<Quantity>().is_ok()) {
+        Some(size) => json!({"storage": size}),
+        None => json!(volume.spec.capacity),
+    };
+    if !volume.spec.volume_attributes_class_name.is_empty() {
+        status["currentVolumeAttributesClassName"] = json!(volume.spec.volume_attributes_class_name);
+    }
+    Some(status)
+}

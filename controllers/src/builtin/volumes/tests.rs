@@ -1,0 +1,174 @@
+use std::sync::Arc;
+
+use jiff::{SignedDuration, Timestamp};
+use quorate_api::name::ObjectKey;
+use serde_json::{Value, from_value, json};
+
+use super::attach::AttachDetach;
+use super::default_class::DefaultClass;
+use super::{binder, lifecycle, reclaim};
+use crate::control_loop::{Pass, Pure};
+use crate::informer::Cache;
+use crate::plan::{Action, Plan};
+
+fn pass(cache: &Arc<Cache>, minutes: i64) -> Pass {
+    Pass {
+        cache: Arc::clone(cache),
+        now: Timestamp::UNIX_EPOCH + SignedDuration::from_mins(minutes),
+        last_failure: None,
+        grace: crate::grace::Grace::default(),
+    }
+}
+
+fn described(plan: Plan) -> Vec<String> {
+    let describe = |action| match action {
+        Action::Patch(patch) => match patch.body["status"]["phase"].as_str() {
+            Some(phase) => format!("{} {phase}", patch.target.name),
+            None => format!("patch {}", patch.target.name),
+        },
+        Action::Create(create) => format!("attach to {}", create.body["spec"]["nodeName"].as_str().unwrap()),
+        Action::Delete(delete) => format!("delete {}", delete.target.name),
+        Action::ConfirmAbsent { .. } => "confirm absent".to_owned(),
+        Action::ConfirmOwner { uid, .. } => format!("confirm {uid}"),
+        Action::Event(note) => note.reason.to_owned(),
+        other => panic!("{other:?}"),
+    };
+    plan.actions.into_iter().map(describe).collect()
+}
+
+fn run(controller: &Pure, cache: &Arc<Cache>, key: &ObjectKey) -> Vec<String> {
+    described((controller.plan)(&pass(cache, 0), key))
+}
+
+fn put_volume(cache: &Cache, name: &str, phase: &str, spec: &Value) {
+    let annotations = json!({"pv.kubernetes.io/provisioned-by": "quorate.io/local", "quorate.io/node": "n"});
+    let mut volume = json!({
+        "metadata": {"name": name, "annotations": annotations}, "status": {"phase": phase},
+        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "5Gi"}},
+    });
+    volume["spec"].as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+    cache.volumes.put(from_value(volume).unwrap());
+}
+
+fn put_claim(cache: &Cache, uid: &str, volume: &str) {
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}}, "volumeName": volume});
+    cache
+        .claims
+        .put(from_value(json!({"metadata": {"name": "c", "namespace": "a", "uid": uid}, "spec": spec})).unwrap());
+}
+
+fn claim_ref() -> Value {
+    json!({"namespace": "a", "name": "c", "uid": "u"})
+}
+
+#[test]
+fn a_claim_gets_a_reserved_volume_or_else_the_smallest_that_fits() {
+    let (cache, key) = (Arc::new(Cache::default()), ObjectKey::namespaced("a", "c"));
+    put_claim(&cache, "u", "");
+    put_volume(&cache, "small", "Available", &json!({"capacity": {"storage": "1Gi"}}));
+    put_volume(&cache, "block", "Available", &json!({"volumeMode": "Block"}));
+    put_volume(&cache, "classed", "Available", &json!({"storageClassName": "x"}));
+    put_volume(&cache, "read-only", "Available", &json!({"accessModes": ["ReadOnlyMany"]}));
+    put_volume(&cache, "released", "Released", &json!({"claimRef": {"namespace": "a", "name": "c", "uid": "earlier"}}));
+    assert_eq!(run(&binder::controller(), &cache, &key), ["FailedBinding"]);
+    put_volume(&cache, "large", "Available", &json!({}));
+    put_volume(&cache, "tight", "Available", &json!({"capacity": {"storage": "2Gi"}}));
+    assert_eq!(run(&binder::controller(), &cache, &key), ["patch tight"]);
+    put_volume(&cache, "reserved", "Available", &json!({"claimRef": {"namespace": "a", "name": "c"}}));
+    assert_eq!(run(&binder::controller(), &cache, &key), ["patch reserved"]);
+    put_volume(&cache, "reserved", "Available", &json!({"claimRef": claim_ref()}));
+    assert_eq!(run(&binder::controller(), &cache, &key), ["reserved Bound", "patch c", "c Bound"]);
+}
+
+#[test]
+fn a_volume_is_released_only_after_the_api_confirms_it() {
+    let (cache, key) = (Arc::new(Cache::default()), ObjectKey::cluster("v"));
+    put_volume(&cache, "v", "Bound", &json!({"claimRef": claim_ref()}));
+    assert_eq!(run(&lifecycle::controller(), &cache, &key), ["confirm absent", "v Released"]);
+    put_claim(&cache, "other", "");
+    assert_eq!(run(&lifecycle::controller(), &cache, &key), ["confirm other", "v Released"]);
+    put_claim(&cache, "u", "v");
+    assert_eq!(run(&lifecycle::controller(), &cache, &key), [""; 0]);
+}
+
+#[test]
+fn a_directory_is_deleted_only_while_its_volume_is_released_and_the_policy_says_so() {
+    let (cache, key) = (Arc::new(Cache::default()), ObjectKey::cluster("v"));
+    let decided = |phase, policy: &str, answer: Option<&str>| {
+        put_volume(&cache, "v", phase, &json!({"claimRef": claim_ref(), "persistentVolumeReclaimPolicy": policy}));
+        let annotations = answer.map(|answer| json!({"delete.volumes.quorate.io/v": answer}));
+        cache.nodes.put(from_value(json!({"metadata": {"name": "n", "annotations": annotations}})).unwrap());
+        run(&reclaim::controller(), &cache, &key)
+    };
+    assert_eq!(decided("Bound", "Delete", None), [""; 0]);
+    assert_eq!(decided("Released", "Retain", None), [""; 0]);
+    assert_eq!(decided("Released", "Delete", None), ["patch n"]);
+    assert_eq!(decided("Released", "Delete", Some("requested")), [""; 0]);
+    assert_eq!(decided("Released", "Retain", Some("requested")), ["patch n"], "the request is withdrawn");
+    assert_eq!(decided("Released", "Delete", Some("Read-only file system")), ["VolumeFailedDelete"]);
+    assert_eq!(decided("Released", "Delete", Some("done")), ["delete v"]);
+    put_claim(&cache, "u", "v");
+    assert_eq!(decided("Released", "Delete", None), [""; 0]);
+}
+
+#[test]
+fn a_disk_moves_to_another_node_only_after_the_first_has_let_go() {
+    let (cache, controller) = (Arc::new(Cache::default()), AttachDetach::default());
+    let at = |minutes| described(controller.plan(&pass(&cache, minutes), &ObjectKey::cluster("v")));
+    let put_node = |name: &str, ready: &str| {
+        let annotations = json!({"volumes.kubernetes.io/controller-managed-attach-detach": "true"});
+        let status =
+            json!({"volumesInUse": ["kubernetes.io/csi/d^h"], "conditions": [{"type": "Ready", "status": ready}]});
+        cache.nodes.put(
+            from_value(json!({"metadata": {"name": name, "annotations": annotations}, "status": status})).unwrap(),
+        );
+    };
+    put_node("old", "Unknown");
+    put_node("new", "True");
+    put_claim(&cache, "u", "v");
+    put_volume(&cache, "v", "Bound", &json!({"claimRef": claim_ref(), "csi": {"driver": "d", "volumeHandle": "h"}}));
+    let spec = json!({"nodeName": "new", "volumes": [{"name": "d", "persistentVolumeClaim": {"claimName": "c"}}]});
+    cache.pods.put(from_value(json!({"metadata": {"name": "p", "namespace": "a"}, "spec": spec})).unwrap());
+    let spec = json!({"nodeName": "old", "source": {"persistentVolumeName": "v"}});
+    // The SHA-256 of volume handle, driver and node.
+    let first = "csi-38290d76d88ec5ce4f111606125ab8f8cf2345c6c620251ba4aa1d8dbf2c2226";
+    for name in [first, "foreign"] {
+        cache.attachments.put(from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap());
+    }
+    assert_eq!(at(0), ["FailedAttachVolume"]);
+    assert_eq!(at(5), ["FailedAttachVolume"]);
+    put_node("old", "True");
+    assert_eq!(at(7), ["FailedAttachVolume"], "a ready node is never forced");
+    put_node("old", "Unknown");
+    assert_eq!(at(7), [&format!("delete {first}"), "FailedAttachVolume"], "only its own attachment");
+    for name in [first, "foreign"] {
+        cache.attachments.remove(&ObjectKey::cluster(name), 0);
+    }
+    assert_eq!(at(8), ["attach to new"]);
+}
+
+#[test]
+fn the_built_in_class_yields_to_a_default_and_to_the_flag_and_respects_the_user() {
+    const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
+    let cache = Cache::default();
+    let put = |name: &str, annotations: Value| {
+        let metadata = json!({"name": name, "labels": {"quorate.io/built-in": "true"}, "annotations": annotations});
+        cache.storage_classes.put(from_value(json!({"metadata": metadata})).unwrap());
+    };
+    let decided = |is_enabled| match DefaultClass::new(is_enabled).action(&cache) {
+        Some(Action::Create(create)) => format!("create {}", create.body["metadata"]["annotations"][DEFAULT]),
+        Some(Action::Patch(patch)) => format!("patch {}", patch.body["metadata"]["annotations"][DEFAULT]),
+        Some(Action::Delete(delete)) => format!("delete {}", delete.target.name),
+        other => format!("{other:?}"),
+    };
+    assert_eq!([decided(true), decided(false)], ["create \"true\"", "None"]);
+    put("quorate-local", json!({DEFAULT: "false"}));
+    assert_eq!([decided(true), decided(false)], ["None", "delete quorate-local"]);
+    put("quorate-local", json!({DEFAULT: "false", "quorate.io/yielded": "true"}));
+    assert_eq!(decided(true), "patch \"true\"");
+    put("own", json!({DEFAULT: "true"}));
+    assert_eq!(decided(true), "None");
+    put("quorate-local", json!({DEFAULT: "true"}));
+    assert_eq!(decided(true), "patch \"false\"");
+}

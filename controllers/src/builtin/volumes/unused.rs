@@ -1,0 +1,51 @@
+//! The `Unused` condition of claims, by which operators find storage that no pod needs.
+
+use quorate_api::name::ObjectKey;
+use serde_json::json;
+
+use super::{at_uid, target};
+use crate::builtin::seconds;
+use crate::control_loop::{Pass, Pure};
+use crate::informer::{Cache, Change};
+use crate::objects::{Projected, condition};
+use crate::plan::{Action, Patch, PatchKind, Plan};
+
+pub(crate) fn controller() -> Pure {
+    Pure {
+        name: "pvc_unused",
+        account: "pvc-protection-controller",
+        component: "pvc-protection-controller",
+        wakes,
+        plan,
+    }
+}
+
+fn wakes(_cache: &Cache, change: &Change) -> Vec<ObjectKey> {
+    match change {
+        Change::PersistentVolumeClaim(delta) => vec![delta.key.clone()],
+        Change::Pod(delta) => match (&delta.old, &delta.new) {
+            (Some(old), Some(new)) if old.uid() == new.uid() && old.is_finished() == new.is_finished() => Vec::new(),
+            _ => delta.states().flat_map(|pod| pod.claim_keys()).collect(),
+        },
+        _ => Vec::new(),
+    }
+}
+
+fn plan(pass: &Pass, key: &ObjectKey) -> Plan {
+    let Some(claim) = pass.cache.claims.get(key).filter(|claim| !claim.is_deleting()) else { return Plan::nothing() };
+    let users = pass.cache.pods.select(claim.namespace(), |pod| !pod.is_finished() && pod.uses(&*claim));
+    let (status, reason, message) = if users.is_empty() {
+        ("True", "NoPodsUsingPVC", "No pods are currently referencing this PVC")
+    } else {
+        ("False", "PodUsingPVC", "A pod is currently referencing this PVC")
+    };
+    if condition(&claim.status.conditions, "Unused").is_some_and(|known| known.status == status) {
+        return Plan::nothing();
+    }
+    let unused = json!({
+        "type": "Unused", "status": status, "reason": reason, "message": message, "lastTransitionTime": seconds(pass.now),
+    });
+    let body = at_uid(claim.as_ref(), json!({"status": {"conditions": [unused]}}));
+    let patch = Patch { target: target(claim.as_ref()), subresource: Some("status"), kind: PatchKind::Strategic, body };
+    Plan::of(vec![Action::Patch(patch)])
+}

@@ -1,0 +1,185 @@
+//! The shared cache: one watch and one store per kind, read by all controllers of the process.
+
+use std::sync::Arc;
+
+use kube::api::Api;
+use quorate_api::name::ObjectKey;
+use quorate_env::{Env, Scope};
+use serde::de::DeserializeOwned;
+
+use crate::kind::{Kind, ResourceType};
+use crate::objects::autoscaling::HorizontalPodAutoscaler;
+use crate::objects::batch::{CronJob, Job};
+use crate::objects::persistent::{
+    CsiDriver, PersistentVolume, PersistentVolumeClaim, StorageClass, VolumeAttachment, VolumeAttributesClass,
+};
+use crate::objects::{
+    ClusterRole, ConfigMap, ControllerRevision, DaemonSet, Deployment, EndpointSlice, Endpoints, IpAddress, Lease,
+    Namespace, Node, Pod, PodDisruptionBudget, Projected, ReplicaSet, ReplicationController, ResourceQuota, Secret,
+    Service, ServiceAccount, ServiceCidr, StatefulSet, TokenSecret,
+};
+
+mod store;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+pub use store::{Delta, Effect, parse_revision};
+pub(crate) use store::{Listed, Store};
+pub use watch::{RETRY_INITIAL, RETRY_MAX};
+pub(crate) use watch::{follow, is_watched};
+
+/// Where nodes keep their heartbeats.
+const NODE_LEASES: &str = "kube-node-lease";
+/// Where bootstrap tokens live.
+const TOKENS: &str = "kube-system";
+
+/// Gets every change, in the order of its kind's watch.
+pub(crate) type Listener = Arc<dyn Fn(&Change) + Send + Sync>;
+
+/// A write of ours that the cache has yet to show.
+#[derive(Debug)]
+pub(crate) struct Write {
+    pub(crate) kind: Kind,
+    pub(crate) key: ObjectKey,
+    pub(crate) uid: String,
+    pub(crate) effect: Effect,
+}
+
+impl Write {
+    /// `None` if no watch will show the object.
+    pub(crate) fn new(resource: &ResourceType, key: ObjectKey, uid: String, effect: Effect) -> Option<Self> {
+        let kind = Kind::ALL.iter().copied().find(|kind| kind.is(resource))?;
+        is_watched(kind, &key).then_some(Self { kind, key, uid, effect })
+    }
+}
+
+/// A projection that has a store in the cache.
+pub(crate) trait Cached: Projected + kube::Resource + DeserializeOwned + Send + Sync + 'static {
+    const KIND: Kind;
+    fn new_store() -> Store<Self>;
+    fn store(cache: &Cache) -> &Store<Self>;
+}
+
+macro_rules! api {
+    ($client:expr) => {
+        Api::all($client)
+    };
+    ($client:expr, $namespace:expr) => {
+        Api::namespaced($client, $namespace)
+    };
+}
+pub(crate) use api;
+
+/// A row is `Kind => field`, then `in NAMESPACE` if only that is watched, and `{ … }` to configure its [`Store`].
+macro_rules! cached {
+    ($($kind:ident => $field:ident $(in $namespace:ident)? $({ $($option:ident($value:expr)),+ })?,)+) => {
+        #[derive(Debug)]
+        pub(crate) struct Cache {
+            $(pub(crate) $field: Arc<Store<$kind>>,)+
+        }
+
+        /// Everything that may wake a controller.
+        #[derive(Debug)]
+        #[expect(dead_code, reason = "every kind has a variant, whether or not a controller reads its delta")]
+        pub(crate) enum Change {
+            $($kind(Delta<$kind>),)+
+        }
+
+        $(
+            impl Cached for $kind {
+                const KIND: Kind = Kind::$kind;
+
+                fn new_store() -> Store<Self> {
+                    Store::<Self>::default()$($(.$option($value))+)?
+                }
+
+                fn store(cache: &Cache) -> &Store<Self> {
+                    &cache.$field
+                }
+            }
+        )+
+
+        impl Default for Cache {
+            fn default() -> Self {
+                Self { $($field: Arc::new($kind::new_store()),)+ }
+            }
+        }
+
+        impl Cache {
+            /// Starts the watch of every kind.
+            pub(crate) fn watch(&self, client: &kube::Client, listener: &Listener, env: &Env, scope: &Scope) {
+                $(
+                    let fill = watch::filling(&self.$field, listener, Change::$kind);
+                    follow(api!(client.clone() $(, $namespace)?), Kind::$kind, env, scope, fill);
+                )+
+            }
+
+            /// Resolves once every kind has been listed.
+            pub(crate) async fn listed(&self) {
+                $(self.$field.listed().await;)+
+            }
+
+            pub(crate) fn shows(&self, write: &Write) -> bool {
+                match write.kind {
+                    $(Kind::$kind => self.$field.shows(write),)+
+                }
+            }
+
+            /// Whether the object of a write is not in the cache.
+            pub(crate) fn lacks(&self, write: &Write) -> bool {
+                match write.kind {
+                    $(Kind::$kind => self.$field.lacks(write),)+
+                }
+            }
+
+            /// Resolves once the cache shows a write.
+            pub(crate) async fn shown(&self, write: &Write) {
+                match write.kind {
+                    $(Kind::$kind => self.$field.shown(write).await,)+
+                }
+            }
+        }
+
+        /// The only namespace that is watched of a kind, where it is not all.
+        pub(crate) fn watched_namespace(kind: Kind) -> Option<&'static str> {
+            match kind {
+                $(Kind::$kind => None::<&'static str>$(.or(Some($namespace)))?,)+
+            }
+        }
+    };
+}
+
+cached! {
+    Namespace => namespaces,
+    Node => nodes,
+    Lease => leases in NODE_LEASES,
+    Pod => pods { indexed_by_node(|pod| &pod.spec.node_name), sharing(Pod::share) },
+    ReplicaSet => replica_sets,
+    ReplicationController => replication_controllers,
+    Deployment => deployments,
+    ControllerRevision => revisions,
+    DaemonSet => daemon_sets,
+    StatefulSet => stateful_sets,
+    PersistentVolumeClaim => claims,
+    PersistentVolume => volumes,
+    VolumeAttributesClass => attributes_classes,
+    Service => services,
+    Endpoints => endpoints,
+    EndpointSlice => endpoint_slices,
+    ServiceCidr => service_cidrs,
+    IpAddress => ip_addresses,
+    ServiceAccount => service_accounts,
+    ResourceQuota => quotas,
+    ConfigMap => config_maps,
+    Secret => secrets in TOKENS,
+    TokenSecret => token_secrets,
+    ClusterRole => cluster_roles,
+    PodDisruptionBudget => budgets,
+    Job => jobs,
+    CronJob => cron_jobs,
+    HorizontalPodAutoscaler => autoscalers,
+    StorageClass => storage_classes,
+    CsiDriver => csi_drivers,
+    VolumeAttachment => attachments { indexed_by_node(|attachment| &attachment.spec.node_name) },
+}

@@ -1,0 +1,270 @@
+//! The objects of one kind, with indexes by owner and by node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+
+use kube::runtime::watcher::Event;
+use quorate_api::name::ObjectKey;
+use tokio::sync::watch;
+
+use super::Write;
+use crate::objects::Projected;
+
+/// How many objects a new one is compared with to share equal parts: its earlier version and those before it by name.
+/// The pods of one workload have one prefix, so they are neighbours.
+const NEIGHBOURS: usize = 16;
+
+/// Lets an object take equal parts from its neighbours.
+type Share<K> = fn(&mut K, &[&K]);
+
+#[derive(Debug)]
+pub(crate) struct Store<K> {
+    state: RwLock<State<K>>,
+    pub(crate) progress: watch::Sender<Progress>,
+    /// Empty for an object without a node.
+    node_of: fn(&K) -> &str,
+    share: Option<Share<K>>,
+}
+
+#[derive(Debug)]
+struct State<K> {
+    objects: Objects<K>,
+    /// By the uid of the controlling owner, which is empty for none.
+    by_owner: Index<K>,
+    by_node: Index<K>,
+}
+
+type Objects<K> = BTreeMap<Arc<ObjectKey>, Arc<K>>;
+type Index<K> = BTreeMap<String, Objects<K>>;
+
+/// How far the watch has come.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    /// The newest resourceVersion up to which everything has been seen: that of the last event, since events come in its
+    /// order, or once a list has been read to its end, the newest in it, since a list is a snapshot.
+    revision: u64,
+    is_listed: bool,
+}
+
+/// A list that is being read.
+#[derive(Debug, Default)]
+pub(crate) struct Listed {
+    keys: BTreeSet<ObjectKey>,
+    newest: u64,
+}
+
+/// One object's step from one state to the next.
+#[derive(Clone, Debug)]
+pub struct Delta<K> {
+    pub key: ObjectKey,
+    pub old: Option<Arc<K>>,
+    pub new: Option<Arc<K>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Stored at this revision.
+    Written(u64),
+    /// Gone, or marked as going.
+    Deleted,
+}
+
+impl<K> Default for Store<K> {
+    fn default() -> Self {
+        let state = State { objects: BTreeMap::new(), by_owner: Index::new(), by_node: Index::new() };
+        Self { state: RwLock::new(state), progress: watch::Sender::default(), node_of: |_| "", share: None }
+    }
+}
+
+impl<K: Projected> Store<K> {
+    pub(super) fn indexed_by_node(self, node_of: fn(&K) -> &str) -> Self {
+        Self { node_of, ..self }
+    }
+
+    pub(super) fn sharing(self, share: Share<K>) -> Self {
+        Self { share: Some(share), ..self }
+    }
+
+    fn read(&self) -> RwLockReadGuard<'_, State<K>> {
+        self.state.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn get(&self, key: &ObjectKey) -> Option<Arc<K>> {
+        self.read().objects.get(key).cloned()
+    }
+
+    pub(crate) fn find(&self, namespace: &str, name: &str) -> Option<Arc<K>> {
+        self.get(&ObjectKey::namespaced(namespace, name))
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<K>> {
+        self.read().objects.values().cloned().collect()
+    }
+
+    /// The objects of a namespace that `wanted` accepts, by name.
+    pub(crate) fn select(&self, namespace: &str, wanted: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        within(&self.read().objects, namespace).filter(|object| wanted(object)).cloned().collect()
+    }
+
+    /// The objects of a namespace whose controller has this uid, by name. An empty uid selects those without a controller.
+    pub(crate) fn controlled_by(&self, namespace: &str, uid: &str) -> Vec<Arc<K>> {
+        self.read().controlled_by(namespace, uid).cloned().collect()
+    }
+
+    /// What `owner` controls, and the objects without a controller that it `adopts`, by name.
+    pub(crate) fn claimable(&self, owner: &impl Projected, adopts: impl Fn(&K) -> bool) -> Vec<Arc<K>> {
+        let (state, namespace) = (self.read(), owner.namespace());
+        let owned = state.controlled_by(namespace, owner.uid()).filter(|own| own.controller().is_some());
+        let orphans = state.controlled_by(namespace, "").filter(|own| own.controller().is_none() && adopts(own));
+        let mut all: Vec<Arc<K>> = owned.chain(orphans).cloned().collect();
+        all.sort_by(|a, b| a.name().cmp(b.name()));
+        all
+    }
+
+    /// The objects on a node, by namespace and name. Only for the kinds that the cache indexes by node.
+    pub(crate) fn on_node(&self, node: &str) -> Vec<Arc<K>> {
+        self.read().by_node.get(node).into_iter().flat_map(Objects::values).cloned().collect()
+    }
+
+    /// Applies an event of the watch.
+    pub(crate) fn absorb(&self, event: Event<K>, listed: &mut Listed) -> Vec<Delta<K>> {
+        match event {
+            Event::Init => {
+                *listed = Listed::default();
+                Vec::new()
+            }
+            Event::InitApply(object) => {
+                listed.keys.insert(object.key());
+                listed.newest = listed.newest.max(parse_revision(object.resource_version()));
+                vec![self.put_listed(object)]
+            }
+            Event::InitDone => {
+                let Listed { keys, newest } = std::mem::take(listed);
+                self.retain(&keys, newest)
+            }
+            Event::Apply(object) => vec![self.put(object)],
+            Event::Delete(object) => vec![self.remove(&object.key(), parse_revision(object.resource_version()))],
+        }
+    }
+
+    pub(crate) fn put(&self, object: K) -> Delta<K> {
+        let revision = parse_revision(object.resource_version());
+        let delta = self.put_listed(object);
+        self.advance(revision);
+        delta
+    }
+
+    /// An object of a list that is still being read: lists are in the order of names, so older objects may follow, and
+    /// the revision does not advance.
+    pub(crate) fn put_listed(&self, mut object: K) -> Delta<K> {
+        let key = object.key();
+        if let Some(share) = self.share {
+            let state = self.read();
+            let before = state.objects.range::<ObjectKey, _>(..=&key).rev().take(NEIGHBOURS);
+            share(&mut object, &before.map(|(_, other)| &**other).collect::<Vec<_>>());
+        }
+        self.replace(key, Some(Arc::new(object)))
+    }
+
+    pub(crate) fn remove(&self, key: &ObjectKey, revision: u64) -> Delta<K> {
+        let delta = self.replace(key.clone(), None);
+        self.advance(revision);
+        delta
+    }
+
+    /// A list has been read to its end: what it did not name is gone. `newest` is the largest version in it.
+    pub(crate) fn retain(&self, listed: &BTreeSet<ObjectKey>, newest: u64) -> Vec<Delta<K>> {
+        let gone: Vec<_> = self.read().objects.keys().filter(|key| !listed.contains(&***key)).cloned().collect();
+        let deltas = gone.iter().map(|key| self.remove(key, 0)).collect();
+        self.progress.send_modify(|own| *own = Progress { revision: own.revision.max(newest), is_listed: true });
+        deltas
+    }
+
+    /// Stores or removes an object together with its index entries.
+    fn replace(&self, key: ObjectKey, new: Option<Arc<K>>) -> Delta<K> {
+        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let known = state.objects.get_key_value(&key).map(|(known, _)| Arc::clone(known));
+        let shared = known.unwrap_or_else(|| Arc::new(key.clone()));
+        let old = match &new {
+            Some(new) => state.objects.insert(Arc::clone(&shared), Arc::clone(new)),
+            None => state.objects.remove(&key),
+        };
+        let states = [old.as_deref(), new.as_deref()];
+        let owners = states.map(|object| Some(object?.controller().map_or("", |owner| owner.uid.as_str())));
+        let nodes = states.map(|object| object.map(self.node_of).filter(|node| !node.is_empty()));
+        reindex(&mut state.by_owner, &shared, owners, new.as_ref());
+        reindex(&mut state.by_node, &shared, nodes, new.as_ref());
+        Delta { key, old, new }
+    }
+
+    fn advance(&self, revision: u64) {
+        self.progress.send_modify(|own| own.revision = own.revision.max(revision));
+    }
+
+    pub(crate) fn shows(&self, write: &Write) -> bool {
+        match write.effect {
+            Effect::Written(revision) => self.progress.borrow().revision >= revision,
+            Effect::Deleted => self.get(&write.key).is_none_or(|found| found.uid() != write.uid || found.is_deleting()),
+        }
+    }
+
+    /// The object is not there, or another of its name is.
+    pub(crate) fn lacks(&self, write: &Write) -> bool {
+        self.get(&write.key).is_none_or(|found| found.uid() != write.uid)
+    }
+
+    pub(crate) async fn listed(&self) {
+        self.until(|| self.progress.borrow().is_listed).await;
+    }
+
+    pub(crate) async fn shown(&self, write: &Write) {
+        self.until(|| self.shows(write)).await;
+    }
+
+    async fn until(&self, ready: impl Fn() -> bool) {
+        let mut changes = self.progress.subscribe();
+        while !ready() && changes.changed().await.is_ok() {}
+    }
+}
+
+impl<K> State<K> {
+    fn controlled_by<'a>(&'a self, namespace: &'a str, uid: &str) -> impl Iterator<Item = &'a Arc<K>> {
+        self.by_owner.get(uid).into_iter().flat_map(move |objects| within(objects, namespace))
+    }
+}
+
+fn within<'a, K>(objects: &'a Objects<K>, namespace: &'a str) -> impl Iterator<Item = &'a Arc<K>> {
+    let from = objects.range(ObjectKey::namespaced(namespace, "")..);
+    from.take_while(move |(key, _)| key.namespace.as_deref() == Some(namespace)).map(|(_, object)| object)
+}
+
+/// Moves an object's entry from the value that it was indexed under to its new one.
+fn reindex<K>(index: &mut Index<K>, key: &Arc<ObjectKey>, [before, after]: [Option<&str>; 2], new: Option<&Arc<K>>) {
+    if let Some(value) = before.filter(|_| before != after)
+        && let Some(objects) = index.get_mut(value)
+        && objects.remove(key).is_some()
+        && objects.is_empty()
+    {
+        index.remove(value);
+    }
+    if let Some((value, new)) = after.zip(new) {
+        index.entry(value.to_owned()).or_default().insert(Arc::clone(key), Arc::clone(new));
+    }
+}
+
+impl<K> Delta<K> {
+    /// The object as it is, or as it last was.
+    pub fn latest(&self) -> Option<&Arc<K>> {
+        self.new.as_ref().or(self.old.as_ref())
+    }
+
+    /// Every state the step touches: keys that only the old one names must be woken too.
+    pub fn states(&self) -> impl Iterator<Item = &Arc<K>> {
+        self.old.iter().chain(self.new.iter())
+    }
+}
+
+/// 0 for a version that is no number: it then never holds anything up.
+pub fn parse_revision(resource_version: &str) -> u64 {
+    resource_version.parse().unwrap_or(0)
+}

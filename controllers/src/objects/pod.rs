@@ -1,0 +1,294 @@
+//! Pods. They outnumber every other kind, so what replicas have in common is shared, and what is rare is boxed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time};
+use quorate_api::name::ObjectKey;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value;
+
+use super::{Projected, projected};
+
+/// Of a pod's annotations, only those with these prefixes are kept.
+const ANNOTATION_PREFIXES: [&str; 2] = ["batch.kubernetes.io/", "controller.kubernetes.io/"];
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(from = "Decoded")]
+pub(crate) struct Pod {
+    /// Without labels and owners: read those through [`Projected`].
+    pub(crate) metadata: ObjectMeta,
+    labels: Arc<BTreeMap<String, String>>,
+    owners: Arc<[OwnerReference]>,
+    pub(crate) spec: PodSpec,
+    pub(crate) status: PodStatus,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Decoded {
+    metadata: ObjectMeta,
+    spec: PodSpec,
+    status: PodStatus,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct PodSpec {
+    pub(crate) node_name: String,
+    pub(crate) hostname: Box<str>,
+    pub(crate) subdomain: Box<str>,
+    pub(crate) containers: Arc<[Container]>,
+    pub(crate) init_containers: Arc<[Container]>,
+    pub(crate) tolerations: Arc<[Toleration]>,
+    pub(crate) resources: Option<Box<Resources>>,
+    #[serde(deserialize_with = "with_claims")]
+    pub(crate) volumes: Box<[Volume]>,
+    /// See [`required_node`].
+    #[serde(rename = "affinity", deserialize_with = "from_affinity")]
+    pub(crate) required_node: Box<str>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Container {
+    pub(crate) name: String,
+    pub(crate) ports: Box<[ContainerPort]>,
+    pub(crate) resources: Resources,
+    pub(crate) restart_policy: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ContainerPort {
+    pub name: String,
+    pub container_port: i32,
+    pub protocol: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct Resources {
+    pub(crate) requests: Requests,
+}
+
+/// The quantities of the resources whose usage is measured.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct Requests {
+    pub(crate) cpu: Option<Value>,
+    pub(crate) memory: Option<Value>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Toleration {
+    pub key: String,
+    pub operator: String,
+    pub value: String,
+    pub effect: String,
+    pub toleration_seconds: Option<i64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Volume {
+    pub(crate) name: String,
+    pub(crate) persistent_volume_claim: Option<ClaimSource>,
+    pub(crate) ephemeral: Option<Box<Value>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ClaimSource {
+    pub claim_name: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct PodStatus {
+    pub(crate) phase: String,
+    pub(crate) reason: String,
+    #[serde(rename = "podIP")]
+    pub(crate) pod_ip: String,
+    #[serde(rename = "podIPs")]
+    pub(crate) pod_ips: Box<[PodIp]>,
+    pub(crate) conditions: Box<[PodCondition]>,
+    pub(crate) container_statuses: Box<[ContainerStatus]>,
+    pub(crate) init_container_statuses: Box<[ContainerStatus]>,
+    pub(crate) start_time: Option<Time>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct PodIp {
+    pub ip: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct PodCondition {
+    #[serde(rename = "type")]
+    pub(crate) kind: String,
+    pub(crate) status: String,
+    pub(crate) last_transition_time: Option<Time>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct ContainerStatus {
+    pub(crate) name: String,
+    pub(crate) restart_count: i32,
+    pub(crate) state: ContainerState,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub(crate) struct ContainerState {
+    pub(crate) terminated: Option<Box<Terminated>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Terminated {
+    pub(crate) exit_code: i32,
+    pub(crate) finished_at: Option<Time>,
+}
+
+projected!(resource Pod, NamespaceResourceScope);
+
+impl Projected for Pod {
+    fn metadata(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn labels(&self) -> &BTreeMap<String, String> {
+        &self.labels
+    }
+
+    fn owners(&self) -> &[OwnerReference] {
+        &self.owners
+    }
+}
+
+impl From<Decoded> for Pod {
+    fn from(Decoded { metadata, spec, status }: Decoded) -> Self {
+        Self::new(metadata, spec, status)
+    }
+}
+
+impl Pod {
+    pub(crate) fn new(mut metadata: ObjectMeta, spec: PodSpec, status: PodStatus) -> Self {
+        let labels = Arc::new(metadata.labels.take().unwrap_or_default());
+        let owners = metadata.owner_references.take().unwrap_or_default().into();
+        metadata.generate_name = None;
+        if let Some(annotations) = &mut metadata.annotations {
+            annotations.retain(|key, _| ANNOTATION_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
+        }
+        // An emptied map keeps its allocation.
+        metadata.annotations.take_if(|annotations| annotations.is_empty());
+        Self { metadata, labels, owners, spec, status }
+    }
+
+    /// Replaces each shareable part by an equal one of `others`.
+    pub(crate) fn share(&mut self, others: &[&Self]) {
+        fn reuse<T: PartialEq + ?Sized>(own: &mut Arc<T>, others: &[&Pod], part: fn(&Pod) -> &Arc<T>) {
+            if let Some(equal) = others.iter().map(|other| part(other)).find(|other| **other == *own) {
+                *own = Arc::clone(equal);
+            }
+        }
+        reuse(&mut self.labels, others, |pod| &pod.labels);
+        reuse(&mut self.owners, others, |pod| &pod.owners);
+        reuse(&mut self.spec.containers, others, |pod| &pod.spec.containers);
+        reuse(&mut self.spec.init_containers, others, |pod| &pod.spec.init_containers);
+        reuse(&mut self.spec.tolerations, others, |pod| &pod.spec.tolerations);
+    }
+
+    /// Neither finished nor on its way out: counts as a replica.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.is_finished() && !self.is_deleting()
+    }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.status.phase == "Succeeded" || self.status.phase == "Failed"
+    }
+
+    pub(crate) fn ready_condition(&self) -> Option<&PodCondition> {
+        self.status.conditions.iter().find(|condition| condition.kind == "Ready")
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.ready_condition().is_some_and(|ready| ready.status == "True")
+    }
+
+    /// Ready for at least `min_ready` seconds. `Err` holds how many seconds are missing, if only time is.
+    pub(crate) fn availability(&self, min_ready: i32, now: jiff::Timestamp) -> Result<(), Option<i64>> {
+        if !self.is_ready() {
+            return Err(None);
+        }
+        if min_ready <= 0 {
+            return Ok(());
+        }
+        let since = self.ready_condition().and_then(|ready| ready.last_transition_time.as_ref());
+        let missing =
+            since.map_or(i64::from(min_ready), |since| since.0.as_second() + i64::from(min_ready) - now.as_second());
+        if missing <= 0 { Ok(()) } else { Err(Some(missing)) }
+    }
+
+    /// All addresses; the first is the primary one.
+    pub(crate) fn addresses(&self) -> Vec<&str> {
+        if self.status.pod_ips.is_empty() {
+            return Some(self.status.pod_ip.as_str()).filter(|ip| !ip.is_empty()).into_iter().collect();
+        }
+        self.status.pod_ips.iter().map(|own| own.ip.as_str()).collect()
+    }
+
+    pub(crate) fn claim_keys(&self) -> impl Iterator<Item = ObjectKey> {
+        self.spec.volumes.iter().map(|volume| ObjectKey::namespaced(self.namespace(), volume.claim_name(self)))
+    }
+
+    /// An ephemeral volume refers only to a claim that this pod owns.
+    pub(crate) fn uses(&self, claim: &impl Projected) -> bool {
+        self.spec.volumes.iter().any(|volume| {
+            volume.claim_name(self) == claim.name()
+                && (volume.ephemeral.is_none() || claim.is_controlled_by(self.uid()))
+        })
+    }
+}
+
+impl PodSpec {
+    /// The ordinary containers and the sidecars.
+    pub(crate) fn long_running(&self) -> impl Iterator<Item = &Container> {
+        let sidecars = self.init_containers.iter().filter(|container| container.restart_policy == "Always");
+        self.containers.iter().chain(sidecars)
+    }
+}
+
+impl Volume {
+    /// The claim behind this volume of `pod`.
+    pub(crate) fn claim_name(&self, pod: &Pod) -> String {
+        match &self.persistent_volume_claim {
+            Some(source) => source.claim_name.clone(),
+            None => format!("{}-{}", pod.name(), self.name),
+        }
+    }
+}
+
+/// The node that an affinity requires by name, as a DaemonSet's pod does; empty if there is none.
+pub(crate) fn required_node(affinity: &Value) -> &str {
+    let terms = &affinity["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]["nodeSelectorTerms"];
+    let mut fields = terms.as_array().into_iter().flatten().filter_map(|term| term["matchFields"].as_array()).flatten();
+    let named = fields.find(|field| field["key"] == "metadata.name" && field["operator"] == "In");
+    named.and_then(|field| field["values"][0].as_str()).unwrap_or_default()
+}
+
+fn from_affinity<'de, D: Deserializer<'de>>(from: D) -> Result<Box<str>, D::Error> {
+    Ok(required_node(&Value::deserialize(from)?).into())
+}
+
+/// Nearly every pod has volumes, and few have claims: the others are not kept.
+fn with_claims<'de, D: Deserializer<'de>>(from: D) -> Result<Box<[Volume]>, D::Error> {
+    let mut volumes = Vec::<Volume>::deserialize(from)?;
+    volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+    Ok(volumes.into())
+}

@@ -1,0 +1,73 @@
+//! What the caller provides.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::metrics::Metrics;
+
+/// Upstream's default for [`Settings::node_grace`], and what nodes are built for.
+pub const DEFAULT_NODE_GRACE: Duration = Duration::from_secs(40);
+
+/// Gives the client that acts as `system:serviceaccount:kube-system:NAME`.
+pub type ClientFor = Arc<dyn Fn(&str) -> kube::Client + Send + Sync>;
+
+/// Whose token is wanted, and where it will be kept.
+#[derive(Debug)]
+pub struct Wanted<'a> {
+    pub namespace: &'a str,
+    pub secret: &'a str,
+    pub account: &'a str,
+    pub uid: &'a str,
+}
+
+/// Makes a token: the signing key stays with the caller.
+pub type Sign = Arc<dyn Fn(&Wanted<'_>) -> Result<String, String> + Send + Sync>;
+
+pub struct Settings {
+    pub(crate) client: kube::Client,
+    pub(crate) client_for: ClientFor,
+    pub(crate) sign_token: Sign,
+    pub(crate) metrics: Metrics,
+    pub(crate) cluster_ca_pem: String,
+    /// How old a node's last heartbeat may be.
+    pub node_grace: Duration,
+    /// For a federation hub: leaves out the controllers of workloads, endpoints, volumes and nodes.
+    pub is_hub: bool,
+    /// Leaves out the built-in storage class.
+    pub without_local_storage: bool,
+    /// Gives LoadBalancer Services the addresses of the nodes.
+    pub load_balancer_nodes: bool,
+    /// Replaces the pods of a zone as soon as all of its nodes are unreachable.
+    pub zone_failover: bool,
+}
+
+impl Settings {
+    /// `client` acts as `system:kube-controller-manager`, and lists and watches for all controllers. `cluster_ca_pem` is
+    /// the CA that pods are to trust.
+    pub fn new(
+        client: kube::Client,
+        client_for: ClientFor,
+        sign_token: Sign,
+        metrics: Metrics,
+        cluster_ca_pem: String,
+    ) -> Self {
+        Self {
+            client,
+            client_for,
+            sign_token,
+            metrics,
+            cluster_ca_pem,
+            node_grace: DEFAULT_NODE_GRACE,
+            is_hub: false,
+            without_local_storage: false,
+            load_balancer_nodes: false,
+            zone_failover: false,
+        }
+    }
+}
+
+impl std::fmt::Debug for Settings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Settings").field("node_grace", &self.node_grace).finish_non_exhaustive()
+    }
+}
