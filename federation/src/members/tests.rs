@@ -170,6 +170,21 @@ async fn an_account_in_an_unreachable_member_is_reported_and_revoked_when_the_me
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cluster_that_is_applied_again_with_its_secret_keeps_its_account() {
+    let fake = Fake::new(true);
+    let (members, _scope) = fake.lead().await;
+    pass(3).await;
+    fake.state().refusal = Some((0, "connection refused"));
+    members.remove("eu");
+    pass(30).await;
+    members.insert(json!({"metadata": {"name": "eu", "uid": "87654321-0"}, "spec": {"secretRef": {"name": "eu"}}}));
+    fake.state().refusal = None;
+    pass(120).await;
+    assert!(fake.state().is_bound);
+    assert!(!fake.state().events.iter().any(|event| event.starts_with("AccountRevoked")));
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_hub_stops_asking_a_former_member_that_has_no_account_or_has_revoked_it() {
     for (is_marked, code) in [(false, 503), (true, 401)] {
         let fake = Fake::new(is_marked);

@@ -3,15 +3,17 @@
 //!
 //! The Cluster and its Secret are gone by then, so only this leader's memory has a credential for the member.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::Backoff;
 use serde_json::{Value, json};
 
 use super::link::Link;
+use super::secret::{Origin, Stored};
 use super::{Members, account};
 use crate::client::{Client, Error, Severity, record_event};
-use crate::cluster::{self, API_VERSION, NAMESPACE};
+use crate::cluster::{self, API_VERSION, NAMESPACE, SECRETS};
 use crate::credentials::{REVOKED_REASON, account_binding};
 
 /// Longer than any `Retry-After` that is honoured.
@@ -49,7 +51,10 @@ pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, accou
                     Ok(())
                 };
             }
-            let withdrawn = if has_rejoined() { Ok(()) } else { (members.0.withdraw)(member.clone()).await };
+            // After so long the member may have joined another hub, whose imports look the same.
+            let is_long_gone = members.now() >= deadline + RETRY_LATE;
+            let withdrawn =
+                if has_rejoined() || is_long_gone { Ok(()) } else { (members.0.withdraw)(member.clone()).await };
             // A cluster that leaves right after joining does not serve the kinds.
             let withdrawn = withdrawn.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) });
             if let Some(account) = account.as_ref().filter(|_| withdrawn.is_ok() || is_late) {
@@ -81,11 +86,23 @@ pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, accou
 
 /// `quorate federation leave` waits for the Event.
 async fn revoke(members: &Members, link: &Link, member: &Client, account: &str) -> Result<(), Error> {
-    if account::revoke(member, account).await? {
+    if !is_used_again(members, account).await? && account::revoke(member, account).await? {
         let message = format!("the hub has revoked its ServiceAccount {NAMESPACE}/{account} in the member");
         record_event(&members.0.hub, &subject(link), Severity::Normal, REVOKED_REASON, &message).await;
     }
     Ok(())
+}
+
+/// A Cluster that was applied again with its old Secret has the same account.
+async fn is_used_again(members: &Members, account: &str) -> Result<bool, Error> {
+    let current = Arc::clone(&members.0.snapshot.borrow());
+    for secret in current.values().filter_map(|member| member.cluster.spec.secret_ref.as_ref()) {
+        let stored = members.0.hub.get(&SECRETS.path(NAMESPACE, &secret.name)).await?.as_ref().and_then(Stored::of);
+        if stored.is_some_and(|stored| matches!(stored.origin, Origin::Account(name) if name == account)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// For a user who deleted the Cluster with kubectl. The next leader has no credential with which to go on.
