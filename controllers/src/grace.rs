@@ -156,7 +156,7 @@ impl Grace {
 
 impl State {
     fn ledger(&mut self, cache: &Cache) -> &mut Ledger {
-        self.ledger.get_or_insert_with(|| Ledger::inherit(&probe::marks(cache)))
+        self.ledger.get_or_insert_with(|| probe::ledger(cache))
     }
 }
 

@@ -18,11 +18,15 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Reads `REVISION:SECONDS,…`. Skipping a malformed mark only delays a verdict.
-    pub(super) fn inherit(annotation: &str) -> Self {
+    /// Reads `REVISION:SECONDS,…`. Skipping a malformed mark only delays a verdict. A mark that is not older than the
+    /// revision at which it was `stored` comes from another cluster's backup, and would cover every object.
+    pub(super) fn inherit(annotation: &str, stored: u64) -> Self {
         let mark = |text: &str| {
             let (revision, seconds) = text.split_once(':')?;
-            Some((revision.parse().ok()?, -i64::from(seconds.parse::<u32>().ok()?)))
+            Some((
+                revision.parse().ok().filter(|revision| *revision < stored)?,
+                -i64::from(seconds.parse::<u32>().ok()?),
+            ))
         };
         Self { marks: annotation.split(',').filter_map(mark).take(MARKS_MAX).collect(), wants_mark: false }
     }
@@ -72,7 +76,7 @@ mod tests {
 
     #[test]
     fn an_object_inherits_the_time_of_the_first_mark_that_is_not_older() {
-        let mut ledger = Ledger::inherit("10:100,nonsense,20:40");
+        let mut ledger = Ledger::inherit("10:100,nonsense,20:40,9000:5000", 25);
         let now = Duration::from_secs(5);
         let counted = [9, 10, 11, 21].map(|revision| ledger.counted_since(revision, now).as_secs());
         assert_eq!(counted, [105, 105, 45, 0]);

@@ -8,7 +8,7 @@ use quorate_env::Clock;
 use serde_json::{Value, json};
 
 use super::ANSWER_LIMIT;
-use super::ledger::ANNOTATION;
+use super::ledger::{ANNOTATION, Ledger};
 use crate::informer::{Cache, Effect, Write, parse_revision};
 use crate::kind::Kind;
 use crate::objects::{Lease, Projected};
@@ -26,9 +26,10 @@ pub(super) fn limit(late: Duration) -> Duration {
 }
 
 /// The ledger as the last probe stored it.
-pub(super) fn marks(cache: &Cache) -> String {
-    let lease = cache.leases.find(NAMESPACE, NAME);
-    lease.and_then(|lease| lease.metadata.annotations.as_ref()?.get(ANNOTATION).cloned()).unwrap_or_default()
+pub(super) fn ledger(cache: &Cache) -> Ledger {
+    let Some(lease) = cache.leases.find(NAMESPACE, NAME) else { return Ledger::default() };
+    let marks = lease.annotations().get(ANNOTATION).map_or("", String::as_str);
+    Ledger::inherit(marks, parse_revision(lease.resource_version()))
 }
 
 /// Renews the probe's Lease, waits until the cache shows it, and returns its revision. The error says which step failed.
