@@ -56,7 +56,7 @@ impl Reader {
             match next {
                 Ok((event, span)) => reader.event(&event, span.start.line(), span.start.byte_offset(), text)?,
                 Err(error) => {
-                    reader.fail(error.marker().line(), Cause::Syntax(error.info().to_string()));
+                    reader.fail(error.marker().line(), Cause::Syntax(error.info()));
                     break;
                 }
             }

@@ -132,7 +132,7 @@ impl Error {
     }
 
     /// [`Error::delay`], plus up to a fifth of it at random.
-    pub fn jittered_delay(&self, env: &Env) -> Duration {
+    pub(crate) fn jittered_delay(&self, env: &Env) -> Duration {
         let delay = self.delay();
         if delay.is_zero() { delay } else { env.random.jitter(delay, JITTER) }
     }
