@@ -137,7 +137,7 @@ impl Error {
         if delay.is_zero() { delay } else { env.random.jitter(delay, JITTER) }
     }
 
-    /// Returns the error after [`Error::jittered_delay`].
+    /// Returns the error after the delay that it asks for, with jitter.
     pub async fn wait(self, env: &Env) -> Self {
         let delay = self.jittered_delay(env);
         if !delay.is_zero() {
