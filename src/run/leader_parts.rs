@@ -11,7 +11,7 @@ use quorate_federation::{hub, member};
 use quorate_raft_store::Store;
 use quorate_scheduler::tenancy;
 
-use crate::flags::cli::{ApiFlags, LoadBalancer, Part};
+use crate::flags::commands::{ApiFlags, LoadBalancer, Part, is_without};
 use crate::process::shutdown;
 use crate::run::control_plane;
 use crate::run::hub_routes::HubRoutes;
@@ -49,12 +49,14 @@ impl LeaderParts {
 struct Parts {
     server: Server,
     scheduler: Option<quorate_scheduler::metrics::Metrics>,
-    scheduling: quorate_scheduler::Options,
+    profiles: Vec<quorate_scheduler::profile::Profile>,
     controllers: Option<quorate_controllers::metrics::Metrics>,
     cluster_ca_pem: String,
     /// Present on a hub.
     hub: Option<HubRoutes>,
-    options: quorate_controllers::Options,
+    without_local_storage: bool,
+    load_balancer_nodes: bool,
+    zone_failover: bool,
     env: Env,
 }
 
@@ -66,16 +68,10 @@ pub(crate) fn start(
     metrics: &prometheus::Registry,
     env: &Env,
 ) -> anyhow::Result<LeaderParts> {
-    let with = |part| !control_plane::is_without(&flags.without, part);
-    let mut options = quorate_controllers::Options::default();
-    options.without_local_storage = !with(Part::LocalStorage);
-    options.load_balancer_nodes = flags.load_balancer == LoadBalancer::Nodes;
-    options.zone_failover = flags.zone_failover;
-    let mut scheduling = quorate_scheduler::Options::default();
-    (scheduling.profiles, scheduling.own_thread) = (crate::flags::scheduler::profiles(flags)?, true);
+    let with = |part| !is_without(&flags.without, part);
     let parts = Parts {
         server: server.clone(),
-        scheduling,
+        profiles: crate::flags::scheduler::profiles(flags)?,
         scheduler: (with(Part::Scheduler) && !flags.hub)
             .then(|| quorate_scheduler::metrics::Metrics::register(metrics))
             .transpose()?,
@@ -84,7 +80,9 @@ pub(crate) fn start(
             .transpose()?,
         cluster_ca_pem: pki.cluster().pem().to_owned(),
         hub: flags.hub.then(|| HubRoutes::mount(server, pki)).transpose()?,
-        options,
+        without_local_storage: !with(Part::LocalStorage),
+        load_balancer_nodes: flags.load_balancer == LoadBalancer::Nodes,
+        zone_failover: flags.zone_failover,
         env: env.clone(),
     };
     let scope = Scope::root("leader");
@@ -152,36 +150,30 @@ impl Parts {
     fn start(&self, fence: &Fence, scope: &Scope) {
         let link = self.start_tenancy(fence, scope);
         if let Some(metrics) = self.scheduler.clone() {
-            let config = quorate_scheduler::Config {
-                client: client(&self.server, Identity::new(SCHEDULER_USER, &[]).authenticated(), fence),
-                scheduler_name: quorate_scheduler::profile::DEFAULT_NAME.to_owned(),
-                metrics,
-            };
+            let identity = Identity::new(SCHEDULER_USER, &[]).authenticated();
+            let mut settings = quorate_scheduler::Settings::new(client(&self.server, identity, fence), metrics);
+            (settings.profiles, settings.own_thread, settings.link) = (self.profiles.clone(), true, link);
             let part = scope.child("scheduler");
-            let mut options = self.scheduling.clone();
-            options.link = link;
-            scope.spawn_lasting("scheduler", quorate_scheduler::run_with(config, options, self.env.clone(), part));
+            scope.spawn_lasting("scheduler", quorate_scheduler::serve(settings, self.env.clone(), part));
         }
         if let Some(metrics) = self.controllers.clone() {
             let (server, own_fence) = (self.server.clone(), fence.clone());
             let signer = server.clone();
-            let config = quorate_controllers::Config {
-                client: client(&self.server, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
-                client_for: Arc::new(move |name| client(&server, Identity::controller(name), &own_fence)),
-                sign_token: Arc::new(move |of| legacy::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
+            let mut settings = quorate_controllers::Settings::new(
+                client(&self.server, Identity::new(CONTROLLERS_USER, &[]).authenticated(), fence),
+                Arc::new(move |name| client(&server, Identity::controller(name), &own_fence)),
+                Arc::new(move |of| legacy::issue(&signer, of.namespace, of.secret, of.account, of.uid)),
                 metrics,
-                cluster_ca_pem: self.cluster_ca_pem.clone(),
-                node_grace: quorate_controllers::DEFAULT_NODE_GRACE,
-            };
+                self.cluster_ca_pem.clone(),
+            );
+            settings.is_hub = self.hub.is_some();
+            settings.without_local_storage = self.without_local_storage;
+            settings.load_balancer_nodes = self.load_balancer_nodes;
+            settings.zone_failover = self.zone_failover;
             let part = scope.child("controllers");
             quorate_apiserver::signers::start(&self.server, fence, &part);
             legacy::cleaner::start(&self.server, fence, &part);
-            let run = if self.hub.is_some() {
-                quorate_controllers::run_on_hub(config, self.env.clone(), part)
-            } else {
-                quorate_controllers::run_with(config, &self.options, self.env.clone(), part)
-            };
-            scope.spawn_lasting("controllers", run);
+            scope.spawn_lasting("controllers", quorate_controllers::run_controllers(settings, self.env.clone(), part));
         }
         self.start_federation(fence, scope);
     }
@@ -192,10 +184,9 @@ impl Parts {
             return None;
         }
         let client = client(&self.server, Identity::new(TENANCY_USER, &[]).authenticated(), fence);
-        let names = self.scheduling.profiles.iter().map(|profile| profile.name.clone()).collect();
+        let names = self.profiles.iter().map(|profile| profile.name.clone()).collect();
         let mut config = tenancy::Config::new(client, names, tenancy::Link::default());
-        config.packing =
-            self.scheduling.profiles.iter().filter(|own| own.packs()).map(|own| own.name.clone()).collect();
+        config.packing = self.profiles.iter().filter(|own| own.packs()).map(|own| own.name.clone()).collect();
         let link = config.link.clone();
         scope.spawn_lasting("tenancy", tenancy::run(config, self.env.clone(), scope.child("tenancy")));
         Some(link)

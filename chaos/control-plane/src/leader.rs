@@ -106,41 +106,38 @@ impl Term {
         let Self { parts, scope, env, .. } = self;
         let config =
             tenancy::Config::new(self.user(TENANCY_USER, &[]), vec![DEFAULT_NAME.to_owned()], tenancy::Link::default());
-        let mut options = quorate_scheduler::Options::default();
-        options.link = Some(config.link.clone());
+        let metrics = parts.scheduler_metrics.clone();
+        let mut settings = quorate_scheduler::Settings::new(self.user(SCHEDULER_USER, &[]), metrics);
+        settings.link = Some(config.link.clone());
         scope.spawn_lasting("tenancy", tenancy::run(config, env.clone(), scope.child("tenancy")));
-        let config = quorate_scheduler::Config {
-            client: self.user(SCHEDULER_USER, &[]),
-            scheduler_name: DEFAULT_NAME.to_owned(),
-            metrics: parts.scheduler_metrics.clone(),
-        };
-        let scheduler = quorate_scheduler::run_with(config, options, env.clone(), scope.child("scheduler"));
+        let scheduler = quorate_scheduler::serve(settings, env.clone(), scope.child("scheduler"));
         scope.spawn_lasting("scheduler", scheduler);
-        let controllers = quorate_controllers::run(self.controllers(), env.clone(), scope.child("controllers"));
-        scope.spawn_lasting("controllers", controllers);
+        self.start_controllers(false);
         let config = member::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
         scope.spawn_lasting("federation", member::run(config, env.clone(), scope.child("federation")));
     }
 
     fn start_hub(&self, connect: Connect) {
         let Self { scope, env, .. } = self;
-        let controllers = quorate_controllers::run_on_hub(self.controllers(), env.clone(), scope.child("controllers"));
-        scope.spawn_lasting("controllers", controllers);
+        self.start_controllers(true);
         let mut config = hub::Config::new(self.user(FEDERATION_USER, &[MASTERS]));
         config.connect = connect;
         scope.spawn_lasting("federation", hub::run(config, env.clone(), scope.child("federation")));
     }
 
-    fn controllers(&self) -> quorate_controllers::Config {
+    fn start_controllers(&self, is_hub: bool) {
         let term = self.clone();
-        quorate_controllers::Config {
-            client: self.user(CONTROLLERS_USER, &[]),
-            client_for: Arc::new(move |name| term.client(Identity::controller(name))),
-            sign_token: Arc::new(|_| Err("a simulated cluster has no signing key".to_owned())),
-            metrics: self.parts.controller_metrics.clone(),
-            cluster_ca_pem: "simulated".to_owned(),
-            node_grace: NODE_GRACE,
-        }
+        let mut settings = quorate_controllers::Settings::new(
+            self.user(CONTROLLERS_USER, &[]),
+            Arc::new(move |name| term.client(Identity::controller(name))),
+            Arc::new(|_| Err("a simulated cluster has no signing key".to_owned())),
+            self.parts.controller_metrics.clone(),
+            "simulated".to_owned(),
+        );
+        (settings.node_grace, settings.is_hub) = (NODE_GRACE, is_hub);
+        let scope = self.scope.child("controllers");
+        let controllers = quorate_controllers::run_controllers(settings, self.env.clone(), scope);
+        self.scope.spawn_lasting("controllers", controllers);
     }
 
     fn user(&self, name: &str, groups: &[&str]) -> kube::Client {
