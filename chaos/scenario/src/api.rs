@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use http::{Method, Request, header};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use quorate_env::Clock;
+use quorate_env::Env;
 use quorate_lab::await_until::await_uninterrupted;
+use quorate_reflector::client::{Client, Error, Pages, Request, items};
 use serde_json::Value;
 use tokio::runtime::Handle;
 
@@ -18,75 +17,36 @@ pub(crate) const STATUS_PATH: &str = "/quorate/v1/status";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DEADLINE: Duration = Duration::from_secs(30);
 const PAGE_SIZE: usize = 500;
-const MAX_PAGES: usize = 10_000;
 const MAX_MESSAGE_CHARS: usize = 300;
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
+/// A failed request, as reports show it: with its HTTP status, and cut short.
 #[derive(Debug, Clone)]
-pub(crate) struct Call {
-    method: Method,
-    path: String,
-    content_type: &'static str,
-    body: Vec<u8>,
-    timeout: Duration,
-}
-
-impl Call {
-    fn new(method: Method, path: &str, content_type: &'static str, body: Option<&Value>) -> Self {
-        let body = body.map(|body| body.to_string().into_bytes()).unwrap_or_default();
-        Self { method, path: path.to_owned(), content_type, body, timeout: REQUEST_TIMEOUT }
-    }
-
-    pub(crate) fn get(path: &str) -> Self {
-        Self::new(Method::GET, path, "application/json", None)
-    }
-
-    pub(crate) fn post(path: &str, body: &Value) -> Self {
-        Self::new(Method::POST, path, "application/json", Some(body))
-    }
-
-    pub(crate) fn delete(path: &str, options: &Value) -> Self {
-        Self::new(Method::DELETE, path, "application/json", Some(options))
-    }
-
-    pub(crate) fn merge(path: &str, patch: &Value) -> Self {
-        Self::new(Method::PATCH, path, "application/merge-patch+json", Some(patch))
-    }
-
-    pub(crate) fn apply(path: &str, object: &Value) -> Self {
-        let path = format!("{path}?fieldManager=quorate-chaos&force=true&fieldValidation=Strict");
-        Self::new(Method::PATCH, &path, "application/apply-patch+yaml", Some(object))
-    }
-
-    pub(crate) fn timeout(self, timeout: Duration) -> Self {
-        Self { timeout, ..self }
-    }
-}
-
-#[derive(Debug, Clone)]
-pub(crate) struct Failure {
-    /// The HTTP status; none if there was no answer.
-    pub(crate) code: Option<u16>,
-    message: String,
-}
+pub(crate) struct Failure(Error);
 
 impl Failure {
-    pub(crate) fn is_transient(&self) -> bool {
-        self.code.is_none_or(|code| code >= 500)
+    pub(crate) fn code(&self) -> Option<u16> {
+        self.0.code()
+    }
+
+    /// A member that throttles a request has answered it, so a scenario sees the 429.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.0.is_transient() && !self.0.is_throttled()
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.code.map_or(Ok(()), |code| write!(out, "HTTP {code}: "))?;
-        out.write_str(&self.message)
+        match self.code() {
+            Some(code) => write!(out, "HTTP {code}: {:.MAX_MESSAGE_CHARS$}", self.0.message()),
+            None => out.write_str(self.0.message()),
+        }
     }
 }
 
 impl std::error::Error for Failure {}
 
 pub(crate) struct Api {
-    clients: Vec<kube::Client>,
+    clients: Vec<Client>,
     /// That of the first member.
     config: kube::Config,
     current: AtomicUsize,
@@ -110,7 +70,7 @@ impl Api {
         let client = |mut config: kube::Config| {
             // A hidden retry would hide an outage.
             config.default_retry = false;
-            kube::Client::try_from(config)
+            kube::Client::try_from(config).map(|client| Client::new(client, Env::real()).with_timeout(REQUEST_TIMEOUT))
         };
         let clients = configs.into_iter().map(client).collect::<Result<_, _>>()?;
         Ok(Self { clients, config, current: AtomicUsize::new(0), handle: handle.clone() })
@@ -139,38 +99,21 @@ impl Api {
     }
 
     pub(crate) fn client(&self) -> kube::Client {
-        self.clients[self.current.load(Ordering::Relaxed)].clone()
+        self.clients[self.current.load(Ordering::Relaxed)].kube().clone()
     }
 
-    /// One attempt at one member; returns the response's headers and body.
-    pub(crate) fn exchange(&self, member: usize, call: &Call) -> Result<http::Response<String>, Failure> {
-        let exchange = async {
-            let request =
-                Request::builder().method(&call.method).uri(&call.path).header(header::CONTENT_TYPE, call.content_type);
-            let (head, body) = self.clients[member].send(request.body(call.body.clone().into())?).await?.into_parts();
-            anyhow::Ok(http::Response::from_parts(
-                head,
-                String::from_utf8_lossy(&body.collect_bytes().await?).into_owned(),
-            ))
-        };
-        let response = match self.handle.block_on(Clock::real().timeout(call.timeout, exchange)) {
-            Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(Failure { code: None, message: error.root_cause().to_string() }),
-            Err(_) => return Err(Failure { code: None, message: format!("no answer within {:?}", call.timeout) }),
-        };
-        if response.status().is_success() {
-            return Ok(response);
-        }
-        let status: Value = serde_json::from_str(response.body()).unwrap_or_default();
-        let message = status["message"].as_str().unwrap_or(response.body()).chars().take(MAX_MESSAGE_CHARS).collect();
-        Err(Failure { code: Some(response.status().as_u16()), message })
+    /// One attempt at one member; returns the response's body. It does not wait for Retry-After, which would distort
+    /// the measured length of an outage.
+    pub(crate) fn exchange(&self, member: usize, request: &Request) -> Result<String, Failure> {
+        let response = self.handle.block_on(self.clients[member].exchange(request)).map_err(Failure)?;
+        Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
     /// One attempt at the current member; after a failure the next member is the current one.
-    pub(crate) fn send(&self, call: &Call) -> Result<String, Failure> {
+    pub(crate) fn send(&self, call: &Request) -> Result<String, Failure> {
         let member = self.current.load(Ordering::Relaxed);
-        self.exchange(member, call).map(http::Response::into_body).inspect_err(|failure| {
-            if failure.is_transient() {
+        self.exchange(member, call).inspect_err(|failure| {
+            if failure.is_outage() {
                 let next = (member + 1) % self.clients.len();
                 let _moved_by_another =
                     self.current.compare_exchange(member, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -178,22 +121,21 @@ impl Api {
         })
     }
 
-    pub(crate) fn json(&self, call: &Call) -> Result<Value, Failure> {
+    pub(crate) fn json(&self, call: &Request) -> Result<Value, Failure> {
         self.send(call).map(|body| serde_json::from_str(&body).unwrap_or_default())
     }
 
     pub(crate) fn get(&self, path: &str) -> Result<Value, Failure> {
-        self.json(&Call::get(path))
+        self.json(&Request::get(path))
     }
 
     /// Repeats a request until a member answers it. An interruption does not end this: cleaning up needs it.
-    pub(crate) fn retry(&self, call: &Call) -> Result<Value, Failure> {
-        let answered =
-            await_uninterrupted(&format!("{} {}", call.method, call.path), RETRY_DEADLINE, || match self.json(call) {
-                Err(failure) if failure.is_transient() => Err(failure.into()),
-                outcome => Ok(Some(outcome)),
-            });
-        answered.unwrap_or_else(|error| Err(Failure { code: None, message: error.to_string() }))
+    pub(crate) fn retry(&self, call: &Request) -> Result<Value, Failure> {
+        let answered = await_uninterrupted(&call.to_string(), RETRY_DEADLINE, || match self.json(call) {
+            Err(failure) if failure.is_outage() => Err(failure.into()),
+            outcome => Ok(Some(outcome)),
+        });
+        answered.unwrap_or_else(|error| Err(Failure(Error::NoAnswer(error.to_string()))))
     }
 
     /// All objects at `path` that match a label selector, with retries.
@@ -205,39 +147,18 @@ impl Api {
 pub(crate) fn pages(
     path: &str,
     selector: &str,
-    fetch: impl Fn(Call) -> Result<Value, Failure>,
+    fetch: impl Fn(Request) -> Result<Value, Failure>,
 ) -> Result<Vec<Value>, Failure> {
-    let (mut all, mut token) = (Vec::new(), String::new());
-    for _ in 0..MAX_PAGES {
-        let page = fetch(Call::get(&format!(
-            "{path}?limit={PAGE_SIZE}&labelSelector={}&continue={}",
-            escape(selector),
-            escape(&token)
-        )))?;
-        all.extend_from_slice(items(&page, "/items"));
-        text(&page, "/metadata/continue").clone_into(&mut token);
-        if token.is_empty() {
-            return Ok(all);
-        }
+    let (mut all, mut pages) = (Vec::new(), Pages::new(path, selector, PAGE_SIZE));
+    while let Some(request) = pages.request() {
+        all.extend(pages.advance(fetch(request)?).map_err(Failure)?);
     }
-    Err(Failure { code: None, message: format!("{path} has more than {MAX_PAGES} pages") })
+    Ok(all)
 }
 
 /// Turns the failure with this status, which means that nothing is left to do, into a success.
 pub(crate) fn tolerate(code: u16, outcome: Result<Value, Failure>) -> Result<(), Failure> {
-    outcome.map(drop).or_else(|failure| if failure.code == Some(code) { Ok(()) } else { Err(failure) })
-}
-
-pub(crate) fn escape(part: &str) -> String {
-    utf8_percent_encode(part, ESCAPED).to_string()
-}
-
-pub(crate) fn text<'a>(value: &'a Value, pointer: &str) -> &'a str {
-    value.pointer(pointer).and_then(Value::as_str).unwrap_or_default()
-}
-
-pub(crate) fn items<'a>(value: &'a Value, pointer: &str) -> &'a [Value] {
-    value.pointer(pointer).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+    outcome.map(drop).or_else(|failure| if failure.code() == Some(code) { Ok(()) } else { Err(failure) })
 }
 
 pub(crate) fn is_ready(object: &Value) -> bool {

@@ -10,9 +10,10 @@ use quorate_lab::clock::ProcessClock;
 use quorate_lab::interrupt;
 use quorate_lab::process::run_words;
 use quorate_lab::programs::{on_path, quorate_binary};
+use quorate_reflector::client::Request;
 use tokio::runtime::Runtime;
 
-use crate::api::{self, Api, Call};
+use crate::api::{self, Api};
 use crate::existing::{self, Leftovers};
 use crate::fault::pods;
 use crate::report::{self, Report};
@@ -168,7 +169,7 @@ impl ScenarioFlags {
         let world = World::new(scenario, run_id, &apis, None);
         for name in scenario.namespace_names() {
             let found = apis[0].get(&format!("/api/v1/namespaces/{name}"));
-            let is_missing = found.is_err_and(|failure| failure.code == Some(404));
+            let is_missing = found.is_err_and(|failure| failure.code() == Some(404));
             ensure!(!is_missing, "{}: the cluster has no namespace {name:?}; check `namespaces`", self.place(1));
         }
         for (line, selector) in validate::selectors::selectors(scenario) {
@@ -239,7 +240,7 @@ fn connect(kubeconfig: &Path, context: Option<&str>, runtime: &Runtime) -> Resul
     let config = api::config(kubeconfig, context, runtime.handle())?;
     let server = config.cluster_url.to_string();
     let api = Api::new(vec![config], runtime.handle())?;
-    api.send(&Call::get("/version"))
+    api.send(&Request::get("/version"))
         .with_context(|| format!("cannot reach {server}; check --kubeconfig and --context"))?;
     Ok((api, server))
 }

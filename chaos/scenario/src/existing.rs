@@ -4,9 +4,10 @@ use std::io::BufRead;
 
 use anyhow::{Result, ensure};
 use quorate_env::answer;
+use quorate_reflector::client::{Request, escape, text};
 use serde_json::json;
 
-use crate::api::{Api, Call, escape, text, tolerate};
+use crate::api::{Api, tolerate};
 use crate::fault::{drain, isolate, leadership, pods};
 use crate::load::config_maps;
 use crate::spec::step::{Action, Fault};
@@ -62,7 +63,10 @@ pub(crate) fn clean(api: &Api, run_id: Option<&str>, namespaces: &[&str], wanted
         let found = find("/apis/networking.k8s.io/v1/networkpolicies", isolate::policies)?;
         let removed = found.iter().map(|policy| {
             let (namespace, name) = (text(policy, "/metadata/namespace"), text(policy, "/metadata/name"));
-            tolerate(404, api.retry(&Call::delete(&format!("{}/{name}", isolate::policies(namespace)), &json!({}))))?;
+            tolerate(
+                404,
+                api.retry(&Request::delete(&format!("{}/{name}", isolate::policies(namespace)), &json!({}))),
+            )?;
             Ok(format!("deleted NetworkPolicy {namespace}/{name}"))
         });
         removed.collect()
@@ -77,7 +81,7 @@ pub(crate) fn clean(api: &Api, run_id: Option<&str>, namespaces: &[&str], wanted
         for object in &found {
             let path =
                 format!("{}/{}", config_maps(text(object, "/metadata/namespace")), text(object, "/metadata/name"));
-            tolerate(404, api.retry(&Call::delete(&path, &json!({}))))?;
+            tolerate(404, api.retry(&Request::delete(&path, &json!({}))))?;
         }
         Ok((!found.is_empty()).then(|| format!("deleted ConfigMaps: {}", found.len())).into_iter().collect())
     };

@@ -7,9 +7,9 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use quorate_lab::process::run;
 use quorate_lab::programs::cache_dir;
+use quorate_reflector::client::{items, text};
 use serde_json::Value;
 
-use crate::api::{items, text};
 use crate::manifests::Manifest;
 
 /// The image of the ready scenarios, which `images/build` makes.

@@ -10,10 +10,11 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::AttachParams;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Clock;
+use quorate_reflector::client::{self, escape, text};
 use serde_json::json;
 
 use self::socket::Client;
-use crate::api::{Api, Call, escape, text};
+use crate::api::Api;
 use crate::observe::{matches, ready_pods};
 use crate::recording::{LostWrite, Request, Writes};
 use crate::spec::load::{Load, Probe};
@@ -85,7 +86,7 @@ impl Sender<'_> {
                     Some((name, namespace)) => {
                         let (name, namespace) = (escape(name), escape(namespace));
                         let proxy = format!("/api/v1/namespaces/{namespace}/services/{name}:{}/proxy{path}", to.port);
-                        self.api.send(&Call::get(&proxy).timeout(timeout))?
+                        self.api.send(&client::Request::get(&proxy).timeout(timeout))?
                     }
                     None => self.on_a_node(number, |client| client.get(to, path, &self.api.handle))?,
                 };
@@ -134,7 +135,8 @@ impl Sender<'_> {
     fn write(&self, number: usize, each_member: bool) -> Result<()> {
         let name = format!("chaos-{}-{}-{number}", self.world.run_id, self.index);
         let object = json!({"metadata": {"name": name, "labels": {RUN_LABEL: self.world.run_id}}});
-        let call = Call::post(&config_maps(self.world.scenario.namespace()), &object).timeout(self.load.timeout);
+        let call =
+            client::Request::post(&config_maps(self.world.scenario.namespace()), &object).timeout(self.load.timeout);
         if each_member {
             self.api.exchange(number % self.api.members(), &call)?;
         } else {

@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use quorate_api::codec::{FieldValidation, yaml};
 use quorate_lab::await_until::await_until;
+use quorate_reflector::client::{Request, escape, items, text};
 use serde_json::Value;
 
-use crate::api::{Api, Call, escape, items, text};
+use crate::api::Api;
 use crate::spec::read_text;
 
 /// A CustomResourceDefinition, or a hub's own kinds, take a moment to be served.
@@ -101,10 +102,11 @@ pub(crate) fn deploy(manifests: &[Manifest], api: &Api, namespace: &str, deadlin
     let mut paths = Vec::new();
     for manifest in manifests {
         let path = manifest.path(api, namespace).with_context(|| manifest.title())?;
-        let call = Call::apply(&path, &manifest.object);
+        let call = Request::apply(&path, "quorate-chaos", &manifest.object).query("fieldValidation", "Strict");
         // Server-side apply answers a value of the wrong type with 500, which no retry cures.
-        let applied =
-            api.json(&call).or_else(|failure| if failure.code == Some(500) { Err(failure) } else { api.retry(&call) });
+        let applied = api
+            .json(&call)
+            .or_else(|failure| if failure.code() == Some(500) { Err(failure) } else { api.retry(&call) });
         applied.with_context(|| manifest.title())?;
         paths.push(path);
     }

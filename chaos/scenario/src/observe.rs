@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use quorate_api::selector::LabelSelector;
 use quorate_env::Clock;
+use quorate_reflector::client::{Request, items, text};
 use serde_json::Value;
 
-use crate::api::{self, Call, STATUS_PATH, is_ready, items, text};
+use crate::api::{self, STATUS_PATH, is_ready};
 use crate::recording::{Lane, Leadership, State, note_change};
 use crate::spec::expectation::Expectation;
 use crate::spec::topology::Role;
@@ -93,7 +94,7 @@ fn sample_status(world: &World<'_>) {
 }
 
 fn list(world: &World<'_>, cluster: usize, path: &str) -> Option<Vec<Value>> {
-    api::pages(path, "", |call: Call| world.apis[cluster].json(&call.timeout(LIST_TIMEOUT))).ok()
+    api::pages(path, "", |call: Request| world.apis[cluster].json(&call.timeout(LIST_TIMEOUT))).ok()
 }
 
 fn sample_nodes(world: &World<'_>, cluster: usize) {

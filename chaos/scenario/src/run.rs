@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use quorate_lab::interrupt;
+use quorate_reflector::client::{items, text};
 use tokio::runtime::Runtime;
 
-use crate::api::{items, text};
 use crate::existing::{self, Leftovers};
 use crate::halt::Guard;
 use crate::manifests::{self, Manifest};

@@ -14,11 +14,12 @@ use quorate_lab::disk::{self, Disk};
 use quorate_lab::lab::{self, Lab};
 use quorate_lab::process::run;
 use quorate_lab::router::Router;
+use quorate_reflector::client::{Request, text};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 
 pub(crate) use self::machine::{Avoided, Machine};
-use crate::api::{self, Api, Call, STATUS_PATH, is_ready, text, tolerate};
+use crate::api::{self, Api, STATUS_PATH, is_ready, tolerate};
 use crate::spec::Scenario;
 use crate::spec::step::{Action, faults};
 use crate::spec::topology::{Role, Topology};
@@ -108,7 +109,7 @@ impl Testbed {
         }
         // The clients of an exported Service need its namespace in their own cluster, too.
         for (api, name) in apis.iter().flat_map(|api| namespaces.iter().map(move |name| (api, name))) {
-            tolerate(409, api.retry(&Call::post("/api/v1/namespaces", &json!({"metadata": {"name": name}}))))?;
+            tolerate(409, api.retry(&Request::post("/api/v1/namespaces", &json!({"metadata": {"name": name}}))))?;
         }
         for (cluster, name) in self.topology.clusters.iter().enumerate().skip(1) {
             say(format_args!("joining cluster {name} to the hub"));
@@ -204,7 +205,7 @@ impl Testbed {
                 return Ok(Some(Err(anyhow!("{} has exited:\n{}", spec.name, machine.log_tail()))));
             }
             if spec.role == Role::Member {
-                api.exchange(self.position(index), &Call::get("/readyz").timeout(STATUS_TIMEOUT))?;
+                api.exchange(self.position(index), &Request::get("/readyz").timeout(STATUS_TIMEOUT))?;
             } else {
                 // After a short outage the Ready condition is still the old one; a renewed Lease is not.
                 ensure!(self.lease_renewal(index, apis)? >= machine.launched(), "its Lease is not renewed");
@@ -228,9 +229,9 @@ impl Testbed {
 
     /// The member's own view of its cluster.
     pub(crate) fn status(&self, member: usize, apis: &[Api]) -> Result<Value> {
-        let call = Call::get(STATUS_PATH).timeout(STATUS_TIMEOUT);
+        let call = Request::get(STATUS_PATH).timeout(STATUS_TIMEOUT);
         let response = apis[self.topology.machines[member].cluster].exchange(self.position(member), &call)?;
-        Ok(serde_json::from_str(response.body())?)
+        Ok(serde_json::from_str(&response)?)
     }
 
     /// The member that a majority reports as its leader.

@@ -5,10 +5,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use quorate_env::Clock;
 use quorate_lab::await_until::await_until;
+use quorate_reflector::client::{Request, text};
 use serde_json::json;
 
 use super::{Injection, on_each};
-use crate::api::{Call, Failure, text};
+use crate::api::Failure;
 use crate::load::config_maps;
 use crate::spec::topology::Role;
 use crate::world::World;
@@ -40,7 +41,7 @@ fn await_jump(world: &World<'_>, index: usize, seconds: i64) -> Result<String> {
     let before = shown_time(world, index).ok();
     let what = format!("{} to show the new time", world.testbed()?.machines[index].name);
     await_until(&what, EVIDENCE_DEADLINE, || match shown_time(world, index) {
-        Err(error) if error.downcast_ref::<Failure>().is_some_and(|failure| failure.code == Some(401)) => {
+        Err(error) if error.downcast_ref::<Failure>().is_some_and(|failure| failure.code() == Some(401)) => {
             Ok(Some("it rejected a valid client certificate".to_owned()))
         }
         shown => {
@@ -60,8 +61,8 @@ fn shown_time(world: &World<'_>, index: usize) -> Result<i64> {
     }
     // Not the Date header: the HTTP server caches it, and never moves it backwards.
     let path = format!("{}?dryRun=All", config_maps(world.scenario.namespace()));
-    let call = Call::post(&path, &json!({"metadata": {"generateName": "clock-"}}));
+    let call = Request::post(&path, &json!({"metadata": {"generateName": "clock-"}}));
     let response = world.apis[testbed.topology.machines[index].cluster].exchange(testbed.position(index), &call)?;
-    let object = serde_json::from_str(response.body())?;
+    let object = serde_json::from_str(&response)?;
     Ok(text(&object, "/metadata/creationTimestamp").parse::<jiff::Timestamp>()?.as_second())
 }

@@ -1,10 +1,11 @@
 //! Cordons nodes and evicts the scenario's pods from them. A cordon carries the run's label, so that it can be found again.
 
 use anyhow::{Context, Result, bail, ensure};
+use quorate_reflector::client::{Request, text};
 use serde_json::{Value, json};
 
 use super::{Injection, pods};
-use crate::api::{Api, Call, text};
+use crate::api::Api;
 use crate::observe::{ZONE_LABEL, is_owned_by};
 use crate::spec::target::Target;
 use crate::world::{RUN_LABEL, World};
@@ -70,13 +71,13 @@ pub(super) fn while_drained(
 fn cordon(api: &Api, name: &str, run_id: &str) -> Result<bool> {
     let path = format!("{NODES}/{name}");
     for _ in 0..MAX_CORDON_ATTEMPTS {
-        let node = api.retry(&Call::get(&path))?;
+        let node = api.retry(&Request::get(&path))?;
         if node["spec"]["unschedulable"] == true {
             return Ok(node["metadata"]["labels"][RUN_LABEL] == run_id);
         }
         let metadata = json!({"resourceVersion": node["metadata"]["resourceVersion"], "labels": {RUN_LABEL: run_id}});
-        match api.retry(&Call::merge(&path, &json!({"metadata": metadata, "spec": {"unschedulable": true}}))) {
-            Err(failure) if failure.code == Some(409) => {}
+        match api.retry(&Request::merge_patch(&path, &json!({"metadata": metadata, "spec": {"unschedulable": true}}))) {
+            Err(failure) if failure.code() == Some(409) => {}
             outcome => return Ok(outcome.map(|_| true)?),
         }
     }
@@ -85,5 +86,7 @@ fn cordon(api: &Api, name: &str, run_id: &str) -> Result<bool> {
 
 pub(crate) fn uncordon(api: &Api, name: &str) -> Result<()> {
     let patch = json!({"metadata": {"labels": {RUN_LABEL: Value::Null}}, "spec": {"unschedulable": Value::Null}});
-    api.retry(&Call::merge(&format!("{NODES}/{name}"), &patch)).map(drop).with_context(|| format!("uncordon {name}"))
+    api.retry(&Request::merge_patch(&format!("{NODES}/{name}"), &patch))
+        .map(drop)
+        .with_context(|| format!("uncordon {name}"))
 }

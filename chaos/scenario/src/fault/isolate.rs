@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use quorate_api::selector::{LabelSelector, Operator};
+use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
 use super::Injection;
 use super::pods::{self, Pod};
-use crate::api::{Call, items, text, tolerate};
+use crate::api::tolerate;
 use crate::observe::matches;
 use crate::spec::load::Probe;
 use crate::spec::target::Target;
@@ -82,7 +83,7 @@ pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
     injection.begin(pods.iter().map(Pod::title).collect());
     let start = world.now();
     let created = places(&pods).into_iter().try_for_each(|(cluster, namespace)| {
-        tolerate(409, world.apis[cluster].retry(&Call::post(&policies(namespace), &policy)))
+        tolerate(409, world.apis[cluster].retry(&Request::post(&policies(namespace), &policy)))
     });
     let mut silent = None;
     if created.is_ok() {
@@ -94,7 +95,7 @@ pub(super) fn isolate(injection: &Injection<'_>) -> Result<String> {
     for (cluster, namespace) in places(&pods) {
         tolerate(
             404,
-            world.apis[cluster].retry(&Call::delete(&format!("{}/{name}", policies(namespace)), &json!({}))),
+            world.apis[cluster].retry(&Request::delete(&format!("{}/{name}", policies(namespace)), &json!({}))),
         )?;
     }
     created?;
@@ -127,8 +128,8 @@ fn avoid_hosts<'a>(world: &World<'a>, pods: &[Pod]) -> Result<Vec<Avoided<'a>>> 
 /// Whether the pod's first port answers HTTP through the API server, with whatever status.
 fn answers(world: &World<'_>, pod: &Pod) -> bool {
     let Some(port) = pod.object.pointer("/spec/containers/0/ports/0/containerPort") else { return false };
-    let call = Call::get(&format!("{}:{port}/proxy/", pod.path())).timeout(PROBE_TIMEOUT);
-    world.apis[pod.cluster].send(&call).map_or_else(|failure| !failure.is_transient(), |_| true)
+    let call = Request::get(&format!("{}:{port}/proxy/", pod.path())).timeout(PROBE_TIMEOUT);
+    world.apis[pod.cluster].send(&call).map_or_else(|failure| !failure.is_outage(), |_| true)
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_lab::await_until::await_until;
+use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
 use super::Injection;
-use crate::api::{Api, Call, STATUS_PATH, items, text};
+use crate::api::{Api, STATUS_PATH};
 use crate::plan::choose;
 use crate::spec::target::Target;
 use crate::world::World;
@@ -24,7 +25,7 @@ pub(crate) struct Transfer {
 
 /// Changes nothing.
 pub(crate) fn prepare(world: &World<'_>, target: &Target) -> Result<Transfer> {
-    let status = world.apis[0].retry(&Call::get(STATUS_PATH));
+    let status = world.apis[0].retry(&Request::get(STATUS_PATH));
     let status = status.context("moveLeader needs a Quorate cluster, and an administrator's kubeconfig")?;
     let (leader, members) = (text(&status, "/leader").to_owned(), items(&status, "/members"));
     let can_lead = |member: &&Value| member["alive"] == true && member["role"] == "voter" && member["witness"] != true;
@@ -62,7 +63,7 @@ pub(super) fn transfer(injection: &Injection<'_>) -> Result<String> {
 
 impl Transfer {
     fn to(&self, world: &World<'_>, name: &str) -> Result<String> {
-        let request = Call::post(MEMBERS_PATH, &json!({"action": "transfer", "name": name}));
+        let request = Request::post(MEMBERS_PATH, &json!({"action": "transfer", "name": name}));
         self.leader_api.json(&request.timeout(TRANSFER_DEADLINE))?;
         await_until(&format!("{name} to lead"), TRANSFER_DEADLINE, || {
             let status = world.apis[0].get(STATUS_PATH)?;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_lab::await_until::{await_true, await_until};
+use quorate_reflector::client::{Request, text};
 use serde_json::{Value, json};
 
 use super::{Injection, process};
-use crate::api::{Call, text};
 use crate::plan::choose;
 use crate::spec::step::Action;
 use crate::spec::target::Target;
@@ -122,7 +122,7 @@ impl Pod {
         process::signal(&processes, Signal::SIGSTOP);
         let seconds = u8::from(processes.is_empty());
         let options = json!({"gracePeriodSeconds": seconds, "preconditions": {"uid": self.uid()}});
-        let deleted = world.apis[self.cluster].retry(&Call::delete(&self.path(), &options));
+        let deleted = world.apis[self.cluster].retry(&Request::delete(&self.path(), &options));
         process::signal(&processes, Signal::SIGKILL);
         deleted.map(drop).with_context(|| self.title())
     }
@@ -133,18 +133,18 @@ impl Pod {
             "metadata": {"name": self.object["metadata"]["name"], "namespace": self.namespace()},
             "deleteOptions": {"preconditions": {"uid": self.uid()}},
         });
-        let call = Call::post(&format!("{}/eviction", self.path()), &eviction);
+        let call = Request::post(&format!("{}/eviction", self.path()), &eviction);
         let outcome = await_until(&format!("the eviction of {}", self.title()), EVICTION_DEADLINE, || {
             if world.is_halted() {
                 return Ok(Some(Err(anyhow::anyhow!("it was spared"))));
             }
             match world.apis[self.cluster].json(&call) {
-                Err(failure) if failure.is_transient() || failure.code == Some(429) => {
+                Err(failure) if failure.is_outage() || failure.code() == Some(429) => {
                     world.sleep(EVICTION_INTERVAL);
                     Err(failure.into())
                 }
                 // Gone, or replaced by a pod of the same name.
-                Err(failure) if matches!(failure.code, Some(404 | 409)) => Ok(Some(Ok(()))),
+                Err(failure) if matches!(failure.code(), Some(404 | 409)) => Ok(Some(Ok(()))),
                 outcome => Ok(Some(outcome.map(drop).map_err(anyhow::Error::from))),
             }
         });
@@ -156,7 +156,7 @@ impl Pod {
             Duration::from_secs(self.object["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or_default());
         await_true(&format!("{} to be gone", self.title()), grace.saturating_add(REMOVAL_DEADLINE), || {
             match world.apis[self.cluster].get(&self.path()) {
-                Err(failure) if failure.code == Some(404) => Ok(true),
+                Err(failure) if failure.code() == Some(404) => Ok(true),
                 _ if gives_up() => Ok(true),
                 found => Ok(text(&found?, "/metadata/uid") != self.uid()),
             }

@@ -1,9 +1,9 @@
 //! Finds label selectors and Service names that nothing in the manifests matches, which is nearly always a typing mistake.
 
 use quorate_api::selector::{LabelSelector, Requirement};
+use quorate_reflector::client::{items, text};
 use serde_json::{Map, Value};
 
-use crate::api::{items, text};
 use crate::spec::Scenario;
 use crate::spec::expectation::Expectation;
 use crate::spec::load::Probe;
