@@ -92,13 +92,12 @@ impl<'a> Users<'a> {
         let Self { context, cluster, .. } = self;
         let identity = Identity::new(SCHEDULER_USER, &[]).authenticated();
         let transport = Balancer::start(USERS, &cluster.members, 1, context).transport(identity);
-        let config = quorate_scheduler::Config {
-            client: context.tap(cluster.name, "second scheduler").client(transport),
-            scheduler_name: SECOND_SCHEDULER.to_owned(),
-            metrics: quorate_scheduler::metrics::Metrics::register(&prometheus::Registry::new())?,
-        };
+        let client = context.tap(cluster.name, "second scheduler").client(transport);
+        let metrics = quorate_scheduler::metrics::Metrics::register(&prometheus::Registry::new())?;
+        let mut settings = quorate_scheduler::Settings::new(client, metrics);
+        SECOND_SCHEDULER.clone_into(&mut settings.scheduler_name);
         let env = Env { clock: context.clock.clone(), random };
-        context.scope.spawn("scheduler", quorate_scheduler::run(config, env, context.scope.child("scheduler")));
+        context.scope.spawn("scheduler", quorate_scheduler::serve(settings, env, context.scope.child("scheduler")));
         Ok(())
     }
 
