@@ -6,7 +6,7 @@ use quorate_node::balancer;
 use quorate_node::join::{self, Joining};
 
 use crate::command;
-use crate::flags::cli::{Node, Part, RuntimeKind};
+use crate::flags::commands::{Node, Part, RuntimeKind};
 use crate::flags::{self, default_paths};
 use crate::process::{logging, memory, shutdown};
 use crate::run::control_plane::report_unfinished;
@@ -78,9 +78,7 @@ async fn start(
     membership.follow_members(balancer, client.clone(), env, way);
     membership.keep_certified(env, way);
     let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &joining.directory, without: &flags.without };
-    let config = node_agent::config(&flags.agent, &place, &membership)?;
-    let mut options = node_agent::options(&flags.agent)?;
-    options.certificate_expiry = Some(membership.certificate_expiry());
-    options.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
-    Ok(node_agent::start(config, options, client, env, agent))
+    let mut config = node_agent::config(&flags.agent, &place, &membership)?;
+    config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
+    Ok(node_agent::start(config, client, env, agent))
 }

@@ -2,24 +2,25 @@
 
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
+use quorate_node::AgentConfig;
 use quorate_node::config::{ClusterNetwork, Config, RuntimeChoice, SHUTDOWN_GRACE, ServerConfig};
 
 use crate::command;
-use crate::flags::cli::{Node, NodeFlags, RuntimeKind};
+use crate::flags::commands::{Node, NodeFlags, RuntimeKind};
 use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
 use crate::run::node_agent;
 
 pub(crate) fn run(flags: &Node, count: u32) -> anyhow::Result<()> {
     check_unused(flags)?;
-    let (configs, options) = (configs(flags, count)?, node_agent::options(&flags.agent)?);
+    let configs = configs(flags, count)?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
         let cluster = command::token::configure(&default_paths::kubeconfig(flags.kubeconfig.as_deref())?).await?;
         let client = crate::client::multiplexed::client(cluster)?;
         let scope = Scope::root("simulated-nodes");
-        let mut nodes = quorate_node::fleet::run(configs, options, Env::real(), scope.clone(), client);
+        let mut nodes = quorate_node::fleet::run_agents(configs, Env::real(), scope.clone(), client);
         shutdown::notify_service_manager("READY=1");
         tokio::select! {
             signal = shutdown::requested() => signal?,
@@ -57,7 +58,7 @@ fn check_unused(flags: &Node) -> anyhow::Result<()> {
 }
 
 /// NAME-0 to NAME-(count - 1), which take the zones in turn.
-fn configs(flags: &Node, count: u32) -> anyhow::Result<Vec<Config>> {
+fn configs(flags: &Node, count: u32) -> anyhow::Result<Vec<AgentConfig>> {
     let prefix = default_paths::name(flags.name.as_deref())?;
     flags::name("--name, with a node's number,", &format!("{prefix}-{}", count - 1))?;
     let zones: Vec<&str> = flags.zone.split(',').collect();
@@ -89,5 +90,5 @@ fn configs(flags: &Node, count: u32) -> anyhow::Result<Vec<Config>> {
         shutdown_grace: SHUTDOWN_GRACE,
         eviction_hard: flags.agent.eviction_hard.clone(),
     };
-    Ok((0..count).zip(zones.iter().cycle()).map(config).collect())
+    (0..count).zip(zones.iter().cycle()).map(|node| node_agent::with_settings(config(node), &flags.agent)).collect()
 }

@@ -11,10 +11,10 @@ use quorate_env::{Env, Scope};
 use quorate_node::join::{self, JoinError, Joining};
 
 use crate::command;
-use crate::flags::cli::{Part, RuntimeKind, Up};
+use crate::flags::commands::{Part, RuntimeKind, Up, is_without};
 use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
-use crate::run::control_plane::{ControlPlane, Membership, is_without, report_unfinished};
+use crate::run::control_plane::{ControlPlane, Membership, report_unfinished};
 use crate::run::node_agent::{self, Place};
 
 /// The node's first certificates are asked for at once.
@@ -141,12 +141,11 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     };
     membership.keep_certified(env, scope);
     let node = Place { name: &place.name, zone: &flags.zone, data_dir: &place.data_dir, without: &flags.api.without };
-    let config = node_agent::config(&flags.node, &node, &membership)?;
+    let mut config = node_agent::config(&flags.node, &node, &membership)?;
     let identity = Identity::node(&place.name);
     let client = kube::Client::new(control_plane.server.in_process(identity, None), "default");
-    let mut options = node_agent::options(&flags.node)?;
-    (options.owns_name, options.certificate_expiry) = (true, Some(membership.certificate_expiry()));
-    Err(node_agent::start(config, options, client, env, scope).await)
+    config.owns_name = true;
+    Err(node_agent::start(config, client, env, scope).await)
 }
 
 fn announce_ready(kubeconfig: &Path, is_hub: bool) {

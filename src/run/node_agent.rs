@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
-use quorate_node::Options;
+use quorate_node::AgentConfig;
 use quorate_node::config::{Config, RuntimeChoice, SERVER_PORT, SHUTDOWN_GRACE, ServerConfig, pods_that_fit};
 use quorate_node::eviction::Thresholds;
 use quorate_node::join::{self, JoinError, Joining, Membership};
 
-use crate::flags::cli::{NodeFlags, Part, RuntimeKind};
+use crate::flags::commands::{NodeFlags, Part, RuntimeKind, is_without};
 use crate::flags::{self, default_paths};
-use crate::run::control_plane::is_without;
+use crate::process::runtime::block_on;
 
 pub(crate) const MAX_PODS: u32 = 110;
 /// A node that is gone is shown as NotReady well within this time after the start of the controllers.
@@ -61,7 +61,8 @@ pub(crate) fn address(flags: &NodeFlags) -> IpAddr {
 /// What can be told of the flags before anything is touched.
 pub(crate) fn check(flags: &NodeFlags) -> anyhow::Result<()> {
     flags::labels(&flags.labels)?;
-    options(flags)?;
+    flags.pods.eviction()?;
+    flags.pods.image_verification()?;
     if let Some(address) = flags.node_address {
         flags::told_address("--node-address", address)?;
     }
@@ -77,7 +78,7 @@ pub(crate) fn check(flags: &NodeFlags) -> anyhow::Result<()> {
     if flags.node_address.is_none() && default_paths::routed_address().is_none() {
         bail!("this machine has no default route, so pods would have no address to reach it by: set --node-address");
     }
-    let findings = crate::command::block_on(async { Ok(quorate_node::doctor::fatal(&Env::real()).await) })?;
+    let findings = block_on(async { Ok(quorate_node::doctor::fatal(&Env::real()).await) })?;
     match findings.into_iter().find(|finding| finding.cure.is_some()) {
         Some(found) => bail!("{}: {}; {}", found.subject, found.seen, found.cure.unwrap_or_default()),
         None => Ok(()),
@@ -162,7 +163,7 @@ pub(crate) fn check_programs(with_containerd: bool, path: &OsStr) -> anyhow::Res
     }
 }
 
-pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membership) -> anyhow::Result<Config> {
+pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membership) -> anyhow::Result<AgentConfig> {
     let runtime = match (runtime_kind(flags), &flags.containerd_address) {
         (RuntimeKind::Simulated | RuntimeKind::None, _) => RuntimeChoice::Simulated,
         (RuntimeKind::Containerd, Some(address)) => RuntimeChoice::External { address: address.clone() },
@@ -170,7 +171,7 @@ pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membersh
     };
     let simulated = runtime == RuntimeChoice::Simulated;
     let node_address = address(flags);
-    Ok(Config {
+    let node = Config {
         name: place.name.to_owned(),
         addresses: vec![node_address],
         zone: Some(place.zone.to_owned()).filter(|zone| !zone.is_empty()),
@@ -191,17 +192,20 @@ pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membersh
         run_dns: !simulated && !is_without(place.without, Part::Dns),
         shutdown_grace: flags.shutdown_grace_period,
         eviction_hard: flags.eviction_hard.clone(),
-    })
+    };
+    let mut config = with_settings(node, flags)?;
+    config.certificate_expiry = Some(membership.certificate_expiry());
+    Ok(config)
 }
 
-pub(crate) fn options(flags: &NodeFlags) -> anyhow::Result<Options> {
-    let mut options = Options::default();
-    options.eviction = flags.pods.eviction()?;
-    options.image_verification = flags.pods.image_verification()?;
-    options.dns_standby = true;
-    options.drain_delay = flags.pods.drain_delay();
-    options.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
-    Ok(options)
+pub(crate) fn with_settings(node: Config, flags: &NodeFlags) -> anyhow::Result<AgentConfig> {
+    let mut config = AgentConfig::new(node);
+    config.eviction = flags.pods.eviction()?;
+    config.image_verification = flags.pods.image_verification()?;
+    config.dns_standby = true;
+    config.drain_delay = flags.pods.drain_delay();
+    config.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
+    Ok(config)
 }
 
 fn own_binary() -> anyhow::Result<PathBuf> {
@@ -211,8 +215,7 @@ fn own_binary() -> anyhow::Result<PathBuf> {
 /// Runs the agent in `scope`. What is returned resolves when the agent, or what else runs in `scope`, has failed: the
 /// whole process then ends, since it would look alive.
 pub(crate) fn start(
-    config: Config,
-    options: Options,
+    config: AgentConfig,
     client: kube::Client,
     env: &Env,
     scope: &Scope,
@@ -220,7 +223,7 @@ pub(crate) fn start(
     let (failed, failure) = tokio::sync::oneshot::channel();
     let (env, part, agent_scope) = (env.clone(), scope.clone(), scope.child("parts"));
     scope.spawn("agent", async move {
-        if let Err(error) = quorate_node::run_with(config, options, env, agent_scope, client).await
+        if let Err(error) = quorate_node::run_agent(config, env, agent_scope, client).await
             && failed.send(anyhow::Error::new(error).context("the node agent exited")).is_err()
         {
             tracing::error!("the node agent exited during shutdown");
@@ -242,7 +245,7 @@ mod tests {
     use quorate_node::config::SHUTDOWN_GRACE;
 
     use super::*;
-    use crate::flags::cli::{Cli, Command};
+    use crate::cli::{Cli, Command};
 
     fn parsed(more: &[&str]) -> Result<NodeFlags, clap::Error> {
         let words = ["quorate", "node", "--join", "10.0.0.1:6443"].into_iter().chain(more.iter().copied());
@@ -270,9 +273,7 @@ mod tests {
 
     #[test]
     fn eviction_flags_must_agree_with_each_other() {
-        let eviction = |more: &[&str]| {
-            options(&parsed(more).unwrap()).map(|options| options.eviction).map_err(|error| error.to_string())
-        };
+        let eviction = |more: &[&str]| parsed(more).unwrap().pods.eviction().map_err(|error| error.to_string());
         assert_eq!(eviction(&[]), Ok(quorate_node::eviction::EvictionOptions::default()));
         let (soft, grace) =
             ("--eviction-soft=memory.available<1Gi", "--eviction-soft-grace-period=memory.available=1m");
