@@ -17,7 +17,8 @@ impl Key {
         let [uid, kind, namespace, name, field, component] =
             [&object.uid, &object.kind, &object.namespace, &object.name, &object.field_path, &event.component]
                 .map(|part| part.as_deref().unwrap_or_default());
-        let (field, detail) = if is_series { ("", event.action) } else { (field, event.message.as_str()) };
+        let version = object.resource_version.as_deref().unwrap_or_default();
+        let (field, detail) = if is_series { (version, event.action) } else { (field, event.message.as_str()) };
         Self(event.severity, [uid, kind, namespace, name, field, component, &event.reason, detail].join("\n").into())
     }
 }

@@ -67,6 +67,18 @@ async fn a_series_is_written_as_kubes_recorder_writes_it() {
 }
 
 #[tokio::test]
+async fn an_event_about_a_changed_object_starts_a_new_series() {
+    let (client, seen) = served(&[]);
+    let recorder = Recorder::series(client, "c", "i").aggregating(8);
+    for (version, message) in [("1", "a"), ("2", "b")] {
+        let pod = ObjectReference { resource_version: Some(version.to_owned()), ..pod() };
+        recorder.publish(Event::new(pod, Severity::Warning, "Failed", message)).await;
+    }
+    let written: Vec<_> = seen().iter().map(|seen| format!("{} {}", &seen.line[..4], seen.body["note"])).collect();
+    assert_eq!(written, [r#"POST "a""#, r#"POST "b""#]);
+}
+
+#[tokio::test]
 async fn names_and_messages_follow_the_recorder() {
     let (client, seen) = served(&[]);
     let role = reference(&json!({"kind": "ClusterRole", "metadata": {"name": ":System:x"}}));
