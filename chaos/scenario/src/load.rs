@@ -86,7 +86,7 @@ impl Sender<'_> {
                     Some((name, namespace)) => {
                         let (name, namespace) = (escape(name), escape(namespace));
                         let proxy = format!("/api/v1/namespaces/{namespace}/services/{name}:{}/proxy{path}", to.port);
-                        self.api.send(&client::Request::get(&proxy).timeout(timeout))?
+                        self.api.send(&client::Request::get(&proxy).accepting_anything().timeout(timeout))?
                     }
                     None => self.on_a_node(number, |client| client.get(to, path, &self.api.handle))?,
                 };

@@ -21,6 +21,7 @@ pub struct Request {
     path: String,
     /// With its media type.
     body: Option<(String, Bytes)>,
+    accept: &'static str,
     pub(super) timeout: Option<Duration>,
 }
 
@@ -34,7 +35,7 @@ impl Request {
     /// Any request. `path` is already escaped and may have a query; `body` is a media type and a value.
     pub fn new(method: Method, path: &str, body: Option<(&str, &Value)>) -> Self {
         let body = body.map(|(media_type, body)| (media_type.to_owned(), body.to_string().into()));
-        Self { method, path: path.to_owned(), body, timeout: None }
+        Self { method, path: path.to_owned(), body, accept: JSON, timeout: None }
     }
 
     pub fn get(path: &str) -> Self {
@@ -79,13 +80,18 @@ impl Request {
         Self { path: format!("{}{separator}{name}={}", self.path, escape(value)), ..self }
     }
 
+    /// For a request that is proxied to an application, which need not speak JSON.
+    pub fn accepting_anything(self) -> Self {
+        Self { accept: "*/*", ..self }
+    }
+
     /// Replaces the client's deadline.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
     }
 
     pub(super) fn to_http(&self) -> Result<http::Request<Body>, Error> {
-        let request = http::Request::builder().method(&self.method).uri(&self.path).header(ACCEPT, JSON);
+        let request = http::Request::builder().method(&self.method).uri(&self.path).header(ACCEPT, self.accept);
         let request = match &self.body {
             Some((media_type, body)) => request.header(CONTENT_TYPE, media_type).body(body.clone().into()),
             None => request.body(Body::empty()),
