@@ -24,7 +24,6 @@ use crate::fencing::arbiter::{Answer, Arbiter, Assignment, Claim, Now, Origin, R
 use crate::members::{Member, Members};
 use crate::object::{self, Meta};
 use crate::placement::DECISIONS;
-use crate::placement::decision::Decision;
 use crate::propagate::restore::{self, Review};
 use crate::watcher::{self, Cache, Event, Source};
 
@@ -286,11 +285,25 @@ async fn send(member: Client, node: String, answer: Answer) {
     }
 }
 
+/// Only what a Lease needs of a PlacementDecision: a mistake in another field must not fence running pods.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Leased {
+    namespace: String,
+    clusters: Vec<Holder>,
+    lease_seconds: Option<u32>,
+}
+
+#[derive(Deserialize)]
+struct Holder {
+    name: String,
+}
+
 /// The namespace and the holder of an at-most-one decision.
 fn assignment(decision: &Value) -> Option<(String, Assignment)> {
     // Every batch looks at every decision, and decodes only the few that have a Lease.
     decision["spec"].get("leaseSeconds")?;
-    let Decision { namespace, clusters, lease_seconds, .. } = object::spec(decision).ok()?;
+    let Leased { namespace, clusters, lease_seconds } = object::spec(decision).ok()?;
     let [cluster] = &clusters[..] else { return None };
     let seconds = lease_seconds.filter(|seconds| *seconds > 0)?;
     Some((namespace, Assignment { seconds, cluster: cluster.name.clone() }))

@@ -21,6 +21,13 @@ fn hub(deposed: Arc<AtomicBool>) -> Client {
     })
 }
 
+#[test]
+fn a_mistake_in_another_field_of_a_decision_keeps_its_lease() {
+    let spec = json!({"namespace": "shop", "leaseSeconds": 10, "clusters": [{"name": "eu", "weight": -1}]});
+    let (namespace, holder) = assignment(&json!({"metadata": {"name": "main"}, "spec": spec})).unwrap();
+    assert_eq!((namespace.as_str(), holder.cluster.as_str(), holder.seconds), ("shop", "eu", 10));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_deposed_leader_renews_no_lease() {
     let (scope, deposed) = (Scope::root("test"), Arc::new(AtomicBool::new(false)));
