@@ -191,7 +191,7 @@ impl Watches {
                 invalid: invalid.as_ref(),
                 services,
                 slices,
-                refusal: worker.refusal(key),
+                refusal: worker.refusal(key).as_deref(),
                 now: &now,
             });
             directory.report(cluster, key, conditions);

@@ -59,7 +59,7 @@ pub(crate) fn run_import(rest: Client, scope: Scope) -> BoxFuture<'static, ()> {
                     services: &services.of(key),
                     slices: &slices.of(key),
                     health: &prober.set(key, import_plan::targets(&record)),
-                    refusal: worker.refusal(key),
+                    refusal: worker.refusal(key).as_deref(),
                     now: &now,
                 }));
             }

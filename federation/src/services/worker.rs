@@ -78,9 +78,9 @@ impl Worker {
     }
 
     /// Why the server refused the last writes of a service, if retrying alone will not help.
-    pub(super) fn refusal(&self, key: &Key) -> Option<&str> {
+    pub(super) fn refusal(&self, key: &Key) -> Option<String> {
         let error = self.failed.get(key).filter(|error| matches!(error.code(), Some(400 | 403 | 413 | 422 | 500)));
-        error.map(Error::message)
+        error.map(Error::to_string)
     }
 
     pub(super) async fn write(&mut self, plans: Vec<Changes>) {

@@ -161,9 +161,11 @@ pub(super) async fn read_status(response: http::Response<Body>) -> Box<Status> {
 pub(super) fn status_of(code: u16, headers: &HeaderMap, body: &[u8]) -> Box<Status> {
     let mut status: Box<Status> = serde_json::from_slice(body).unwrap_or_else(|_| Status::failure("", "").boxed());
     status.code = code;
-    if status.message.is_empty() && status.reason.is_empty() {
+    if status.message.is_empty() {
         String::from_utf8_lossy(&body[..body.len().min(EXCERPT_BYTES)]).trim().clone_into(&mut status.message);
-        UNPARSED.clone_into(&mut status.reason);
+        if status.reason.is_empty() {
+            UNPARSED.clone_into(&mut status.reason);
+        }
     }
     let header = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse::<u64>().ok());
     if let Some(seconds) = header {
