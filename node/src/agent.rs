@@ -286,13 +286,8 @@ async fn start(
         logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     }
     objects.wait_for_services().await;
-    let verifier = Verifier::start(
-        settings.image_verification,
-        runtime.clone(),
-        &config.root_dir,
-        env.clock.clone(),
-        &scopes.pods,
-    );
+    let (policy, clock) = (settings.image_verification, env.clock.clone());
+    let verifier = Verifier::start(policy, runtime.clone(), &config.root_dir, clock, &scopes.pods);
     let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone())
         .with_credential_files(credential_files(&config))
         .with_verifier(verifier.await);

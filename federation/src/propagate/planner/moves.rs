@@ -38,11 +38,13 @@ struct Progress {
     is_refused: bool,
 }
 
+/// The status of the old copies of each object that is moving.
+type Moving<'a> = BTreeMap<&'a ObjectKey, Vec<&'a Value>>;
+
 /// With `needs_all`, replicas that fit no cluster count as missing replacements.
 fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool) -> Progress {
     let mut progress = Progress::default();
-    // The status of the old copies of each object that is moving.
-    let mut moving: BTreeMap<&ObjectKey, Vec<&Value>> = BTreeMap::new();
+    let mut moving = Moving::new();
     for site in sites.iter().filter(|site| site.is_reachable) {
         let (mut leaves, mut is_planned) = (false, true);
         for (key, entry) in within(&site.copies.entries, namespace) {
@@ -79,7 +81,14 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
             progress.awaited.push(format!("the list of the copies in {}", site.cluster));
         }
     }
-    for (key, old) in moving.into_iter().filter(|_| progress.is_leaving) {
+    if progress.is_leaving {
+        await_replacements(&mut progress, sites, moving, needs_all);
+    }
+    progress
+}
+
+fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Moving<'_>, needs_all: bool) {
+    for (key, old) in moving {
         let mut is_replaced = false;
         for site in sites {
             let Some(entry) = site.copies.entries.get(key) else { continue };
@@ -109,7 +118,6 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
             progress.awaited.push(format!("a reachable cluster for {key}"));
         }
     }
-    progress
 }
 
 /// The copies that leave the site under other decisions, with their status, if this one takes something away that
