@@ -28,8 +28,6 @@ NO_MATCH = 3
 #: A process that a step has leaked may keep its output open.
 OUTPUT_SECONDS = 5
 HARNESSES = ("api_clients", "clients", "cluster", "federation")
-#: What a simulation prints about a seed that exceeded its limit in real time.
-STARVED = "stands still"
 
 
 @dataclass
@@ -44,7 +42,6 @@ class Result:
     name: str
     status: int
     seconds: float
-    starved: bool = False
 
 
 @dataclass
@@ -56,7 +53,7 @@ class Plan:
     shared: list[Step] = field(default_factory=list)
     #: At idle priority from the start.
     linters: list[Step] = field(default_factory=list)
-    #: At idle priority once the unit tests, which would starve them, are over.
+    #: Last: they take every core, and at idle priority a seed would miss its limit in real time.
     simulations: list[Step] = field(default_factory=list)
 
 
@@ -84,11 +81,11 @@ class Runner:
         for process in list(self._running) if number != signal.SIGINT else []:
             process.terminate()
 
-    def run(self, step: Step, idle: bool = False) -> Result | None:
-        began, starved = time.monotonic(), threading.Event()
+    def run(self, step: Step, idle: bool = False) -> None:
+        began = time.monotonic()
         with self._starting:
             if self.interrupted:
-                return None
+                return
             process = subprocess.Popen(
                 ["chrt", "--idle", "0", *step.command] if idle and not self._idle_is_over else step.command,
                 cwd=step.folder,
@@ -102,31 +99,22 @@ class Runner:
             with output:
                 for line in output:
                     print(f"[{step.name}] {line.decode(errors='replace').rstrip()}\n", end="", flush=True)
-                    if idle and STARVED.encode() in line:
-                        starved.set()
 
         reader = threading.Thread(target=forward, args=[process.stdout], daemon=True)
         reader.start()
         status = process.wait()
         self._running.discard(process)
         reader.join(OUTPUT_SECONDS)
-        result = Result(step.name, status, time.monotonic() - began, starved.is_set())
-        self.results.append(result)
-        return result
+        self.results.append(Result(step.name, status, time.monotonic() - began))
 
-    def run_idle(self, steps: Sequence[Step]) -> list[tuple[Step, Result]]:
-        """Returns those that failed for lack of CPU time."""
-        ran = [(step, self.run(step, idle=True)) for step in steps]
-        return [(step, result) for step, result in ran if result and result.status and result.starved]
+    def run_each(self, steps: Sequence[Step], idle: bool = False) -> None:
+        for step in steps:
+            self.run(step, idle)
 
     def execute(self, plan: Plan, side_by_side: int) -> None:
-        with ThreadPoolExecutor(2) as background:
-            linters = background.submit(self.run_idle, plan.linters)
-            for step in plan.unit:
-                self.run(step)
-            simulations = background.submit(self.run_idle, plan.simulations)
-            for step in plan.apart:
-                self.run(step)
+        with ThreadPoolExecutor(1) as background:
+            linters = background.submit(self.run_each, plan.linters, idle=True)
+            self.run_each([*plan.unit, *plan.apart])
             with ThreadPoolExecutor(side_by_side) as lanes:
                 list(lanes.map(self.run, plan.shared))
             # Otherwise any other load on the machine could hold up the rest for ever.
@@ -134,11 +122,8 @@ class Runner:
                 self._idle_is_over = True
                 for process in list(self._running):
                     raise_priority(process.pid)
+            self.run_each(plan.simulations)
         linters.result()
-        # A simulation is deterministic: a violation or a hang fails again.
-        for step, result in simulations.result():
-            self.results.remove(result)
-            self.run(replace(step, name=f"{step.name}, again at normal priority"))
 
 
 def programs(messages: Path) -> dict[str, Step]:

@@ -98,12 +98,12 @@ class Steps(unittest.TestCase):
         plan = Plan(unit=[self.step("unit", "exit 7")], apart=[self.step("apart", "touch apart")], shared=shared)
         self.assertEqual(self.execute(plan), {"unit": 7, "apart": 0, "a": 0, "b": 0})
 
-    def test_only_a_starved_simulation_runs_again(self) -> None:
-        starved = self.step("starved", f"test -e once || ! {{ touch once; echo seed 1 {steps.STARVED}; }}")
-        wrong = self.step("wrong", "test -e never || ! touch never")
-        waits = self.step("waits", "until test -e never; do sleep 0.01; done")
-        results = self.execute(Plan(apart=[waits], simulations=[starved, wrong]))
-        self.assertEqual(results, {"waits": 0, "wrong": 1, "starved, again at normal priority": 0})
+    def test_linters_run_beside_the_tests_and_simulations_after_them(self) -> None:
+        linter = self.step("linter", "chrt -p $$ | grep -q SCHED_IDLE && touch linted")
+        waits = self.step("waits", "until test -e linted; do sleep 0.01; done; touch shared")
+        simulation = self.step("simulation", "test -e shared")
+        results = self.execute(Plan(shared=[waits], linters=[linter], simulations=[simulation]))
+        self.assertEqual(results, {"waits": 0, "linter": 0, "simulation": 0})
 
     def test_make_test_runs_every_compiled_program(self) -> None:
         names = [f"tests {name}" for name in (*steps.HARNESSES, "demo", "architecture")] + ["node it", "node cluster"]
