@@ -166,7 +166,7 @@ impl Meeting {
                 Err(error) => round.complaint = Some(error),
                 Ok(()) => {
                     self.elections.acknowledged.check_meeting(&meeting);
-                    // Somebody else may have been given the address of a member that is gone.
+                    // Another member may now have the address of one that was removed.
                     if let Some(member) = meeting.member.filter(|member| member.id == id) {
                         self.routes.answered(id, address);
                         self.changer.group.members.met(member);
