@@ -138,9 +138,9 @@ async fn begin(server: &Server, term: u64) -> Result<(Client, Fence), Status> {
 
 /// Writes whatever is missing.
 async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Status> {
-    let settings = &server.config().cluster;
+    let settings = &server.settings().cluster;
     let pki = server.pki().map(AsRef::as_ref);
-    founding::record(server.storage(), settings, pki, server.config().replace_authority, fence).await?;
+    founding::record(server.storage(), settings, pki, server.settings().replace_authority, fence).await?;
     ensure(client, objects::namespaces()).await?;
     service_cidr::ensure(server, client).await?;
     let mut all = policy::objects();

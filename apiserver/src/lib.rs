@@ -14,7 +14,7 @@
 //! | `admission` | plugins, policies and webhooks |
 //! | `server` | listeners, the filter chain, verbs, discovery, audit |
 //!
-//! Flow: [`Server::open_with`] → [`founding`] checks this member's settings → the member serves → the leader runs
+//! Flow: [`Server::start`] → [`founding`] checks this member's settings → the member serves → the leader runs
 //! [`bootstrap`] and [`signers`].
 //!
 //! Invariants: a cluster keeps the address ranges and the CA that it was created with ([`founding`]); every released path
@@ -44,4 +44,6 @@ pub use identity::Identity;
 pub use quorate_apiserver_server::binding_guards::GuardMode;
 pub use quorate_apiserver_server::inprocess::InProcess;
 pub use quorate_apiserver_server::serve::{CLOSE_DEADLINE, MAX_CONNECTIONS};
-pub use server::{Config, OpenError, Options, Server};
+#[expect(deprecated, reason = "released paths")]
+pub use server::{Config, Options};
+pub use server::{OpenError, Server, ServerConfig};

@@ -166,33 +166,22 @@ impl ControlPlane {
             report_unfinished(store_scope.close(shutdown::CLOSE).await);
             return Err(refused);
         }
-        let config = server::Config {
-            legacy_apis: flags.legacy_apis,
-            checks_policy_types: !is_without(&flags.without, Part::Controllers),
-            plugins,
-            pki: Some(Arc::clone(&pki)),
-            replace_authority: flags.replace_pki,
-            served_names: served_names(flags, &membership),
-            access: flags.access.settings()?,
-            flags: flags.told.clone(),
-            cluster: cluster.clone(),
-            metrics: metrics.clone(),
-            git_commit: version::COMMIT.to_owned(),
-            build_date: version::DATE.to_owned(),
-            seats: u32::from(flags.max_requests_inflight) + u32::from(flags.max_mutating_requests_inflight),
-            webhook_budget: flags.admission_webhook_budget,
-            audit,
-            request_timeout: flags.request_timeout,
-            max_connections: open_files::connections(listeners.len())?,
-        };
-        let server = Server::open_with(config, server_options(flags)?, store.clone(), env.clone(), api.clone())?;
+        let mut config = server_config(flags)?;
+        config.plugins = plugins;
+        config.pki = Some(Arc::clone(&pki));
+        config.served_names = served_names(flags, &membership);
+        config.cluster = cluster.clone();
+        config.metrics = metrics.clone();
+        config.audit = audit;
+        config.max_connections = open_files::connections(listeners.len())?;
+        let server = Server::start(config, store.clone(), env.clone(), api.clone())?;
         keyring.follow(store.clone(), report_key_services(server.clone()), metrics, &api)?;
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
         api.spawn_until_cancelled("ca-dates", report_ca_dates(Arc::clone(&pki), env.clone()));
         crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
-        serve(&server, &pki, &cluster, &server.config().served_names, listeners, &serving)?;
+        serve(&server, &pki, &cluster, &server.settings().served_names, listeners, &serving)?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
         let leader = leader_parts::start(flags, &server, &store, &pki, metrics, env)?;
         tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");
@@ -273,18 +262,29 @@ impl ControlPlane {
     }
 }
 
-fn server_options(flags: &ApiFlags) -> anyhow::Result<server::Options> {
-    let mut options = server::Options::default();
-    options.pod_groups = flags.pod_groups;
-    options.memory_bytes = crate::process::memory_limit::read()?;
-    options.unverified_node_addresses.clone_from(&flags.unverified_node_addresses);
-    options.binding_guards = match flags.binding_guards {
+/// The settings that come from flags alone.
+fn server_config(flags: &ApiFlags) -> anyhow::Result<server::ServerConfig> {
+    let mut config = server::ServerConfig::default();
+    config.legacy_apis = flags.legacy_apis;
+    config.checks_policy_types = !is_without(&flags.without, Part::Controllers);
+    config.replace_authority = flags.replace_pki;
+    config.access = flags.access.settings()?;
+    config.flags.clone_from(&flags.told);
+    version::COMMIT.clone_into(&mut config.git_commit);
+    version::DATE.clone_into(&mut config.build_date);
+    config.seats = u32::from(flags.max_requests_inflight) + u32::from(flags.max_mutating_requests_inflight);
+    config.webhook_budget = flags.admission_webhook_budget;
+    config.request_timeout = flags.request_timeout;
+    config.pod_groups = flags.pod_groups;
+    config.memory_bytes = crate::process::memory_limit::read()?;
+    config.unverified_node_addresses.clone_from(&flags.unverified_node_addresses);
+    config.binding_guards = match flags.binding_guards {
         BindingGuards::Enforce => GuardMode::Enforce,
         BindingGuards::Audit => GuardMode::Audit,
         BindingGuards::Off => GuardMode::Off,
     };
-    options.schedulers = flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
-    Ok(options)
+    config.schedulers = flags::scheduler::profiles(flags)?.into_iter().map(|profile| profile.name).collect();
+    Ok(config)
 }
 
 /// A hub has no nodes to measure, and its objects may be meant for clusters that are not Quorate.

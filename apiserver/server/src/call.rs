@@ -99,7 +99,7 @@ impl Call {
         // Rights to a removed API are nothing upstream, and no rule of audit or denial names one.
         let (group, version, resource) =
             match quorate_apiserver_registry::legacy::successor(&info.group, &info.version, &info.resource) {
-                Some(today) if self.server.config().legacy_apis => {
+                Some(today) if self.server.settings().legacy_apis => {
                     (&today.group, &today.storage.version, &today.plural)
                 }
                 _ => (&info.group, &info.version, &info.resource),

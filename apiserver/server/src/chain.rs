@@ -120,7 +120,7 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
 async fn within_deadline(call: &mut Call) -> Result<Response<Body>, Status> {
     const MESSAGE: &str = "request did not complete within requested timeout - context deadline exceeded";
     let server = call.server.clone();
-    let most = server.config().request_timeout;
+    let most = server.settings().request_timeout;
     if is_long_running(&call.info) {
         return filter(call, most).await.or_else(Rejection::into_result);
     }
@@ -168,7 +168,7 @@ fn finish(response: &mut Response<Body>, call: &mut Call) {
     // A snapshot takes as long as the store is large.
     let is_stream = is_long_running(&call.info) || call.info.path == SNAPSHOT_PATH;
     if !is_stream || call.stages.passed(Stage::Authorized).is_none() {
-        response.extensions_mut().insert(deadline::ReadWithin(call.server.config().request_timeout));
+        response.extensions_mut().insert(deadline::ReadWithin(call.server.settings().request_timeout));
     }
     let is_refusal = matches!(response.status(), StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST);
     let headers = response.headers_mut();

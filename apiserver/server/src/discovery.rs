@@ -35,7 +35,7 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     let document = match (segments.as_slice(), Encoding::accepted_as(accept, AGGREGATED)) {
         (["api"], Some(encoding)) => return aggregated_answer(call, encoding, &aggregated::core(&registry)),
         (["apis"], Some(encoding)) => return aggregated_answer(call, encoding, &aggregated::groups(&registry)),
-        (["api"], None) => Some(legacy::versions(&call.server.config().cluster.api_url)),
+        (["api"], None) => Some(legacy::versions(&call.server.settings().cluster.api_url)),
         (["apis"], None) => Some(groups(call)),
         (["api", version], _) => legacy::resources(&registry, "", version),
         (["apis", name], _) if call.server.aggregator().remotes().iter().any(|api| api.group == *name) => {

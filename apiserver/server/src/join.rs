@@ -71,10 +71,11 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
     revocation::before_issuing(server.storage(), &request.node, server.env().clock.wall().as_second()).await?;
     let pki =
         server.pki().ok_or_else(|| Status::service_unavailable("this server has no CA to sign node certificates"))?;
-    let settings = &server.config().cluster;
+    let settings = &server.settings().cluster;
     let client = pki.sign_node_client(&request.node, &request.client_csr).map_err(unsigned)?;
     let asker = call.parts.extensions.get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());
-    let mut reserved = Reserved::new(&server.config().served_names, &server.storage().store().status().members, asker);
+    let mut reserved =
+        Reserved::new(&server.settings().served_names, &server.storage().store().status().members, asker);
     reserved.add_other_nodes(server.storage(), &request.node, &request.serving_csr, asker).await?;
     let proof = proof::Proof::gather(server, &request.node, &request.serving_csr, asker).await?;
     let free = |name: &Name<'_>| {

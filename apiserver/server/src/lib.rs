@@ -45,6 +45,7 @@ mod chain;
 mod compat;
 mod components;
 mod compress;
+mod config;
 pub mod convert_on_read;
 mod decode;
 mod discovery;

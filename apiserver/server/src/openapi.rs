@@ -100,7 +100,7 @@ fn sections(registry: &Registry) -> Sections {
 pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     call.server.learn_definitions().await?;
     let mut sections = sections(&call.server.registry());
-    let commit = &call.server.config().git_commit;
+    let commit = &call.server.settings().git_commit;
     let (dialect, path) = match call.info.path.as_str() {
         V2_PATH => (Dialect::V2, ""),
         V3_ROOT => {

@@ -105,7 +105,7 @@ fn index(call: &Call) -> Response<Body> {
 }
 
 pub(crate) fn version(server: &Server) -> Value {
-    let config = server.config();
+    let config = server.settings();
     json!({
         "major": MAJOR.to_string(),
         "minor": MINOR.to_string(),
@@ -135,7 +135,7 @@ fn go_architecture() -> &'static str {
 fn issuer(call: &Call) -> Result<Response<Body>, Status> {
     let accounts = call.server.authenticator().accounts().ok_or_else(Status::unknown_resource)?;
     let algorithms: BTreeSet<&str> = accounts.keys.iter().map(PublicKey::algorithm).collect();
-    let config = call.server.config();
+    let config = call.server.settings();
     let settings = &config.access.service_accounts;
     let document = json!({
         "issuer": settings.issuer,

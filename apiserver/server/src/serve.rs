@@ -47,7 +47,7 @@ use footprint::Footprint;
 use shares::{Place, Shares};
 use slots::{Slot, Slots};
 
-/// The default of [`crate::server::Config::max_connections`].
+/// The default of [`crate::server::ServerConfig::max_connections`].
 pub const MAX_CONNECTIONS: u32 = 32_768;
 /// Connections that wait to be accepted. Beyond it the kernel drops them, and their clients try again only after a second.
 const BACKLOG: i32 = 1024;
@@ -94,7 +94,7 @@ impl Server {
                 tracing::debug!(%error, "the backlog stays as it is");
             }
             let scope = self.requests().child("connections");
-            let most = self.config().max_connections as usize;
+            let most = self.settings().max_connections as usize;
             let slots = Arc::new(Semaphore::new(most));
             let shares = Shares::of(most);
             let (authenticated, unauthenticated) = (Slots::of(most), &self.memory().unauthenticated);
@@ -136,7 +136,7 @@ impl Server {
     }
 
     async fn finish(&self, scope: &Scope, slots: &Arc<Semaphore>) {
-        let all = self.config().max_connections;
+        let all = self.settings().max_connections;
         let ended = self.env().clock.timeout(CLOSE_DEADLINE, slots.acquire_many(all)).await;
         if ended.is_err() {
             tracing::warn!("connections did not finish in time, closing them");
@@ -240,7 +240,8 @@ struct Connection {
 impl Connection {
     async fn run(self, stream: TcpStream, seen: Arc<Seen>) {
         let clock = &self.server.env().clock;
-        let silent = clock.sleep(self.server.config().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
+        let silent =
+            clock.sleep(self.server.settings().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
         let closed = CancellationToken::new();
         let open = closed.clone().drop_guard();
         tokio::select! {

@@ -1,6 +1,6 @@
 //! The API server as a value: what its parts share, and how callers reach it.
 
-use std::collections::BTreeMap;
+use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -8,11 +8,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use parking_lot::Mutex;
-use quorate_api::resource::Resource;
 use quorate_api::status::Status;
-use quorate_apiserver_admission::{self as admission, Admission, Plugins, SetupError};
+use quorate_apiserver_admission::{self as admission, Admission, SetupError};
 use quorate_apiserver_auth::access::refusals::Refusals;
-use quorate_apiserver_auth::access::{self, Access, AccessError, Kit};
+use quorate_apiserver_auth::access::{self, AccessError, Kit};
 use quorate_apiserver_auth::authenticate::Authenticator;
 use quorate_apiserver_auth::authorize::Authorizer;
 use quorate_apiserver_outbound::Outbound;
@@ -23,7 +22,6 @@ use quorate_apiserver_pki::{Pki, PkiError};
 use quorate_apiserver_registry::Registry;
 use quorate_apiserver_registry::custom::catalog::Definitions;
 use quorate_apiserver_registry::custom::conversion::Converter;
-use quorate_apiserver_registry::settings::Settings;
 use quorate_apiserver_storage::fence::{Fence, FenceError};
 use quorate_apiserver_storage::key_lock::KeyLocks;
 use quorate_apiserver_storage::namespaces::Namespaces;
@@ -37,11 +35,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::aggregate::Aggregator;
 use crate::audit::{self, Auditor};
-use crate::binding_guards::{BindingGuards, GuardMode};
+use crate::binding_guards::BindingGuards;
 use crate::chain;
-use crate::fairness::{self, Fairness};
+#[expect(deprecated, reason = "released paths")]
+pub use crate::compat::{Config, Options};
+pub use crate::config::ServerConfig;
+use crate::fairness::Fairness;
 use crate::inprocess::InProcess;
-use crate::memory::{self, Budget};
+use crate::memory::Budget;
 use crate::metrics::{Metrics, MetricsError};
 use crate::mount::Mount;
 use crate::openapi::Documents;
@@ -52,112 +53,6 @@ use crate::verb::watch::Pace;
 
 /// How long a lookup of definitions waits for the quorum; then the member answers by what it has.
 const CONFIRMING: Duration = Duration::from_secs(1);
-
-/// What the API server is told at its start.
-#[derive(Clone, Debug)]
-pub struct Config {
-    /// Serve the group-versions that Kubernetes removed, for old manifests.
-    pub legacy_apis: bool,
-    /// Write `status.typeChecking`. Upstream that is a controller's work, so it is off where controllers are.
-    pub checks_policy_types: bool,
-    /// Of admission.
-    pub plugins: Plugins,
-    /// The cluster's roots of trust. Without them nobody can prove an identity: whoever comes by the network is
-    /// anonymous, and no tokens are issued.
-    pub pki: Option<Arc<Pki>>,
-    /// Whether the authority of `pki` takes the place of the one that the cluster was created with.
-    pub replace_authority: bool,
-    /// What the serving certificate is for, beside the well-known names.
-    pub served_names: Vec<String>,
-    pub access: Access,
-    /// What the process was told, for `/flagz`.
-    pub flags: BTreeMap<String, String>,
-    /// The cluster's addresses and names.
-    pub cluster: Settings,
-    /// Where the process's metrics are registered; `/metrics` shows all of it.
-    pub metrics: prometheus::Registry,
-    /// The commit that this binary was built from, for `/version`.
-    pub git_commit: String,
-    /// When, in RFC 3339; empty if not known.
-    pub build_date: String,
-    /// What the priority levels share: as many light requests are served at once.
-    pub seats: u32,
-    /// What is not long-running is answered within this time, and its answer must be read within as much.
-    pub request_timeout: Duration,
-    /// How long one request waits for all its admission webhooks together.
-    pub webhook_budget: Duration,
-    pub audit: Option<audit::Config>,
-    /// Connections of one listener, its reserves included; clients beyond them get 429.
-    pub max_connections: u32,
-}
-
-impl Default for Config {
-    fn default() -> Self {
-        Self {
-            legacy_apis: true,
-            checks_policy_types: true,
-            plugins: Plugins::default(),
-            pki: None,
-            replace_authority: false,
-            served_names: Vec::new(),
-            access: Access::default(),
-            flags: BTreeMap::new(),
-            cluster: Settings::default(),
-            metrics: prometheus::Registry::new(),
-            git_commit: String::new(),
-            build_date: String::new(),
-            seats: fairness::DEFAULT_SEATS,
-            webhook_budget: admission::DEFAULT_BUDGET,
-            audit: None,
-            request_timeout: chain::deadline::DEFAULT,
-            max_connections: crate::serve::MAX_CONNECTIONS,
-        }
-    }
-}
-
-impl Config {
-    fn registry(&self, options: &Options) -> Registry {
-        Registry::of(quorate_api::resource::table(), |row| (self.legacy_apis || !row.legacy) && options.serves(row))
-    }
-
-    fn admission(&self, options: &Options) -> admission::Settings {
-        let (plugins, schedulers) = (self.plugins.clone(), options.schedulers.clone());
-        admission::Settings { plugins, webhook_budget: self.webhook_budget, schedulers }
-    }
-}
-
-/// Settings beside [`Config`], for [`Server::open_with`].
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct Options {
-    /// The memory that the whole process may use; the budget of requests and connections is derived from it.
-    pub memory_bytes: usize,
-    pub binding_guards: GuardMode,
-    /// Serve PodGroup and Workload, and keep a pod's `spec.schedulingGroup`.
-    pub pod_groups: bool,
-    /// The names of the schedulers that the cluster runs itself; the plugin SchedulerName takes them as live.
-    pub schedulers: Vec<String>,
-    /// Addresses that a node gets into its serving certificate without showing that it has them.
-    pub unverified_node_addresses: Vec<ipnet::IpNet>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            memory_bytes: memory::DEFAULT_BYTES,
-            binding_guards: GuardMode::default(),
-            pod_groups: true,
-            schedulers: Vec::new(),
-            unverified_node_addresses: Vec::new(),
-        }
-    }
-}
-
-impl Options {
-    pub fn serves(&self, resource: &Resource) -> bool {
-        self.pod_groups || resource.group != "scheduling.k8s.io" || resource.plural == "priorityclasses"
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -188,8 +83,8 @@ pub struct Server(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    config: Config,
-    options: Options,
+    config: ServerConfig,
+    converted: OnceLock<Box<dyn Any + Send + Sync>>,
     binding_guards: BindingGuards,
     env: Env,
     /// What is done for one client: a panic there is that client's alone.
@@ -229,19 +124,13 @@ struct Shared {
 }
 
 impl Server {
-    pub fn open_with(
-        config: Config,
-        options: Options,
-        store: Store,
-        env: Env,
-        scope: Scope,
-    ) -> Result<Self, OpenError> {
+    pub fn start(config: ServerConfig, store: Store, env: Env, scope: Scope) -> Result<Self, OpenError> {
         let storage = Storage::new(store);
         let outbound = Outbound::new(storage.clone(), env.clone(), &scope);
         let metrics = Metrics::register(&config.metrics)?;
         let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
         let namespaces = Namespaces::start(source);
-        let definitions = Arc::new(Definitions::start(source, config.registry(&options)));
+        let definitions = Arc::new(Definitions::start(source, config.registry()));
         let converter = metrics.converter(&env, &outbound);
         let access_metrics = Arc::new(access::metrics::Metrics::register(&config.metrics)?);
         let kit = Kit { env: env.clone(), scope: scope.clone(), outbound: outbound.clone(), metrics: access_metrics };
@@ -254,7 +143,7 @@ impl Server {
             definitions: Arc::clone(&definitions),
             converter: converter.clone(),
         };
-        let admission = Admission::new(dependencies, config.admission(&options), &kit, &config.metrics)?;
+        let admission = Admission::new(dependencies, config.admission(), &kit, &config.metrics)?;
         let auditor =
             config.audit.as_ref().map(|audit| Auditor::start(audit, &outbound, &env, &scope, &config.metrics));
         let aggregator = Aggregator::start(source, &outbound, config.pki.as_ref(), metrics.aggregator.clone())?;
@@ -262,12 +151,12 @@ impl Server {
         Ok(Self(Arc::new(Shared {
             cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
             node_watches: chain::deleted_nodes::NodeWatches::start(storage.store(), &env.clock, &scope),
-            binding_guards: BindingGuards::start(options.binding_guards, source),
+            binding_guards: BindingGuards::start(config.binding_guards, source),
             fairness: Arc::new(Fairness::start(source, config.seats, &config.metrics)?),
-            memory: Budget::new(options.memory_bytes, &env.clock, &config.metrics)?,
+            memory: Budget::new(config.memory_bytes, &env.clock, &config.metrics)?,
             nodes: Nodes::new(config.pki.as_ref(), env.clone(), &requests, closing.clone())?,
             config,
-            options,
+            converted: OnceLock::new(),
             storage,
             namespaces,
             definitions,
@@ -389,12 +278,13 @@ impl Server {
         &self.0.node_watches
     }
 
-    pub fn config(&self) -> &Config {
+    pub fn settings(&self) -> &ServerConfig {
         &self.0.config
     }
 
-    pub fn options(&self) -> &Options {
-        &self.0.options
+    /// Keeps the settings in a released form, which is handed out by reference.
+    pub(crate) fn converted(&self) -> &OnceLock<Box<dyn Any + Send + Sync>> {
+        &self.0.converted
     }
 
     pub(crate) fn binding_guards(&self) -> &BindingGuards {

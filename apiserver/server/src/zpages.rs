@@ -41,7 +41,7 @@ pub(crate) fn status(call: &Call) -> Result<Response<Body>, Status> {
 }
 
 pub(crate) fn flags(call: &Call) -> Result<Response<Body>, Status> {
-    let flags = &call.server.config().flags;
+    let flags = &call.server.settings().flags;
     let lines = flags.iter().map(|(name, value)| format!("{name}: {value}")).collect();
     answer(call, "Flagz", lines, json!({"flags": flags}))
 }

@@ -58,7 +58,7 @@ pub(super) fn all(server: &Server) -> Vec<Value> {
     let mut all = Vec::new();
     for (group, priority) in GROUP_PRIORITIES {
         let rows =
-            table().rows().iter().filter(|row| !row.legacy && row.group == *group && server.options().serves(row));
+            table().rows().iter().filter(|row| !row.legacy && row.group == *group && server.settings().serves(row));
         for version in rows.flat_map(|row| &row.versions).map(|version| &version.name).collect::<BTreeSet<_>>() {
             all.push(local(group, version, "onstart", (*priority, version_priority(group, version))));
         }

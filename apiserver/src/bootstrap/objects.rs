@@ -17,7 +17,7 @@ pub(super) fn namespaces() -> Vec<Value> {
 
 /// In namespaces that exist by then.
 pub(super) fn all(server: &Server) -> Vec<Value> {
-    let settings = &server.config().cluster;
+    let settings = &server.settings().cluster;
     let mut all = priority_classes();
     all.push(kubernetes_service(settings));
     all.push(dns_service(settings));
@@ -81,7 +81,7 @@ fn dns_service(settings: &Settings) -> Value {
 
 /// How extension API servers check who speaks to them.
 pub(super) fn extension_authentication(server: &Server) -> Value {
-    let ([clients, proxies], front) = (server.authenticator().authorities(), &server.config().access.front_proxy);
+    let ([clients, proxies], front) = (server.authenticator().authorities(), &server.settings().access.front_proxy);
     let list = |names: &[String]| json!(names).to_string();
     json!({
         "apiVersion": "v1", "kind": "ConfigMap",

@@ -20,7 +20,7 @@ const RECHECK: Duration = Duration::from_secs(2);
 
 /// Runs until it is dropped.
 pub(super) async fn keep(server: &Server, client: &Client) {
-    while server.options().pod_groups {
+    while server.settings().pod_groups {
         let pause = round(server, client).await.unwrap_or_else(|status| {
             tracing::debug!(%status, "deleted PodGroups are checked again");
             RECHECK

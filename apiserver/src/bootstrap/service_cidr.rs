@@ -34,7 +34,7 @@ pub(super) async fn keep(server: &Server, client: &Client, fence: &Fence) {
 
 /// Creates it, gives it a second family if the settings have got one, and marks it ready unless somebody said otherwise.
 pub(super) async fn ensure(server: &Server, client: &Client) -> Result<(), Status> {
-    let cidrs: Vec<String> = server.config().cluster.service_cidrs().iter().map(ToString::to_string).collect();
+    let cidrs: Vec<String> = server.settings().cluster.service_cidrs().iter().map(ToString::to_string).collect();
     let wanted = json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR",
         "metadata": {"name": DEFAULT_SERVICE_CIDR}, "spec": {"cidrs": cidrs},

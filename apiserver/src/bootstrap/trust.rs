@@ -24,9 +24,10 @@ pub(super) async fn keep(server: &Server, client: &Client) {
     let clock = &server.env().clock;
     loop {
         let members = live_members(server);
-        for wanted in [objects::extension_authentication(server), objects::cluster_info(&server.config().cluster, pki)]
+        for wanted in
+            [objects::extension_authentication(server), objects::cluster_info(&server.settings().cluster, pki)]
         {
-            if let Err(status) = ensure(client, &wanted, &members, &server.config().served_names).await {
+            if let Err(status) = ensure(client, &wanted, &members, &server.settings().served_names).await {
                 tracing::warn!(%status, "the cluster's roots are not published");
             }
         }

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::{RETRY_FIRST, RETRY_MAX};
 
 pub(super) async fn keep(server: &Server, client: &Client) {
-    if !server.config().checks_policy_types {
+    if !server.settings().checks_policy_types {
         return;
     }
     let client = client.as_manager("validatingadmissionpolicy-status");

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use http::{Method, Response};
 use http_body_util::BodyExt;
 use quorate_api::codec::{FieldValidation, yaml};
+use quorate_apiserver::Identity;
 use quorate_apiserver::admission::Plugins;
 use quorate_apiserver::body::Body;
-use quorate_apiserver::{Config, Identity};
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote, json_response};
 use crate::requests::{await_metric, metric};
 use crate::rights;
-use crate::world::{CONFIG_MAPS, World};
+use crate::world::{CONFIG_MAPS, World, configured};
 
 pub(crate) const THINGS: &str = "/apis/example.com/v1/things";
 const API_SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
@@ -186,7 +186,7 @@ async fn documents_stay_while_their_server_fails_to_give_them() {
 #[tokio::test]
 async fn an_aggregated_owner_is_held_back_only_by_who_may_set_its_finalizers() {
     let plugins = Plugins::choose(&["OwnerReferencesPermissionEnforcement".to_owned()], &[]).unwrap();
-    let world = World::bootstrapped(Config { plugins, ..Config::default() }).await;
+    let world = World::bootstrapped(configured(|config| config.plugins = plugins)).await;
     let remote = Remote::start(|asked| async move { things(&asked) }).await;
     register(&world, &remote).await;
     rights::grant(&world, "create", "configmaps", &[]).await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{Method, Response};
-use quorate_apiserver::Config;
+use quorate_apiserver::ServerConfig;
 use quorate_apiserver::admission::Plugins;
 use quorate_apiserver::audit::{self, Delivery, Log, Mode, Policy, Truncate, Webhook};
 use quorate_apiserver::body::Body;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote};
 use crate::webhooks::register;
-use crate::world::{CONFIG_MAPS, World};
+use crate::world::{CONFIG_MAPS, World, configured};
 
 const POLICY: &str = "
 apiVersion: audit.k8s.io/v1
@@ -30,7 +30,7 @@ pub(crate) const BLOCKING: Delivery = Delivery {
 
 async fn world(log: Option<(Log, Delivery)>, webhook: Option<(Webhook, Delivery)>) -> World {
     let audit = audit::Config { policy: Policy::parse(POLICY.as_bytes()).unwrap(), log, webhook };
-    World::with(Config { audit: Some(audit), ..Config::default() }).await
+    World::with(configured(|config| config.audit = Some(audit))).await
 }
 
 async fn posting_to(remote: &Remote, delivery: Delivery) -> World {
@@ -105,7 +105,7 @@ async fn what_is_queued_at_shutdown_reaches_the_webhook() {
     let webhook = Webhook { kubeconfig: remote.kubeconfig(dir.path(), "/"), initial_backoff: Duration::from_secs(1) };
     let webhook = Some((webhook, Delivery { mode: Mode::Batch, batch: 100, ..BLOCKING }));
     let audit = Some(audit::Config { policy: Policy::parse(POLICY.as_bytes()).unwrap(), log: None, webhook });
-    let world = World::within(Config { audit, ..Config::default() }, &scope).await;
+    let world = World::within(configured(|config| config.audit = audit), &scope).await;
     world.config_map("c", &json!({})).await.expect(201);
     scope.close(Duration::from_secs(30)).await;
     let batches: Vec<_> = remote.asked().iter().map(|post| post.json()["items"].as_array().unwrap().len()).collect();
@@ -113,7 +113,12 @@ async fn what_is_queued_at_shutdown_reaches_the_webhook() {
 }
 
 /// Creates a pod of each image. Of each event the code, and the annotations whose keys begin with `prefix`.
-async fn annotated(config: Config, prepare: impl AsyncFnOnce(&World), images: &[&str], prefix: &str) -> Vec<String> {
+async fn annotated(
+    mut config: ServerConfig,
+    prepare: impl AsyncFnOnce(&World),
+    images: &[&str],
+    prefix: &str,
+) -> Vec<String> {
     const PODS_ONLY: &str = "
 apiVersion: audit.k8s.io/v1
 kind: Policy
@@ -122,8 +127,8 @@ rules: [{level: Metadata, resources: [{resources: [pods]}]}]";
     let (sink, dir, scope) = (Remote::json(Asked::json).await, tempfile::tempdir().unwrap(), Scope::root("test"));
     let webhook = Webhook { kubeconfig: sink.kubeconfig(dir.path(), "/"), initial_backoff: Duration::from_secs(1) };
     let webhook = Some((webhook, Delivery { mode: Mode::Batch, batch: 100, ..BLOCKING }));
-    let audit = Some(audit::Config { policy: Policy::parse(PODS_ONLY.as_bytes()).unwrap(), log: None, webhook });
-    let world = World::within(Config { audit, ..config }, &scope).await;
+    config.audit = Some(audit::Config { policy: Policy::parse(PODS_ONLY.as_bytes()).unwrap(), log: None, webhook });
+    let world = World::within(config, &scope).await;
     world.default_account("a").await;
     prepare(&world).await;
     for image in images {
@@ -163,7 +168,7 @@ async fn images_that_pass_unchecked_are_recorded_so() {
         json!({"kubeConfigFile": remote.kubeconfig(dir.path(), "/"), "defaultAllow": true, "retryBackoff": 1});
     let mut plugins = Plugins::choose(&["ImagePolicyWebhook".to_owned()], &[]).unwrap();
     plugins.configure("ImagePolicyWebhook", json!({"imagePolicy": settings})).unwrap();
-    let (config, images) = (Config { plugins, ..Config::default() }, CASES.map(|case| case.0));
+    let (config, images) = (configured(|config| config.plugins = plugins), CASES.map(|case| case.0));
     let records = annotated(config, async |_: &World| {}, &images, "imagepolicywebhook.image-policy.k8s.io/").await;
     assert_eq!(records, CASES.map(|case| case.4));
     let posts = images.map(|image| remote.asked().iter().filter(|asked| is_about(asked, image)).count());
@@ -173,7 +178,7 @@ async fn images_that_pass_unchecked_are_recorded_so() {
 #[tokio::test]
 async fn a_webhook_that_was_not_given_its_time_is_recorded() {
     let remote = Remote::start(|_| std::future::pending()).await;
-    let config = Config { webhook_budget: Duration::from_millis(1), ..Config::default() };
+    let config = configured(|config| config.webhook_budget = Duration::from_millis(1));
     let prepare = async |world: &World| register(world, &remote, "validating", "late", json!({})).await;
     assert_eq!(annotated(config, prepare, &["i"], "late.example.com/").await, [r#"500 {"cut-short-by":"budget"}"#]);
 }

@@ -2,12 +2,12 @@
 
 use futures::future::join_all;
 use quorate_apiserver::storage::Home;
-use quorate_apiserver::{Config, GuardMode, Options, Server};
+use quorate_apiserver::{GuardMode, Server};
 use quorate_env::Scope;
 use quorate_raft_store::{FEATURE_LEVEL, Op, Transaction};
 use serde_json::{Value, json};
 
-use crate::world::{Answer, World};
+use crate::world::{Answer, World, configured};
 
 pub(crate) const PODS: &str = "/api/v1/namespaces/a/pods";
 const GANGS: &str = "/apis/guard.quorate.io/v1alpha1/namespaces/a/gangbindings";
@@ -33,10 +33,9 @@ async fn cluster(nodes: usize) -> World {
 
 /// Another API server on the same store, as another member is.
 fn beside(world: &World, mode: GuardMode) -> World {
-    let mut options = Options::default();
-    options.binding_guards = mode;
+    let config = configured(|config| config.binding_guards = mode);
     let (store, env) = (world.server.storage().store().clone(), world.server.env().clone());
-    World::of(Server::open_with(Config::default(), options, store, env, Scope::root("beside")).unwrap())
+    World::of(Server::start(config, store, env, Scope::root("beside")).unwrap())
 }
 
 pub(crate) async fn pod(world: &World, name: &str, app: &str, mut spec: Value) -> Answer {

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use quorate_apiserver::{Config, Server, founding};
+use quorate_apiserver::{Server, ServerConfig, founding};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, FEATURE_LEVEL, Store};
 use serde_json::json;
@@ -32,8 +32,7 @@ async fn open(golden: &str, directory: &Path) -> World {
     copy(Path::new(golden), directory);
     let (env, scope) = (Env::real(), Scope::root("test"));
     let store = Store::open(StoreConfig::single("a", directory), env.clone(), scope.child("store")).await.unwrap();
-    #[expect(deprecated, reason = "the released function must keep working")]
-    let world = World::of(Server::open(Config::default(), store.clone(), env, scope.child("api")).unwrap());
+    let world = World::of(Server::start(ServerConfig::default(), store.clone(), env, scope.child("api")).unwrap());
     world.await_field("/version", "", |_| store.is_ready() && store.feature_level() == FEATURE_LEVEL).await;
     world
 }

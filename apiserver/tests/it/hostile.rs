@@ -9,9 +9,9 @@ use http::{Method, Request};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate_apiserver::Identity;
 use quorate_apiserver::bootstrap::Settings;
 use quorate_apiserver::pki::{Leaf, Pki};
-use quorate_apiserver::{Config, Identity};
 use quorate_env::{Env, Scope};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use crate::identity::rooted_in;
 use crate::requests::await_metric;
 use crate::tls::{connect, connect_as, get, served_with};
-use crate::world::{CONFIG_MAPS, World};
+use crate::world::{CONFIG_MAPS, World, configured};
 
 const SEATED: &str = r#"apiserver_flowcontrol_current_executing_requests{flow_schema="quorate-administrators",priority_level="quorate-administrators"}"#;
 const DEADLINE: Duration = Duration::from_secs(50);
@@ -50,7 +50,7 @@ fn request(query: &str) -> Request<Full<Bytes>> {
 #[tokio::test]
 async fn whoever_stalls_is_left_at_the_deadline() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let config = Config { request_timeout: Duration::from_secs(5), ..Config::default() };
+    let config = configured(|config| config.request_timeout = Duration::from_secs(5));
     let (pki, address, scope, world) = served_with(&home.path().join("pki"), env.clone(), config).await;
     world.namespace("a").await;
     for index in 0..16 {
@@ -86,7 +86,10 @@ async fn whoever_stalls_is_left_at_the_deadline() {
 #[tokio::test]
 async fn silent_connections_and_idle_watches_keep_nobody_out() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let config = Config { max_connections: 16, request_timeout: 10 * DEADLINE, ..Config::default() };
+    let config = configured(|config| {
+        config.max_connections = 16;
+        config.request_timeout = 10 * DEADLINE;
+    });
     let (pki, address, scope, world) = served_with(&home.path().join("pki"), env.clone(), config).await;
     world.namespace("a").await;
     let mut watches = Vec::new();
@@ -124,7 +127,7 @@ async fn silent_connections_and_idle_watches_keep_nobody_out() {
 #[tokio::test]
 async fn a_stranger_gets_few_streams_and_nobody_countless_headers() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let config = Config { request_timeout: 10 * DEADLINE, ..Config::default() };
+    let config = configured(|config| config.request_timeout = 10 * DEADLINE);
     let (pki, address, scope, _world) = served_with(&home.path().join("pki"), env.clone(), config).await;
     let mut crowded = request("");
     for _ in 0..2000 {
@@ -152,7 +155,7 @@ async fn a_stranger_gets_few_streams_and_nobody_countless_headers() {
 async fn queued_bodies_leave_room_on_their_connection() {
     const FLOW_CONTROL: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let config = Config { request_timeout: 10 * DEADLINE, ..Config::default() };
+    let config = configured(|config| config.request_timeout = 10 * DEADLINE);
     let (pki, address, scope, world) = served_with(&home.path().join("pki"), env.clone(), config).await;
     world.namespace("a").await;
     let closed = json!({
@@ -224,7 +227,7 @@ async fn a_small_role_of_too_many_combinations_is_not_spelled_out() {
 #[tokio::test]
 async fn an_upgraded_connection_counts_until_it_ends() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let config = Config { max_connections: 1, ..Config::default() };
+    let config = configured(|config| config.max_connections = 1);
     let (pki, address, scope, _world) = served_with(&home.path().join("pki"), env.clone(), config).await;
     let admin = pki.admin().unwrap();
     let stream = connect(&pki, address, Some(&admin)).await;
@@ -240,7 +243,7 @@ async fn an_upgraded_connection_counts_until_it_ends() {
 #[tokio::test]
 async fn no_user_holds_all_connections() {
     let (home, env) = (tempfile::tempdir().unwrap(), Env::real());
-    let config = Config { max_connections: 6, ..Config::default() };
+    let config = configured(|config| config.max_connections = 6);
     let (pki, address, scope, _world) = served_with(&home.path().join("pki"), env.clone(), config).await;
     let (admin, ann) = (pki.admin().unwrap(), pki.client("ann", None).unwrap());
     let (watch, mut held) = (format!("wss://kubernetes{CONFIG_MAPS}?watch=1"), Vec::new());

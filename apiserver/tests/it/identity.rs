@@ -11,14 +11,14 @@ use quorate_apiserver::bootstrap::{self, Settings, token::Token};
 use quorate_apiserver::identity::Peer;
 use quorate_apiserver::join::JOIN_PATH;
 use quorate_apiserver::pki::Pki;
-use quorate_apiserver::{Config, Identity, Options, Server};
+use quorate_apiserver::{Identity, Server};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
-use crate::world::{Answer, World};
+use crate::world::{Answer, World, configured};
 
 const PODS: &str = "/api/v1/namespaces/a/pods";
 const ACCOUNTS: &str = "/api/v1/namespaces/a/serviceaccounts";
@@ -44,8 +44,11 @@ pub(crate) async fn rooted_in(cluster: Settings) -> Rooted {
     let pki = Arc::new(Pki::create(&home.path().join("pki"), &env).unwrap());
     let scope = Scope::root("test");
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-    let config = Config { pki: Some(pki.clone()), cluster, ..Config::default() };
-    let server = Server::open_with(config, Options::default(), store, env.clone(), scope.child("api")).unwrap();
+    let config = configured(|config| {
+        config.pki = Some(pki.clone());
+        config.cluster = cluster;
+    });
+    let server = Server::start(config, store, env.clone(), scope.child("api")).unwrap();
     bootstrap::start(&server, &scope.child("bootstrap"));
     let ready = async {
         while !server.ready() {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_apiserver::Config;
 use quorate_apiserver::access::{Access, Document, TokenWebhook};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair};
@@ -13,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::remote::{Remote, json_response};
-use crate::world::World;
+use crate::world::{World, configured};
 
 struct Issuer {
     world: World,
@@ -36,7 +35,7 @@ impl Issuer {
             "jwt": [{"issuer": issuer, "claimMappings": {"username": {"claim": "sub", "prefix": ""}}}],
         });
         let access = Access { authentication: Some(Document::Given(text.to_string())), ..Access::default() };
-        Self { world: World::with(Config { access, ..Config::default() }).await, remote, page }
+        Self { world: World::with(configured(|config| config.access = access)).await, remote, page }
     }
 
     /// In place of the one before.
@@ -156,5 +155,5 @@ async fn asking(webhook: &Remote, cache_ttl: Duration) -> World {
     let dir = tempfile::tempdir().unwrap();
     let kubeconfig = webhook.kubeconfig(dir.path(), "/");
     let token_webhook = Some(TokenWebhook { kubeconfig, version: "v1".to_owned(), cache_ttl });
-    World::with(Config { access: Access { token_webhook, ..Access::default() }, ..Config::default() }).await
+    World::with(configured(|config| config.access = Access { token_webhook, ..Access::default() })).await
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use http::Method;
-use quorate_apiserver::{Config, Options, Server};
+use quorate_apiserver::{Server, ServerConfig};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Disk, Network, SimulatedDisk, SimulatedNetwork, Store, Timers};
 use serde_json::json;
@@ -69,9 +69,7 @@ impl Group {
         };
         let scope = Scope::root(name);
         let store = Store::open(config, self.env.clone(), scope.child("store")).await.unwrap();
-        let server =
-            Server::open_with(Config::default(), Options::default(), store, self.env.clone(), scope.child("api"))
-                .unwrap();
+        let server = Server::start(ServerConfig::default(), store, self.env.clone(), scope.child("api")).unwrap();
         (World::of(server), scope)
     }
 

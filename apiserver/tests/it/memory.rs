@@ -9,8 +9,8 @@ use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::SendRequest;
+use quorate_apiserver::Identity;
 use quorate_apiserver::pki::Pki;
-use quorate_apiserver::{Config, Identity, Options};
 use quorate_env::{Clock, Env, Scope};
 use quorate_raft_store::{Consistency, Op, Transaction};
 use serde_json::{Value, json};
@@ -19,8 +19,8 @@ use tokio::net::TcpStream;
 
 use crate::hostile::{http2, http2_as};
 use crate::requests::{await_metric, metric};
-use crate::tls::{connect_as, get, served_as};
-use crate::world::{CONFIG_MAPS, World};
+use crate::tls::{connect_as, get, served_with};
+use crate::world::{CONFIG_MAPS, World, configured};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const REVISIONS: &str = "/apis/apps/v1/namespaces/a/controllerrevisions";
@@ -37,10 +37,13 @@ struct Small {
 impl Small {
     /// Every authenticated user may do everything in the namespace `a`.
     async fn start(max_connections: u32) -> Self {
-        let (home, mut options) = (tempfile::tempdir().unwrap(), Options::default());
-        options.memory_bytes = 256 << 20;
-        let config = Config { max_connections, request_timeout: 10 * DEADLINE, ..Config::default() };
-        let (pki, address, scope, world) = served_as(&home.path().join("pki"), Env::real(), config, options).await;
+        let home = tempfile::tempdir().unwrap();
+        let config = configured(|config| {
+            config.memory_bytes = 256 << 20;
+            config.max_connections = max_connections;
+            config.request_timeout = 10 * DEADLINE;
+        });
+        let (pki, address, scope, world) = served_with(&home.path().join("pki"), Env::real(), config).await;
         world.namespace("a").await;
         let binding = json!({
             "metadata": {"name": "all"},

@@ -1,13 +1,13 @@
 //! PodSecurity, LimitRanger and ResourceQuota, and how plugins are chosen. Their rules one by one are compared with
 //! kube-apiserver's by the differential scripts of the same names.
 
+use quorate_apiserver::Server;
 use quorate_apiserver::admission::Plugins;
-use quorate_apiserver::{Config, Options, Server};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use serde_json::{Value, json};
 
-use crate::world::{Answer, CONFIG_MAPS, World};
+use crate::world::{Answer, CONFIG_MAPS, World, configured};
 
 const PODS: &str = "/api/v1/namespaces/a/pods";
 pub(crate) const QUOTA: &str = "/api/v1/namespaces/a/resourcequotas/q";
@@ -26,8 +26,7 @@ async fn world(on: &str, configured: Option<(&str, Value)>) -> World {
     let (env, scope) = (Env::real(), Scope::root("test"));
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let world = World::of(
-        Server::open_with(Config { plugins, ..Config::default() }, Options::default(), store, env, scope.child("api"))
-            .unwrap(),
+        Server::start(configured(|config| config.plugins = plugins), store, env, scope.child("api")).unwrap(),
     );
     world.namespace("a").await;
     world
@@ -154,7 +153,7 @@ async fn events_are_limited_by_origin_and_refusals_are_counted() {
         json!({"kind": "Configuration", "limits": [{"type": "SourceAndObject", "qps": 1, "burst": 2, "cacheSize": 2}]});
     let mut plugins = choose("EventRateLimit", "").unwrap();
     plugins.configure("EventRateLimit", limits).unwrap();
-    let world = World::with(Config { plugins, ..Config::default() }).await;
+    let world = World::with(configured(|config| config.plugins = plugins)).await;
     let codes = async |origins: &str| {
         let mut codes = Vec::new();
         for name in origins.chars() {
@@ -186,9 +185,8 @@ async fn a_plugin_without_defaults_needs_settings_and_always_deny_denies() {
     let (env, scope) = (Env::real(), Scope::root("test"));
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
     let open = |on: &str| {
-        let config = Config { plugins: choose(on, "").unwrap(), ..Config::default() };
-        Server::open_with(config, Options::default(), store.clone(), env.clone(), scope.child("api"))
-            .map_err(|error| error.to_string())
+        let config = configured(|config| config.plugins = choose(on, "").unwrap());
+        Server::start(config, store.clone(), env.clone(), scope.child("api")).map_err(|error| error.to_string())
     };
     for name in ["EventRateLimit", "ImagePolicyWebhook"] {
         assert_eq!(

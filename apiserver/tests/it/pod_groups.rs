@@ -1,12 +1,11 @@
 //! PodGroup and Workload, and the admission plugin SchedulerName.
 
 use quorate_api::time::Time;
-use quorate_apiserver::Config;
 use quorate_apiserver::admission::Plugins;
 use serde_json::{Value, json};
 
 use crate::binding_guards::{PODS, at_level, pod};
-use crate::world::World;
+use crate::world::{World, configured};
 
 const GROUPS: &str = "/apis/scheduling.k8s.io/v1beta1/namespaces/a/podgroups";
 const WORKLOADS: &str = "/apis/scheduling.k8s.io/v1beta1/namespaces/a/workloads";
@@ -46,7 +45,7 @@ async fn groups_are_validated_and_outlive_their_active_pods() {
 #[tokio::test(start_paused = true)]
 async fn a_pod_needs_a_live_scheduler() {
     let plugins = Plugins::choose(&["SchedulerName".to_owned()], &[]).unwrap();
-    let world = at_level(World::bootstrapped(Config { plugins, ..Config::default() }).await).await;
+    let world = at_level(World::bootstrapped(configured(|config| config.plugins = plugins)).await).await;
     let clock = &world.server.env().clock;
     let renewed = Time::from_timestamp(clock.wall()).to_string().replace('Z', ".000000Z");
     let lease = json!({

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use quorate_apiserver::audit::{self, Log, Policy};
-use quorate_apiserver::{Config, bootstrap};
+use quorate_apiserver::bootstrap;
 use quorate_env::Scope;
 use serde_json::{Value, json};
 
 use crate::audit::BLOCKING;
-use crate::world::World;
+use crate::world::{World, configured};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
@@ -32,7 +32,7 @@ async fn a_denial_goes_by_parameters_is_audited_and_ends_with_its_binding() {
     let policy = Policy::parse(b"apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Metadata}]").unwrap();
     let log = Some((Log { path: path.clone(), ..Log::default() }, BLOCKING));
     let world =
-        World::with(Config { audit: Some(audit::Config { policy, log, webhook: None }), ..Config::default() }).await;
+        World::with(configured(|config| config.audit = Some(audit::Config { policy, log, webhook: None }))).await;
     world.config_map("limit", &json!({"most": "1"})).await.expect(201);
     let policy = json!({
         "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use quorate_apiserver::body::Body;
 use quorate_apiserver::pki::{Leaf, Pki};
-use quorate_apiserver::{Config, Identity, Options, Server, bootstrap};
+use quorate_apiserver::{Identity, Server, ServerConfig, bootstrap};
 use quorate_apiserver_outbound::nodes::{Endpoint, Nodes};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
@@ -32,7 +32,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 
-use crate::world::World;
+use crate::world::{World, configured};
 
 /// Nothing here takes longer on a machine that is awake.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -194,8 +194,8 @@ impl Cluster {
         let kubelet = node.clone().start(&pki, &scope).await;
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
         let shared = Arc::new(Pki::open(&home.path().join("pki"), &env).unwrap());
-        let config = Config { pki: Some(shared.clone()), ..Config::default() };
-        let server = Server::open_with(config, Options::default(), store, env.clone(), scope.child("api")).unwrap();
+        let config = configured(|config| config.pki = Some(shared.clone()));
+        let server = Server::start(config, store, env.clone(), scope.child("api")).unwrap();
         bootstrap::start(&server, &scope.child("bootstrap"));
         let ready = async {
             while !server.ready() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use quorate_apiserver::bootstrap::{self, token::Token};
 use quorate_apiserver::pki::{Leaf, Pki};
-use quorate_apiserver::{Config, Options, Server};
+use quorate_apiserver::{Server, ServerConfig};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use rustls::{ClientConfig, RootCertStore};
@@ -16,35 +16,26 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::world::World;
+use crate::world::{World, configured};
 
 /// Longer than any leaf is valid.
 const AGES: jiff::SignedDuration = jiff::SignedDuration::from_hours(24 * 400);
 
 /// A ready server on a port of its own; it reads its time from `env`, and shows a certificate that is valid today.
 pub(crate) async fn served(dir: &Path, env: Env) -> (Arc<Pki>, std::net::SocketAddr, Scope, World) {
-    served_with(dir, env, Config::default()).await
+    served_with(dir, env, ServerConfig::default()).await
 }
 
 pub(crate) async fn served_with(
     dir: &Path,
     env: Env,
-    config: Config,
-) -> (Arc<Pki>, std::net::SocketAddr, Scope, World) {
-    served_as(dir, env, config, Options::default()).await
-}
-
-pub(crate) async fn served_as(
-    dir: &Path,
-    env: Env,
-    config: Config,
-    options: Options,
+    mut config: ServerConfig,
 ) -> (Arc<Pki>, std::net::SocketAddr, Scope, World) {
     let pki = Arc::new(Pki::open_or_create(dir, &Env::real()).unwrap());
     let scope = Scope::root("test");
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-    let config = Config { pki: Some(Arc::new(Pki::open(dir, &env).unwrap())), ..config };
-    let server = Server::open_with(config, options, store, env.clone(), scope.child("api")).unwrap();
+    config.pki = Some(Arc::new(Pki::open(dir, &env).unwrap()));
+    let server = Server::start(config, store, env.clone(), scope.child("api")).unwrap();
     bootstrap::start(&server, &scope.child("bootstrap"));
     let ready = async {
         while !server.ready() {
@@ -159,9 +150,9 @@ async fn whoever_does_not_read_is_left_behind_at_the_end() {
     let pki = Arc::new(Pki::open_or_create(&home.path().join("pki"), &env).unwrap());
     let scope = Scope::root("test");
     let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-    let config = Config { pki: Some(pki.clone()), ..Config::default() };
+    let config = configured(|config| config.pki = Some(pki.clone()));
     let api = scope.child("api");
-    let server = Server::open_with(config, Options::default(), store, env.clone(), api.clone()).unwrap();
+    let server = Server::start(config, store, env.clone(), api.clone()).unwrap();
     let world = World::of(server.clone());
     world.namespace("a").await;
     for index in 0..16 {

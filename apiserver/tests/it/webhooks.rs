@@ -8,11 +8,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use http::{Method, Response};
 use quorate_apiserver::body::Body;
-use quorate_apiserver::{Config, Identity};
+use quorate_apiserver::{Identity, ServerConfig};
 use serde_json::{Value, json};
 
 use crate::remote::{Asked, Remote, json_response};
-use crate::world::{CONFIG_MAPS, World};
+use crate::world::{CONFIG_MAPS, World, configured};
 
 pub(crate) fn answer(asked: &Asked, mut response: Value) -> Value {
     response["uid"] = asked.json()["request"]["uid"].take();
@@ -165,7 +165,7 @@ async fn the_breaker_shortens_the_wait_and_closes_with_the_first_answer() {
 
 #[tokio::test]
 async fn dead_webhooks_share_one_budget() {
-    let world = World::with(Config { webhook_budget: Duration::from_millis(1100), ..Config::default() }).await;
+    let world = World::with(configured(|config| config.webhook_budget = Duration::from_millis(1100))).await;
     let (remote, _) = late().await;
     register(&world, &remote, "mutating", "a", json!({"failurePolicy": "Ignore"})).await;
     register(&world, &remote, "validating", "b", json!({"failurePolicy": "Ignore"})).await;
@@ -208,7 +208,7 @@ async fn a_webhook_is_shown_the_credentials_for_its_address_and_phase() {
     let user = json!({"token": "t", "client-certificate": "both.pem", "client-key": "both.pem"});
     let users = json!({"users": [{"name": format!("127.0.0.1:{}", known.port), "user": user}]});
     std::fs::write(&file, users.to_string()).unwrap();
-    let mut config = Config::default();
+    let mut config = ServerConfig::default();
     let settings = json!({"kind": "WebhookAdmissionConfiguration", "kubeConfigFile": file});
     config.plugins.configure("ValidatingAdmissionWebhook", settings.clone()).unwrap_err();
     std::fs::write(home.path().join("both.pem"), certificate.pem() + &key.serialize_pem()).unwrap();

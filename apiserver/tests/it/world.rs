@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request};
 use http_body_util::{BodyExt, Full};
-use quorate_apiserver::{Config, Fence, Identity, InProcess, Options, Server};
+use quorate_apiserver::{Fence, Identity, InProcess, Server, ServerConfig};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
 use serde_json::{Value, json};
@@ -57,20 +57,26 @@ impl Answer {
     }
 }
 
+pub(crate) fn configured(change: impl FnOnce(&mut ServerConfig)) -> ServerConfig {
+    let mut config = ServerConfig::default();
+    change(&mut config);
+    config
+}
+
 impl World {
     /// A server with the namespace `a`.
     pub(crate) async fn new() -> Self {
-        Self::with(Config::default()).await
+        Self::with(ServerConfig::default()).await
     }
 
-    pub(crate) async fn with(config: Config) -> Self {
+    pub(crate) async fn with(config: ServerConfig) -> Self {
         Self::within(config, &Scope::root("test")).await
     }
 
-    pub(crate) async fn within(config: Config, scope: &Scope) -> Self {
+    pub(crate) async fn within(config: ServerConfig, scope: &Scope) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-        let server = Server::open_with(config, Options::default(), store, env, scope.child("api")).unwrap();
+        let server = Server::start(config, store, env, scope.child("api")).unwrap();
         let world = Self::of(server);
         world.namespace("a").await;
         world
@@ -78,17 +84,15 @@ impl World {
 
     /// The same, bootstrapped and with certificate authorities.
     pub(crate) async fn with_authority() -> Self {
-        Self::bootstrapped(Config::default()).await
+        Self::bootstrapped(ServerConfig::default()).await
     }
 
-    pub(crate) async fn bootstrapped(config: Config) -> Self {
+    pub(crate) async fn bootstrapped(mut config: ServerConfig) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let (scope, home) = (Scope::root("test"), tempfile::tempdir().unwrap());
-        let pki = Some(quorate_apiserver::pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
+        config.pki = Some(quorate_apiserver::pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
         let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
-        let world = Self::of(
-            Server::open_with(Config { pki, ..config }, Options::default(), store, env, scope.child("api")).unwrap(),
-        );
+        let world = Self::of(Server::start(config, store, env, scope.child("api")).unwrap());
         quorate_apiserver::bootstrap::start(&world.server, &scope);
         world.await_field("/version", "", |_| world.server.ready()).await;
         world.namespace("a").await;

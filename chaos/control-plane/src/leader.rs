@@ -55,7 +55,7 @@ impl Parts {
         lag: &Arc<Lag>,
         connect: Option<Connect>,
     ) -> anyhow::Result<Self> {
-        let registry = &server.config().metrics;
+        let registry = &server.settings().metrics;
         Ok(Self {
             cluster,
             host: host.to_owned(),

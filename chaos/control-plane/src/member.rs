@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use quorate_apiserver::{Options, Server, bootstrap, founding};
+use quorate_apiserver::{Server, ServerConfig, bootstrap, founding};
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
 use quorate_raft_store::backup::{self, BUMP_REVISION, Restore, Restored};
@@ -139,13 +139,7 @@ impl Member {
             ..Config::in_memory(&self.host)
         };
         let store = Store::open(config, env.clone(), scope.child("store")).await?;
-        let server = Server::open_with(
-            quorate_apiserver::Config::default(),
-            Options::default(),
-            store.clone(),
-            env,
-            scope.child("api"),
-        )?;
+        let server = Server::start(ServerConfig::default(), store.clone(), env, scope.child("api"))?;
         if self.cluster == HUB {
             server.set_start_check(HUB, Some("not finished".to_owned()));
             scope.spawn_until_cancelled("hub-role", bootstrap_hub(server.clone(), scope.clone()));

@@ -58,7 +58,7 @@ impl<'a> Proof<'a> {
     }
 
     fn has(&self, ip: IpAddr) -> bool {
-        let exempt = &self.server.options().unverified_node_addresses;
+        let exempt = &self.server.settings().unverified_node_addresses;
         self.asker.is_none_or(|asker| asker == ip)
             || self.answering.contains(&ip)
             || exempt.iter().any(|range| range.contains(&ip))

@@ -43,7 +43,7 @@ async fn admitted(call: &Call, row: &Row, mut binding: Object, dry_run: bool) ->
     }
     if text(&binding, "/target/kind") == "Node" {
         let node = text(&binding, "/target/name").to_owned();
-        if call.server.config().plugins.is_on(Plugin::PodTopologyLabels) {
+        if call.server.settings().plugins.is_on(Plugin::PodTopologyLabels) {
             topology_labels::label(&mut binding, &node, call.server.storage()).await?;
         }
     }

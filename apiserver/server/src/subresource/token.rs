@@ -60,7 +60,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         key: &accounts
             .ok_or_else(|| Status::service_unavailable("this server has no key to sign tokens with"))?
             .signing,
-        settings: &server.config().access.service_accounts,
+        settings: &server.settings().access.service_accounts,
         audiences: server.authenticator().audiences(),
         id: server.env().random.uuid().to_string(),
         warnings: &call.warnings,

@@ -496,7 +496,7 @@ impl<'a> Writer<'a> {
 
     fn drop_gated(&self, new: &mut Object, old: Option<&Object>) {
         gated::drop_fields(&self.row.resource.storage, new, old);
-        if !self.call.server.options().pod_groups {
+        if !self.call.server.settings().pod_groups {
             gated::drop_scheduling_group(&self.row.resource.storage, new, old);
         }
     }
@@ -542,7 +542,7 @@ impl<'a> Writer<'a> {
         GuardRequest {
             storage: server.storage(),
             env: server.env(),
-            cluster: &server.config().cluster,
+            cluster: &server.settings().cluster,
             new,
             old,
             dry_run: self.dry_run,

@@ -1,0 +1,108 @@
+//! What the API server is told at its start.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_api::resource::Resource;
+use quorate_apiserver_admission::{self as admission, Plugins};
+use quorate_apiserver_auth::access::Access;
+use quorate_apiserver_pki::Pki;
+use quorate_apiserver_registry::Registry;
+use quorate_apiserver_registry::settings::Settings;
+
+use crate::binding_guards::GuardMode;
+use crate::{audit, chain, fairness, memory};
+
+/// Made by [`Default`], and changed field by field.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ServerConfig {
+    /// Serve the group-versions that Kubernetes removed, for old manifests.
+    pub legacy_apis: bool,
+    /// Write `status.typeChecking`. Upstream that is a controller's work, so it is off where controllers are.
+    pub checks_policy_types: bool,
+    /// Of admission.
+    pub plugins: Plugins,
+    /// The cluster's roots of trust. Without them nobody can prove an identity: whoever comes by the network is
+    /// anonymous, and no tokens are issued.
+    pub pki: Option<Arc<Pki>>,
+    /// Whether the authority of `pki` takes the place of the one that the cluster was created with.
+    pub replace_authority: bool,
+    /// What the serving certificate is for, beside the well-known names.
+    pub served_names: Vec<String>,
+    pub access: Access,
+    /// What the process was told, for `/flagz`.
+    pub flags: BTreeMap<String, String>,
+    /// The cluster's addresses and names.
+    pub cluster: Settings,
+    /// Where the process's metrics are registered; `/metrics` shows all of it.
+    pub metrics: prometheus::Registry,
+    /// The commit that this binary was built from, for `/version`.
+    pub git_commit: String,
+    /// When, in RFC 3339; empty if not known.
+    pub build_date: String,
+    /// What the priority levels share: as many light requests are served at once.
+    pub seats: u32,
+    /// What is not long-running is answered within this time, and its answer must be read within as much.
+    pub request_timeout: Duration,
+    /// How long one request waits for all its admission webhooks together.
+    pub webhook_budget: Duration,
+    pub audit: Option<audit::Config>,
+    /// Connections of one listener, its reserves included; clients beyond them get 429.
+    pub max_connections: u32,
+    /// The memory that the whole process may use; the budget of requests and connections is derived from it.
+    pub memory_bytes: usize,
+    pub binding_guards: GuardMode,
+    /// Serve PodGroup and Workload, and keep a pod's `spec.schedulingGroup`.
+    pub pod_groups: bool,
+    /// The names of the schedulers that the cluster runs itself; the plugin SchedulerName takes them as live.
+    pub schedulers: Vec<String>,
+    /// Addresses that a node gets into its serving certificate without showing that it has them.
+    pub unverified_node_addresses: Vec<ipnet::IpNet>,
+}
+
+impl Default for ServerConfig {
+    fn default() -> Self {
+        Self {
+            legacy_apis: true,
+            checks_policy_types: true,
+            plugins: Plugins::default(),
+            pki: None,
+            replace_authority: false,
+            served_names: Vec::new(),
+            access: Access::default(),
+            flags: BTreeMap::new(),
+            cluster: Settings::default(),
+            metrics: prometheus::Registry::new(),
+            git_commit: String::new(),
+            build_date: String::new(),
+            seats: fairness::DEFAULT_SEATS,
+            webhook_budget: admission::DEFAULT_BUDGET,
+            audit: None,
+            request_timeout: chain::deadline::DEFAULT,
+            max_connections: crate::serve::MAX_CONNECTIONS,
+            memory_bytes: memory::DEFAULT_BYTES,
+            binding_guards: GuardMode::default(),
+            pod_groups: true,
+            schedulers: Vec::new(),
+            unverified_node_addresses: Vec::new(),
+        }
+    }
+}
+
+impl ServerConfig {
+    pub fn serves(&self, resource: &Resource) -> bool {
+        (self.legacy_apis || !resource.legacy)
+            && (self.pod_groups || resource.group != "scheduling.k8s.io" || resource.plural == "priorityclasses")
+    }
+
+    pub(crate) fn registry(&self) -> Registry {
+        Registry::of(quorate_api::resource::table(), |row| self.serves(row))
+    }
+
+    pub(crate) fn admission(&self) -> admission::Settings {
+        let (plugins, schedulers) = (self.plugins.clone(), self.schedulers.clone());
+        admission::Settings { plugins, webhook_budget: self.webhook_budget, schedulers }
+    }
+}
