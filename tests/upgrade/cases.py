@@ -1,4 +1,4 @@
-"""`cases.py RELEASED QUORATE FEATURE_LEVEL`, in network and PID namespaces of its own."""
+"""`cases.py RELEASE RELEASED_QUORATE QUORATE FEATURE_LEVEL`, in network and PID namespaces of its own."""
 
 import itertools
 import json
@@ -9,7 +9,7 @@ import tempfile
 import threading
 import time
 
-OLD, NEW, NEW_LEVEL = sys.argv[1:]
+RELEASE, OLD, NEW, NEW_LEVEL = sys.argv[1:]
 DEADLINE = 120
 KINDS = "configmaps,secrets,services,deployments,customresourcedefinitions,widgets"
 # kubectl takes a text that starts with a brace for JSON.
@@ -34,6 +34,20 @@ spec:
   names: {plural: widgets, kind: Widget}
   versions:
   - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+"""
+CLAIMED = """---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: db}
+spec:
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      containers: [{name: c, image: nginx, volumeMounts: [{name: data, mountPath: /data}]}]
+      volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 """
 
 
@@ -74,6 +88,33 @@ class Member:
     def stop(self):
         self.process.terminate()
         assert self.process.wait(DEADLINE) == 0
+
+
+class Cluster:
+    """`quorate up`, which writes a kubeconfig of its own."""
+
+    def __init__(self, name, port, *flags):
+        self.kubeconfig = f"--kubeconfig={name}.kc"
+        self.flags = [f"--name={name}", f"--data-dir={name}", f"--listen=127.0.0.1:{port}", self.kubeconfig, *flags]
+
+    def start(self, binary):
+        with open("log", "a") as log:
+            self.process = subprocess.Popen([binary, "up", *self.flags], stderr=log)
+        until("readiness", lambda: self.process.poll() is None and run("kubectl", self.kubeconfig, "get", "--raw=/readyz").returncode == 0)
+        return self
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+    def kubectl(self, *words, text=None):
+        return sh("kubectl", self.kubeconfig, *words, text=text)
+
+    def items(self, kinds):
+        return json.loads(self.kubectl("get", kinds, "--all-namespaces", "-o", "json"))["items"]
+
+    def uids(self, kinds):
+        return {item["metadata"]["uid"] for item in self.items(kinds)}
 
 
 def fill():
@@ -156,18 +197,74 @@ def rolling_upgrade():
         member.process.kill()
 
 
+def node_with_a_local_volume():
+    """The node is simulated, so the volume has no files."""
+    cluster = Cluster("single", 7003, "--runtime=simulated").start(OLD)
+    kinds = "nodes,persistentvolumes,persistentvolumeclaims"
+
+    def running():
+        pods = [pod for pod in cluster.items("pods") if pod["metadata"]["namespace"] == "default"]
+        return {pod["metadata"]["uid"] for pod in pods if pod["status"].get("phase") == "Running"}
+
+    until("the default StorageClass", lambda: cluster.items("storageclasses"))
+    cluster.kubectl("apply", "-f-", text=CLAIMED)
+    until("the pod", running)
+    pods, before, [volume] = running(), cluster.uids(kinds), cluster.items("persistentvolumes")
+    cluster.kill()
+    cluster.start(NEW)
+    cluster.kubectl("delete", "pods", "--all", f"--timeout={DEADLINE}s")
+    until("a new pod", lambda: running() - pods)
+    assert cluster.uids(kinds) == before
+    assert [(now["spec"], now["status"]["phase"]) for now in cluster.items("persistentvolumes")] == [(volume["spec"], "Bound")]
+    cluster.kill()
+
+
+def hub_with_a_placement():
+    """The member clusters keep running the release."""
+    hub = Cluster("hub", 7000, "--hub").start(OLD)
+    members = {name: Cluster(name, port, "--runtime=simulated").start(OLD) for name, port in (("eu", 7001), ("us", 7002))}
+
+    def replicas():
+        copies = [member.items("deployments") for member in members.values()]
+        return [copy["spec"]["replicas"] for own in copies for copy in own if copy["metadata"]["namespace"] == "shop"]
+
+    def uids():
+        return [hub.uids("clusters,placements,deployments"), *(member.uids("deployments") for member in members.values())]
+
+    until("the hub's kinds", lambda: run("kubectl", hub.kubeconfig, "get", "clusters,placements").returncode == 0)
+    for name in members:
+        sh(OLD, "federation", "join", name, f"--member-kubeconfig={name}.kc", f"--timeout={DEADLINE}s", hub.kubeconfig)
+    hub.kubectl("create", "namespace", "shop")
+    sh(OLD, "federation", "place", "shop", "--divide=eu=2,us=1", hub.kubeconfig)
+    hub.kubectl("--namespace=shop", "create", "deployment", "web", "--image=nginx", "--replicas=3")
+    until("the copies", lambda: replicas() == [2, 1])
+    before = uids()
+    hub.kill()
+    hub.start(NEW)
+    hub.kubectl("--namespace=shop", "scale", "deployment/web", "--replicas=6")
+    until("the scaled copies", lambda: replicas() == [4, 2])
+    assert uids() == before
+    for cluster in (hub, *members.values()):
+        cluster.kill()
+
+
+CASES = {
+    "a plain data directory": lambda: data_directory("--unseal"),
+    "an encrypted data directory": data_directory,
+    "a snapshot and its log archive": snapshot_and_archive,
+    "three members under writes": rolling_upgrade,
+}
+# That release had neither persistent volumes nor federation.
+if RELEASE != "4ed1652":
+    CASES |= {"a node with a local volume": node_with_a_local_volume, "a hub with a Placement": hub_with_a_placement}
+
 sh("ip", "link", "set", "lo", "up")
 with tempfile.TemporaryDirectory() as home:
     os.chdir(home)
     os.environ.update(KUBECONFIG="kubeconfig", KUBECACHEDIR="cache")
     sh(OLD, "pki", "create", "--dir=pki")
     sh(OLD, "kubeconfig", "--pki-dir=pki", "--server=https://127.0.0.1:6443", "--out=kubeconfig")
-    for name, case in {
-        "a plain data directory": lambda: data_directory("--unseal"),
-        "an encrypted data directory": data_directory,
-        "a snapshot and its log archive": snapshot_and_archive,
-        "three members under writes": rolling_upgrade,
-    }.items():
+    for name, case in CASES.items():
         try:
             case()
         except AssertionError:

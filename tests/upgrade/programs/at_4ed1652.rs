@@ -23,7 +23,7 @@ use quorate_raft_store::Store;
 use serde_json::json;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(120);
-const POLL: Duration = Duration::from_millis(50);
+pub(crate) const POLL: Duration = Duration::from_millis(50);
 
 /// An API server on a store in memory.
 pub(crate) struct Member {
@@ -193,4 +193,14 @@ fn the_other_crates_answer() -> Result<()> {
     assert_eq!(quorate_validation::printed(&json!("text")), "text");
     assert_eq!(quorate_lab::process::run_words(&["echo", "text"])?, "text\n");
     Ok(())
+}
+
+#[test]
+fn the_test_harness_finds_a_lost_write() {
+    use quorate_tests::history::{History, Outcome, Write};
+    let outcome = Outcome::Acknowledged { uid: "u".into(), revision: 1, at: Duration::ZERO };
+    let mut history = History { writes: vec![Write { name: "a".into(), outcome }], ..History::default() };
+    assert_eq!(history.violations(), ["acknowledged write of a is lost"]);
+    history.stored.insert("a".into(), vec!["u".into()]);
+    assert_eq!(history.violations(), Vec::<String>::new());
 }

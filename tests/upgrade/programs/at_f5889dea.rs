@@ -1,6 +1,9 @@
 //! What f5889dea added: entry points with options, federation's client, the reflector and the API server's layers.
 
+use std::future::pending;
+
 use anyhow::{Context, Result};
+use clap::Parser;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Namespace;
 use quorate_federation::rest::{Resource, Rest, text};
@@ -84,8 +87,49 @@ fn the_other_crates_answer() -> Result<()> {
     assert_eq!(quorate_apiserver_auth::authenticate::legacy::LAST_USED, "kubernetes.io/legacy-token-last-used");
     assert_eq!(quorate_apiserver_server::aggregate::AUTOMANAGED, "kube-aggregator.kubernetes.io/automanaged");
     assert!(!quorate_apiserver_admission::DEFAULT_BUDGET.is_zero());
-    // These need a network or a command line.
-    let _: Option<(quorate_apiserver_outbound::Outbound, quorate_console::Config)> = None;
-    let _: fn(&quorate_scenario::command::ScenarioFlags) -> Result<usize> = |flags| flags.run();
+    let service = quorate_apiserver_outbound::ServiceReference::of(&json!({"namespace": "default", "name": "hook"}));
+    assert_eq!(service.map(|service| (service.name, service.port)), Some(("hook".to_owned(), 443)));
+    let cluster = kube::Config::new("https://127.0.0.1:6443".parse()?);
+    let console = quorate_console::Config::new(cluster, "127.0.0.1:0".parse()?, |_, _, _| Box::pin(pending()));
+    assert_eq!(console.title, "127.0.0.1:6443");
+    // This one needs a network.
+    let _: Option<quorate_apiserver_outbound::Outbound> = None;
+    Ok(())
+}
+
+#[test]
+fn a_simulation_plan_follows_from_its_seed_and_shrinks() {
+    use quorate_control_plane_sim::{Plan, Workload};
+    let plan = Plan::of(1);
+    assert!(plan.seed == 1 && plan.workloads.contains(&Workload::Registers));
+    assert_eq!(plan.without(&[0]).fault_count(), Plan::of(1).fault_count() - 1);
+}
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    scenario: quorate_scenario::command::ScenarioFlags,
+}
+
+const SCENARIO: &str = "\
+name: released
+topology: {members: 3, nodes: 1}
+manifests: [missing.yaml]
+load:
+- {name: writes, apiWrites: failover, timeout: 2s}
+faults:
+- {kill: leader, for: 6s}
+expect:
+- noAcknowledgedWriteLost
+";
+
+#[test]
+fn a_dry_run_of_a_scenario_names_the_line_of_a_missing_manifest() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let file = format!("{}/scenario.yaml", folder.path().display());
+    std::fs::write(&file, SCENARIO)?;
+    let command = Command::try_parse_from(["scenario", "--dry-run", &file])?;
+    let error = command.scenario.run().err().context("the scenario was accepted")?;
+    assert!(error.to_string().starts_with(&format!("{file}:3: there is no file")), "{error}");
     Ok(())
 }
