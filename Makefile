@@ -8,6 +8,8 @@ BUILT = $(TARGET)/release
 QUICK = $(TARGET)/quick/release
 quick = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) $(1) --release --config .cargo/quick.toml $(call config,$(shell .cargo/prebuilt-rocksdb)) --target-dir $(TARGET)/quick
 config = $(if $(1),--config '$(1)')
+# Property tests draw the same cases in every run; `make unit PROPTEST_RNG_SEED=N` draws others.
+export PROPTEST_RNG_SEED ?= 16
 # Selected beside other packages, this one keeps cargo from compiling the dependencies again with fewer features.
 FEATURES = -p quorate-features
 # Tests whose clusters run the programs of the folder named.

@@ -9,11 +9,13 @@ the lock that Clippy holds. QUORATE_SIDE_BY_SIDE=1 runs one cluster at a time.
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
 import threading
 import time
+from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -27,6 +29,10 @@ SIDE_BY_SIDE = 2
 NO_MATCH = 3
 #: A process that a step has leaked may keep its output open.
 OUTPUT_SECONDS = 5
+#: Of a failed step, repeated after the table: whoever sees only the end of a log still learns the cause.
+LAST_LINES = 25
+#: Not worth repeating: blank lines, tests that passed, and the frames of backtraces.
+NOISE = re.compile(r"^$|\.\.\. ok$|^ +(\d+: |at )")
 HARNESSES = ("api_clients", "clients", "cluster", "federation")
 
 
@@ -42,6 +48,7 @@ class Result:
     name: str
     status: int
     seconds: float
+    last_lines: Sequence[str] = ()
 
 
 @dataclass
@@ -95,17 +102,22 @@ class Runner:
             )
             self._running.add(process)
 
+        last_lines: deque[str] = deque(maxlen=LAST_LINES)
+
         def forward(output: IO[bytes]) -> None:
             with output:
                 for line in output:
-                    print(f"[{step.name}] {line.decode(errors='replace').rstrip()}\n", end="", flush=True)
+                    text = line.decode(errors="replace").rstrip()
+                    print(f"[{step.name}] {text}\n", end="", flush=True)
+                    if not NOISE.search(text):
+                        last_lines.append(text)
 
         reader = threading.Thread(target=forward, args=[process.stdout], daemon=True)
         reader.start()
         status = process.wait()
         self._running.discard(process)
         reader.join(OUTPUT_SECONDS)
-        self.results.append(Result(step.name, status, time.monotonic() - began))
+        self.results.append(Result(step.name, status, time.monotonic() - began, last_lines.copy()))
 
     def run_each(self, steps: Sequence[Step], idle: bool = False) -> None:
         for step in steps:
@@ -169,7 +181,10 @@ def conclude(results: Sequence[Result], filtered: bool, seconds: float) -> bool:
     print()
     for result in ran:
         print(f"{'FAILED' if result.status else 'ok':6} {result.seconds:7.1f} s  {result.name}")
-    failed = sum(result.status != 0 for result in ran)
+    failures = [result for result in ran if result.status]
+    for result in failures:
+        print(f"\n{result.name} exited with status {result.status}; its last lines:", *result.last_lines, sep="\n    ")
+    failed = len(failures)
     print(f"{len(ran) - failed} steps passed, {failed} failed, in {seconds:.0f} s" if ran else "no test has such a name")
     return bool(ran) and not failed
 

@@ -82,7 +82,7 @@ class Verify(unittest.TestCase):
 class Steps(unittest.TestCase):
     def setUp(self) -> None:
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.enterContext(redirect_stdout(io.StringIO()))
+        self.output = self.enterContext(redirect_stdout(io.StringIO()))
 
     def step(self, name: str, script: str) -> Step:
         return Step(name, ["timeout", "120", "sh", "-c", script], self.folder)
@@ -109,6 +109,14 @@ class Steps(unittest.TestCase):
         names = [f"tests {name}" for name in (*steps.HARNESSES, "demo", "architecture")] + ["node it", "node cluster"]
         plan = steps.plan_of("test", {name: Step(name, [name]) for name in names}, [])
         self.assertEqual({step.command[0] for step in plan.unit + plan.apart + plan.shared}, {*names, "make"})
+
+    def test_the_cause_of_a_failure_follows_the_table(self) -> None:
+        runner = steps.Runner()
+        runner.run(self.step("bad", "echo panicked; seq -f '  %g: frame' 99; seq -f 'test %g ... ok' 99; exit 101"))
+        runner.run(self.step("good", "echo fine"))
+        self.assertFalse(steps.conclude(runner.results, False, 0))
+        end = "\nbad exited with status 101; its last lines:\n    panicked\n1 steps passed, 1 failed, in 0 s\n"
+        self.assertEqual(self.output.getvalue()[-len(end) :], end)
 
     def test_a_filter_must_select_something(self) -> None:
         nothing, passed = Result("a", steps.NO_MATCH, 0), Result("b", 0, 0)
