@@ -64,6 +64,7 @@ fn restore_in(members: &Members, snapshot: &Path, name: &str) -> Restore {
 }
 
 async fn values(store: &Store) -> Vec<(String, usize)> {
+    eventually("it has a leader and has caught up", async || store.is_ready()).await;
     let mut range = Range::default();
     let mut found = Vec::new();
     loop {

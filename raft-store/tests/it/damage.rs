@@ -7,6 +7,7 @@ use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config, OpenError, Store};
 
 use crate::support::{copy, create, open};
+use crate::tls_members::unused_address;
 
 async fn refused(config: Config) -> OpenError {
     match Store::open(config, Env::real(), Scope::root("test")).await {
@@ -127,8 +128,8 @@ async fn a_directory_serves_one_process_and_its_own_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_port_in_use_is_told_and_leaves_nothing_behind() {
     let directory = tempfile::tempdir().unwrap();
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = taken.local_addr().unwrap();
+    let address = unused_address();
+    let taken = TcpListener::bind(address).unwrap();
     let config = Config { peer_listen: Some(address), ..Config::single("a", directory.path()) };
     let error = refused(config.clone()).await;
     assert!(matches!(error, OpenError::Listen { .. }), "{error}");

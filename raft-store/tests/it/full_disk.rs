@@ -213,7 +213,7 @@ async fn deletes_go_on_while_another_program_takes_every_byte() {
     for number in 0..KEYS {
         store.commit(then(vec![delete(&format!("{number:06}"))])).await.unwrap();
     }
-    assert_eq!(room(directory.path()), 0);
+    eventually("what the store frees is taken", async || room(directory.path()) == 0).await;
     store.halt().await;
     drop(glutton);
     disk.free().unwrap();

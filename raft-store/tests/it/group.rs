@@ -148,7 +148,7 @@ async fn a_member_without_a_quorum_says_so_and_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_returns_from_a_partition_disturbs_nobody() {
     let group = Group::patient(&["a", "b", "c"]).await;
-    let leader = group.leader().await;
+    let leader = group.settled_leader().await;
     let away = group.stores.keys().find(|name| **name != leader).unwrap().clone();
     let before = group.stores[&leader].status();
     group.network.isolate(&Group::address(&away));
@@ -167,7 +167,7 @@ async fn a_follower_that_returns_from_a_partition_disturbs_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_with_a_stalled_disk_stalls_nobody() {
     let group = Group::patient(&["a", "b", "c"]).await;
-    let leader = group.leader().await;
+    let leader = group.settled_leader().await;
     let stalled = group.stores.keys().find(|name| **name != leader).unwrap().clone();
     group.disks[&stalled].set_full(true);
     for number in 0..200 {
@@ -203,8 +203,8 @@ async fn a_leader_with_a_full_disk_lets_another_lead() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_is_handed_over() {
-    let group = Group::of(&["a", "b", "c"]).await;
-    let leader = group.leader().await;
+    let group = Group::patient(&["a", "b", "c"]).await;
+    let leader = group.settled_leader().await;
     group.stores[&leader].commit(create("a", "x")).await.unwrap();
     eventually("introductions", async || group.stores[&leader].status().members.iter().all(|member| member.alive))
         .await;

@@ -1,7 +1,7 @@
 //! Members whose states differ: who is not as most are is found, named, fenced, and can take its state anew.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use quorate_raft_store::{
 
 use crate::damage::{file_like, flip_in_the_middle};
 use crate::support::{Group, PATIENCE, create, eventually, open, put, then};
+use crate::tls_members::unused_address;
 
 /// Ten keys in a group whose members all compute the chain.
 async fn group() -> Group {
@@ -51,7 +52,9 @@ async fn a_member_whose_state_differs_is_named_fenced_and_rebuilt() {
     let mut watcher = group.stores[&wrong].watch(WatchRange::default(), Revision(10)).unwrap();
     assert!(group.disks[&wrong].damage(b"5"));
     group.stores[&leader].commit(then(vec![put("5", "y")])).await.unwrap();
-    assert_eq!(watcher.next().await.unwrap().revision, Revision(11));
+    // The fence may be raised before the event is read.
+    let first = watcher.next().await.map(|batch| batch.revision);
+    assert!(matches!(first, Ok(Revision(11)) | Err(WatchEnd::Closed)), "{first:?}");
     expect_fenced(&group.stores[&wrong]).await;
     assert_eq!(watcher.next().await, Err(WatchEnd::Closed));
     eventually("the others say so", async || {
@@ -119,8 +122,7 @@ async fn the_same_history_is_equal_however_it_was_applied() {
 /// Three members on disks of their own, that reach each other by gRPC.
 fn on_disks(directory: &Path) -> Vec<Config> {
     let names = ["a", "b", "c"];
-    let bound: Vec<_> = names.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let addresses: Vec<_> = bound.iter().map(|listener| listener.local_addr().unwrap()).collect();
+    let addresses = names.map(|_| unused_address());
     let members = names.iter().zip(&addresses).map(|(name, address)| ((*name).to_owned(), address.to_string()));
     let members: BTreeMap<_, _> = members.collect();
     let config = |(name, address): (&&str, &SocketAddr)| Config {

@@ -9,7 +9,7 @@ use quorate_raft_store::{
     Store,
 };
 
-use crate::support::{Group, PATIENCE, create, eventually, logged, put, then};
+use crate::support::{Group, PATIENCE, create, eventually, logged, put, refused_by_peers, then};
 use crate::tls_members::{Members, try_open};
 
 async fn can_change(group: &Group) {
@@ -83,7 +83,7 @@ async fn a_group_is_replaced_member_by_member_while_it_serves() {
             quorate_env::Clock::real().timeout(PATIENCE, gone.dismissed()).await.expect("it is told").to_string();
         assert!(told.starts_with(&format!("member {old} was removed from its cluster")), "{told}");
         gone.close().await;
-        let told = refused(group.config(old)).await;
+        let told = refused_by_peers(group.config(old)).await;
         assert!(matches!(told, OpenError::Removed { .. }), "{told}");
     }
     assert_eq!(group.stores.keys().collect::<Vec<_>>(), ["d", "e", "f"]);
@@ -160,8 +160,8 @@ async fn a_member_whose_directory_is_lost_returns_under_another_number() {
 
     // Its new directory is its own now, and the old one nobody's.
     group.kill("c").await;
-    for disk in [SimulatedDisk::default(), lost] {
-        let told = refused(Config { disk: quorate_raft_store::Disk::Simulated(disk), ..joins.clone() }).await;
+    let on = |disk| Config { disk: quorate_raft_store::Disk::Simulated(disk), ..joins.clone() };
+    for told in [refused(on(SimulatedDisk::default())).await, refused_by_peers(on(lost)).await] {
         assert!(matches!(told, OpenError::Wiped { .. } | OpenError::Removed { .. }), "{told}");
     }
     group.restart("c").await;
@@ -243,7 +243,7 @@ async fn a_dead_member_is_replaced_by_one_that_stands_by() {
     eventually("the dead one is gone", async || member(&asked, &dead).is_none()).await;
     asked.commit(create("k", "x")).await.unwrap();
     all_have(&group, "k").await;
-    let told = refused(group.config(&dead)).await;
+    let told = refused_by_peers(group.config(&dead)).await;
     assert!(matches!(told, OpenError::Removed { .. }), "{told}");
     drop(asked);
     group.close().await;
@@ -251,8 +251,8 @@ async fn a_dead_member_is_replaced_by_one_that_stands_by() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_that_hears_all_but_the_leader_deposes_nobody() {
-    let group = Group::of(&["a", "b", "c"]).await;
-    let leader = group.leader().await;
+    let group = Group::patient(&["a", "b", "c"]).await;
+    let leader = group.settled_leader().await;
     let cut_off = group.stores.keys().find(|name| **name != leader).unwrap().clone();
     let before = *group.stores[&leader].leadership().borrow();
     let (one, other) = (Group::address(&leader), Group::address(&cut_off));

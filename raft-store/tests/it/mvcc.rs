@@ -196,6 +196,8 @@ async fn run(history: Vec<Transaction>, compact_at: usize, reopen: bool) {
     let mut store = open(config.clone()).await;
     let mut model = Model::new();
     let mut compacted = 0;
+    // Watches are held for a moment after the start.
+    store.confirm(Consistency::Local).await.unwrap();
     let mut live = watch_pairs(&store, 0);
     assert!(live.next().now_or_never().is_none());
     for (number, transaction) in history.iter().enumerate() {

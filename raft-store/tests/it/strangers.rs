@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{self, Receiver};
 
-use crate::support::{PATIENCE, create, eventually, logged};
+use crate::support::{PATIENCE, create, eventually, logged, refused_by_peers};
 use crate::tls_members::{Authority, Members, open_all, try_open};
 
 /// Often enough for a member to have made up its mind, if it could.
@@ -220,7 +220,7 @@ async fn a_directory_of_another_cluster_is_not_listened_to() {
     stores["a"].commit(create("ours", "x")).await.unwrap();
     stores.remove("c").unwrap().close().await;
     let astray = Config { data_dir: others_c, ..members.config("c") };
-    let error = refused(astray.clone()).await;
+    let error = refused_by_peers(astray.clone()).await;
     assert!(matches!(error, OpenError::OtherCluster { .. }), "{error}");
     assert!(error.to_string().contains("point --data-dir to"), "{error}");
 

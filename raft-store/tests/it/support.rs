@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_env::{Clock, Env, Scope};
 use quorate_raft_store::{
-    Compare, Config, Disk, Network, Op, Outcome, Revision, Sealing, SimulatedDisk, SimulatedNetwork, Store, Timers,
-    Transaction,
+    Compare, Config, Disk, Network, Op, OpenError, Outcome, Revision, Sealing, SimulatedDisk, SimulatedNetwork, Store,
+    Timers, Transaction,
 };
 
 /// Whatever a test waits for must have happened by then.
@@ -45,6 +45,20 @@ pub(crate) async fn open(config: Config) -> Store {
 
 pub(crate) async fn in_memory() -> Store {
     open(Config::in_memory("a")).await
+}
+
+/// Why a member with a formed directory must not take part. Such a member starts if no peer answers its first handshake in
+/// time, as on a busy machine, and is then started again.
+pub(crate) async fn refused_by_peers(config: Config) -> OpenError {
+    let starts = async {
+        loop {
+            match Store::open(config.clone(), Env::real(), Scope::root("refused")).await {
+                Ok(store) => store.halt().await,
+                Err(error) => return error,
+            }
+        }
+    };
+    Clock::real().timeout(PATIENCE, starts).await.expect("it is refused")
 }
 
 /// Show logs as RUST_LOG says; for a test that one looks into.
@@ -193,7 +207,18 @@ impl Group {
         format!("{name}:2380")
     }
 
-    /// The member that leads by its own word and that of most others.
+    /// The leader, once every member follows it. Any founder may stand in the first term, and depose one that won before it.
+    pub(crate) async fn settled_leader(&self) -> String {
+        eventually("all follow one leader", async || {
+            let all: Vec<_> = self.stores.values().map(Store::status).collect();
+            all.iter()
+                .all(|one| one.ready && one.leader.is_some() && (one.leader, one.term) == (all[0].leader, all[0].term))
+        })
+        .await;
+        self.leader().await
+    }
+
+    /// The member that says it leads, in the newest term.
     pub(crate) async fn leader(&self) -> String {
         let mut found = String::new();
         eventually("a leader", async || {

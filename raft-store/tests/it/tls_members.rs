@@ -15,6 +15,10 @@ fn host() -> IpAddr {
     IpAddr::from([127, high.max(1), low, 1])
 }
 
+pub(crate) fn unused_address() -> SocketAddr {
+    SocketAddr::new(host(), NEXT_PORT.fetch_add(1, Ordering::Relaxed))
+}
+
 /// A CA, and leaves for [`host`].
 pub(crate) struct Authority {
     issuer: rcgen::Issuer<'static, rcgen::KeyPair>,
@@ -52,8 +56,7 @@ pub(crate) struct Members {
 
 impl Members {
     pub(crate) fn new(names: &[&str]) -> Self {
-        let address = || SocketAddr::new(host(), NEXT_PORT.fetch_add(1, Ordering::Relaxed)).to_string();
-        let list = names.iter().map(|name| ((*name).to_owned(), address()));
+        let list = names.iter().map(|name| ((*name).to_owned(), unused_address().to_string()));
         Self { authority: Authority::new(), list: list.collect(), directory: tempfile::tempdir().unwrap() }
     }
 

@@ -65,7 +65,8 @@ async fn an_answer_longer_than_any_request_comes_through_a_follower() {
     let members = Members::new(&["a", "b"]);
     // A new leader would not remember so long an answer.
     let (election_min, election_max) = (Duration::from_millis(2000), Duration::from_millis(2400));
-    let timers = Timers { election_min, election_max, commit_deadline: PATIENCE, ..Timers::default() };
+    let timers =
+        Timers { election_min, election_max, commit_deadline: PATIENCE, read_deadline: PATIENCE, ..Timers::default() };
     let config = |name| Config { timers: timers.clone(), ..members.config(name) };
     let (a, b) = tokio::join!(open(config("a")), open(config("b")));
     a.commit(create("led", "x")).await.unwrap();
@@ -158,8 +159,8 @@ async fn a_watch_that_requires_a_leader_ends_without_one_however_much_it_asks() 
 
 #[tokio::test]
 async fn leadership_moves_where_it_is_sent_and_a_lease_gets_its_full_time_again() {
-    let group = Group::of(&["a", "b", "c"]).await;
-    let leader = group.leader().await;
+    let group = Group::patient(&["a", "b", "c"]).await;
+    let leader = group.settled_leader().await;
     let other = group.stores.keys().find(|name| **name != leader).unwrap().clone();
     let (from, to) = (Served::on(&group.stores[&leader]).await, Served::on(&group.stores[&other]).await);
     from.grant(1, 4).await;
