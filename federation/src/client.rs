@@ -28,10 +28,28 @@ pub(crate) fn reworded(error: &Error, message: String) -> Error {
     }
 }
 
-/// Records an Event about `object`. A failure is only logged.
+/// Records an Event about `object`. A failure is only logged. Returns once the server's Retry-After has passed.
 pub(crate) async fn record_event(client: &Client, object: &Value, severity: Severity, reason: &str, message: &str) {
-    let recorder = Recorder::core(client.clone(), "federation").naming(Naming::Random).message_max(EVENT_MESSAGE_MAX);
+    // The recorder waits only after a 429 and returns no error, so a 5xx is noted on its way there.
+    let (kube, (failed, mut failure)) = (client.kube().clone(), tokio::sync::mpsc::channel(1));
+    let service = tower::service_fn(move |request| {
+        let (kube, failed) = (kube.clone(), failed.clone());
+        Box::pin(async move {
+            let response = kube.send(request).await?;
+            if !response.status().is_server_error() {
+                return Ok::<_, tower::BoxError>(response);
+            }
+            let error = Error::read(response).await;
+            drop(failed.try_send(error.clone()));
+            Err(error.into())
+        })
+    });
+    let noting = api_client(kube::Client::new(service, "default"), client.env().clone());
+    let recorder = Recorder::core(noting, "federation").naming(Naming::Random).message_max(EVENT_MESSAGE_MAX);
     Box::pin(recorder.publish(Event::new(events::reference(object), severity, reason.to_owned(), message))).await;
+    if let Ok(error) = failure.try_recv() {
+        error.wait(client.env()).await;
+    }
 }
 
 /// A condition for `status.conditions`. It keeps the `lastTransitionTime` of `previous` while its status is the same.
@@ -45,6 +63,19 @@ pub(crate) fn condition(previous: &[Value], kind: &str, status: bool, reason: &s
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
+
+    #[tokio::test(start_paused = true)]
+    async fn an_event_waits_for_the_retry_after_of_a_server_error() {
+        // 30 s is longer than the deadline of the request.
+        for (code, retry_after, waited) in [(503, 30, 30..37), (429, 30, 30..37), (503, 0, 0..1), (201, 30, 0..1)] {
+            let status = serde_json::json!({"message": "busy", "details": {"retryAfterSeconds": retry_after}});
+            let server = crate::mock::server(move |_, _, _| (code, status.clone()));
+            let (clock, object) = (&server.env().clock, serde_json::json!({"metadata": {"name": "eu"}}));
+            let started = clock.now();
+            super::record_event(&server, &object, super::Severity::Normal, "Joined", "").await;
+            assert!(waited.contains(&(clock.now() - started).as_secs()), "{code} {retry_after}");
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_command_repeats_a_throttled_request_for_a_while() {
