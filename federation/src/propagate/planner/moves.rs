@@ -3,12 +3,12 @@
 //! The proof is taken from the members' present state each time, so it holds for a new leader, and for a cluster that
 //! returns long after its failover.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::Planner;
+use super::{Planner, Unit};
 use crate::client::{items, text};
 use crate::members::Reach;
 use crate::placement::decide::listed;
@@ -25,6 +25,8 @@ struct Site<'a> {
     copies: &'a Copies,
     /// The workloads of other decisions that would leave the cluster but for their claims.
     pinned: Vec<String>,
+    /// The objects that stay undecided until a mistake is corrected, each with the policy that reports it.
+    mistaken: &'a BTreeMap<ObjectKey, PolicyName>,
 }
 
 #[derive(Debug, Default)]
@@ -46,7 +48,7 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
     let mut progress = Progress::default();
     let mut moving = Moving::new();
     for site in sites.iter().filter(|site| site.is_reachable) {
-        let (mut leaves, mut is_planned) = (false, true);
+        let mut leaves = false;
         for (key, entry) in within(&site.copies.entries, namespace) {
             match &entry.want {
                 Want::Wait(_, successor) if **successor == *decision => leaves = true,
@@ -59,32 +61,43 @@ fn progress(sites: &[Site<'_>], namespace: &str, decision: &str, needs_all: bool
                     }
                     progress.is_leaving = true;
                 }
-                Want::Undecided => {
-                    is_planned &= entry.copy.as_ref().is_none_or(|copy| *copy.decision != *decision);
-                    continue;
-                }
                 _ => continue,
             }
             moving.entry(key).or_default().extend(entry.copy.as_ref().map(|copy| &copy.status));
         }
         progress.is_leaving |= leaves;
-        if let Some(others) = dependents(site, namespace, decision) {
+        let others = dependents(site, namespace, decision);
+        let takes_support = others.is_some();
+        if let Some(others) = others {
             for (key, status) in others {
                 moving.entry(key).or_default().push(status);
             }
             progress.awaited.extend(site.pinned.iter().map(|object| format!("{object} to leave {}", site.cluster)));
-            // A copy of another decision may turn out to stay, and to need what this one takes away.
-            is_planned &= within(&site.copies.entries, namespace)
-                .all(|(_, entry)| entry.want != Want::Undecided || entry.copy.is_none());
         }
-        if leaves && !(is_planned && site.copies.is_read()) {
-            progress.awaited.push(format!("the list of the copies in {}", site.cluster));
+        if leaves {
+            progress.awaited.extend(unplanned(site, namespace, decision, takes_support));
         }
     }
     if progress.is_leaving {
         await_replacements(&mut progress, sites, moving, needs_all);
     }
     progress
+}
+
+/// What must happen before it is known which copies leave the site.
+fn unplanned(site: &Site<'_>, namespace: &str, decision: &str, takes_support: bool) -> BTreeSet<String> {
+    // A copy of another decision may turn out to stay, and to need what this one takes away.
+    let undecided = within(&site.copies.entries, namespace).filter(|(_, entry)| {
+        entry.want == Want::Undecided
+            && entry.copy.as_ref().is_some_and(|copy| takes_support || *copy.decision == *decision)
+    });
+    let causes = undecided.map(|(key, _)| site.mistaken.get(key)).chain((!site.copies.is_read()).then_some(None));
+    let cluster = site.cluster;
+    let describe = |cause: Option<&PolicyName>| match cause {
+        Some(policy) => format!("{policy}, which selects copies in {cluster} (correct the mistake that it reports)"),
+        None => format!("the list of the copies in {cluster}"),
+    };
+    causes.map(describe).collect()
 }
 
 fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Moving<'_>, needs_all: bool) {
@@ -172,7 +185,7 @@ impl Planner {
         let (now, timeout) = (self.now(), self.safeguards.get(name).and_then(|it| it.move_timeout));
         // A drain changes all decisions of a namespace, and this move may have to wait for one of the others.
         let is_deciding = self.units_of(namespace).any(|unit| unit.writing);
-        let mut pinned = self.pinned_by_others(namespace, name);
+        let (mut pinned, mistaken) = (self.pinned_by_others(namespace, name), self.held_by_mistakes(namespace));
         let Some(unit) = self.units.get_mut(namespace).and_then(|units| units.get_mut(name)) else {
             return String::new();
         };
@@ -184,6 +197,7 @@ impl Planner {
                 is_reachable: peer.member.is_reachable(),
                 copies,
                 pinned: pinned.remove(*cluster).unwrap_or_default(),
+                mistaken: &mistaken,
             });
             // A limit on the replicas is the user's own choice only in the move that an edit causes.
             let mut progress =
@@ -221,6 +235,19 @@ impl Planner {
         }
         self.dirty.namespaces.insert(Arc::clone(namespace));
         String::new()
+    }
+
+    /// The objects whose policy has no usable decision because of a mistake, each with that policy.
+    fn held_by_mistakes(&self, namespace: &str) -> BTreeMap<ObjectKey, PolicyName> {
+        let is_stuck = |unit: &Unit| unit.is_mistaken && unit.settled().is_none();
+        if !self.units_of(namespace).any(is_stuck) {
+            return BTreeMap::new();
+        }
+        let held = self.store.templates(namespace).into_iter().filter_map(|template| {
+            let winner = self.claimants(&template).first().copied().filter(|unit| is_stuck(unit))?;
+            Some((template.key.clone(), winner.policy.as_ref()?.name.clone()))
+        });
+        held.collect()
     }
 
     /// By cluster, the workloads that the namespace's other decisions keep there only because of their claims.

@@ -449,6 +449,26 @@ async fn a_secret_stays_with_the_database_that_another_placement_cannot_move() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_move_names_the_placement_whose_mistake_it_waits_for() {
+    let mut lab = Lab::new();
+    let placed = |cluster, kind| with(only(cluster), "resources", json!([{ "kind": kind }]));
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 3}));
+    create(&lab.hub, "Secret", "password", Value::Null);
+    lab.place("shop", placed("eu", "Secret")).await;
+    lab.place("web", placed("eu", "Deployment")).await;
+    lab.place("web", with(placed("eu", "Deployment"), "moveTimeout", json!("soon"))).await;
+    lab.depose();
+    lab.place("shop", placed("us", "Secret")).await;
+    assert_eq!(
+        lab.summary("eu"),
+        "DeletionPending: waits for Placement web, which selects copies in eu (correct the mistake that it reports)"
+    );
+    assert_eq!(lab.copies("secrets", "password"), [Some(1), Some(1)]);
+    lab.place("web", placed("eu", "Deployment")).await;
+    assert_eq!(lab.copies("secrets", "password"), [None, Some(1)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_placement_that_is_being_deleted_orphans_the_copies_of_templates_that_follow_it() {
     let mut lab = Lab::new();
     create(&lab.hub, "PersistentVolumeClaim", "data", json!({}));
