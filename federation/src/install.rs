@@ -76,6 +76,5 @@ pub async fn is_installed(client: &kube::Client, definitions: &[&str]) -> bool {
 }
 
 fn is_established(definition: &Value) -> bool {
-    let mut conditions = definition["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.any(|condition| condition["type"] == "Established" && condition["status"] == "True")
+    crate::object::has_condition(definition, "Established").unwrap_or(false)
 }

@@ -80,6 +80,22 @@ pub(crate) fn data<T: DeserializeOwned>(object: &Value) -> Result<T, Error> {
     project(object, &object["data"])
 }
 
+/// Whether `status.conditions` has one of this type that is `True`.
+pub(crate) fn has_condition(object: &Value, kind: &str) -> Result<bool, Error> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Condition {
+        r#type: String,
+        status: String,
+    }
+    #[derive(Deserialize)]
+    struct Status {
+        #[serde(default)]
+        conditions: Vec<Condition>,
+    }
+    Ok(status::<Status>(object)?.conditions.iter().any(|it| it.r#type == kind && it.status == "True"))
+}
+
 fn project<T: DeserializeOwned>(object: &Value, part: &Value) -> Result<T, Error> {
     T::deserialize(WithoutNulls(part)).map_err(|error| undecodable(object, &error))
 }

@@ -33,6 +33,7 @@ mod mirror;
 mod model;
 mod offer;
 mod probe;
+mod projections;
 mod tiers;
 mod worker;
 

@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use quorate_api::requests::{self, CPU, MEMORY, PODS};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::link::Link;
 use super::report::Observed;
 use super::{Member, Members};
-use crate::client::{Client, Resource, items, text};
+use crate::client::{Client, Resource, text};
 use crate::cluster::FENCING_LABEL;
+use crate::object::{self, Meta};
 use crate::watcher::{self, Event, Key, Source};
 
 /// Millicores, bytes and pods.
@@ -24,6 +26,19 @@ struct Node {
     allocatable: Amounts,
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct NodeSpec {
+    unschedulable: bool,
+    taints: Vec<Taint>,
+}
+
+#[derive(Deserialize)]
+struct Taint {
+    #[serde(default)]
+    effect: String,
+}
+
 #[derive(Debug, PartialEq, Eq)]
 struct Pod {
     node: String,
@@ -33,7 +48,8 @@ struct Pod {
 /// Each map is `None` until its first list has arrived.
 #[derive(Debug, Default)]
 pub(super) struct Capacity {
-    nodes: Option<BTreeMap<Key, Node>>,
+    /// A node is `None` if it does not decode.
+    nodes: Option<BTreeMap<Key, Option<Node>>>,
     pods: Option<BTreeMap<Key, Pod>>,
 }
 
@@ -76,16 +92,15 @@ fn record<T: PartialEq>(known: &mut Option<BTreeMap<Key, T>>, event: Event, proj
     changed
 }
 
-fn node(object: &Value) -> Node {
+fn node(object: &Value) -> Option<Node> {
     let allocatable = requests::Resources::from_json(object.pointer("/status/allocatable")).unwrap_or_default();
-    let is_ready = |condition: &Value| condition["type"] == "Ready" && condition["status"] == "True";
-    let repels = |taint: &Value| taint["effect"] != "PreferNoSchedule";
-    Node {
-        is_ready: items(object, "/status/conditions").iter().any(is_ready),
-        is_schedulable: object["spec"]["unschedulable"] != true && !items(object, "/spec/taints").iter().any(repels),
-        fences: object["metadata"]["labels"][FENCING_LABEL] == "true",
+    let spec: NodeSpec = object::spec(object).ok()?;
+    Some(Node {
+        is_ready: object::has_condition(object, "Ready").ok()?,
+        is_schedulable: !spec.unschedulable && spec.taints.iter().all(|taint| taint.effect == "PreferNoSchedule"),
+        fences: Meta::of(object).ok()?.labels.get(FENCING_LABEL).is_some_and(|value| value == "true"),
         allocatable: [CPU, MEMORY, PODS].map(|name| allocatable.get(name)),
-    }
+    })
 }
 
 /// `None` for a pod that holds nothing of a node.
@@ -99,9 +114,10 @@ fn pod(object: &Value) -> Option<Pod> {
 }
 
 impl Capacity {
-    /// The fields of a Cluster's status that describe capacity, once nodes and pods are known.
+    /// The fields of a Cluster's status that describe capacity, once pods and all nodes are known.
     pub(super) fn summary(&self) -> Option<Value> {
-        let (nodes, pods) = (self.nodes.as_ref()?, self.pods.as_ref()?);
+        let nodes = self.nodes.as_ref()?.iter().map(|(key, node)| Some((key, node.as_ref()?)));
+        let (nodes, pods) = (nodes.collect::<Option<BTreeMap<_, _>>>()?, self.pods.as_ref()?);
         let usable = nodes.iter().filter(|(_, node)| node.is_ready && node.is_schedulable);
         let mut free: BTreeMap<&str, Amounts> = usable.map(|(key, node)| (key.1.as_str(), node.allocatable)).collect();
         let allocatable = total(&free);
@@ -166,5 +182,8 @@ mod tests {
         assert!(!record(&mut capacity.pods, Event::Changed(a_pod("p", "a", "Running")), pod));
         assert!(record(&mut capacity.pods, Event::Changed(a_pod("p", "a", "Failed")), pod));
         assert_eq!(capacity.summary().unwrap()["free"]["cpu"], "2");
+        let undecodable = a_node("a", "True", json!({"taints": "a newer form"}));
+        record(&mut capacity.nodes, Event::Changed(undecodable), |object| Some(node(object)));
+        assert_eq!(capacity.summary(), None);
     }
 }

@@ -6,10 +6,10 @@ use quorate_api::resource::table;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::kinds::{DEFINITIONS, Kind, ObjectKey};
+use super::kinds::{DEFINITIONS, Definition, Kind, ObjectKey};
 use super::report::{Report, Row, State};
 use super::template::Template;
-use crate::client::{Client, Error, items};
+use crate::client::{Client, Error};
 use crate::cluster::{CLUSTERS, Cluster};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{explain, find_kind};
@@ -55,11 +55,7 @@ pub async fn kind_named(hub: &Client, name: &str) -> Result<Option<Kind>, Error>
     if let Some(row) = table().by_any_name(short).filter(|row| group.is_none_or(|group| group == row.group)) {
         return Ok(Kind::built_in().into_iter().find(|kind| kind.resource.kind == row.kind));
     }
-    let matches = |definition: &&Value| {
-        let names = &definition["spec"]["names"];
-        let mut names = [&names["plural"], &names["singular"]].into_iter().chain(items(names, "/shortNames"));
-        names.any(|name| name == short) && group.is_none_or(|group| definition["spec"]["group"] == group)
-    };
+    let matches = |it: &&Value| crate::object::spec::<Definition>(it).is_ok_and(|it| it.is_named(short, group));
     Ok(hub.list(&DEFINITIONS, "", "").await?.items.iter().find(matches).and_then(Kind::custom))
 }
 

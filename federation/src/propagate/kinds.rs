@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_api::resource::{Verb, table};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use crate::client::{Resource, items, text};
+use crate::client::{Resource, text};
+use crate::object;
 
 pub const NAMESPACE: &str = "namespace";
 pub const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
@@ -52,6 +55,56 @@ pub struct Kind {
     pub definition: Option<Arc<str>>,
 }
 
+/// The spec of a CustomResourceDefinition.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Definition {
+    group: String,
+    scope: String,
+    names: Names,
+    versions: Vec<Version>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Names {
+    kind: String,
+    plural: String,
+    singular: Option<String>,
+    #[serde(rename = "shortNames")]
+    short: Vec<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Version {
+    name: String,
+    served: bool,
+    storage: bool,
+    subresources: Subresources,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Subresources {
+    status: Option<IgnoredAny>,
+    scale: Scale,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Scale {
+    spec_replicas_path: Option<String>,
+    status_replicas_path: String,
+}
+
+impl Definition {
+    pub(super) fn is_named(&self, name: &str, group: Option<&str>) -> bool {
+        let mut names = std::iter::once(&self.names.plural).chain(&self.names.singular).chain(&self.names.short);
+        names.any(|it| it == name) && group.is_none_or(|group| self.group == group)
+    }
+}
+
 pub fn id(api_version: &str, kind: &str) -> Arc<str> {
     let kind = kind.to_lowercase();
     api_version.split_once('/').map_or(kind.as_str().into(), |(group, _)| format!("{kind}.{group}").into())
@@ -85,25 +138,23 @@ impl Kind {
 
     /// The kind of an established CustomResourceDefinition, unless it is part of the federation itself.
     pub fn custom(definition: &Value) -> Option<Self> {
-        let (group, kind) = (text(definition, "/spec/group"), text(definition, "/spec/names/kind"));
-        let is_export = group == "multicluster.x-k8s.io" && kind == "ServiceExport";
-        let established = |condition: &Value| condition["type"] == "Established" && condition["status"] == "True";
-        if is_federation_group(group) && !is_export || !items(definition, "/status/conditions").iter().any(established)
-        {
+        let Definition { group, scope, names, versions } = object::spec(definition).ok()?;
+        let is_export = group == "multicluster.x-k8s.io" && names.kind == "ServiceExport";
+        if is_federation_group(&group) && !is_export || !object::has_condition(definition, "Established").ok()? {
             return None;
         }
-        let served = || items(definition, "/spec/versions").iter().filter(|version| version["served"] == true);
-        let version = served().find(|version| version["storage"] == true).or_else(|| served().next())?;
-        let resource = resource(group, text(version, "/name"), text(definition, "/spec/names/plural"), kind);
-        let replicas = version["subresources"]["scale"]["specReplicasPath"].as_str();
-        let observed = text(version, "/subresources/scale/statusReplicasPath").strip_prefix(".status");
+        let served = || versions.iter().filter(|version| version.served);
+        let version = served().find(|version| version.storage).or_else(|| served().next())?;
+        let resource = resource(&group, &version.name, &names.plural, &names.kind);
+        let Subresources { status, scale } = &version.subresources;
+        let observed = scale.status_replicas_path.strip_prefix(".status");
         Some(Self {
-            id: id(&resource.api_version, kind),
+            id: id(&resource.api_version, &names.kind),
             resource,
-            namespaced: definition["spec"]["scope"] == "Namespaced",
-            replicas: replicas.map(|path| path.replace('.', "/")),
+            namespaced: scope == "Namespaced",
+            replicas: scale.spec_replicas_path.as_ref().map(|path| path.replace('.', "/")),
             observed_replicas: observed.filter(|path| *path != ".replicas").map(|path| path.replace('.', "/")),
-            merges_status: version["subresources"]["status"].is_object() && !is_export,
+            merges_status: status.is_some() && !is_export,
             definition: (!is_export).then(|| text(definition, "/metadata/name").into()),
         })
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::changes::Condition;
 use super::offer::{Nodes, Offer};
 use super::worker::Queue;
+use crate::client::Error;
 use crate::watcher::Key;
 
 /// The fields of a Cluster that matter to services.
@@ -25,9 +26,18 @@ pub(super) struct Site {
     /// `None` until this leader of the hub has read them, which is not the same as having none.
     pub nodes: Option<Nodes>,
     pub offers: Option<BTreeMap<Key, Offer>>,
+    /// The services with an object that does not decode.
+    pub undecodable: BTreeSet<Key>,
     /// The conditions of its ServiceExports.
     pub reports: BTreeMap<Key, Vec<Condition>>,
     pub queue: Arc<Queue>,
+}
+
+impl Site {
+    /// Its offers, if they tell whether and what it offers under this name.
+    pub(super) fn known_offers(&self, key: &Key) -> Option<&BTreeMap<Key, Offer>> {
+        self.offers.as_ref().filter(|_| !self.undecodable.contains(key))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -61,13 +71,17 @@ impl Directory {
     }
 
     /// Updates some offers of a cluster. The first call must cover all of them.
-    pub(super) fn publish_offers(&mut self, cluster: &str, updates: Vec<(Key, Option<Offer>)>) {
+    pub(super) fn publish_offers(&mut self, cluster: &str, updates: Vec<(Key, Result<Option<Offer>, Error>)>) {
         let Some(site) = self.sites.get_mut(cluster) else { return };
         let is_first = site.offers.is_none();
         let offers = site.offers.get_or_insert_default();
         let mut changed = Vec::new();
         for (key, offer) in updates {
-            if offers.get(&key) != offer.as_ref() {
+            let Ok(offer) = offer else {
+                site.undecodable.insert(key);
+                continue;
+            };
+            if site.undecodable.remove(&key) || offers.get(&key) != offer.as_ref() {
                 match offer {
                     Some(offer) => offers.insert(key.clone(), offer),
                     None => offers.remove(&key),

@@ -44,7 +44,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> (Changes, Vec<Condition>) {
     let mut changes = Changes::new(observed.key);
     let previous = Record::of(observed.record);
     // A record that does not decode may hold the exports of a cluster that the hub has not reached.
-    let is_known = previous.is_some() || observed.sites.values().all(|site| site.offers.is_some());
+    let is_known = previous.is_some() || observed.sites.values().all(|site| site.known_offers(observed.key).is_some());
     let previous = previous.unwrap_or_default();
     let offer = observed.site.offers.as_ref().and_then(|offers| offers.get(observed.key));
     let needs_node_ports = offer.is_some_and(|it| !it.properties.headless) && !observed.site.settings.import_only;
@@ -89,9 +89,9 @@ fn exports(observed: &Observed<'_>, previous: &Record) -> Vec<Export> {
         if site.settings.import_only && !is_own {
             continue;
         }
-        exports.extend(match &site.offers {
+        exports.extend(match site.known_offers(observed.key) {
             Some(offers) => offers.get(observed.key).map(|offer| export(observed, cluster, site, offer)),
-            // The hub has not reached that cluster. It may well be serving, which the importer's probes will show.
+            // The hub has not read that export. It may well be serving, which the importer's probes will show.
             None => previous.exports.iter().find(|export| export.cluster == *cluster).cloned(),
         });
     }
@@ -168,6 +168,7 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
         changes.slices(&name, observed.slices, Vec::new());
         return;
     };
+    // These fields are copied as they are, with whatever a newer server has added inside them.
     let spec = &service["spec"];
     let port = |port: &Value| json!({ "name": port["name"], "protocol": port["protocol"], "port": port["port"], "targetPort": port["targetPort"] });
     let ranges: BTreeSet<&str> = record.admitted.values().flatten().map(String::as_str).collect();
@@ -184,8 +185,7 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
     changes.ensure(&SERVICES, existing, json!({ "metadata": metadata, "spec": gateway }));
 
     // Without a selector, no controller gives the gateway its endpoints.
-    let has_selector = spec["selector"].as_object().is_some_and(|selector| !selector.is_empty());
-    let slices = offer.pods.iter().filter(|_| !has_selector).enumerate().map(|(at, group)| {
+    let slices = offer.pods.iter().filter(|_| !offer.has_selector).enumerate().map(|(at, group)| {
         let mut endpoints = group.endpoints.iter().map(|endpoint| (endpoint, endpoint.state == State::Ready));
         changes::slice(owned_metadata(&format!("{name}.{at}"), owner), &group.ports, &mut endpoints)
     });

@@ -160,18 +160,25 @@ impl Watches {
             dirty.keys.extend(self.exports.keys().into_iter().chain(self.records.keys()));
             dirty.keys.extend(shared.lock().keys());
             if let Some([nodes, control_plane, _]) = &self.topology {
-                let nodes = Nodes::of(&nodes.all(), &control_plane.all());
-                shared.lock().publish_nodes(cluster, nodes);
+                let (nodes, mut directory) = (Nodes::of(&nodes.all(), &control_plane.all()), shared.lock());
+                // While a Node does not decode, the last known nodes stay. Without any, nothing can be planned.
+                match nodes {
+                    Some(nodes) => directory.publish_nodes(cluster, nodes),
+                    None if directory.sites.get(cluster).is_some_and(|site| site.nodes.is_some()) => {}
+                    None => return Vec::new(),
+                }
             }
         }
         let (mut offers, mut inputs) = (Vec::new(), Vec::new());
         for key in dirty.keys {
             let export = self.exports.get(&key).filter(|_| self.backends.is_some());
             let [services, slices] = self.backends.as_ref().map(|[a, b]| [a.of(&key), b.of(&key)]).unwrap_or_default();
-            let offer = export.as_ref().map(|export| offer::offer(export, &services, &slices));
-            let invalid = offer.as_ref().and_then(|offer| offer.as_ref().err().cloned());
-            offers.push((key.clone(), offer.and_then(Result::ok)));
-            inputs.push((key, export, invalid, services, slices));
+            let offer = export.as_ref().map(|export| offer::offer(export, &services, &slices)).transpose();
+            if let Ok(offer) = &offer {
+                let invalid = offer.as_ref().and_then(|offer| offer.as_ref().err().cloned());
+                inputs.push((key.clone(), export, invalid, services, slices));
+            }
+            offers.push((key, offer.map(|offer| offer.and_then(Result::ok))));
         }
         shared.lock().publish_offers(cluster, offers);
 

@@ -9,9 +9,10 @@ use super::changes::{self, Changes, Condition, named, owned_metadata};
 use super::merge::merge;
 use super::model::{Export, Group, Port, Properties, Record, Route, State, groups_of};
 use super::probe::{Health, Target};
+use super::projections::{ServiceSpec, Slice};
 use super::tiers::{self, Capacity, Tier};
 use super::{IMPORTS, SERVICES, import_name, name};
-use crate::client::{items, text};
+use crate::object;
 use crate::watcher::Key;
 
 /// Endpoints of one export that are probed. The others are up while any of these is.
@@ -62,18 +63,23 @@ pub(super) fn plan(observed: &Observed<'_>) -> Changes {
         changes.remove(&IMPORTS, observed.import);
         return changes;
     };
+    let (Ok(service), Ok(existing)) =
+        (derived.map(object::spec::<ServiceSpec>).transpose(), Slice::all(observed.slices))
+    else {
+        return changes;
+    };
     // A Service cannot become or stop being headless; it is created again once it is gone.
-    if derived.is_some_and(|service| (service["spec"]["clusterIP"] == "None") != merged.headless) {
+    if service.as_ref().is_some_and(|service| (service.cluster_ip == "None") != merged.headless) {
         changes.remove(&SERVICES, derived);
         return changes;
     }
     let sources: Vec<Source<'_>> =
-        observed.record.exports.iter().map(|it| Source::new(it, &merged, observed)).collect();
+        observed.record.exports.iter().map(|it| Source::new(it, &merged, observed, &existing)).collect();
     changes.slices(&derived_name, observed.slices, slices(&sources, &merged, owner));
 
     // A deleted Service gets its address back, unless the server refuses that.
     let former = observed.import.filter(|_| observed.refusal.is_none()).and_then(|it| it["spec"]["ips"][0].as_str());
-    let ip = derived.map(|service| text(service, "/spec/clusterIP")).or(former).filter(|_| !merged.headless);
+    let ip = service.as_ref().map(|service| service.cluster_ip.as_str()).or(former).filter(|_| !merged.headless);
     let mut spec = shared_spec(&merged);
     spec["clusterIP"] = if merged.headless { json!("None") } else { json!(ip) };
     changes.ensure(&SERVICES, derived, json!({ "metadata": owned_metadata(&derived_name, owner), "spec": spec }));
@@ -128,10 +134,10 @@ struct Source<'a> {
 }
 
 impl<'a> Source<'a> {
-    fn new(export: &'a Export, merged: &Properties, observed: &Observed<'_>) -> Self {
+    fn new(export: &'a Export, merged: &Properties, observed: &Observed<'_>, slices: &[Slice]) -> Self {
         let region = &observed.record.region;
         let (tier, groups) = match export.route {
-            Route::Local => (Tier::Cluster, groups_of(&observed.key.1, observed.slices)),
+            Route::Local => (Tier::Cluster, groups_of(&observed.key.1, slices)),
             Route::NodePorts if merged.headless => (Tier::Anywhere, Vec::new()),
             _ if !region.is_empty() && export.region == *region => (Tier::Region, export.groups.clone()),
             _ => (Tier::Anywhere, export.groups.clone()),
@@ -147,7 +153,7 @@ impl<'a> Source<'a> {
         let is_up = |probe: &Option<(Health, String)>| match probe {
             Some((Some(up), _)) => *up,
             // Until its first result, as after a change of leader, an endpoint stays in or out of rotation.
-            Some((None, address)) => is_in_rotation(address, &export.cluster, observed),
+            Some((None, address)) => is_in_rotation(address, &export.cluster, &observed.key.1, slices),
             None => !down,
         };
         let up = groups.iter().zip(&probes).map(|(group, probes)| {
@@ -202,11 +208,11 @@ impl<'a> Source<'a> {
     }
 }
 
-fn is_in_rotation(address: &str, cluster: &str, observed: &Observed<'_>) -> bool {
-    let prefix = format!("{}.{cluster}.", import_name(&observed.key.1));
-    let slices = observed.slices.iter().filter(|slice| name(slice).starts_with(&prefix));
-    let mut endpoints = slices.flat_map(|slice| items(slice, "/endpoints"));
-    endpoints.any(|endpoint| endpoint["addresses"][0] == address && endpoint["conditions"]["ready"] == true)
+fn is_in_rotation(address: &String, cluster: &str, service: &str, slices: &[Slice]) -> bool {
+    let prefix = format!("{}.{cluster}.", import_name(service));
+    let slices = slices.iter().filter(|slice| slice.metadata.name.starts_with(&prefix));
+    let mut endpoints = slices.flat_map(|slice| &slice.endpoints);
+    endpoints.any(|endpoint| endpoint.addresses.first() == Some(address) && endpoint.conditions.ready == Some(true))
 }
 
 /// Where the traffic of one port goes.

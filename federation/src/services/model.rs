@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{SLICE_SERVICE_LABEL, label};
-use crate::client::{items, text};
+use super::SLICE_SERVICE_LABEL;
+use super::projections::{ApiPort, Slice, SliceEndpoint};
 
 /// The most endpoints that the API allows in one EndpointSlice.
 const MAX_GROUP: usize = 1000;
@@ -85,14 +84,14 @@ pub(super) struct Port {
 }
 
 impl Port {
-    /// The ports of a Service or EndpointSlice that have a number in the field `number`.
-    pub(super) fn list(ports: &[Value], number: &str) -> Vec<Self> {
-        let port = |port: &Value| {
+    /// The ports of a Service or EndpointSlice for which `number` returns a valid one.
+    pub(super) fn list(ports: &[ApiPort], number: fn(&ApiPort) -> Option<i64>) -> Vec<Self> {
+        let port = |port: &ApiPort| {
             Some(Self {
-                name: text(port, "/name").to_owned(),
-                protocol: port["protocol"].as_str().unwrap_or("TCP").to_owned(),
-                number: u16::try_from(port[number].as_u64()?).ok()?,
-                app_protocol: port["appProtocol"].as_str().map(str::to_owned),
+                name: port.name.clone(),
+                protocol: port.protocol.as_deref().unwrap_or("TCP").to_owned(),
+                number: u16::try_from(number(port)?).ok()?,
+                app_protocol: port.app_protocol.clone(),
             })
         };
         ports.iter().filter_map(port).collect()
@@ -131,12 +130,13 @@ pub(super) enum State {
 }
 
 /// The IPv4 endpoints of a Service, in an order that does not depend on how they are spread over slices.
-pub(super) fn groups_of(service: &str, slices: &[Arc<Value>]) -> Vec<Group> {
+pub(super) fn groups_of(service: &str, slices: &[Slice]) -> Vec<Group> {
     let mut by_ports: BTreeMap<Vec<Port>, Vec<Endpoint>> = BTreeMap::new();
-    for slice in slices.iter().filter(|slice| label(slice, SLICE_SERVICE_LABEL) == Some(service)) {
-        let mut ports = Port::list(items(slice, "/ports"), "port");
+    let is_own = |slice: &&Slice| slice.metadata.labels.get(SLICE_SERVICE_LABEL).is_some_and(|name| name == service);
+    for slice in slices.iter().filter(is_own) {
+        let mut ports = Port::list(&slice.ports, |it| it.port);
         ports.sort();
-        by_ports.entry(ports).or_default().extend(items(slice, "/endpoints").iter().filter_map(endpoint));
+        by_ports.entry(ports).or_default().extend(slice.endpoints.iter().filter_map(endpoint));
     }
     let mut groups = Vec::new();
     for (ports, mut endpoints) in by_ports {
@@ -148,19 +148,19 @@ pub(super) fn groups_of(service: &str, slices: &[Arc<Value>]) -> Vec<Group> {
     groups
 }
 
-fn endpoint(endpoint: &Value) -> Option<Endpoint> {
-    let conditions = &endpoint["conditions"];
-    let state = match (conditions["ready"] != false, conditions["terminating"] == true) {
+fn endpoint(endpoint: &SliceEndpoint) -> Option<Endpoint> {
+    let conditions = &endpoint.conditions;
+    let state = match (conditions.ready.unwrap_or(true), conditions.terminating) {
         (true, _) => State::Ready,
         (false, false) => State::NotReady,
-        (false, true) if conditions["serving"] == true => State::Terminating,
+        (false, true) if conditions.serving => State::Terminating,
         (false, true) => return None,
     };
     Some(Endpoint {
-        address: text(endpoint, "/addresses/0").parse().ok()?,
+        address: endpoint.addresses.first()?.parse().ok()?,
         state,
-        hostname: endpoint["hostname"].as_str().map(str::to_owned),
-        node: endpoint["nodeName"].as_str().map(str::to_owned),
+        hostname: endpoint.hostname.clone(),
+        node: endpoint.node_name.clone(),
     })
 }
 

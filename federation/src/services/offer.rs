@@ -6,12 +6,15 @@ use std::sync::Arc;
 
 use ipnet::Ipv4Net;
 use quorate_api::validate::{label_key, label_value};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::changes::{Condition, named};
 use super::model::{Group, Port, Properties, groups_of};
-use super::{SPILL_OVER_ANNOTATION, SpillOver, gateway_name, name};
-use crate::client::{items, text};
+use super::projections::{ExportSpec, NodeSpec, NodeStatus, ServiceSpec, Slice};
+use super::{SPILL_OVER_ANNOTATION, SpillOver, gateway_name};
+use crate::client::Error;
+use crate::object::{self, Meta};
 
 /// On a Node: the address at which other clusters reach it, if that is neither its external nor its internal address.
 const ADDRESS_ANNOTATION: &str = "federation.quorate.io/address";
@@ -23,56 +26,62 @@ pub(super) struct Offer {
     pub created: String,
     pub properties: Properties,
     pub pods: Vec<Group>,
+    pub has_selector: bool,
     /// The node ports that have been allocated, named as the Service's ports.
     pub node_ports: Vec<Port>,
     /// Settings of the export that are invalid, and were left out.
     pub invalid: Vec<String>,
 }
 
-/// What a ServiceExport offers, or its condition `Valid` if it is not valid.
-pub(super) fn offer(export: &Value, services: &[Arc<Value>], slices: &[Arc<Value>]) -> Result<Offer, Condition> {
-    let invalid = |reason, message: &str| Err(Condition::new("Valid", false, reason, message));
-    let Some(service) = named(services, name(export)) else {
-        return invalid("NoService", &format!("There is no Service named {}. Create it.", name(export)));
+/// What a ServiceExport offers, or its condition `Valid` if it is not valid. Fails if an object does not decode.
+pub(super) fn offer(
+    export: &Value,
+    services: &[Arc<Value>],
+    slices: &[Arc<Value>],
+) -> Result<Result<Offer, Condition>, Error> {
+    let invalid = |reason, message: &str| Ok(Err(Condition::new("Valid", false, reason, message)));
+    let (meta, settings) = (Meta::of(export)?, object::spec::<ExportSpec>(export)?);
+    let Some(service) = named(services, &meta.name) else {
+        return invalid("NoService", &format!("There is no Service named {}. Create it.", meta.name));
     };
-    let spec = &service["spec"];
-    if spec["type"] == "ExternalName" {
+    let spec: ServiceSpec = object::spec(service)?;
+    if spec.r#type == "ExternalName" {
         return invalid("InvalidServiceType", "An ExternalName Service cannot be exported. Create it in each cluster.");
     }
-    if spec["ipFamilies"] == json!(["IPv6"]) {
+    if spec.ip_families == ["IPv6"] {
         return invalid("IPFamilyNotSupported", "Only IPv4 is routed between clusters. Add it to spec.ipFamilies.");
     }
     let mut invalid = Vec::new();
-    let mut spill_over_below = export["metadata"]["annotations"][SPILL_OVER_ANNOTATION].as_str();
+    let mut spill_over_below = meta.annotations.get(SPILL_OVER_ANNOTATION).map(String::as_str);
     if let Some(Err(error)) = spill_over_below.map(str::parse::<SpillOver>) {
         invalid.push(format!("Annotation {SPILL_OVER_ANNOTATION} is ignored: {error}."));
         spill_over_below = None;
     }
     let properties = Properties {
-        headless: spec["clusterIP"] == "None",
-        ports: Port::list(items(spec, "/ports"), "port"),
-        session_affinity: text(spec, "/sessionAffinity").to_owned(),
-        affinity_seconds: spec["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"].as_u64().unwrap_or(0),
-        internal_traffic_policy: text(spec, "/internalTrafficPolicy").to_owned(),
-        traffic_distribution: text(spec, "/trafficDistribution").to_owned(),
-        labels: exported(export, "exportedLabels", &mut invalid),
-        annotations: exported(export, "exportedAnnotations", &mut invalid),
+        headless: spec.cluster_ip == "None",
+        ports: Port::list(&spec.ports, |it| it.port),
+        session_affinity: spec.session_affinity,
+        affinity_seconds: spec.session_affinity_config.client_ip.timeout_seconds.try_into().unwrap_or(0),
+        internal_traffic_policy: spec.internal_traffic_policy,
+        traffic_distribution: spec.traffic_distribution,
+        labels: exported(settings.exported_labels, "exportedLabels", &mut invalid),
+        annotations: exported(settings.exported_annotations, "exportedAnnotations", &mut invalid),
         spill_over_below: spill_over_below.unwrap_or_default().to_owned(),
     };
-    let gateway = named(services, &gateway_name(name(export)));
-    Ok(Offer {
-        created: text(export, "/metadata/creationTimestamp").to_owned(),
+    let gateway: ServiceSpec = object::spec(named(services, &gateway_name(&meta.name)).unwrap_or(&Value::Null))?;
+    Ok(Ok(Offer {
+        created: meta.creation_timestamp,
         properties,
-        pods: groups_of(name(export), slices),
-        node_ports: gateway.map(|gateway| Port::list(items(gateway, "/spec/ports"), "nodePort")).unwrap_or_default(),
+        pods: groups_of(&meta.name, &Slice::all(slices)?),
+        has_selector: !spec.selector.is_empty(),
+        node_ports: Port::list(&gateway.ports, |it| it.node_port),
         invalid,
-    })
+    }))
 }
 
-fn exported(export: &Value, field: &str, invalid: &mut Vec<String>) -> BTreeMap<String, String> {
-    let (mut kept, mut bytes) = (BTreeMap::new(), 0);
-    for (key, value) in export["spec"][field].as_object().into_iter().flatten() {
-        let value = value.as_str().unwrap_or_default();
+fn exported(entries: BTreeMap<String, String>, field: &str, invalid: &mut Vec<String>) -> BTreeMap<String, String> {
+    let mut bytes = 0;
+    for (key, value) in &entries {
         bytes += key.len() + value.len();
         if bytes > MAX_EXPORTED_BYTES {
             invalid.push(format!("spec.{field} is ignored: shorten it to {MAX_EXPORTED_BYTES} bytes."));
@@ -82,9 +91,8 @@ fn exported(export: &Value, field: &str, invalid: &mut Vec<String>) -> BTreeMap<
             invalid.push(format!("spec.{field} is ignored: the entry {key:?} has an invalid key or value."));
             return BTreeMap::new();
         }
-        kept.insert(key.clone(), value.to_owned());
     }
-    kept
+    entries
 }
 
 /// The addresses of a cluster's nodes.
@@ -98,35 +106,53 @@ pub(super) struct Nodes {
 }
 
 /// The fields of a Node that [`Nodes::of`] reads. Its heartbeats do not change them.
+#[derive(Serialize, Deserialize)]
+struct Node {
+    /// In order of preference.
+    addresses: Vec<Ipv4Addr>,
+    is_ready: bool,
+    pod_ranges: Vec<String>,
+}
+
+impl Node {
+    fn of(node: &Value) -> Result<Self, Error> {
+        let (meta, status) = (Meta::of(node)?, object::status::<NodeStatus>(node)?);
+        let of_type = |kind| status.addresses.iter().filter(move |it| it.r#type == kind).map(|it| &it.address);
+        let chosen = meta.annotations.get(ADDRESS_ANNOTATION).into_iter();
+        let addresses = chosen.chain(of_type("ExternalIP")).chain(of_type("InternalIP"));
+        Ok(Self {
+            addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
+            is_ready: object::has_condition(node, "Ready")?,
+            pod_ranges: object::spec::<NodeSpec>(node)?.pod_cidrs,
+        })
+    }
+}
+
+/// A [`Node`] as a mirror stores it; null if it does not decode.
 pub(super) fn project_node(node: &Value) -> Value {
-    let addresses = items(node, "/status/addresses");
-    let of_type = |kind: &'static str| addresses.iter().filter(move |it| it["type"] == kind).map(|it| &it["address"]);
-    let chosen = std::iter::once(&node["metadata"]["annotations"][ADDRESS_ANNOTATION]);
-    let addresses: Vec<&Value> = chosen.chain(of_type("ExternalIP")).chain(of_type("InternalIP")).collect();
-    let ready = items(node, "/status/conditions").iter().any(|it| it["type"] == "Ready" && it["status"] == "True");
-    json!({ "addresses": addresses, "ready": ready, "podRanges": node["spec"]["podCIDRs"] })
+    json!(Node::of(node).ok())
 }
 
 impl Nodes {
-    /// From projected Nodes, and the EndpointSlices of the `kubernetes` Service.
-    pub(super) fn of(nodes: &[Arc<Value>], control_plane: &[Arc<Value>]) -> Self {
+    /// From projected Nodes, and the EndpointSlices of the `kubernetes` Service. `None` if any does not decode.
+    pub(super) fn of(nodes: &[Arc<Value>], control_plane: &[Arc<Value>]) -> Option<Self> {
         let is_usable = |address: &Ipv4Addr| {
             !(address.is_loopback() || address.is_unspecified() || address.is_link_local() || address.is_multicast())
         };
         let (mut gateways, mut sources, mut pod_ranges) = (Vec::new(), Vec::new(), Vec::new());
         for node in nodes {
-            let addresses = items(node, "/addresses").iter().filter_map(|it| it.as_str()?.parse().ok());
-            let addresses: Vec<Ipv4Addr> = addresses.filter(is_usable).collect();
-            gateways.extend(addresses.first().copied().filter(|_| node["ready"] == true));
+            let node = Node::deserialize(&**node).ok()?;
+            let addresses: Vec<Ipv4Addr> = node.addresses.into_iter().filter(is_usable).collect();
+            gateways.extend(addresses.first().copied().filter(|_| node.is_ready));
             sources.extend(addresses);
-            pod_ranges.extend(items(node, "/podRanges").iter().filter_map(|it| it.as_str()?.parse::<Ipv4Net>().ok()));
+            pod_ranges.extend(node.pod_ranges.iter().filter_map(|it| it.parse::<Ipv4Net>().ok()));
         }
-        let servers = groups_of("kubernetes", control_plane).into_iter().flat_map(|group| group.endpoints);
+        let servers = groups_of("kubernetes", &Slice::all(control_plane).ok()?).into_iter().flat_map(|it| it.endpoints);
         sources.extend(servers.map(|server| server.address).filter(is_usable));
         gateways.sort_unstable();
         gateways.dedup();
         let sources: Vec<Ipv4Net> = sources.into_iter().map(Ipv4Net::from).collect();
-        Self { gateways, sources: Ipv4Net::aggregate(&sources), pod_ranges: Ipv4Net::aggregate(&pod_ranges) }
+        Some(Self { gateways, sources: Ipv4Net::aggregate(&sources), pod_ranges: Ipv4Net::aggregate(&pod_ranges) })
     }
 
     pub(super) fn overlap(&self, other: &Self) -> bool {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::changes::{Condition, Write};
-use super::directory::{Settings, Site};
+use super::directory::{Directory, Settings, Site};
 use super::model::Record;
 use super::offer::{self, Nodes};
 use super::probe::History;
@@ -58,10 +58,11 @@ impl Member {
                 "conditions": [{ "type": "Ready", "status": "True" }],
             },
         }));
-        let offers = self.export.iter().map(|it| (key(), offer::offer(it, &self.services(), &self.slices()).unwrap()));
+        let offer = |export| offer::offer(export, &self.services(), &self.slices()).unwrap().unwrap();
+        let offers = self.export.iter().map(|export| (key(), offer(export)));
         Site {
             settings: self.settings.clone(),
-            nodes: self.reached.then(|| Nodes::of(&[Arc::new(node)], &[])),
+            nodes: self.reached.then(|| Nodes::of(&[Arc::new(node)], &[]).unwrap()),
             offers: self.reached.then(|| offers.collect()),
             ..Site::default()
         }
@@ -241,6 +242,89 @@ fn a_record_that_does_not_decode_is_not_taken_for_an_empty_one() {
         [Record::of(None), Record::of(Some(&json!({"spec": {"exports": null}})))],
         [0, 1].map(|_| Some(Record::default()))
     );
+}
+
+#[test]
+fn absent_null_and_unknown_fields_of_a_service_and_its_slices_are_accepted() {
+    let spec = json!({
+        "type": "Future", "selector": null, "ipFamilies": ["IPv6", "IPv4"], "new": {"a": [1]},
+        "ports": [{"port": 80, "targetPort": "http", "protocol": "QUIC", "appProtocol": null}],
+        "sessionAffinityConfig": {"clientIP": {"timeoutSeconds": 60}},
+    });
+    let endpoints = json!([
+        {"addresses": ["10.0.0.1"], "conditions": {"ready": null}, "hostname": "a"},
+        {"addresses": ["10.0.0.2"], "conditions": {"ready": false, "serving": true, "terminating": true}},
+        {"addresses": ["10.0.0.3"], "conditions": {"ready": false, "terminating": true}},
+        {"addresses": ["fd00::1"]},
+        {"addresses": null},
+    ]);
+    let metadata = json!({"name": "web", "labels": {"kubernetes.io/service-name": "web"}});
+    let ports = json!([{"name": null, "port": 8080}, {"port": null}, {"port": -1}, {"port": 70000}]);
+    let slices = [
+        json!({"metadata": metadata, "ports": ports, "endpoints": endpoints}),
+        json!({"metadata": metadata, "ports": null, "endpoints": null}),
+    ];
+    let export = json!({"metadata": metadata, "spec": {"exportedLabels": {"a": "b"}}});
+    let service = Arc::new(json!({"metadata": metadata, "spec": spec}));
+    let offer = offer::offer(&export, &[service], &slices.map(Arc::new)).unwrap().unwrap();
+    let expected = json!([{
+        "ports": [{"name": "", "protocol": "TCP", "port": 8080}],
+        "endpoints": [
+            {"address": "10.0.0.1", "state": "Ready", "hostname": "a"},
+            {"address": "10.0.0.2", "state": "Terminating"},
+        ],
+    }]);
+    assert_eq!(json!(offer.pods), expected);
+    assert_eq!(json!(offer.properties.ports), json!([{"name": "", "protocol": "QUIC", "port": 80}]));
+    assert_eq!(
+        (offer.properties.affinity_seconds, &*offer.properties.labels["a"], offer.has_selector),
+        (60, "b", false)
+    );
+}
+
+#[test]
+fn an_object_that_does_not_decode_takes_no_endpoints_away() {
+    let world = World::new();
+    let (before, paris, rome) = (world.record("paris"), &world.0["paris"], &world.0["rome"]);
+    let slices = [Arc::new(json!({"endpoints": "a newer form"}))];
+    let error = offer::offer(rome.export.as_ref().unwrap(), &rome.services(), &slices).unwrap_err();
+    let mut directory = Directory::default();
+    directory.sites.extend(world.0.iter().map(|(name, member)| ((*name).to_owned(), member.site())));
+    // A new leader has no earlier offer to fall back on.
+    directory.sites.get_mut("rome").unwrap().offers = None;
+    directory.publish_offers("rome", vec![(key(), Err(error))]);
+    let (changes, _) = export_plan::plan(&export_plan::Observed {
+        key: &key(),
+        cluster: "paris",
+        site: &directory.sites["paris"],
+        sites: &directory.sites,
+        has_namespace: true,
+        record: Some(&before),
+        export: paris.export.as_ref(),
+        invalid: None,
+        services: &paris.services(),
+        slices: &paris.slices(),
+        refusal: None,
+        now: NOW,
+    });
+    assert_eq!(applied(changes.writes).iter().map(name).collect::<Vec<_>>(), [gateway_name("web")]);
+    directory.publish_offers("rome", vec![(key(), Ok(None))]);
+    assert!(directory.sites["rome"].known_offers(&key()).is_some());
+
+    let changes = import_plan::plan(&import_plan::Observed {
+        key: &key(),
+        object: Some(&before),
+        record: &Record::of(Some(&before)).unwrap(),
+        import: None,
+        services: &[],
+        slices: &slices,
+        health: &BTreeMap::new(),
+        refusal: None,
+        now: NOW,
+    });
+    assert_eq!(changes.writes, []);
+    let node = offer::project_node(&json!({"status": {"addresses": "a newer form"}}));
+    assert_eq!([Nodes::of(&[Arc::new(node)], &[]), Nodes::of(&[], &slices)], [None, None]);
 }
 
 #[test]
