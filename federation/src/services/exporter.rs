@@ -155,7 +155,8 @@ impl Watches {
     }
 
     fn plan(&self, cluster: &str, mut dirty: Dirty, shared: &Shared, worker: &Worker) -> Vec<Changes> {
-        let is_first = shared.lock().sites.get(cluster).is_some_and(|site| site.offers.is_none());
+        let is_first = (shared.lock().sites.get(cluster))
+            .is_some_and(|site| site.offers.is_none() || self.topology.is_some() && site.nodes.is_none());
         if dirty.all || is_first {
             dirty.keys.extend(self.exports.keys().into_iter().chain(self.records.keys()));
             dirty.keys.extend(shared.lock().keys());
