@@ -145,9 +145,9 @@ async fn a_member_without_a_quorum_says_so_and_returns() {
     group.close().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_returns_from_a_partition_disturbs_nobody() {
-    let group = Group::patient(&["a", "b", "c"]).await;
+    let group = Group::of(&["a", "b", "c"]).await;
     let leader = group.settled_leader().await;
     let away = group.stores.keys().find(|name| **name != leader).unwrap().clone();
     let before = group.stores[&leader].status();

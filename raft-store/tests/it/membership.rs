@@ -249,9 +249,9 @@ async fn a_dead_member_is_replaced_by_one_that_stands_by() {
     group.close().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_that_hears_all_but_the_leader_deposes_nobody() {
-    let group = Group::patient(&["a", "b", "c"]).await;
+    let group = Group::of(&["a", "b", "c"]).await;
     let leader = group.settled_leader().await;
     let cut_off = group.stores.keys().find(|name| **name != leader).unwrap().clone();
     let before = *group.stores[&leader].leadership().borrow();
