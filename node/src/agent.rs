@@ -202,9 +202,21 @@ pub(crate) fn take_network() -> Result<UnixListener, AgentError> {
     })
 }
 
+#[derive(Debug)]
+pub(crate) struct DirectoryLock(File);
+
+impl Drop for DirectoryLock {
+    /// Closing is not enough: a child process shares the descriptor between its fork and its exec.
+    fn drop(&mut self) {
+        if let Err(error) = self.0.unlock() {
+            tracing::warn!(%error, "the node's directory was not unlocked");
+        }
+    }
+}
+
 /// Makes the directory, and keeps other agents from it until this is dropped or the process has ended: two would end
 /// each other's pods.
-pub(crate) fn take(directory: &Path) -> Result<File, AgentError> {
+pub(crate) fn take(directory: &Path) -> Result<DirectoryLock, AgentError> {
     let path = || directory.display().to_string();
     let taken = std::fs::create_dir_all(directory).and_then(|()| {
         let file = File::options().create(true).truncate(false).write(true).open(directory.join(LOCK_FILE))?;
@@ -215,7 +227,7 @@ pub(crate) fn take(directory: &Path) -> Result<File, AgentError> {
         }
     });
     match taken {
-        Ok(Some(file)) => Ok(file),
+        Ok(Some(file)) => Ok(DirectoryLock(file)),
         Ok(None) => Err(AgentError::InUse { path: path() }),
         Err(source) => Err(AgentError::Directory { path: path(), source }),
     }
@@ -556,6 +568,7 @@ mod tests {
         let directory = home.path().join("node");
         let first = take(&directory).unwrap();
         assert!(matches!(take(&directory), Err(AgentError::InUse { .. })));
+        let _inherited = first.0.try_clone().unwrap();
         drop(first);
         take(&directory).unwrap();
     }

@@ -1,6 +1,5 @@
 //! Removes what a node has left on a machine: pods, mounts, cgroups, rules, routes and its own files.
 
-use std::fs::File;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 
@@ -49,7 +48,7 @@ pub struct Reset {
     root: PathBuf,
     footprint: Option<Footprint>,
     paths: Vec<PathBuf>,
-    _locks: (File, Option<UnixListener>),
+    _locks: (agent::DirectoryLock, Option<UnixListener>),
 }
 
 impl Reset {

@@ -37,7 +37,16 @@ pub(crate) struct Identity {
 
 /// Held while the directory is in use; the operating system releases it with the process.
 #[derive(Debug)]
-pub(crate) struct Lock(#[expect(dead_code, reason = "held for its lock")] File);
+pub(crate) struct Lock(File);
+
+impl Drop for Lock {
+    /// Closing is not enough: a child process shares the descriptor between its fork and its exec.
+    fn drop(&mut self) {
+        if let Err(error) = self.0.unlock() {
+            tracing::warn!(%error, "the data directory was not unlocked");
+        }
+    }
+}
 
 /// Where a restore makes what is to become the directory at `path`.
 pub(crate) fn restoring(path: &Path) -> PathBuf {
@@ -52,11 +61,11 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
     expect_no_etcd_data(path)?;
     std::fs::create_dir_all(path).map_err(disk)?;
     let file = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE)).map_err(disk)?;
-    match file.try_lock() {
-        Ok(()) => {}
+    let lock = match file.try_lock() {
+        Ok(()) => Lock(file),
         Err(TryLockError::WouldBlock) => return Err(OpenError::InUse { path: path.to_owned() }),
         Err(TryLockError::Error(error)) => return Err(disk(error)),
-    }
+    };
     let aside = restoring(path);
     if !path.join(LOG).exists() && aside.exists() {
         return Err(OpenError::HalfRestored { path: path.to_owned(), aside });
@@ -83,7 +92,7 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
         }
         Err(error) => return Err(disk(error)),
     }
-    Ok(Lock(file))
+    Ok(lock)
 }
 
 /// Refuses etcd's data directory: an empty store in its place would tell the clients that all their objects are gone.
