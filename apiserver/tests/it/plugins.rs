@@ -18,9 +18,9 @@ fn choose(on: &str, off: &str) -> Result<Plugins, String> {
 }
 
 /// Pods need no account in it.
-async fn world(on: &str, configured: Option<(&str, Value)>) -> World {
+async fn world(on: &str, configuration: Option<(&str, Value)>) -> World {
     let mut plugins = choose(on, "ServiceAccount").unwrap();
-    if let Some((name, configuration)) = configured {
+    if let Some((name, configuration)) = configuration {
         plugins.configure(name, configuration).unwrap();
     }
     let (env, scope) = (Env::real(), Scope::root("test"));

@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use quorate_apiserver::body::Body;
 use quorate_apiserver::pki::{Leaf, Pki};
-use quorate_apiserver::{Identity, Server, ServerConfig, bootstrap};
+use quorate_apiserver::{Identity, Server, bootstrap};
 use quorate_apiserver_outbound::nodes::{Endpoint, Nodes};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, Store};
