@@ -42,9 +42,15 @@ fn is_deserved(history: &History, cluster: &Cluster, mark: &Change) -> bool {
     let conditions = mark.new.as_deref().map_or(&[][..], |node| items(&node["status"]["conditions"]));
     let is_own_report = conditions.iter().any(|it| text(&it["type"]) == "Ready" && text(&it["status"]) == "False");
     let lease = format!("kube-node-lease/{}", mark.key);
-    let renewals = cluster.changes_of(LEASES).filter(|change| change.key == lease && change.at + CROSSING < mark.at);
-    let due = renewals.last().map_or(Time::ZERO, |renewal| renewal.at + RENEWAL_DUE);
+    let writes = cluster.changes_of(LEASES).filter(|change| change.key == lease && change.at + CROSSING < mark.at);
+    let due = writes.filter(|change| is_renewal(change)).last().map_or(Time::ZERO, |renewal| renewal.at + RENEWAL_DUE);
     was_out(history, &mark.key, if is_own_report { mark.at.saturating_sub(NODE_GRACE) } else { due }, mark.at)
+}
+
+/// A hub writes to a node's Lease too, when it answers an at-most-one request.
+fn is_renewal(change: &Change) -> bool {
+    let [old, new] = [&change.old, &change.new].map(|lease| lease.as_ref().map(|lease| &lease["spec"]["renewTime"]));
+    old != new
 }
 
 fn was_out(history: &History, node: &str, from: Time, until: Time) -> bool {

@@ -444,9 +444,13 @@ fn a_node_is_marked_only_for_an_outage_of_its_own() {
         json!({"metadata": {"name": "n1"}, "spec": {"taints": taints}, "status": status})
     };
     let found = |renewed: u64, out: &[u64], marked: Value| {
-        let lease = |at| (at, "main", LEASES, json!({"metadata": {"namespace": "kube-node-lease", "name": "n1"}}));
+        let metadata = json!({"namespace": "kube-node-lease", "name": "n1"});
+        let lease =
+            |at: u64, renewed: u64| (at, "main", LEASES, json!({"metadata": metadata, "spec": {"renewTime": renewed}}));
+        // The last write is a hub's, and renews nothing.
+        let leases = [lease(10, 10), lease(renewed, renewed), lease(renewed.max(45), renewed)];
         let changes =
-            vec![(1, "main", NODES, node("True", json!([]))), lease(10), lease(renewed), (50, "main", NODES, marked)];
+            [&[(1, "main", NODES, node("True", json!([])))], &leases[..], &[(50, "main", NODES, marked)]].concat();
         let outages = [("n1".to_owned(), out.iter().copied().map(seconds).collect())].into();
         nodes::wrongly_marked(&History { outages, ..federation(changes) })
     };
