@@ -5,7 +5,6 @@ use std::sync::Arc;
 use quorate_apiserver::mount::{Handler, Mount};
 use quorate_apiserver::pki::{Pki, Purpose, Subject};
 use quorate_apiserver::server::Server;
-use quorate_federation::propagate::deletion;
 use quorate_federation::routes::{Call, Routes};
 use quorate_federation::{cluster, hub};
 
@@ -25,7 +24,7 @@ impl HubRoutes {
             let call = Call { user, uid, groups, extra, cluster: info.name.clone(), rest: info.rest.clone(), request };
             served.call(&info.subresource, call)
         });
-        server.mount(Mount::new(cluster::GROUP, "clusters", pki, handler)?.on_delete(deletion::note_options));
+        server.mount(Mount::new(cluster::GROUP, "clusters", pki, handler)?);
         let (pki, env) = (Arc::clone(pki), server.env().clone());
         let sign: hub::Sign = Arc::new(move |request, user, group| {
             let subject = Subject { common_name: user, organization: Some(group) };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_api::object::Object;
 use quorate_api::resource::Resource;
 use quorate_apiserver_admission::{self as admission, Plugins};
 use quorate_apiserver_auth::access::Access;
@@ -13,6 +14,8 @@ use quorate_apiserver_registry::settings::Settings;
 
 use crate::binding_guards::GuardMode;
 use crate::{audit, chain, fairness, memory};
+
+type OnDelete = fn(&mut Object, Option<i64>);
 
 /// Made by [`Default`], and changed field by field.
 #[derive(Clone, Debug)]
@@ -60,6 +63,8 @@ pub struct ServerConfig {
     pub schedulers: Vec<String>,
     /// Addresses that a node gets into its serving certificate without showing that it has them.
     pub unverified_node_addresses: Vec<ipnet::IpNet>,
+    /// Amends any object whose deletion begins, given the grace period that the request asks for.
+    pub on_delete: Option<OnDelete>,
 }
 
 impl Default for ServerConfig {
@@ -87,6 +92,7 @@ impl Default for ServerConfig {
             pod_groups: true,
             schedulers: Vec::new(),
             unverified_node_addresses: Vec::new(),
+            on_delete: None,
         }
     }
 }

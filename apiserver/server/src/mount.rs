@@ -11,7 +11,6 @@ use http::{HeaderValue, Request, Response, StatusCode};
 use http_body_util::{BodyStream, StreamBody};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
-use quorate_api::object::Object;
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::Client;
@@ -37,15 +36,11 @@ pub type Handler = Box<
         + Sync,
 >;
 
-/// Amends any object whose deletion begins, given the grace period that the request asks for.
-type OnDelete = fn(&mut Object, Option<i64>);
-
 /// Every subresource of one custom resource, except `status` and `scale`.
 pub struct Mount {
     group: &'static str,
     resource: &'static str,
     handler: Handler,
-    pub(crate) on_delete: Option<OnDelete>,
     pki: Arc<Pki>,
     certificate: Arc<Renewed<CertifiedKey>>,
     /// The address and client of the last leader that a request was forwarded to.
@@ -66,19 +61,7 @@ impl Mount {
         handler: Handler,
     ) -> Result<Self, PkiError> {
         let certificate = Arc::new(pki.front_proxy_client()?);
-        Ok(Self {
-            group,
-            resource,
-            handler,
-            on_delete: None,
-            pki: Arc::clone(pki),
-            certificate,
-            leader: Mutex::default(),
-        })
-    }
-
-    pub fn on_delete(self, amend: OnDelete) -> Self {
-        Self { on_delete: Some(amend), ..self }
+        Ok(Self { group, resource, handler, pki: Arc::clone(pki), certificate, leader: Mutex::default() })
     }
 
     pub fn serves(&self, info: &RequestInfo) -> bool {

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use quorate_apiserver::{Server, ServerConfig, bootstrap, founding};
 use quorate_env::{Clock, Env, Pause, Random, Scope};
 use quorate_federation::hub::Connect;
+use quorate_federation::propagate::deletion;
 use quorate_raft_store::backup::{self, BUMP_REVISION, Restore, Restored};
 use quorate_raft_store::{Config, Disk, Network, Sealing, SimulatedDisk, Store, Timers};
 
@@ -139,7 +140,9 @@ impl Member {
             ..Config::in_memory(&self.host)
         };
         let store = Store::open(config, env.clone(), scope.child("store")).await?;
-        let server = Server::start(ServerConfig::default(), store.clone(), env, scope.child("api"))?;
+        let mut config = ServerConfig::default();
+        config.on_delete = (self.cluster == HUB).then_some(deletion::note_options);
+        let server = Server::start(config, store.clone(), env, scope.child("api"))?;
         if self.cluster == HUB {
             server.set_start_check(HUB, Some("not finished".to_owned()));
             scope.spawn_until_cancelled("hub-role", bootstrap_hub(server.clone(), scope.clone()));

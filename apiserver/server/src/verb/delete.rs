@@ -205,8 +205,7 @@ impl Writer<'_> {
             _ => options.propagation(),
         };
         apply_propagation(&mut new, policy, strategy.dependents, &self.row.api_version);
-        if let Some(amend) = self.call.server.mounted().and_then(|mount| mount.on_delete).filter(|_| !old.is_deleting())
-        {
+        if let Some(amend) = self.call.server.settings().on_delete.filter(|_| !old.is_deleting()) {
             amend(&mut new, options.grace_period_seconds);
         }
         let held = !new.finalizers().is_empty() || (strategy.holds_deletion)(&new);
