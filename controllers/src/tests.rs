@@ -11,6 +11,7 @@ use crate::{Metrics, run_controllers};
 
 mod autoscalers;
 mod cronjobs;
+mod garbage;
 mod jobs;
 mod leader;
 mod scenes;

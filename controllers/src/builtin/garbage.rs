@@ -20,7 +20,7 @@ use crate::discovery::{Found, discover};
 use crate::executor::object_path;
 use crate::grace::Grace;
 use crate::informer::{Cache, Change};
-use crate::kind::ResourceType;
+use crate::kind::{Kind, ResourceType};
 use crate::plan::{Action, Event, Plan, Target};
 use crate::settings::Settings;
 
@@ -93,6 +93,11 @@ struct Partial {
     metadata: k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta,
 }
 
+#[derive(Debug, Deserialize)]
+struct PartialList {
+    items: Vec<Partial>,
+}
+
 impl Controller for GarbageCollector {
     fn name(&self) -> &'static str {
         "garbage_collector"
@@ -109,11 +114,21 @@ impl Controller for GarbageCollector {
     fn pass(&self, _pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
         Box::pin(async move {
             let Some(item) = self.shared.graph().get(&key.name).cloned() else { return Ok(Plan::nothing()) };
+            let orphaned_by = item.owners.iter().find(|owner| self.shared.graph().has_orphaned(&owner.uid));
+            if let Some(owner) = orphaned_by {
+                return Ok(Plan::of(vec![plan::without_owner(&item, &owner.uid)]));
+            }
             let mut owners = Vec::with_capacity(item.owners.len());
             for reference in &item.owners {
                 owners.push(self.owner(&item, reference).await?);
             }
-            let dependents = self.shared.graph().dependents(&key.name);
+            let mut dependents = self.shared.graph().dependents(&key.name);
+            if item.orphans_dependents() {
+                let claims = self.owned_claims(&item).await?;
+                dependents.retain(|known| claims.iter().all(|claim| claim.uid != known.uid));
+                dependents.extend(claims);
+                self.shared.graph().note_orphaning(&item.uid);
+            }
             let mut plan = plan(&item, &owners, &dependents);
             plan.actions.splice(0..0, self.elsewhere(&item).map(Action::Event));
             Ok(plan)
@@ -122,6 +137,15 @@ impl Controller for GarbageCollector {
 }
 
 impl GarbageCollector {
+    /// Asks the API: a claim that the watch has not shown yet would be deleted by the next leader, once its owner is gone.
+    async fn owned_claims(&self, owner: &Item) -> Result<Vec<Item>, PassError> {
+        let resource = Arc::new(Kind::PersistentVolumeClaim.resource());
+        let request = http::Request::get(resource.path(owner.key.namespace.as_deref())).body(Vec::new());
+        let list: PartialList = typed::request(&self.client, request.map_err(PassError::new)?).await?;
+        let claims = list.items.into_iter().filter_map(|claim| Item::of(&resource, claim.metadata));
+        Ok(claims.filter(|claim| claim.owners.iter().any(|reference| reference.uid == owner.uid)).collect())
+    }
+
     /// An owner that lives in another namespace owns nothing here.
     fn elsewhere(&self, item: &Item) -> Option<Event> {
         let graph = self.shared.graph();

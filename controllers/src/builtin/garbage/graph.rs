@@ -1,6 +1,6 @@
 //! Who owns whom, over all kinds.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -10,6 +10,8 @@ use crate::kind::ResourceType;
 
 pub const FOREGROUND: &str = "foregroundDeletion";
 pub const ORPHAN: &str = "orphan";
+/// How many of the latest owners that were deleted with the policy Orphan are remembered.
+const ORPHANING_MAX: usize = 1000;
 
 /// One object, as far as ownership goes.
 #[derive(Clone, Debug, PartialEq)]
@@ -27,6 +29,8 @@ pub struct Item {
 pub struct Graph {
     /// Owners whose deletion a watch has told, for as long as they have dependents.
     departed: BTreeSet<String>,
+    /// Owners that have orphaned their dependents, the oldest first. A watch that lags may show further ones.
+    orphaning: VecDeque<String>,
     /// The resources that ever had an object. Most custom ones have none, and cost no search.
     populated: BTreeSet<Arc<ResourceType>>,
     items: BTreeMap<String, Item>,
@@ -147,6 +151,19 @@ impl Graph {
 
     pub fn has_departed(&self, uid: &str) -> bool {
         self.departed.contains(uid)
+    }
+
+    pub(super) fn note_orphaning(&mut self, uid: &str) {
+        if !self.has_orphaned(uid) {
+            self.orphaning.push_back(uid.to_owned());
+        }
+        if self.orphaning.len() > ORPHANING_MAX {
+            self.orphaning.pop_front();
+        }
+    }
+
+    pub(super) fn has_orphaned(&self, uid: &str) -> bool {
+        self.orphaning.iter().any(|known| known == uid)
     }
 
     /// A list has been read to its end: what it did not name is gone.

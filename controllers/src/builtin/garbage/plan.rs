@@ -80,7 +80,7 @@ fn collect(item: &Item, owners: &[Owner], dependents: &[Item]) -> Vec<Action> {
     actions
 }
 
-fn without_owner(dependent: &Item, owner: &str) -> Action {
+pub(super) fn without_owner(dependent: &Item, owner: &str) -> Action {
     let kept = dependent.owners.iter().filter(|own| own.uid != owner).map(|own| json!(own)).collect();
     amend(dependent, "ownerReferences", kept)
 }

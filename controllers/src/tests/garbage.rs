@@ -1,0 +1,43 @@
+//! The garbage collector with a watch that lags.
+
+use serde_json::{Value, json};
+
+use super::leader::Leader;
+use crate::testing::Address;
+
+/// Orphans the dependents of a Widget while the watch of `plural` has not shown the only one.
+async fn orphan_unseen(plural: &str, kind: &str) -> Leader {
+    let leader = Leader::start("2026-01-01T00:00:00Z");
+    let widget = json!({"apiVersion": "example.org/v1", "kind": "Widget", "metadata": {"name": "db"}});
+    leader.create("example.org", "widgets", widget);
+    leader.wait(60).await;
+    leader.fake.hold(plural);
+    let uid = leader.list("widgets")[0]["metadata"]["uid"].clone();
+    let owners = json!([{"apiVersion": "example.org/v1", "kind": "Widget", "name": "db", "uid": uid}]);
+    let metadata = json!({"name": "data", "ownerReferences": owners});
+    leader.create("", plural, json!({"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": {}}));
+    let address = Address::new("example.org", "widgets", "a", "db");
+    leader.fake.act(|world| world.delete(&address, &json!({"propagationPolicy": "Orphan"})).unwrap());
+    leader.wait(5).await;
+    assert_eq!(leader.list("widgets"), Vec::<Value>::new());
+    leader
+}
+
+async fn assert_orphaned(leader: &Leader, plural: &str) {
+    leader.fake.release(plural);
+    leader.wait(60).await;
+    let [kept] = &leader.list(plural)[..] else { panic!("{plural} has lost its object") };
+    assert_eq!([&kept["metadata"]["ownerReferences"], &kept["metadata"]["deletionTimestamp"]], [&Value::Null; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dependent_that_is_seen_after_its_owner_was_orphan_deleted_stays() {
+    assert_orphaned(&orphan_unseen("secrets", "Secret").await, "secrets").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn such_a_claim_also_stays_under_the_next_leader() {
+    let mut leader = orphan_unseen("persistentvolumeclaims", "PersistentVolumeClaim").await;
+    leader.replace(i64::MAX).await;
+    assert_orphaned(&leader, "persistentvolumeclaims").await;
+}
