@@ -30,26 +30,8 @@ pub(crate) fn reworded(error: &Error, message: String) -> Error {
 
 /// Records an Event about `object`. A failure is only logged. Returns once the server's Retry-After has passed.
 pub(crate) async fn record_event(client: &Client, object: &Value, severity: Severity, reason: &str, message: &str) {
-    // The recorder waits only after a 429 and returns no error, so a 5xx is noted on its way there.
-    let (kube, (failed, mut failure)) = (client.kube().clone(), tokio::sync::mpsc::channel(1));
-    let service = tower::service_fn(move |request| {
-        let (kube, failed) = (kube.clone(), failed.clone());
-        Box::pin(async move {
-            let response = kube.send(request).await?;
-            if !response.status().is_server_error() {
-                return Ok::<_, tower::BoxError>(response);
-            }
-            let error = Error::read(response).await;
-            drop(failed.try_send(error.clone()));
-            Err(error.into())
-        })
-    });
-    let noting = api_client(kube::Client::new(service, "default"), client.env().clone());
-    let recorder = Recorder::core(noting, "federation").naming(Naming::Random).message_max(EVENT_MESSAGE_MAX);
+    let recorder = Recorder::core(client.clone(), "federation").naming(Naming::Random).message_max(EVENT_MESSAGE_MAX);
     Box::pin(recorder.publish(Event::new(events::reference(object), severity, reason.to_owned(), message))).await;
-    if let Ok(error) = failure.try_recv() {
-        error.wait(client.env()).await;
-    }
 }
 
 /// A condition for `status.conditions`. It keeps the `lastTransitionTime` of `previous` while its status is the same.

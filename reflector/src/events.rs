@@ -190,7 +190,7 @@ impl Recorder {
         Queue::start(self, task, scope)
     }
 
-    /// Writes the event. After a 429 it returns only once the server's Retry-After has passed.
+    /// Writes the event. It returns only once the server's Retry-After has passed.
     pub async fn publish(&self, event: Event) {
         self.publish_at(event, self.client.env().clock.wall()).await;
     }
@@ -205,6 +205,7 @@ impl Recorder {
             tracing::debug!(%error, reason = &*event.reason, name = event.regarding.name, "failed to record an event");
             let Error::Status(status) = &error else { return };
             if !error.is_throttled() {
+                error.wait(env).await;
                 return;
             }
             let own = THROTTLED_INITIAL.saturating_mul(2_u32.saturating_pow(failures)).min(THROTTLED_MAX);
