@@ -25,6 +25,8 @@ use crate::object::Meta;
 pub(super) const HANDOVER_MANAGER: &str = "quorate-federation-handover";
 /// The least time between two repairs of one copy, which bounds a fight with a controller in the member.
 const REPAIR_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a member may go on counting pods as ready that a scale-down deletes. Its controllers read caches.
+pub(super) const SCALE_DOWN_LAG: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) enum Want {
@@ -156,6 +158,8 @@ pub(super) struct Entry {
     /// The member's latest revision seen for this name. A response and a watch event can arrive in either order.
     pub revision: u64,
     pub surplus: Option<Surplus>,
+    /// The resourceVersion that a write without an answer had as its precondition. It may land until that has changed.
+    pub unanswered: Option<Box<str>>,
     pub busy: bool,
     pub failures: u32,
     pub written: Option<Instant>,
@@ -191,6 +195,8 @@ pub(super) struct Copies {
     /// The target of each HorizontalPodAutoscaler, by the autoscaler's key; `None` until they are listed.
     pub autoscalers: Option<BTreeMap<ObjectKey, ObjectKey>>,
     pub claims: Claims,
+    /// The copies that were scaled down within [`SCALE_DOWN_LAG`]: when last, and to how few replicas.
+    pub scaled_down: BTreeMap<ObjectKey, (Instant, u32)>,
     /// The copies that are kept as [`Kept::Running`].
     running: BTreeSet<ObjectKey>,
 }
@@ -372,13 +378,21 @@ impl Link {
             let hash = entry.target().and_then(|target| render::verify(&self.hub.id, target, &content));
             entry.verified = hash.map(|hash| (hash, observed.digest));
         }
+        let (old, now) = (entry.copy.as_deref(), self.rest.env().clock.now());
+        if let Some(replicas) = observed.replicas.filter(|new| old.is_some_and(|old| old.replicas > Some(*new))) {
+            let (at, fewest) = copies.scaled_down.entry(key.clone()).or_insert((now, replicas));
+            (*at, *fewest) = (now, replicas.min(*fewest));
+        }
+        let is_new_write = old.map_or(!listed, |old| old.marks.seen_revision != observed.marks.seen_revision);
+        if is_new_write && observed.hub_revision != self.hub.revision && self.hub.restore.lock().hold_again(&self.uid) {
+            entry.outcome = None;
+        }
         (entry.copy, entry.known_uid) = (Some(Arc::new(observed)), uid);
         if changed && entry.verified.is_none() && matches!(entry.want, Want::Apply(_) | Want::Undecided) {
             entry.unverified = Some(content);
         }
         let replan = entry.want == Want::Undecided || changed && entry.target().is_none();
         if changed {
-            let now = self.rest.env().clock.now();
             let at = entry.written.map_or(now, |written| written + REPAIR_INTERVAL);
             copies.retry(&key, at);
             self.wake.notify_one();

@@ -3,7 +3,7 @@
 //! A restore raises every object's resourceVersion. So the hub keeps one ConfigMap that it never writes again, the
 //! anchor, and records its version in another. That second one also carries the list of changes and the confirmation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::Deserialize;
@@ -54,6 +54,8 @@ pub(super) struct Restore {
     pub is_holding: bool,
     /// The UIDs of the templates that were created meanwhile. Their copies undo nothing.
     pub fresh: BTreeSet<String>,
+    /// The Clusters that this leader has released because it had nothing to undo there: by UID, the member's id.
+    pub unconfirmed: BTreeMap<String, String>,
 }
 
 impl Restore {
@@ -95,6 +97,14 @@ impl Restore {
             (self.happened, self.is_holding, self.noticed) = (true, true, revision);
             self.released.clear();
         }
+    }
+
+    /// A write of an earlier leader has reached the member late. Returns whether that takes back its release.
+    pub(super) fn hold_again(&mut self, cluster_uid: &str) -> bool {
+        let Some(member_id) = self.unconfirmed.remove(cluster_uid) else { return false };
+        self.released.retain(|id| id != cluster_uid && *id != member_id);
+        self.is_holding = true;
+        true
     }
 
     pub(super) fn holds(&self, cluster_uid: &str) -> bool {

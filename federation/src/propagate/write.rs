@@ -10,7 +10,6 @@ use std::time::Duration;
 use http::Method;
 use serde_json::{Value, json};
 
-use super::FIELD_MANAGER;
 use super::kinds::{Kind, ObjectKey, within};
 use super::link::{Entry, HANDOVER_MANAGER, Link, Observed, Surplus, Want, digest};
 use super::marks::{self, Origin};
@@ -19,6 +18,7 @@ use super::report::State;
 use super::schema;
 use super::template::remove;
 use super::worker::{AUTOSCALERS, scale_target};
+use super::{FIELD_MANAGER, Hub};
 use crate::client::{Error, Request, text};
 
 const RETRY_MIN: Duration = Duration::from_millis(50);
@@ -41,6 +41,7 @@ pub(super) struct Task {
     failures: u32,
     autoscaled: bool,
     surplus: Option<Surplus>,
+    unanswered: Option<Box<str>>,
 }
 
 enum Done {
@@ -66,7 +67,30 @@ impl Task {
             failures: entry.failures,
             autoscaled,
             surplus: None,
+            unanswered: entry.unanswered.clone(),
         }
+    }
+
+    /// Whether an earlier write, which may no longer be wanted, can still change the copy.
+    fn is_in_doubt(&self) -> bool {
+        self.copy.as_ref().is_some_and(|copy| self.unanswered.as_ref() == Some(&copy.resource_version))
+    }
+
+    /// Awaits a write to the copy. Notes it first, because the worker drops its writes when the member is lost.
+    async fn send(&self, link: &Link, write: impl Future<Output = Result<Value, Error>>) -> Result<Value, Error> {
+        let note = |version: Option<Box<str>>| {
+            if let Some(entry) = link.copies.lock().entries.get_mut(&self.key) {
+                entry.unanswered = version;
+            }
+        };
+        note(self.copy.as_ref().map(|copy| copy.resource_version.clone()));
+        let result = write.await;
+        match &result {
+            Ok(_) => note(None),
+            Err(error) if error.is_refused() => note(self.unanswered.clone()),
+            Err(_) => {}
+        }
+        result
     }
 }
 
@@ -206,7 +230,7 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
             (None, Some(content)) => render::contains(&serde_json::from_str(content).unwrap_or_default(), &body),
             (None, None) => false,
         };
-        if in_order {
+        if in_order && !task.is_in_doubt() {
             return Ok(Done::Verified(hash, copy.digest));
         }
     }
@@ -230,6 +254,10 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
             body["metadata"]["resourceVersion"] = hand_over(link, path, &body, &pointer, copy).await?;
         }
     }
+    if task.is_in_doubt() && copy.is_some_and(|it| it.marks.seen_revision >= link.hub.latest.load(Ordering::Relaxed)) {
+        // A new revision in the annotations makes this write a change, which fails the earlier one's precondition.
+        link.hub.latest.fetch_max(Hub::write_term(&link.hub.rest).await?, Ordering::Relaxed);
+    }
     let annotations = &mut body["metadata"]["annotations"];
     annotations[render::REVISION] = json!(link.hub.revision.to_string());
     annotations[render::SEEN_REVISION] = json!(link.hub.latest.load(Ordering::Relaxed).to_string());
@@ -239,9 +267,8 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     }
     // Without force, a creation does not overwrite a foreign object that has appeared since the lookup.
     let path = format!("{path}?fieldManager={FIELD_MANAGER}&fieldValidation=Strict&force={}", task.copy.is_some());
-    let written =
-        link.rest.request(&Request::new(Method::PATCH, &path, Some(("application/apply-patch+yaml", &body)))).await?;
-    Ok(Done::Written(hash, written))
+    let request = Request::new(Method::PATCH, &path, Some(("application/apply-patch+yaml", &body)));
+    Ok(Done::Written(hash, task.send(link, link.rest.request(&request)).await?))
 }
 
 /// The pointer of the replicas, if an autoscaler in the member sets them. No autoscaler scales up from zero.

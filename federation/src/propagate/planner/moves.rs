@@ -14,7 +14,7 @@ use crate::members::Reach;
 use crate::placement::decide::listed;
 use crate::placement::policy::PolicyName;
 use crate::propagate::kinds::{self, ObjectKey, within};
-use crate::propagate::link::{Copies, Entry, Kept, Listing, Surplus, Want};
+use crate::propagate::link::{Copies, Entry, Kept, Listing, SCALE_DOWN_LAG, Surplus, Want};
 use crate::propagate::merge;
 use crate::propagate::render::Target;
 use crate::propagate::report::{self, State};
@@ -116,7 +116,7 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
             let why = match state {
                 _ if !site.is_reachable => Some("unreachable".to_owned()),
                 _ if needs_all && target.unplaced > 0 => Some(format!("{} replicas fit no cluster", target.unplaced)),
-                Some(State::Applied) => unready(key, entry, target, &old),
+                Some(State::Applied) => unready(key, entry, target, &old).or_else(|| unsettled(site, key, target)),
                 Some(State::Existing) => None,
                 Some(State::Foreign) if !runs => None,
                 Some(State::Foreign | State::Failed) => {
@@ -150,6 +150,12 @@ fn dependents<'a>(site: &Site<'a>, namespace: &str, decision: &str) -> Option<Ve
 
 fn is_unserved(site: &Site<'_>, key: &ObjectKey) -> bool {
     matches!(site.copies.kinds.get(&key.kind), Some(Listing::Failed(_)))
+}
+
+/// A copy that was scaled down and up again still counts the pods that it is losing.
+fn unsettled(site: &Site<'_>, key: &ObjectKey, target: &Target) -> Option<String> {
+    let (_, fewest) = site.copies.scaled_down.get(key)?;
+    (target.replicas > Some(*fewest)).then(|| "it was just scaled down".to_owned())
 }
 
 /// Why an applied copy cannot take over from the old ones, if it cannot.
@@ -275,8 +281,14 @@ impl Planner {
         }
     }
 
-    /// Has the moves looked at again whose timeout has passed.
+    /// Has the moves looked at again whose timeout has passed, or whose replacements have settled.
     pub(super) fn check_moves(&mut self) {
+        let clock = &self.hub.rest.env().clock;
+        for peer in self.peers.values() {
+            let scaled_down = &mut peer.link.copies.lock().scaled_down;
+            let settled = scaled_down.extract_if(.., |_, (at, _)| *at + SCALE_DOWN_LAG <= clock.now());
+            self.dirty.reports.extend(settled.map(|(key, _)| key.namespace));
+        }
         let now = self.now();
         for (namespace, units) in &self.units {
             for (name, unit) in units {

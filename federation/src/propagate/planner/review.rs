@@ -102,6 +102,8 @@ impl Planner {
             let is_harmless = is_empty || only_keeps && !self.keeps_copy_of_template(peer);
             match found.filter(|_| peer.member.is_reachable()) {
                 Some(_) if is_planned && is_harmless => {
+                    let member_id = peer.member.cluster.status.cluster_id.clone();
+                    self.hub.restore.lock().unconfirmed.insert(peer.link.uid.clone(), member_id);
                     harmless.push(peer);
                     continue;
                 }

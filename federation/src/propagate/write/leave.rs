@@ -66,7 +66,7 @@ async fn delete(link: &Link, task: &Task, copy: &Observed, options: Options) -> 
     let mut body = json!(options);
     (body["apiVersion"], body["kind"]) = (json!("v1"), json!("DeleteOptions"));
     body["preconditions"] = json!({ "uid": copy.uid, "resourceVersion": copy.resource_version });
-    match link.rest.request(&Request::delete(&task.kind.path(&task.key), &body)).await {
+    match task.send(link, link.rest.request(&Request::delete(&task.kind.path(&task.key), &body))).await {
         Err(error) if !error.is_not_found() => Err(error),
         _ => Ok(()),
     }
@@ -102,5 +102,6 @@ async fn release(link: &Link, task: &Task, copy: &Observed) -> Result<(), Error>
 }
 
 async fn patch(link: &Link, task: &Task, patch: &Value) -> Result<(), Error> {
-    link.rest.patch(&format!("{}?fieldManager={FIELD_MANAGER}", task.kind.path(&task.key)), patch).await.map(drop)
+    let path = format!("{}?fieldManager={FIELD_MANAGER}", task.kind.path(&task.key));
+    task.send(link, link.rest.patch(&path, patch)).await.map(drop)
 }

@@ -25,6 +25,8 @@ struct State {
     /// The position is the revision, less one. The flag is false for a deletion.
     log: Vec<(Key, Value, bool)>,
     deletions: Vec<Value>,
+    /// While it is `Some`, writes are answered with 504 and collected here.
+    delayed: Option<Vec<(http::request::Parts, Value)>>,
 }
 
 #[derive(Clone, Default)]
@@ -62,6 +64,17 @@ impl Server {
     /// The options of the DELETE requests.
     pub(super) fn deletions(&self) -> Vec<Value> {
         self.0.borrow().deletions.clone()
+    }
+
+    pub(super) fn delay_writes(&self) {
+        self.0.send_modify(|state| state.delayed = Some(Vec::new()));
+    }
+
+    /// Serves writes again, and returns a function that carries out the delayed ones.
+    pub(super) fn resume_writes(&self) -> impl FnOnce() + use<> {
+        let (mut delayed, server) = (Vec::new(), self.clone());
+        self.0.send_modify(|state| delayed = state.delayed.take().unwrap());
+        move || delayed.into_iter().for_each(|(head, body)| drop(server.answer(&head, body)))
     }
 
     /// Creates, replaces or deletes the object.
@@ -107,6 +120,10 @@ impl Server {
     }
 
     fn answer(&self, head: &http::request::Parts, body: Value) -> (u16, Value) {
+        if head.method != Method::GET && self.0.borrow().delayed.is_some() {
+            self.0.send_modify(|state| state.delayed.as_mut().unwrap().push((head.clone(), body)));
+            return (504, json!({}));
+        }
         let (plural, namespace, name) = &parse(head.uri.path());
         let old = self.get(plural, namespace, name);
         let version =
