@@ -68,13 +68,16 @@ fn health_request(address: SocketAddr, https: bool) -> Request {
 
 #[tokio::test]
 async fn http_probes_report_the_status() -> Result<()> {
-    let (env, scope) = (Env::real(), Scope::root("program"));
+    let (env, scope, root) = (Env::real(), Scope::root("program"), tempfile::tempdir()?);
+    // A simulated runtime sends no probe, and an HTTP probe never calls the runtime.
+    let runtime =
+        Runtime::Cri(Box::new(CriRuntime::connect(&root.path().join("cri.sock"), env.clock.clone(), &scope)?));
     for status in [200, 503] {
         let address = mock(status, &json!({}), &scope).await?;
         assert_eq!(get(&health_request(address, false)).await?.status, status);
         let action = json!({"host": address.ip(), "port": address.port(), "path": "/healthz"});
         let probe = from_value(json!({"httpGet": action, "timeoutSeconds": DEADLINE.as_secs()}))?;
-        match Check::new(&simulated(&env)?, &env, &Container::default(), &probe, "id", None).run().await {
+        match Check::new(&runtime, &env, &Container::default(), &probe, "id", None).run().await {
             Verdict::Unhealthy(why) => assert_eq!((status, &*why), (503, "HTTP probe failed with statuscode: 503")),
             verdict => assert_eq!((status, verdict), (200, Verdict::Healthy)),
         }

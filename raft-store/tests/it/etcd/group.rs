@@ -163,9 +163,10 @@ async fn leadership_moves_where_it_is_sent_and_a_lease_gets_its_full_time_again(
     let leader = group.settled_leader().await;
     let other = group.stores.keys().find(|name| **name != leader).unwrap().clone();
     let (from, to) = (Served::on(&group.stores[&leader]).await, Served::on(&group.stores[&other]).await);
-    from.grant(1, 4).await;
+    // The group's long election timeout would raise a shorter TTL.
+    from.grant(1, 8).await;
     from.put_with("k", 1).await;
-    eventually("a second of the lease has passed", async || from.time_to_live(1).await.ttl < 3).await;
+    eventually("three seconds of the lease have passed", async || from.time_to_live(1).await.ttl < 5).await;
     let target_id = group.stores[&other].status().member;
     let mut follower = MaintenanceClient::new(to.channel.clone());
     let refused = follower.move_leader(MoveLeaderRequest { target_id }).await.unwrap_err();
@@ -173,13 +174,13 @@ async fn leadership_moves_where_it_is_sent_and_a_lease_gets_its_full_time_again(
     let mut maintenance = MaintenanceClient::new(from.channel.clone());
     let refused = maintenance.move_leader(MoveLeaderRequest { target_id: 1 }).await.unwrap_err();
     assert_eq!(refused.message(), "etcdserver: bad leader transferee");
+    let begun = Clock::real().now();
     maintenance.move_leader(MoveLeaderRequest { target_id }).await.unwrap();
     let told = follower.status(StatusRequest {}).await.unwrap().into_inner();
     assert_eq!(told.leader, target_id);
-    let begun = Clock::real().now();
-    eventually("the new leader counts from the beginning", async || to.time_to_live(1).await.ttl >= 3).await;
+    eventually("the new leader counts from the beginning", async || to.time_to_live(1).await.ttl >= 5).await;
     eventually("the lease ends", async || keys(&to.range(all()).await).is_empty()).await;
-    assert!((Clock::real().now() - begun).as_secs() >= 3, "it ended early");
+    assert!((Clock::real().now() - begun).as_secs() >= 8, "it ended early");
     from.close().await;
     to.close().await;
     group.close().await;
