@@ -47,7 +47,11 @@ impl Options {
             "" => Ok(Self::new(&|name| meta.has_finalizer(name), None)),
             noted => serde_json::from_str(noted).map_err(|error| object::undecodable(object, &error)),
         });
-        decoded.unwrap_or(Self { propagation_policy: Propagation::Orphan, grace_period_seconds: None })
+        match decoded {
+            Ok(options) if !is_blocked(object) => options,
+            // The finalizer decides, since an update during the deletion can drop the annotation.
+            decoded => Self { propagation_policy: Propagation::Orphan, ..decoded.unwrap_or_default() },
+        }
     }
 
     fn new(has_finalizer: &dyn Fn(&str) -> bool, grace_period_seconds: Option<i64>) -> Self {
@@ -114,13 +118,21 @@ pub(crate) fn is_blocked(object: &Value) -> bool {
 
 pub(super) async fn unblock(hub: &Client, path: &str, uid: &str) -> Result<(), Error> {
     let object = hub.get(path).await?.filter(is_blocked).unwrap_or_default();
-    let mut meta = Meta::of(&object)?;
-    if object.is_null() || meta.uid != uid {
+    if object.is_null() || Meta::of(&object)?.uid != uid {
         return Ok(());
     }
+    hub.patch(path, &unblocking_patch(&object)?).await.map(drop)
+}
+
+/// Also writes the options again, for an object that another finalizer keeps.
+fn unblocking_patch(object: &Value) -> Result<Value, Error> {
+    let mut meta = Meta::of(object)?;
     meta.finalizers.retain(|name| name != FINALIZER);
-    let metadata = json!({"resourceVersion": meta.resource_version, "finalizers": meta.finalizers});
-    hub.patch(path, &json!({ "metadata": metadata })).await.map(drop)
+    let mut metadata = json!({"resourceVersion": meta.resource_version, "finalizers": meta.finalizers});
+    if !meta.finalizers.is_empty() {
+        metadata["annotations"] = json!({ OPTIONS_ANNOTATION: json!(Options::of(object)).to_string() });
+    }
+    Ok(json!({ "metadata": metadata }))
 }
 
 /// A deleted template, remembered by its UID until no member has a copy of it.
@@ -210,6 +222,20 @@ mod tests {
         assert!(Options::of(&json!({ "metadata": metadata })).orphans());
         assert!(Safeguards::of(&json!({"spec": {"deletionPolicy": ["Delete"]}})).orphan);
         assert!(!Safeguards::of(&json!({"spec": {}})).orphan);
+    }
+
+    #[test]
+    fn an_update_that_drops_the_annotation_does_not_undo_an_orphaning_deletion() {
+        let finalizers = [FINALIZER, "example.com/other"];
+        let metadata = json!({"deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": finalizers});
+        let mut policy = json!({"metadata": metadata, "spec": {}});
+        assert!(Safeguards::of(&policy).orphan);
+        let patch = unblocking_patch(&policy).unwrap();
+        for field in ["finalizers", "annotations"] {
+            policy["metadata"][field] = patch["metadata"][field].clone();
+        }
+        let unblocked = Safeguards::of(&policy);
+        assert!(unblocked.orphan && !unblocked.is_blocked);
     }
 
     #[test]
