@@ -41,6 +41,10 @@ const THROTTLED_INITIAL: Duration = Duration::from_millis(500);
 const THROTTLED_MAX: Duration = Duration::from_secs(4);
 /// Characters of an object's name in a [`Naming::Random`] name.
 const NAME_PREFIX_MAX: usize = 200;
+/// Leaves room in a DNS subdomain for a dot and 16 hexadecimal digits.
+const VALID_PREFIX_MAX: usize = 236;
+/// `events.k8s.io` refuses a longer note.
+const NOTE_MAX_BYTES: usize = 1024;
 
 /// The `type` of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -54,7 +58,7 @@ pub enum Severity {
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Naming {
-    /// `NAME.NANOSECONDS`, in hexadecimal. The default.
+    /// `NAME.NANOSECONDS`, in hexadecimal, or as `Random` if that would be invalid. The default.
     Timestamp,
     /// `NAME.RANDOM`, with the name reduced to what is valid for an event.
     Random,
@@ -199,6 +203,9 @@ impl Recorder {
         if let Some((end, _)) = event.message.char_indices().nth(self.message_max) {
             event.message.truncate(end);
         }
+        if self.is_series {
+            event.message.truncate(event.message.floor_char_boundary(NOTE_MAX_BYTES));
+        }
         let env = self.client.env();
         for failures in 0..self.attempts {
             let Err(error) = Box::pin(self.write(&event, at)).await else { return };
@@ -249,8 +256,8 @@ impl Recorder {
     fn name(&self, event: &Event, at: Timestamp) -> Option<String> {
         let object = event.regarding.name.as_deref().unwrap_or(&self.component);
         event.name.clone().or_else(|| match self.naming {
-            Naming::Timestamp => Some(format!("{object}.{:x}", self.recent().stamp(at))),
-            Naming::Random => {
+            Naming::Timestamp if is_valid_prefix(object) => Some(format!("{object}.{:x}", self.recent().stamp(at))),
+            Naming::Timestamp | Naming::Random => {
                 let valid = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
                 let prefix: String = object.chars().take(NAME_PREFIX_MAX).map(valid).collect();
                 Some(format!("{}.{:x}", prefix.trim_matches('-'), self.client.env().random.u64()))
@@ -298,4 +305,12 @@ impl Recorder {
         patch["series"] = json!({"count": count, "lastObservedTime": format!("{at:.6}")});
         patch
     }
+}
+
+fn is_valid_prefix(name: &str) -> bool {
+    let is_label = |label: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        !label.is_empty() && label.trim_matches('-') == label && label.bytes().all(is_allowed)
+    };
+    name.len() <= VALID_PREFIX_MAX && name.split('.').all(is_label)
 }

@@ -91,6 +91,10 @@ impl Request {
     }
 
     pub(super) fn to_http(&self) -> Result<http::Request<Body>, Error> {
+        // The server would take an object's path with an empty name for the collection's.
+        if self.method == Method::DELETE && self.path.split('?').next().is_some_and(|path| path.ends_with('/')) {
+            return Err(Error::status(400, "resource name may not be empty"));
+        }
         let request = http::Request::builder().method(&self.method).uri(&self.path).header(ACCEPT, self.accept);
         let request = match &self.body {
             Some((media_type, body)) => request.header(CONTENT_TYPE, media_type).body(body.clone().into()),

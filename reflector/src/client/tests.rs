@@ -128,3 +128,10 @@ async fn typed_calls_see_the_header_of_a_429() {
     }
     api.get("a").await.unwrap();
 }
+
+#[tokio::test]
+async fn an_empty_name_does_not_delete_the_collection() {
+    let (client, seen) = served(&[]);
+    let error = client.delete(&Resource::new("v1", "pods", "Pod").path("n", ""), None).await.unwrap_err();
+    assert_eq!((error.message(), seen().len()), ("resource name may not be empty", 0));
+}

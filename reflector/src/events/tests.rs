@@ -117,3 +117,18 @@ async fn a_queue_limits_the_rate_per_object_and_type() {
         assert_eq!(seen().len(), expected);
     }
 }
+
+#[tokio::test]
+async fn a_long_note_and_an_odd_name_are_made_valid() {
+    let (client, seen) = served(&[]);
+    let recorder = Recorder::series(client, "c", "i");
+    for name in ["a".repeat(236), "a".repeat(237), "system:Node".to_owned()] {
+        let object = ObjectReference { name: Some(name), ..pod() };
+        recorder.publish(Event::new(object, Severity::Warning, "Failed", "€".repeat(400))).await;
+    }
+    let seen = seen();
+    let prefixes: Vec<_> =
+        seen.iter().filter_map(|seen| text(&seen.body, "/metadata/name").split('.').next()).collect();
+    assert_eq!(prefixes, ["a".repeat(236), "a".repeat(200), "system-node".to_owned()]);
+    assert_eq!(seen[0].body["note"], "€".repeat(341));
+}

@@ -18,8 +18,6 @@ const ACTIVE: &str = "ScalingActive";
 const LIMITED: &str = "ScalingLimited";
 const AT_ZERO: &str = "ScaledToZero";
 const BELOW_MIN: &str = "Current number of replicas below Spec.MinReplicas";
-/// The API refuses longer notes of events, and an adapter's error may be of any length.
-const EVENT_BYTES: usize = 1024;
 
 /// Why no metric can be evaluated.
 #[derive(Debug)]
@@ -236,7 +234,7 @@ impl<'a> Decision<'a> {
 
     fn warn(&mut self, reason: &'static str, text: &str) {
         let about = reference(Kind::HorizontalPodAutoscaler, self.hpa);
-        self.actions.push(Action::Event(Event::warning(about, reason, &text[..text.floor_char_boundary(EVENT_BYTES)])));
+        self.actions.push(Action::Event(Event::warning(about, reason, text)));
     }
 
     fn set(&mut self, kind: &str, holds: bool, reason: &str, message: &str) {
