@@ -11,9 +11,10 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use quorate_api::name::ObjectKey;
 use quorate_api::validate::name_is_path_segment;
-use quorate_env::{Env, Scope};
+use quorate_env::{Clock, Env, Scope};
 use quorate_reflector::client::typed;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::control_loop::{Controller, ControllerLoop, Pass, PassError};
 use crate::discovery::{Found, discover};
@@ -42,6 +43,8 @@ const GATHERING: Duration = Duration::from_millis(500);
 /// How long the first lists may take. After that the collector works with what it has: an owner that the graph lacks
 /// is always asked for by name before anything is deleted.
 const FIRST_LISTS: Duration = Duration::from_secs(30);
+const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
 
 /// What watches and passes share.
 #[derive(Debug, Default)]
@@ -78,6 +81,7 @@ impl Shared {
 
 pub struct GarbageCollector {
     client: kube::Client,
+    clock: Clock,
     shared: Arc<Shared>,
 }
 
@@ -95,7 +99,8 @@ struct Partial {
 
 #[derive(Debug, Deserialize)]
 struct PartialList {
-    items: Vec<Partial>,
+    /// An empty list of metadata has `null`.
+    items: Option<Vec<Partial>>,
 }
 
 impl Controller for GarbageCollector {
@@ -137,12 +142,19 @@ impl Controller for GarbageCollector {
 }
 
 impl GarbageCollector {
+    /// The outer error is a bad request or a timeout, the inner one the client's.
+    async fn read<T: DeserializeOwned>(&self, request: http::request::Builder) -> Result<kube::Result<T>, PassError> {
+        let answer = typed::request(&self.client, request.body(Vec::new()).map_err(PassError::new)?);
+        let timed_out = |_| PassError::new(format!("no answer within {} s", ANSWER_LIMIT.as_secs()));
+        self.clock.timeout(ANSWER_LIMIT, answer).await.map_err(timed_out)
+    }
+
     /// Asks the API: a claim that the watch has not shown yet would be deleted by the next leader, once its owner is gone.
     async fn owned_claims(&self, owner: &Item) -> Result<Vec<Item>, PassError> {
         let resource = Arc::new(Kind::PersistentVolumeClaim.resource());
-        let request = http::Request::get(resource.path(owner.key.namespace.as_deref())).body(Vec::new());
-        let list: PartialList = typed::request(&self.client, request.map_err(PassError::new)?).await?;
-        let claims = list.items.into_iter().filter_map(|claim| Item::of(&resource, claim.metadata));
+        let request = http::Request::get(resource.path(owner.key.namespace.as_deref()));
+        let list: PartialList = self.read(request.header(http::header::ACCEPT, METADATA_LIST)).await??;
+        let claims = list.items.into_iter().flatten().filter_map(|claim| Item::of(&resource, claim.metadata));
         Ok(claims.filter(|claim| claim.owners.iter().any(|reference| reference.uid == owner.uid)).collect())
     }
 
@@ -201,9 +213,7 @@ impl GarbageCollector {
         }
         let namespace = item.key.namespace.clone().filter(|_| resource.namespaced);
         let target = Target { resource, namespace, name: reference.name.clone() };
-        let request = http::Request::get(object_path(&target, None)).body(Vec::new());
-        let request = request.map_err(PassError::new)?;
-        match typed::request::<Partial>(&self.client, request).await {
+        match self.read::<Partial>(http::Request::get(object_path(&target, None))).await? {
             Ok(found) if found.metadata.uid.as_deref() == Some(&reference.uid) => {
                 let waits = found.metadata.deletion_timestamp.is_some()
                     && found.metadata.finalizers.iter().flatten().any(|own| own == graph::FOREGROUND);
@@ -222,7 +232,7 @@ impl GarbageCollector {
 pub(crate) fn start(settings: &Settings, cache: &Arc<Cache>, env: &Env, scope: &Scope) {
     let client = (settings.client_for)(ACCOUNT);
     let shared = Arc::new(Shared::default());
-    let collector = GarbageCollector { client: client.clone(), shared: Arc::clone(&shared) };
+    let collector = GarbageCollector { client: client.clone(), clock: env.clock.clone(), shared: Arc::clone(&shared) };
     let control_loop = Arc::new(ControllerLoop::new(Box::new(collector), settings, env, scope));
     let observer = observe::Observer {
         client,

@@ -213,7 +213,11 @@ fn a_deleted_owner_is_remembered_beyond_its_kind_but_not_beyond_its_dependents()
 #[tokio::test]
 async fn the_name_of_an_owner_leads_nowhere_else() {
     let shared = Shared { kinds: Mutex::new(vec![Kind::ConfigMap.resource()]), ..Shared::default() };
-    let collector = GarbageCollector { client: crate::testing::Fake::default().client(), shared: Arc::new(shared) };
+    let collector = GarbageCollector {
+        client: crate::testing::Fake::default().client(),
+        clock: Clock::real(),
+        shared: Arc::new(shared),
+    };
     for name in ["n/proxy/pods", "n%2Fproxy", "..", ""] {
         let own = item("x", &[(name, false)], &[], false);
         let refusal = collector.owner(&own, &own.owners[0]).await.unwrap_err();
