@@ -73,6 +73,8 @@ pub(crate) fn all(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
     // A hub's objects are templates, so nothing may create pods or endpoints for them.
     if !settings.is_hub {
         controllers.extend(for_workloads(settings, env));
+    } else if settings.member_clusters.is_some() {
+        controllers.push(Box::new(autoscaler::Autoscaler::new(settings, env)));
     }
     controllers
 }

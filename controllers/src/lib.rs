@@ -64,7 +64,7 @@ use crate::control_loop::ControllerLoop;
 use crate::grace::Grace;
 use crate::informer::{Cache, Listener};
 pub use crate::metrics::Metrics;
-pub use crate::settings::{ClientFor, DEFAULT_NODE_GRACE, Settings};
+pub use crate::settings::{ClientFor, DEFAULT_NODE_GRACE, MemberClusters, Settings};
 
 /// Runs the controllers until the scope is cancelled. The caller starts them where they may act, and only there.
 pub fn run_controllers(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()> {

@@ -11,6 +11,10 @@ pub const DEFAULT_NODE_GRACE: Duration = Duration::from_secs(40);
 /// Gives the client that acts as `system:serviceaccount:kube-system:NAME`.
 pub type ClientFor = Arc<dyn Fn(&str) -> kube::Client + Send + Sync>;
 
+/// On a hub: gives the clusters that run the target of the HorizontalPodAutoscaler with this namespace and name, each
+/// with a client if it is reachable. `None` for an autoscaler that is not the hub's to run.
+pub type MemberClusters = Arc<dyn Fn(&str, &str) -> Option<Vec<(String, Option<kube::Client>)>> + Send + Sync>;
+
 /// Whose token is wanted, and where it will be kept.
 #[derive(Debug)]
 pub struct Wanted<'a> {
@@ -33,6 +37,8 @@ pub struct Settings {
     pub node_grace: Duration,
     /// For a federation hub: leaves out the controllers of workloads, endpoints, volumes and nodes.
     pub is_hub: bool,
+    /// Lets a hub run autoscalers on the metrics of its members.
+    pub member_clusters: Option<MemberClusters>,
     /// Leaves out the built-in storage class.
     pub without_local_storage: bool,
     /// Gives LoadBalancer Services the addresses of the nodes.
@@ -59,6 +65,7 @@ impl Settings {
             cluster_ca_pem,
             node_grace: DEFAULT_NODE_GRACE,
             is_hub: false,
+            member_clusters: None,
             without_local_storage: false,
             load_balancer_nodes: false,
             zone_failover: false,

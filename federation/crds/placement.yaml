@@ -248,6 +248,63 @@ spec:
                     type: string
                     enum: [Manual, Automatic]
                     default: Manual
+              ownedFields:
+                description: >-
+                  Written leaves the fields that only the hub's defaulting has set to each member. If absent, All, which
+                  sends and repairs those too.
+                type: string
+                enum: [All, Written]
+              dependents:
+                description: >-
+                  Follow makes disruption budgets, ordinals, Services, token Secrets and webhooks follow their workloads.
+                  If absent, Copy, which sends each cluster the same.
+                type: string
+                enum: [Copy, Follow]
+              autoscaling:
+                description: >-
+                  With Hub, a HorizontalPodAutoscaler scales a divided workload's template by the metrics of all clusters.
+                  If absent, Members, which copies it to each.
+                type: string
+                enum: [Members, Hub]
+              lostWithoutNodes:
+                description: A cluster without a ready node counts as lost, for failover.
+                type: boolean
+              moveUnschedulableAfter:
+                description: >-
+                  How long divided replicas may be unschedulable before they move to a cluster with room, such as 2m. If
+                  absent, they stay.
+                type: string
+                maxLength: 32
+                pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
+              allowClusterObjects:
+                description: The cluster-scoped objects of the namespace's Helm releases follow it to its clusters.
+                type: boolean
+              runInEachCluster:
+                description: The workloads that are duplicated although the strategy is Divide.
+                type: array
+                minItems: 1
+                maxItems: 100
+                items:
+                  type: object
+                  properties:
+                    apiGroup: {type: string, maxLength: 253, description: 'The API group; "" is the core group.'}
+                    kind: {type: string, maxLength: 63, pattern: '^[A-Z][A-Za-z0-9]*$'}
+                    name: {type: string, maxLength: 253}
+                    selector:
+                      description: A label selector.
+                      type: object
+                      x-kubernetes-map-type: atomic
+                      properties:
+                        matchLabels: {type: object, additionalProperties: {type: string}}
+                        matchExpressions:
+                          type: array
+                          items:
+                            type: object
+                            required: [key, operator]
+                            properties:
+                              key: {type: string}
+                              operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                              values: {type: array, items: {type: string}}
               atMostOne:
                 description: Run in one cluster, and stop the old copy before a new one starts.
                 type: object

@@ -81,6 +81,14 @@ spec:
               orphan: {type: boolean, description: The copies stay when the placement is gone.}
               moving: {type: boolean, description: No cluster gives up replicas until the others are ready.}
               awaitsMoveClaims: {type: boolean, description: The pins were made without moveClaims.}
+              ordinalBlocks:
+                description: The thousand from which each cluster counts the ordinals of a new divided StatefulSet.
+                type: object
+                additionalProperties: {type: integer}
+              limits:
+                description: For each workload whose unschedulable replicas have moved, the most that a cluster gets.
+                type: object
+                additionalProperties: {type: object, additionalProperties: {type: integer}}
               rebalance: {type: string, description: The last rebalance request that was served.}
               leaseSeconds: {type: integer, description: Set for at-most-one.}
               retired: {type: boolean, description: The placement is gone and some of its copies are left.}

@@ -158,6 +158,11 @@ impl Cluster {
         self.metadata.deletion_timestamp.is_some()
     }
 
+    /// False until its nodes have been reported.
+    pub(crate) fn lacks_ready_nodes(&self) -> bool {
+        self.status.ready_nodes == 0 && !self.status.free.cpu.is_empty()
+    }
+
     pub fn condition(&self, kind: &str) -> Option<&Condition> {
         self.status.conditions.iter().find(|condition| condition.kind == kind)
     }

@@ -99,7 +99,7 @@ impl Members {
 
 #[deprecated(note = "`hub::run` starts it")]
 pub fn start_propagation(hub: Rest, members: Members, scope: &Scope) {
-    propagate::spawn(hub.successor(), members, scope);
+    propagate::spawn(hub.successor(), members, crate::autoscaled::Autoscaled::default(), scope);
 }
 
 #[deprecated(note = "`hub::run` starts it")]

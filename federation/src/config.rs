@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::autoscaled::Autoscaled;
 use crate::credentials;
 use crate::routes::Routes;
 
@@ -22,12 +23,15 @@ pub struct Config {
     pub sign: Sign,
     /// By default over HTTPS; a simulation connects in process.
     pub connect: Connect,
+    /// For the controller of HorizontalPodAutoscalers that runs beside the hub.
+    pub autoscaled: Autoscaled,
 }
 
 impl Config {
     pub fn new(client: kube::Client) -> Self {
         let sign: Sign = Arc::new(|_, _, _| Err("this hub has no CA".to_owned()));
-        Self { client, routes: Routes::default(), sign, connect: Arc::new(credentials::member_client) }
+        let connect: Connect = Arc::new(credentials::member_client);
+        Self { client, routes: Routes::default(), sign, connect, autoscaled: Autoscaled::default() }
     }
 }
 

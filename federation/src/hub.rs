@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use quorate_env::{Env, Scope};
 
+pub use crate::autoscaled::Autoscaled;
 use crate::client::api_client;
 pub use crate::config::{Config, Connect, Sign};
 use crate::members::Members;
@@ -21,7 +22,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
         let known = Members::watch(&hub, Arc::clone(&config.connect), services::withdraw_from, &scope);
         let Some(members) = scope.token().run_until_cancelled(known).await else { return };
         tracing::info!(members = members.snapshot().len(), "member clusters loaded");
-        crate::propagate::spawn(hub.clone(), members.clone(), &scope);
+        crate::propagate::spawn(hub.clone(), members.clone(), config.autoscaled.clone(), &scope);
         crate::enrollment::serve(&config, &hub, &members, &scope);
         crate::view::serve(&config.routes, &hub, &members, &scope);
         crate::leases::start(hub.clone(), members.clone(), &scope);

@@ -13,7 +13,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `client`, `routes`
+//! 1. `autoscaled`, `client`, `routes`
 //! 2. `addresses`, `object`, `relay`, `watcher`
 //! 3. `cluster`, `tunnel`
 //! 4. `credentials`, `fencing`
@@ -25,6 +25,7 @@
 
 mod addresses;
 pub mod agent;
+mod autoscaled;
 pub mod client;
 pub mod cluster;
 mod compat;

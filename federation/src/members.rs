@@ -5,7 +5,7 @@
 
 mod account;
 mod ask;
-mod capacity;
+pub(crate) mod capacity;
 mod direct;
 mod expiry;
 mod health;
@@ -171,6 +171,10 @@ impl Members {
 
     pub(crate) fn link(&self, name: &str) -> Option<Arc<Link>> {
         self.0.links.lock().get(name).cloned()
+    }
+
+    pub(crate) fn strain(&self, name: &str) -> Arc<capacity::Strain> {
+        self.link(name).map(|link| Arc::clone(&link.strain.lock())).unwrap_or_default()
     }
 
     fn reading(&self) -> Reading {

@@ -3,10 +3,13 @@
 //! The unit of placement is one namespace of one Placement. [`decide`] chooses its clusters and their weights;
 //! [`divide`] derives each workload's replicas from that decision, so creating or scaling a workload stores nothing.
 
+pub(crate) mod behaviour;
+pub(crate) mod budget;
 pub mod decide;
 pub mod decision;
 pub mod divide;
 pub mod fleet;
+pub(crate) mod limits;
 pub mod policy;
 pub(crate) mod record;
 pub mod ring;
@@ -22,6 +25,8 @@ pub const DECISIONS: Resource = Resource::new(API_VERSION, "placementdecisions",
 pub const DRAIN_TAINT: &str = "federation.quorate.io/drain";
 /// Each new value of this annotation on a Placement requests one rebalance.
 pub const REBALANCE_ANNOTATION: &str = "federation.quorate.io/rebalance";
+/// On a Service in a member, set to "true": while it has no ready endpoint, it uses those of the other clusters' exports.
+pub(crate) const FALLBACK_ANNOTATION: &str = "federation.quorate.io/fallback";
 
 /// Whether the namespace belongs to a control plane, so that nothing in it is ever copied.
 pub fn is_system_namespace(name: &str) -> bool {

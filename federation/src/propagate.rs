@@ -9,6 +9,7 @@
 //! [`claims`] depend on only after a user's [`deletion`] of its template. After a [`restore`] nothing is changed unasked.
 
 mod claims;
+mod defaults;
 pub mod deletion;
 pub mod explain;
 pub mod kinds;
@@ -16,15 +17,21 @@ mod link;
 mod marks;
 mod merge;
 mod mistakes;
+mod ordinals;
 mod outbox;
+mod ownership;
 mod planner;
 pub mod preview;
 mod render;
 pub mod report;
 pub mod restore;
 mod schema;
+mod shares;
+mod skip_mark;
 mod store;
+mod survey;
 pub mod template;
+mod webhook;
 mod worker;
 mod write;
 
@@ -42,6 +49,7 @@ use self::deletion::Tombstone;
 use self::kinds::{Kind, ObjectKey};
 use self::link::Observed;
 use self::restore::Restore;
+use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error, Request, text};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::start_propagation as start;
@@ -59,7 +67,7 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Propagates until the scope is cancelled. `hub` must be fenced by the leader's term.
-pub(crate) fn spawn(hub: Client, members: Members, scope: &Scope) {
+pub(crate) fn spawn(hub: Client, members: Members, autoscaled: Autoscaled, scope: &Scope) {
     let tasks = scope.clone();
     scope.spawn_lasting_until_cancelled("placement", async move {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, hub.env().random.clone());
@@ -70,7 +78,7 @@ pub(crate) fn spawn(hub: Client, members: Members, scope: &Scope) {
             }
             hub.env().clock.sleep(backoff.next_delay()).await;
         };
-        Box::pin(planner.run()).await;
+        Box::pin(planner.run(autoscaled)).await;
     });
 }
 
@@ -82,6 +90,8 @@ struct Dirty {
     /// A member's claims have been listed.
     claims: bool,
     tombstones: bool,
+    /// A webhook configuration on the hub has changed.
+    webhooks: bool,
     policies: BTreeSet<PolicyName>,
     namespaces: BTreeSet<Arc<str>>,
     objects: BTreeSet<ObjectKey>,

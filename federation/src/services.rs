@@ -32,6 +32,7 @@ mod merge;
 mod mirror;
 mod model;
 mod offer;
+mod outdated;
 mod probe;
 mod projections;
 mod tiers;
@@ -52,6 +53,8 @@ const SLICES: Resource = Resource::new("discovery.k8s.io/v1", "endpointslices", 
 
 /// On a ServiceExport: how few ready endpoints make traffic spill over to the next tier of clusters.
 pub const SPILL_OVER_ANNOTATION: &str = "federation.quorate.io/spill-over-below";
+/// On a ServiceExport, set to "false": other clusters do not connect to its endpoints to check them.
+pub const PROBE_ANNOTATION: &str = "federation.quorate.io/probe";
 /// Marks what this module derives from a service, with that service's name.
 pub const SERVICE_LABEL: &str = "federation.quorate.io/service";
 const SLICE_SERVICE_LABEL: &str = "kubernetes.io/service-name";
@@ -69,6 +72,11 @@ fn import_name(service: &str) -> String {
 /// The Service that holds the node ports of an export.
 fn gateway_name(service: &str) -> String {
     derived_name(service, "export")
+}
+
+/// The stem of the EndpointSlices that give the ordinary Service the other clusters' endpoints.
+fn fallback_name(service: &str) -> String {
+    derived_name(service, "remote")
 }
 
 fn derived_name(service: &str, role: &str) -> String {

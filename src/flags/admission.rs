@@ -44,8 +44,12 @@ struct Entry {
 }
 
 impl AdmissionFlags {
-    pub(crate) fn plugins(&self) -> anyhow::Result<Plugins> {
-        let mut plugins = Plugins::choose(&self.enable_admission_plugins, &self.disable_admission_plugins)?;
+    pub(crate) fn plugins(&self, is_hub: bool) -> anyhow::Result<Plugins> {
+        // Only a member knows whether the class of a claim's copy can grow.
+        let resize = Some("PersistentVolumeClaimResize".to_owned());
+        let resize = resize.filter(|name| is_hub && !self.enable_admission_plugins.contains(name));
+        let disabled: Vec<_> = self.disable_admission_plugins.iter().cloned().chain(resize).collect();
+        let mut plugins = Plugins::choose(&self.enable_admission_plugins, &disabled)?;
         if let Some(path) = &self.admission_control_config_file {
             load(&mut plugins, path, |plugins, document| configure(plugins, path, document))
                 .with_context(|| format!("--admission-control-config-file {}", path.display()))?;

@@ -149,7 +149,7 @@ impl ControlPlane {
     ) -> anyhow::Result<Self> {
         let cluster = settings(flags, membership.advertise)?;
         anyhow::ensure!(!flags.request_timeout.is_zero(), "--request-timeout must be more than 0, such as 60s");
-        let plugins = flags.admission.plugins()?;
+        let plugins = flags.admission.plugins(flags.hub)?;
         flags::tls_sans(&flags.tls_san)?;
         let audit = flags.audit.config()?;
         check_pki_is_there(flags, &membership)?;

@@ -6,6 +6,7 @@ use quorate_apiserver::authenticate::legacy;
 use quorate_apiserver::pki::Pki;
 use quorate_apiserver::server::Server;
 use quorate_apiserver::{Fence, Identity};
+use quorate_controllers::MemberClusters;
 use quorate_env::{Backoff, Env, Scope};
 use quorate_federation::{hub, member};
 use quorate_raft_store::Store;
@@ -148,7 +149,7 @@ async fn keep_running(scope: &Scope, env: &Env, start: impl Fn(&Scope)) {
 
 impl Parts {
     fn start(&self, fence: &Fence, scope: &Scope) {
-        let link = self.start_tenancy(fence, scope);
+        let (link, autoscaled) = (self.start_tenancy(fence, scope), hub::Autoscaled::default());
         if let Some(metrics) = self.scheduler.clone() {
             let identity = Identity::new(SCHEDULER_USER, &[]).authenticated();
             let mut settings = quorate_scheduler::Settings::new(client(&self.server, identity, fence), metrics);
@@ -167,6 +168,9 @@ impl Parts {
                 self.cluster_ca_pem.clone(),
             );
             settings.is_hub = self.hub.is_some();
+            let known = autoscaled.clone();
+            let clusters: MemberClusters = Arc::new(move |namespace, name| known.clusters(namespace, name));
+            settings.member_clusters = settings.is_hub.then_some(clusters);
             settings.without_local_storage = self.without_local_storage;
             settings.load_balancer_nodes = self.load_balancer_nodes;
             settings.zone_failover = self.zone_failover;
@@ -175,7 +179,7 @@ impl Parts {
             legacy::cleaner::start(&self.server, fence, &part);
             scope.spawn_lasting("controllers", quorate_controllers::run_controllers(settings, self.env.clone(), part));
         }
-        self.start_federation(fence, scope);
+        self.start_federation(fence, autoscaled, scope);
     }
 
     /// Quota pools are also enforced for an outside scheduler, so they do not depend on ours.
@@ -192,11 +196,13 @@ impl Parts {
         Some(link)
     }
 
-    fn start_federation(&self, fence: &Fence, scope: &Scope) {
+    fn start_federation(&self, fence: &Fence, autoscaled: hub::Autoscaled, scope: &Scope) {
         let client = client(&self.server, Identity::new(FEDERATION_USER, &[ADMINISTRATORS]).authenticated(), fence);
         let (env, part) = (self.env.clone(), scope.child("federation"));
         let run = if let Some(routes) = &self.hub {
-            hub::run(routes.config(client), env, part)
+            let mut config = routes.config(client);
+            config.autoscaled = autoscaled;
+            hub::run(config, env, part)
         } else {
             member::run(member::Config::new(client), env, part)
         };

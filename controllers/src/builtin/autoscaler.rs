@@ -2,7 +2,7 @@
 //!
 //! A pass reads the scale and the metrics through the API (`source`); the rest is pure. Each metric proposes a number of
 //! replicas (`proposal`), the largest is damped by the stabilization windows and rate limits (`history`), and the result
-//! becomes a write to the scale and a status (`decision`).
+//! becomes a write to the scale and a status (`decision`). On a hub, pods and metrics come from its `members`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,6 +15,7 @@ use quorate_env::Env;
 
 use self::decision::{Decision, Obstacle};
 use self::history::History;
+use self::members::{Clusters, Members};
 use self::proposal::{Proposal, Workload};
 use self::source::{Scale, Source};
 use crate::control_loop::{Controller, Pass, PassError};
@@ -22,10 +23,11 @@ use crate::informer::{Cache, Change};
 use crate::objects::autoscaling::HorizontalPodAutoscaler;
 use crate::objects::{Pod, Projected};
 use crate::plan::Plan;
-use crate::settings::Settings;
+use crate::settings::{MemberClusters, Settings};
 
 mod decision;
 mod history;
+mod members;
 mod proposal;
 mod source;
 
@@ -35,6 +37,7 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(10);
 
 pub(crate) struct Autoscaler {
     source: Source,
+    member_clusters: Option<MemberClusters>,
     memory: Mutex<BTreeMap<ObjectKey, Memory>>,
 }
 
@@ -76,7 +79,10 @@ impl Controller for Autoscaler {
                 self.memory().remove(&key);
                 return Ok(Plan::nothing());
             };
-            let mut plan = self.evaluate(&pass, &hpa).await;
+            let mut plan = match self.member_clusters.as_ref().map(|of| of(hpa.namespace(), hpa.name())) {
+                Some(None) => Plan::nothing(),
+                clusters => self.evaluate(&pass, &hpa, clusters.flatten()).await,
+            };
             plan.look_again_in(PERIOD);
             Ok(plan)
         })
@@ -85,14 +91,15 @@ impl Controller for Autoscaler {
 
 impl Autoscaler {
     pub(crate) fn new(settings: &Settings, env: &Env) -> Self {
-        Self { source: Source::new((settings.client_for)(ACCOUNT), env.clock.clone()), memory: Mutex::default() }
+        let source = Source::new((settings.client_for)(ACCOUNT), env.clock.clone());
+        Self { source, member_clusters: settings.member_clusters.clone(), memory: Mutex::default() }
     }
 
     fn memory(&self) -> MutexGuard<'_, BTreeMap<ObjectKey, Memory>> {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn evaluate(&self, pass: &Pass, hpa: &HorizontalPodAutoscaler) -> Plan {
+    async fn evaluate(&self, pass: &Pass, hpa: &HorizontalPodAutoscaler, clusters: Option<Clusters>) -> Plan {
         let decision = Decision::new(hpa, pass.now, pass.grace.now(pass.now).as_second(), pass.last_failure.clone());
         let scale = self.source.scale(hpa.namespace(), &hpa.spec.scale_target_ref).await;
         let selector = scale.as_ref().ok().and_then(|scale| selector_of(scale).ok());
@@ -109,7 +116,7 @@ impl Autoscaler {
             Err(why) => return decision.without_scale(&why),
         };
         let proposals =
-            if decision.needs_metrics(&scale) { Some(self.proposals(pass, hpa, &scale).await) } else { None };
+            if decision.needs_metrics(&scale) { Some(self.proposals(pass, hpa, &scale, clusters).await) } else { None };
         decision.decide(&scale, proposals, &mut self.memory().entry(hpa.key()).or_default().history)
     }
 
@@ -118,15 +125,27 @@ impl Autoscaler {
         pass: &Pass,
         hpa: &HorizontalPodAutoscaler,
         scale: &Scale,
+        clusters: Option<Clusters>,
     ) -> Result<Vec<Result<Proposal, String>>, Obstacle> {
         let selector = selector_of(scale)?;
-        let pods = pass.cache.pods.select(hpa.namespace(), |pod| selector.matches(pod.labels()));
+        let members = match clusters {
+            Some(clusters) => Some(Members::read(clusters, &self.source, hpa.namespace(), &scale.selector).await?),
+            None => None,
+        };
+        let cached = || pass.cache.pods.select(hpa.namespace(), |pod| selector.matches(pod.labels()));
+        let pods = members.as_ref().map_or_else(cached, Members::pods);
         if let Some(other) = self.rival(hpa, &pods) {
             let message =
                 format!("pods by selector {} are controlled by more than one HPA: also by {other}", scale.selector);
             return Err(Obstacle { reason: "AmbiguousSelector", message });
         }
-        let reads = hpa.spec.metrics.iter().map(|metric| self.source.samples(hpa.namespace(), metric, &scale.selector));
+        let members = members.as_ref();
+        let reads = hpa.spec.metrics.iter().map(|metric| async move {
+            match members {
+                Some(members) => members.samples(hpa.namespace(), metric, &scale.selector).await,
+                None => self.source.samples(hpa.namespace(), metric, &scale.selector).await,
+            }
+        });
         let samples = join_all(reads).await;
         let workload = Workload { spec: &hpa.spec, scale, pods: &pods, now: pass.now };
         Ok(hpa.spec.metrics.iter().zip(samples).map(|(metric, samples)| workload.propose(metric, &samples?)).collect())

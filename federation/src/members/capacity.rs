@@ -1,6 +1,6 @@
 //! A member's nodes and free resources. Only a few numbers are kept for each node and pod, and an idle member costs nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use quorate_api::requests::{self, CPU, MEMORY, PODS};
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::link::Link;
 use super::report::Observed;
 use super::{Member, Members};
-use crate::client::{Client, Resource, text};
+use crate::client::{Client, Resource, items, text};
 use crate::cluster::FENCING_LABEL;
 use crate::object::{self, Meta};
 use crate::watcher::{self, Event, Key, Source};
@@ -22,6 +22,7 @@ type Amounts = [i64; 3];
 struct Node {
     is_ready: bool,
     is_schedulable: bool,
+    is_cordoned: bool,
     fences: bool,
     allocatable: Amounts,
 }
@@ -40,25 +41,52 @@ struct Taint {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Pod {
-    node: String,
-    requests: Amounts,
+enum Pod {
+    Bound { node: String, requests: Amounts, is_daemon: bool },
+    Unschedulable(Labels),
 }
 
-/// Each map is `None` until its first list has arrived.
+type Labels = BTreeMap<String, String>;
+
+/// What a member's pods need from the hub, by namespace.
+#[derive(Debug, Default)]
+pub(crate) struct Strain {
+    /// A cordoned node has pods that a drain would evict.
+    pub draining: BTreeSet<String>,
+    /// The labels of each pod that no node accepts.
+    pub unschedulable: BTreeMap<String, Vec<Labels>>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Capacity {
     /// A node is `None` if it does not decode.
-    nodes: Option<BTreeMap<Key, Option<Node>>>,
-    pods: Option<BTreeMap<Key, Pod>>,
+    nodes: Table<Option<Node>>,
+    pods: Table<Pod>,
+}
+
+/// Lists are streamed, since a member's pods as JSON would take a hundred times the memory.
+#[derive(Debug)]
+struct Table<T> {
+    /// `None` until the first list is complete.
+    known: Option<BTreeMap<Key, T>>,
+    /// The keys of the list that is being read.
+    listing: Option<BTreeSet<Key>>,
+    /// The first list, while it is read.
+    first: BTreeMap<Key, T>,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self { known: None, listing: Some(BTreeSet::new()), first: BTreeMap::new() }
+    }
 }
 
 /// Keeps `observed.capacity` current until the future is dropped.
 pub(super) async fn follow(members: &Members, member: &Client, link: &Link, observed: &Mutex<Observed>) {
     // Waiting spares the watches a back-off right after the join.
     drop(members.subscribe().wait_for(|all| all.get(&link.name).is_some_and(Member::is_reachable)).await);
-    let nodes = Source::new(member, Resource::new("v1", "nodes", "Node"));
-    let pods = Source::new(member, Resource::new("v1", "pods", "Pod"));
+    let [nodes, pods] = [Resource::new("v1", "nodes", "Node"), Resource::new("v1", "pods", "Pod")]
+        .map(|resource| Source { streamed: true, ..Source::new(member, resource) });
     let mut on_node = |event: Event| {
         if record(&mut observed.lock().capacity.nodes, event, |object| Some(node(object))) {
             link.report_now.notify_one();
@@ -73,23 +101,33 @@ pub(super) async fn follow(members: &Members, member: &Client, link: &Link, obse
 }
 
 /// Returns whether anything that counts has changed.
-fn record<T: PartialEq>(known: &mut Option<BTreeMap<Key, T>>, event: Event, project: fn(&Value) -> Option<T>) -> bool {
+fn record<T: PartialEq>(table: &mut Table<T>, event: Event, project: fn(&Value) -> Option<T>) -> bool {
     let (key, new) = match event {
-        Event::Listed(objects) => {
-            *known = Some(objects.iter().filter_map(|object| Some((watcher::key(object), project(object)?))).collect());
+        Event::Listed(_) => {
+            let listed = table.listing.take().unwrap_or_default();
+            table.known.get_or_insert_with(|| std::mem::take(&mut table.first)).retain(|key, _| listed.contains(key));
             return true;
         }
         Event::Changed(object) => (watcher::key(&object), project(&object)),
         Event::Deleted(object) => (watcher::key(&object), None),
-        Event::Failed(_) => return false,
+        Event::Failed(error) => {
+            // Without an answer, a watch resumes where it broke off.
+            if !error.is_no_answer() || table.listing.is_some() {
+                table.listing = Some(BTreeSet::new());
+            }
+            return false;
+        }
     };
-    let Some(known) = known else { return false };
+    if let Some(listing) = &mut table.listing {
+        listing.insert(key.clone());
+    }
+    let known = table.known.as_mut().unwrap_or(&mut table.first);
     let changed = known.get(&key) != new.as_ref();
     match new {
         Some(new) => known.insert(key, new),
         None => known.remove(&key),
     };
-    changed
+    changed && table.known.is_some()
 }
 
 fn node(object: &Value) -> Option<Node> {
@@ -98,31 +136,60 @@ fn node(object: &Value) -> Option<Node> {
     Some(Node {
         is_ready: object::has_condition(object, "Ready").ok()?,
         is_schedulable: !spec.unschedulable && spec.taints.iter().all(|taint| taint.effect == "PreferNoSchedule"),
+        is_cordoned: spec.unschedulable,
         fences: Meta::of(object).ok()?.labels.get(FENCING_LABEL).is_some_and(|value| value == "true"),
         allocatable: [CPU, MEMORY, PODS].map(|name| allocatable.get(name)),
     })
 }
 
-/// `None` for a pod that holds nothing of a node.
+/// `None` for a pod that holds nothing of a node, and has not been refused one.
 fn pod(object: &Value) -> Option<Pod> {
     let node = text(object, "/spec/nodeName");
-    if node.is_empty() || matches!(text(object, "/status/phase"), "Succeeded" | "Failed") {
+    if matches!(text(object, "/status/phase"), "Succeeded" | "Failed") {
         return None;
     }
+    if node.is_empty() {
+        let is_refusal = |it: &Value| it["type"] == "PodScheduled" && it["reason"] == "Unschedulable";
+        let meta =
+            items(object, "/status/conditions").iter().find(|it| is_refusal(it)).and_then(|_| Meta::of(object).ok());
+        return meta.filter(|meta| !meta.is_deleting()).map(|meta| Pod::Unschedulable(meta.labels));
+    }
+    let is_daemon = |owner: &Value| matches!(text(owner, "/kind"), "DaemonSet" | "Node");
+    let is_daemon = items(object, "/metadata/ownerReferences").iter().any(is_daemon);
     let requested = requests::pod_requests(object.as_object()?).unwrap_or_default();
-    Some(Pod { node: node.to_owned(), requests: [requested.get(CPU), requested.get(MEMORY), 1] })
+    Some(Pod::Bound { node: node.to_owned(), requests: [requested.get(CPU), requested.get(MEMORY), 1], is_daemon })
 }
 
 impl Capacity {
+    pub(super) fn strain(&self) -> Strain {
+        let nodes =
+            self.nodes.known.iter().flatten().filter(|(_, node)| node.as_ref().is_some_and(|it| it.is_cordoned));
+        let cordoned: BTreeSet<&String> = nodes.map(|((_, name), _)| name).collect();
+        let mut strain = Strain::default();
+        for ((namespace, _), pod) in self.pods.known.iter().flatten() {
+            match pod {
+                Pod::Bound { node, is_daemon: false, .. } if cordoned.contains(node) => {
+                    strain.draining.insert(namespace.clone());
+                }
+                Pod::Bound { .. } => {}
+                Pod::Unschedulable(labels) => {
+                    strain.unschedulable.entry(namespace.clone()).or_default().push(labels.clone())
+                }
+            }
+        }
+        strain
+    }
+
     /// The fields of a Cluster's status that describe capacity, once pods and all nodes are known.
     pub(super) fn summary(&self) -> Option<Value> {
-        let nodes = self.nodes.as_ref()?.iter().map(|(key, node)| Some((key, node.as_ref()?)));
-        let (nodes, pods) = (nodes.collect::<Option<BTreeMap<_, _>>>()?, self.pods.as_ref()?);
+        let nodes = self.nodes.known.as_ref()?.iter().map(|(key, node)| Some((key, node.as_ref()?)));
+        let (nodes, pods) = (nodes.collect::<Option<BTreeMap<_, _>>>()?, self.pods.known.as_ref()?);
         let usable = nodes.iter().filter(|(_, node)| node.is_ready && node.is_schedulable);
         let mut free: BTreeMap<&str, Amounts> = usable.map(|(key, node)| (key.1.as_str(), node.allocatable)).collect();
         let allocatable = total(&free);
         for pod in pods.values() {
-            for (left, taken) in free.get_mut(pod.node.as_str()).into_iter().flatten().zip(pod.requests) {
+            let Pod::Bound { node, requests, .. } = pod else { continue };
+            for (left, taken) in free.get_mut(node.as_str()).into_iter().flatten().zip(*requests) {
                 *left = left.saturating_sub(taken).max(0);
             }
         }
@@ -160,6 +227,26 @@ mod tests {
         json!({"metadata": {"name": name}, "spec": {"nodeName": node, "containers": containers}, "status": {"phase": phase}})
     }
 
+    fn list<T: PartialEq>(table: &mut Table<T>, objects: Vec<Value>, project: fn(&Value) -> Option<T>) {
+        for event in objects.into_iter().map(Event::Changed).chain([Event::Listed(Vec::new())]) {
+            record(table, event, project);
+        }
+    }
+
+    #[test]
+    fn drains_and_unschedulable_pods_are_seen_and_a_new_list_forgets_what_is_gone() {
+        let mut capacity = Capacity::default();
+        list(&mut capacity.nodes, vec![a_node("a", "True", json!({"unschedulable": true}))], |it| Some(node(it)));
+        let (mut daemon, mut refused) = (a_pod("daemon", "a", "Running"), a_pod("refused", "", "Pending"));
+        daemon["metadata"]["ownerReferences"] = json!([{"kind": "DaemonSet"}]);
+        refused["status"]["conditions"] = json!([{"type": "PodScheduled", "reason": "Unschedulable"}]);
+        list(&mut capacity.pods, vec![a_pod("web", "a", "Running"), a_pod("new", "", "Pending"), refused], pod);
+        assert_eq!((capacity.strain().draining.len(), capacity.strain().unschedulable[""].len()), (1, 1));
+        record(&mut capacity.pods, Event::Failed(crate::client::Error::status(410, "expired")), pod);
+        list(&mut capacity.pods, vec![daemon], pod);
+        assert!(capacity.strain().draining.is_empty() && capacity.strain().unschedulable.is_empty());
+    }
+
     #[test]
     fn free_is_what_running_pods_leave_of_usable_nodes() {
         let mut capacity = Capacity::default();
@@ -169,10 +256,10 @@ mod tests {
             a_node("cordoned", "True", json!({"unschedulable": true})),
             a_node("tainted", "True", json!({"taints": [{"key": "k", "effect": "NoSchedule"}]})),
         ];
-        record(&mut capacity.nodes, Event::Listed(nodes), |object| Some(node(object)));
+        list(&mut capacity.nodes, nodes, |object| Some(node(object)));
         assert_eq!(capacity.summary(), None);
         let pods = vec![a_pod("p", "a", "Pending"), a_pod("done", "a", "Succeeded"), a_pod("q", "down", "Running")];
-        record(&mut capacity.pods, Event::Listed(pods), pod);
+        list(&mut capacity.pods, pods, pod);
         let expected = json!({
             "nodes": 4, "readyNodes": 3, "atMostOne": false,
             "allocatable": {"cpu": "2", "memory": "4096Mi", "pods": "110"},

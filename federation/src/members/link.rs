@@ -10,6 +10,7 @@ use quorate_env::Scope;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::capacity::Strain;
 use super::timers::Marks;
 use crate::cluster::Cluster;
 use crate::relay;
@@ -23,6 +24,7 @@ pub(crate) struct Link {
     /// Notified after each successful probe.
     pub(super) probed: Notify,
     pub(super) marks: Mutex<Marks>,
+    pub(super) strain: Mutex<Arc<Strain>>,
     reload: AtomicBool,
     /// A client whose server's identity has been checked, or why there is none.
     state: Mutex<Result<Open, String>>,
@@ -61,6 +63,7 @@ impl Link {
             report_now: Notify::new(),
             probed: Notify::new(),
             marks: Mutex::default(),
+            strain: Mutex::default(),
             reload: AtomicBool::new(false),
             state: Mutex::new(Err("it has not been probed".to_owned())),
             last_client: Mutex::default(),

@@ -87,6 +87,7 @@ pub(super) async fn run(members: &Members, link: &Link, observed: &Mutex<Observe
     while let Some(member) = members.of(link) {
         let (verdict, capacity) = {
             let observed = observed.lock();
+            *link.strain.lock() = observed.capacity.strain().into();
             (observed.verdict.clone(), observed.capacity.summary())
         };
         let mut outcome = keep_finalizer(hub, &member.cluster).await;

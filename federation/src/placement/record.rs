@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::decide::{Note, decide};
 use super::decision::{Assignment, Decision};
 use super::fleet::Fleet;
+use super::limits::Limits;
 use super::policy::Policy;
 
 /// Objects are named as `KIND/NAME`.
@@ -34,6 +35,12 @@ pub(crate) struct Record {
     /// The pins were made without `moveClaims`, so setting it releases them.
     #[serde(skip_serializing_if = "Not::not")]
     pub awaits_move_claims: bool,
+    /// The block of ordinals that each cluster gets for a new divided StatefulSet. None is ever given to another.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ordinal_blocks: BTreeMap<String, u32>,
+    /// Of the workloads whose unschedulable replicas have moved.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub limits: BTreeMap<String, Limits>,
 }
 
 /// An object that must not start in another cluster without `moveClaims`.
@@ -86,13 +93,23 @@ impl Record {
             immovable.push(stateful.object.clone());
         }
         let (decision, notes) = decide(policy, &inherited, fleet, &immovable);
+        let keeps_limits = decision.divided && decision.clusters == self.clusters && self.rebalance == policy.rebalance;
         let next = Self {
             awaits_move_claims: !policy.spec.move_claims && !decision.pinned.is_empty(),
             stateful: objects.iter().filter(|it| !it.is_presumed).map(|it| it.object.clone()).collect(),
+            ordinal_blocks: self.ordinal_blocks.clone(),
+            limits: if keeps_limits { self.limits.clone() } else { BTreeMap::new() },
             decision,
             ..Self::default()
         };
         (self.hand_on(next), notes)
+    }
+
+    pub(crate) fn assign_ordinal_blocks(&mut self) {
+        for assignment in &self.decision.clusters {
+            let next = self.ordinal_blocks.values().max().map_or(1, |last| last + 1);
+            self.ordinal_blocks.entry(assignment.name.clone()).or_insert(next);
+        }
     }
 
     pub(crate) fn retire(&self) -> Self {
@@ -109,9 +126,10 @@ impl Record {
         next
     }
 
-    /// Whether replicas can be in other clusters under `next`.
+    /// Whether running replicas can be in other clusters under `next`. A new limit moves only those that do not run.
     pub(crate) fn moves_to(&self, next: &Self) -> bool {
-        self.clusters != next.clusters || self.pinned != next.pinned || self.divided != next.divided
+        let lifts_limits = self.limits.keys().any(|object| !next.limits.contains_key(object));
+        self.clusters != next.clusters || self.pinned != next.pinned || self.divided != next.divided || lifts_limits
     }
 
     /// Whether nothing is left to remember.

@@ -1,19 +1,22 @@
 //! Says where an object is and why, from what the hub stores. Behind `quorate federation explain`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use quorate_api::resource::table;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::kinds::{DEFINITIONS, Definition, Kind, ObjectKey};
+use super::kinds::{self, DEFINITIONS, Definition, Kind, ObjectKey};
 use super::report::{Report, Row, State};
 use super::template::Template;
+use super::worker::scale_target;
 use crate::client::{Client, Error};
 use crate::cluster::{CLUSTERS, Cluster};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{explain, find_kind};
 use crate::placement::DECISIONS;
+use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::passed_over;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Health};
@@ -65,10 +68,11 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
         (ObjectKey::new(&kind.id, if kind.namespaced { namespace } else { "" }, name), Arc::new(kind))
     });
     let namespace = object.as_ref().map_or(namespace, |(key, _)| &key.namespace);
-    let mut units = Vec::new();
+    let (mut units, mut behaviours) = (Vec::new(), BTreeMap::new());
     for stored in Stored::read_all(hub).await?.into_iter().filter(|stored| stored.spec.namespace == namespace) {
         let name = &stored.spec.placement;
         let policy = hub.get(&name.resource().path(&name.namespace, &name.name)).await?;
+        behaviours.insert(name.clone(), policy.as_ref().map(Behaviour::of).unwrap_or_default());
         units.push((policy.filter(|_| !stored.spec.retired).map(|policy| Policy::parse(&policy)), stored));
     }
     units.sort_by_key(|(policy, stored)| policy.as_ref().map(|policy| policy.precedence(Some(stored.spec.since))));
@@ -82,9 +86,21 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
     let template = found.as_ref().and_then(|found| Template::new(kind, found));
     let claim = template.as_ref().and_then(|template| {
         units.iter().find_map(|(policy, stored)| {
-            Some((template, policy.as_ref().filter(|policy| policy.claims(&template.body))?, stored))
+            Some((
+                template,
+                policy.as_ref().filter(|policy| claims(policy, &behaviours[&policy.name], template))?,
+                stored,
+            ))
         })
     });
+    if let Some((template, policy, stored)) = claim
+        && stored.spec.divided
+        && behaviours[&policy.name].autoscales_on_hub()
+        && let Some(target) = scaled_template(hub, template).await?
+    {
+        let heading = format!("{key} is not copied: it runs on the hub, and scales {target} in all clusters");
+        return Ok(vec![Section { heading, ..Section::default() }]);
+    }
     let mut section = match claim {
         Some((template, policy, stored)) => of_object(template, policy, stored),
         None => {
@@ -105,6 +121,24 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
         add_unused(&mut section, policy, stored, &clusters);
     }
     Ok(vec![section])
+}
+
+fn claims(policy: &Policy, behaviour: &Behaviour, template: &Template) -> bool {
+    if template.key.namespace.is_empty() && behaviour.allow_cluster_objects {
+        let own = &policy.name.namespace;
+        return template.release_namespace().is_some_and(|namespace| own.is_empty() || own == namespace);
+    }
+    policy.claims(&template.body) && behaviour.copies(&template.body)
+}
+
+/// The target of an autoscaler, if it is on the hub.
+async fn scaled_template(hub: &Client, autoscaler: &Template) -> Result<Option<ObjectKey>, Error> {
+    if &*autoscaler.kind.id != kinds::AUTOSCALER {
+        return Ok(None);
+    }
+    let target = scale_target(&autoscaler.body);
+    let Some(kind) = kind_named(hub, &target.kind).await? else { return Ok(None) };
+    Ok(hub.get(&kind.path(&target)).await?.map(|_| target))
 }
 
 fn cells(row: &Row, details: &str) -> [String; 4] {
@@ -176,7 +210,10 @@ fn add_unused(section: &mut Section, policy: &Policy, stored: &Stored, clusters:
         if !section.rows.iter().any(|row| row[0] == cluster.name()) {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
             let candidate = Candidate::new(cluster, if is_ready { Health::Reachable } else { Health::Lost(None) });
-            let why = passed_over(&policy.spec, &stored.spec, &candidate);
+            let mut why = passed_over(&policy.spec, &stored.spec, &candidate);
+            if is_ready && cluster.lacks_ready_nodes() {
+                why.push_str("; it has no ready node");
+            }
             section.rows.push([candidate.name, "Unused".to_owned(), "-".to_owned(), why]);
         }
     }

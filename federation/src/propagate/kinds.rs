@@ -14,6 +14,13 @@ use crate::object;
 pub const NAMESPACE: &str = "namespace";
 pub const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
 pub(super) const STATEFUL_SET: &str = "statefulset.apps";
+pub(super) const SERVICE: &str = "service";
+pub(super) const CLAIM: &str = "persistentvolumeclaim";
+pub(super) const EXPORT: &str = "serviceexport.multicluster.x-k8s.io";
+pub(super) const BUDGET: &str = "poddisruptionbudget.policy";
+pub(super) const AUTOSCALER: &str = "horizontalpodautoscaler.autoscaling";
+pub(super) const MUTATING_WEBHOOKS: &str = "mutatingwebhookconfiguration.admissionregistration.k8s.io";
+pub(super) const VALIDATING_WEBHOOKS: &str = "validatingwebhookconfiguration.admissionregistration.k8s.io";
 pub const DEFINITIONS: Resource =
     Resource::new("apiextensions.k8s.io/v1", "customresourcedefinitions", "CustomResourceDefinition");
 
@@ -170,12 +177,16 @@ pub fn is_federation_group(group: &str) -> bool {
 
 /// Whether objects of the kind are data, or contain it.
 pub(super) fn is_data(kind: &str) -> bool {
-    matches!(kind, NAMESPACE | DEFINITION | "persistentvolumeclaim" | "persistentvolume")
+    matches!(kind, NAMESPACE | DEFINITION | CLAIM | "persistentvolume")
 }
 
 /// Whether a workload in the same namespace may need objects of the kind. An export would only bring it traffic.
 pub(super) fn is_support(kind: &Kind) -> bool {
-    pod_spec(&kind.id).is_none() && kind.replicas.is_none() && &*kind.id != "serviceexport.multicluster.x-k8s.io"
+    pod_spec(&kind.id).is_none() && kind.replicas.is_none() && &*kind.id != EXPORT
+}
+
+pub(super) fn is_webhook_configuration(kind: &str) -> bool {
+    matches!(kind, MUTATING_WEBHOOKS | VALIDATING_WEBHOOKS)
 }
 
 /// The JSON pointer of the pod spec, for the built-in kinds that run pods.

@@ -372,7 +372,8 @@ impl Link {
         if !exists || !is_marked && entry.known_uid != uid {
             return self.forget(copies, &key);
         }
-        let changed = entry.copy.as_ref().is_none_or(|old| old.digest != observed.digest);
+        let is_now_bound = |old: &Observed| old.marks.unbound_claim.is_some() && observed.marks.unbound_claim.is_none();
+        let changed = entry.copy.as_ref().is_none_or(|old| old.digest != observed.digest || is_now_bound(old));
         // A new leader lists every copy of every member at once, and must not hold them all until the lists end.
         if listed && entry.verified.is_none() {
             let hash = entry.target().and_then(|target| render::verify(&self.hub.id, target, &content));

@@ -12,6 +12,8 @@ pub(super) const ADOPTED: &str = "adopted";
 pub(super) const CREATED: &str = "created";
 /// Replaces the hash of a copy that the hub has stopped, until the next apply.
 pub(super) const STOPPED: &str = "stopped";
+/// The fields of a claim that can be edited, once it is bound.
+pub(super) const CLAIM_EDITS: [&str; 2] = ["/spec/resources/requests/storage", "/spec/volumeAttributesClassName"];
 /// Parts of the names of the field managers that also write to objects that the hub has created.
 const COMPONENTS: [&str; 5] = [FIELD_MANAGER, "controller", "scheduler", "kubelet", "provisioner"];
 
@@ -43,6 +45,13 @@ pub(super) struct Marks {
     pub seen_revision: u64,
     /// How many overrides the copy was written with.
     pub overrides: usize,
+    /// Of the whole copy and of its pod spec, as they were last rendered.
+    pub hash: Option<u64>,
+    pub pod_hash: Option<u64>,
+    pub ordinal_offset: Option<u32>,
+    pub first_ordinal: u32,
+    /// The values of [`CLAIM_EDITS`], if it is a claim that is not bound.
+    pub unbound_claim: Option<Box<[Value; 2]>>,
 }
 
 impl Marks {
@@ -59,6 +68,8 @@ impl Marks {
         };
         let scale = annotation(render::SCALE).split_once('@');
         let revision = |name| annotation(name).parse::<u64>().unwrap_or_default();
+        let hash = |name| u64::from_str_radix(annotation(name), 16).ok();
+        let is_unbound = &*kind.id == kinds::CLAIM && matches!(text(object, "/status/phase"), "Pending" | "Lost");
         Self {
             origin,
             deletes_claims: deletes_claims(object, "whenDeleted") || deletes_claims(object, "whenScaled"),
@@ -71,6 +82,12 @@ impl Marks {
             scale: scale.and_then(|(replicas, generation)| Some((replicas.parse().ok()?, generation.parse().ok()?))),
             seen_revision: revision(render::SEEN_REVISION).max(revision(render::REVISION)),
             overrides: annotation(render::OVERRIDES).parse().unwrap_or_default(),
+            hash: hash(render::HASH),
+            pod_hash: hash(render::POD_HASH),
+            ordinal_offset: annotation(render::ORDINAL_OFFSET).parse().ok(),
+            first_ordinal: first_ordinal(object),
+            unbound_claim: is_unbound
+                .then(|| Box::new(CLAIM_EDITS.map(|it| object.pointer(it).cloned().unwrap_or_default()))),
         }
     }
 
@@ -78,6 +95,10 @@ impl Marks {
     pub(super) fn is_adopted(&self, adopts: bool) -> bool {
         self.origin == Origin::Adopted || self.origin == Origin::Unknown && adopts
     }
+}
+
+pub(super) fn first_ordinal(set: &Value) -> u32 {
+    set["spec"]["ordinals"]["start"].as_u64().and_then(|start| start.try_into().ok()).unwrap_or_default()
 }
 
 /// `when` is a field of a StatefulSet's retention policy.

@@ -46,8 +46,35 @@ pub(super) fn is_ready(kind: &str, part: &Part<'_>) -> bool {
             "statefulset.apps" | "replicaset.apps" | "replicationcontroller" => has("readyReplicas", part.replicas),
             "daemonset.apps" => has("numberAvailable", count(part.status, "desiredNumberScheduled")),
             "pod" => part.status["phase"] == "Succeeded" || items(part.status, "/conditions").iter().any(is_true),
-            _ => true,
+            _ => !items(part.status, "/conditions").iter().any(|condition| denies_readiness(part.status, condition)),
         }
+}
+
+/// By the conventions of custom resources. One that has none of these conditions counts as ready.
+fn denies_readiness(status: &Value, condition: &Value) -> bool {
+    let generations = condition["observedGeneration"].as_i64().zip(status["observedGeneration"].as_i64());
+    match text(condition, "/type") {
+        "Ready" | "Available" => condition["status"] != "True" || generations.is_some_and(|(own, all)| own < all),
+        "Stalled" | "Reconciling" => condition["status"] == "True",
+        _ => false,
+    }
+}
+
+/// A divided workload's claim binds only where its pods run, so the unused copies say nothing about it.
+pub(super) fn drop_unused_claims(parts: &mut Vec<Part<'_>>) {
+    if parts.iter().any(|part| part.status["phase"] == "Bound") {
+        parts.retain(|part| matches!(text(part.status, "/phase"), "Bound" | "Lost"));
+    }
+}
+
+/// Undoes the scaling of the counts where it shows pods that do not exist.
+pub(super) fn limit_to_existing(status: &mut Value, parts: &[Part<'_>]) {
+    for field in ["readyReplicas", "availableReplicas"] {
+        let existing = parts.iter().map(|part| count(part.status, field)).fold(0, u64::saturating_add);
+        if count(status, field) > existing {
+            status[field] = json!(existing);
+        }
+    }
 }
 
 /// The status that the template should have. `unplaced` counts replicas that no cluster takes.
@@ -73,7 +100,7 @@ pub(super) fn merge(template: &Template, previous: &Value, parts: &[Part<'_>], u
         if is_finished(kind, &status) && !failed && reporting.len() < parts.len() {
             return previous.clone();
         }
-        keep_monotonic(previous, &mut status);
+        keep_monotonic(previous, &mut status, template.body["spec"]["suspend"] == true);
     } else if !items(&status, "/conditions").is_empty() {
         status["conditions"] = conditions(&reporting);
     }
@@ -113,12 +140,13 @@ fn progress(kind: &str, part: &Part<'_>) -> (u8, bool, bool) {
     (stage, is_ready(kind, part), status["currentRevision"] == status["updateRevision"])
 }
 
-/// The API server refuses a Job status that goes back, which a change of the reporting cluster could cause.
-fn keep_monotonic(previous: &Value, status: &mut Value) {
+/// The API server refuses a Job status that goes back, which a change of the reporting cluster could cause, or a member
+/// that suspends its copy.
+fn keep_monotonic(previous: &Value, status: &mut Value, is_suspended: bool) {
     for field in ["succeeded", "failed"] {
         set_count(status, field, count(status, field).max(count(previous, field)));
     }
-    if previous["startTime"].is_string() && status["startTime"].is_string() {
+    if previous["startTime"].is_string() && (status["startTime"].is_string() || !is_suspended) {
         status["startTime"] = previous["startTime"].clone();
     }
 }

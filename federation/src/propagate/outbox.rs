@@ -25,6 +25,7 @@ pub(super) enum Slot {
     Policy(PolicyName),
     /// By the UID of the template.
     Tombstone(String),
+    Webhooks(ObjectKey),
     Review,
     Anchor,
 }

@@ -1,15 +1,19 @@
 //! The one task that owns the decisions. It never waits for a member, and its writes to the hub run beside it.
 
 mod data;
+mod dependents;
 mod leftover;
 mod members;
 mod mistakes;
 mod moves;
+mod releases;
 mod review;
 mod schedule;
 mod status;
 mod targets;
 mod tombstones;
+mod unschedulable;
+mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,17 +25,21 @@ use serde_json::Value;
 
 use self::members::Peer;
 use super::deletion::Safeguards;
-use super::kinds::{DEFINITIONS, ObjectKey};
+use super::kinds::{self, DEFINITIONS, ObjectKey};
 use super::outbox::{Outbox, Slot, Written};
 use super::report::Report;
 use super::store::Store;
+use super::webhook::Skipped;
 use super::{Dirty, Hub, restore};
+use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error, Resource};
 use crate::members::Members;
 use crate::object::{self, Meta};
+use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::Note;
 use crate::placement::decision;
 use crate::placement::fleet::Fleet;
+use crate::placement::limits::Limits;
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
 use crate::placement::{CLUSTER_PLACEMENTS, DECISIONS, PLACEMENTS};
@@ -50,6 +58,9 @@ struct Unit {
     name: Arc<str>,
     /// `None` once the policy is gone, or no longer covers the namespace.
     policy: Option<Arc<Policy>>,
+    behaviour: Arc<Behaviour>,
+    /// By workload, for the next decision.
+    proposed_limits: BTreeMap<String, Limits>,
     /// As stored. Nothing acts on a decision before it is.
     decision: Option<Record>,
     generation: i64,
@@ -83,8 +94,11 @@ pub(super) struct Planner {
     outbox: Outbox,
     peers: BTreeMap<String, Peer>,
     fleet: Fleet,
+    /// The same clusters, but those without ready nodes are lost too.
+    serving_fleet: Fleet,
     policies: BTreeMap<PolicyName, Arc<Policy>>,
     safeguards: BTreeMap<PolicyName, Safeguards>,
+    behaviours: BTreeMap<PolicyName, Arc<Behaviour>>,
     wide_mistakes: BTreeMap<PolicyName, mistakes::Wide>,
     /// By the UID of the deleted template.
     chores: BTreeMap<String, tombstones::Chore>,
@@ -103,6 +117,12 @@ pub(super) struct Planner {
     conflicts: BTreeMap<ObjectKey, (PolicyName, Vec<PolicyName>)>,
     /// For each definition, the clusters that were sent objects of its kind, and by which decision.
     needed: BTreeMap<Arc<str>, BTreeMap<String, Arc<str>>>,
+    released: BTreeMap<ObjectKey, releases::Released>,
+    webhook_configurations: [Cache; 2],
+    skipped_webhooks: Vec<Skipped>,
+    /// Since when a workload has had unschedulable pods in a cluster, or since the last attempt to move them.
+    starved: BTreeMap<(ObjectKey, String), Instant>,
+    autoscaled: Autoscaled,
     /// Taken from the inbox, or added by the planner itself.
     dirty: Dirty,
     dirty_policy_statuses: BTreeSet<PolicyName>,
@@ -152,10 +172,13 @@ impl Planner {
             definitions: Cache::start(scope, Source::new(rest, DEFINITIONS), changed),
             placements: watch_policies(&hub, PLACEMENTS, scope),
             cluster_placements: watch_policies(&hub, CLUSTER_PLACEMENTS, scope),
+            webhook_configurations: webhooks::watch(&hub, scope),
             hub,
             outbox: Outbox::default(),
             peers: BTreeMap::new(),
             fleet: Fleet::default(),
+            serving_fleet: Fleet::default(),
+            behaviours: BTreeMap::new(),
             policies: BTreeMap::new(),
             safeguards: BTreeMap::new(),
             wide_mistakes: BTreeMap::new(),
@@ -169,6 +192,10 @@ impl Planner {
             undecodable,
             conflicts: BTreeMap::new(),
             needed: BTreeMap::new(),
+            released: BTreeMap::new(),
+            skipped_webhooks: Vec::new(),
+            starved: BTreeMap::new(),
+            autoscaled: Autoscaled::default(),
             dirty: Dirty::default(),
             dirty_policy_statuses: BTreeSet::new(),
         })
@@ -176,7 +203,8 @@ impl Planner {
 
     /// Waits for the hub's templates and policies.
     async fn synchronize(&mut self) {
-        for cache in [self.definitions.clone(), self.placements.clone(), self.cluster_placements.clone()] {
+        let caches = [self.definitions.clone(), self.placements.clone(), self.cluster_placements.clone()];
+        for cache in caches.into_iter().chain(self.webhook_configurations.clone()) {
             cache.synced().await;
         }
         self.store.follow(&self.definitions.all());
@@ -188,7 +216,8 @@ impl Planner {
         self.dirty_all_namespaces();
     }
 
-    pub(super) async fn run(&mut self) {
+    pub(super) async fn run(&mut self, autoscaled: Autoscaled) {
+        self.autoscaled = autoscaled;
         let (hub, mut members) = (Arc::clone(&self.hub), self.members.subscribe());
         let clock = &hub.rest.env().clock;
         self.synchronize().await;
@@ -200,6 +229,7 @@ impl Planner {
             if is_tick {
                 self.read_members();
                 self.check_moves();
+                self.check_unschedulable();
                 next_tick = now + TICK;
             }
             warm = warm || now > started + WARM_UP || self.peers.values().all(Peer::is_known);
@@ -213,7 +243,7 @@ impl Planner {
             let has_reports = !self.dirty.reports.is_empty()
                 || !self.dirty.statuses.is_empty()
                 || !self.dirty_policy_statuses.is_empty();
-            if !self.dirty.namespaces.is_empty() {
+            if !self.dirty.namespaces.is_empty() || !self.dirty.objects.is_empty() || self.dirty.webhooks {
                 hub.wake.notify_one();
             }
             tokio::select! {
@@ -268,11 +298,20 @@ impl Planner {
         self.dirty.statuses.extend(new.statuses);
         self.dirty.reports.extend(new.reports);
         self.read_policies();
+        let concerns_webhooks =
+            |key: &ObjectKey| &*key.kind == kinds::SERVICE || kinds::is_webhook_configuration(&key.kind);
+        let reviews_webhooks = std::mem::take(&mut self.dirty.webhooks)
+            || new.webhooks
+            || !self.dirty.namespaces.is_empty()
+            || self.dirty.objects.iter().any(concerns_webhooks);
         for namespace in std::mem::take(&mut self.dirty.namespaces) {
             self.schedule(&namespace);
             self.review_mistakes(&namespace);
             self.dirty_objects_of(&namespace);
             self.dirty.reports.insert(namespace);
+        }
+        if reviews_webhooks {
+            self.review_webhooks();
         }
         while let Some(key) = self.dirty.objects.pop_first() {
             self.plan_object(&key);
@@ -309,6 +348,11 @@ impl Planner {
             }
             self.policies.remove(&name);
             self.policy_statuses.remove(&name);
+            let behaviour = object.as_deref().map(|object| Arc::new(Behaviour::of(object)));
+            if self.behaviours.remove(&name).iter().chain(&behaviour).any(|it| it.allow_cluster_objects) {
+                self.dirty.namespaces.insert("".into());
+            }
+            self.behaviours.extend(behaviour.map(|behaviour| (name.clone(), behaviour)));
             self.policies.extend(new.map(|policy| (name.clone(), Arc::new(policy))));
             if name.namespace.is_empty() {
                 self.dirty_all_namespaces();
@@ -341,6 +385,7 @@ impl Planner {
                 self.dirty_policy_statuses.insert(policy);
             }
             (Slot::Tombstone(uid), written) => self.tombstone_written(&uid, &written),
+            (Slot::Webhooks(_), Written::Failed(_)) => self.dirty.webhooks = true,
             (Slot::Review, Written::Failed(_)) => self.published_review = None,
             (Slot::Status(key), Written::Failed(_)) => drop(self.dirty.statuses.insert(key)),
             _ => {}

@@ -9,12 +9,14 @@ use serde_json::{Value, json};
 
 use super::deletion::Safeguards;
 use super::kinds::{self, DEFINITIONS, Kind};
-use super::marks;
 use super::mistakes::{is_mistake, unused};
 use super::template::Template;
+use super::worker::scale_target;
+use super::{marks, shares};
 use crate::client::{Client, Error, Request, text};
 use crate::cluster::{CLUSTERS, Cluster, Taint, TaintEffect};
 use crate::object;
+use crate::placement::behaviour::Behaviour;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Fleet, Health};
 use crate::placement::policy::{Policy, PolicyName};
@@ -37,15 +39,28 @@ struct World {
     before: BTreeMap<PolicyName, Value>,
     after: BTreeMap<PolicyName, Value>,
     fleet: Fleet,
+    /// The clusters without a ready node.
+    idle: BTreeSet<String>,
     records: Vec<Record>,
 }
 
 /// One policy in one namespace.
 struct Unit {
     policy: Policy,
+    behaviour: Behaviour,
     orphans: bool,
     record: Record,
     is_mistaken: bool,
+}
+
+impl Unit {
+    fn keeps_on_hub(&self, template: &Template, templates: &[Arc<Template>]) -> bool {
+        let is_scaled = || templates.iter().any(|it| it.key == scale_target(&template.body));
+        &*template.kind.id == kinds::AUTOSCALER
+            && self.record.divided
+            && self.behaviour.autoscales_on_hub()
+            && is_scaled()
+    }
 }
 
 impl Preview {
@@ -90,14 +105,16 @@ impl World {
         }
         let clusters = hub.list(&CLUSTERS, "", "").await?.items;
         let clusters = clusters.iter().filter_map(|it| object::whole::<Cluster>(it).ok()).filter(|it| !it.is_leaving());
-        let candidates = clusters.map(|cluster| {
+        let clusters: Vec<Cluster> = clusters.collect();
+        let idle = clusters.iter().filter(|it| it.lacks_ready_nodes()).map(|it| it.name().to_owned()).collect();
+        let candidates = clusters.into_iter().map(|cluster| {
             let is_ready = cluster.condition("Ready").is_some_and(|ready| ready.status == "True");
             Candidate::new(&cluster, if is_ready { Health::Reachable } else { Health::Lost(None) })
         });
         let fleet = Fleet::new(candidates.collect(), false);
         let records = hub.list(&DECISIONS, "", "").await?.items;
         let records = records.iter().filter_map(|stored| object::spec(stored).ok()).collect();
-        Ok(Self { after: before.clone(), before, fleet, records })
+        Ok(Self { after: before.clone(), before, fleet, idle, records })
     }
 
     async fn compare(&self, hub: &Client, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
@@ -111,7 +128,8 @@ impl World {
             }
             let (mut running, mut support) = (BTreeSet::new(), Vec::new());
             for template in templates.iter().filter(|template| !template.key.is_namespace()) {
-                let (old, new) = (winner(&before, template), winner(&after, template));
+                let copying = |units| winner(units, template).filter(|unit| !unit.keeps_on_hub(template, &templates));
+                let (old, new) = (copying(&before), copying(&after));
                 let maker = old.and_then(|old| after.iter().find(|unit| unit.policy.name == old.policy.name));
                 let shown = if namespace.is_empty() { "-" } else { &namespace };
                 for (cluster, action, details) in changes(template, old, new, maker) {
@@ -147,11 +165,24 @@ impl World {
             let covers = if policy.invalid.is_some() { record.is_some() } else { policy.covers(object) };
             let decision = Decision { namespace: namespace.to_owned(), ..Decision::default() };
             let record = record.unwrap_or(Record { decision, ..Record::default() });
-            covers.then(|| Unit { policy, orphans: Safeguards::of(stored).orphan, record, is_mistaken: false })
+            let (behaviour, orphans) = (Behaviour::of(stored), Safeguards::of(stored).orphan);
+            covers.then_some(Unit { policy, behaviour, orphans, record, is_mistaken: false })
         });
         let mut units: Vec<_> = units.collect();
         units.sort_by_cached_key(|unit| unit.policy.precedence(Some(unit.record.since).filter(|since| *since > 0)));
         units
+    }
+
+    /// A policy that counts nodes chooses no new cluster that lacks them, unless all do.
+    fn fleet_of(&self, unit: &Unit) -> Fleet {
+        let counts_nodes = unit.behaviour.lost_without_nodes && unit.policy.spec.failover_after().is_some();
+        let is_lost =
+            |name: &String| counts_nodes && self.idle.contains(name) && self.idle.len() < self.fleet.clusters.len();
+        let seen = |it: &Candidate| Candidate {
+            health: if is_lost(&it.name) { Health::Lost(None) } else { it.health },
+            ..it.clone()
+        };
+        Fleet::new(self.fleet.clusters.values().map(seen).collect(), false)
     }
 
     /// Replaces the unit's decision by the next one, and returns its notes.
@@ -172,7 +203,8 @@ impl World {
                 object,
             })
         });
-        let (record, mut notes) = unit.record.advance(&unit.policy, &self.fleet, &stateful.collect::<Vec<_>>());
+        let (record, mut notes) =
+            unit.record.advance(&unit.policy, &self.fleet_of(unit), &stateful.collect::<Vec<_>>());
         if unit.policy.name.namespace == record.namespace {
             notes.extend(unused(&unit.policy, templates));
         }
@@ -203,12 +235,12 @@ async fn templates(hub: &Client, namespaces: &BTreeSet<String>) -> Result<BTreeM
 }
 
 fn winner<'a>(units: &'a [Unit], template: &Template) -> Option<&'a Unit> {
-    units.iter().find(|unit| unit.policy.claims(&template.body))
+    units.iter().find(|unit| unit.policy.claims(&template.body) && unit.behaviour.copies(&template.body))
 }
 
 /// The replicas by cluster, overrides of `replicas` aside.
 fn shares<'a>(template: &Template, unit: Option<&'a Unit>) -> BTreeMap<&'a str, Option<u32>> {
-    unit.map(|unit| template.shares(&unit.record)).unwrap_or_default().into_iter().collect()
+    unit.map(|unit| shares::of(template, &unit.record, &unit.behaviour)).unwrap_or_default().into_iter().collect()
 }
 
 /// Each cluster with an action and its details. `maker` is the old policy after the change.

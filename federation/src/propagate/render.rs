@@ -6,11 +6,13 @@ use quorate_api::patch::json_patch;
 use serde_json::{Value, json};
 
 use super::MANAGED_LABEL;
+use super::defaults::Defaulted;
 use super::kinds::{ObjectKey, pod_spec};
-use super::template::Template;
+use super::template::{Template, remove};
+use crate::client::text;
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::placement::policy::Override;
-use crate::placement::stable_hash;
+use crate::placement::{FALLBACK_ANNOTATION, stable_hash};
 
 /// Names the hub and the template. A controller that passes its labels and annotations on to other objects cannot
 /// make those look like copies.
@@ -27,8 +29,24 @@ pub(super) const ORIGIN: &str = "federation.quorate.io/origin";
 pub(super) const SCALE: &str = "federation.quorate.io/template-replicas";
 /// How many overrides the copy was written with, if any.
 pub(super) const OVERRIDES: &str = "federation.quorate.io/overrides";
-pub(super) const ANNOTATIONS: [&str; 9] =
-    [SOURCE, TEMPLATE_UID, DECISION, HASH, REVISION, SEEN_REVISION, ORIGIN, SCALE, OVERRIDES];
+/// A hash of the pod spec that the hub last rendered, before the member's admission.
+pub(super) const POD_HASH: &str = "federation.quorate.io/pod-spec-hash";
+/// What the hub has added to a StatefulSet's first ordinal.
+pub(super) const ORDINAL_OFFSET: &str = "federation.quorate.io/ordinal-offset";
+pub(super) const ANNOTATIONS: [&str; 12] = [
+    SOURCE,
+    TEMPLATE_UID,
+    DECISION,
+    HASH,
+    REVISION,
+    SEEN_REVISION,
+    ORIGIN,
+    SCALE,
+    OVERRIDES,
+    POD_HASH,
+    ORDINAL_OFFSET,
+    FALLBACK_ANNOTATION,
+];
 const EXTERNAL_IPS: &str = "/spec/externalIPs";
 
 /// Everything that determines one copy.
@@ -49,6 +67,22 @@ pub(super) struct Target {
     pub at_most_one: bool,
     /// A Namespace or definition that other copies need. The member's own will do as well.
     pub dependency: bool,
+    pub adaptation: Adaptation,
+}
+
+/// How a copy differs from its template for the sake of the application around it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Adaptation {
+    /// The fields that are left to the member.
+    pub defaulted: Defaulted,
+    /// The field of a disruption budget, and this cluster's part of it.
+    pub budget: Option<(&'static str, u32)>,
+    /// For a StatefulSet that has none in the cluster so far.
+    pub ordinal_offset: Option<u32>,
+    /// A Service that uses the other clusters' endpoints while it has none.
+    pub falls_back: bool,
+    /// The webhook configurations that the member must have first.
+    pub webhooks: Vec<ObjectKey>,
 }
 
 impl Target {
@@ -69,10 +103,14 @@ pub(super) fn render(hub: &str, target: &Target) -> Result<Value, String> {
     if let Some(replicas) = target.replicas {
         set_replicas(template, &mut body, replicas)?;
     }
+    if let Some((field, value)) = target.adaptation.budget {
+        body["spec"][field] = json!(value);
+    }
     for (index, rule) in &target.overrides {
         apply_override(template, rule, &mut body)
             .map_err(|error| format!("spec.overrides[{index}]: {error}; correct the override"))?;
     }
+    omit_defaults(target, &mut body);
     // They capture traffic of every namespace, and only an administrator writes overrides.
     let has_external_ips = body.pointer(EXTERNAL_IPS).and_then(Value::as_array).is_some_and(|ips| !ips.is_empty());
     let sets_them = |rule: &Override| rule.patch.iter().any(|operation| operation["path"] == EXTERNAL_IPS);
@@ -99,10 +137,25 @@ pub(super) fn render(hub: &str, target: &Target) -> Result<Value, String> {
     annotations[SOURCE] = json!(source(hub, &template.key));
     annotations[TEMPLATE_UID] = json!(template.uid);
     annotations[DECISION] = json!(target.decision);
+    if target.adaptation.falls_back {
+        annotations[FALLBACK_ANNOTATION] = json!("true");
+    }
     if let Some(replicas) = template.replicas().filter(|_| may_lose_claims) {
         annotations[SCALE] = json!(format!("{replicas}@{}", template.generation));
     }
     Ok(body)
+}
+
+/// After the overrides, which may replace or test such a field, and then have written it.
+fn omit_defaults(target: &Target, body: &mut Value) {
+    let paths = || target.overrides.iter().flat_map(|(_, rule)| &rule.patch).map(|operation| text(operation, "/path"));
+    for pointer in target.adaptation.defaulted.iter() {
+        let is_patched =
+            paths().any(|path| pointer.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')));
+        if !is_patched && body.pointer(pointer) == target.template.body.pointer(pointer) {
+            remove(body, pointer);
+        }
+    }
 }
 
 /// Writes the hash of the copy into it, and returns it.
@@ -164,17 +217,20 @@ fn apply_override(template: &Template, rule: &Override, body: &mut Value) -> Res
 }
 
 /// Whether `live` has every field of `sent`. It may say no for a copy that is in order, such as one with an injected
-/// sidecar; that costs one apply that changes nothing.
+/// sidecar; that costs one read of its field ownership.
 pub(super) fn contains(live: &Value, sent: &Value) -> bool {
     match (live, sent) {
-        (Value::Object(live), Value::Object(sent)) => sent.iter().all(|(name, sent)| {
-            let live = live.get(name).unwrap_or(&Value::Null);
-            // These maps are atomic: an added key changes the field.
-            if matches!(name.as_str(), "selector" | "nodeSelector") { live == sent } else { contains(live, sent) }
-        }),
+        (Value::Object(live), Value::Object(sent)) => {
+            sent.iter().all(|(name, sent)| contains_field(name, live.get(name).unwrap_or(&Value::Null), sent))
+        }
         (Value::Array(live), Value::Array(sent)) => {
             live.len() == sent.len() && live.iter().zip(sent).all(|(live, sent)| contains(live, sent))
         }
         _ => live == sent,
     }
+}
+
+pub(super) fn contains_field(name: &str, live: &Value, sent: &Value) -> bool {
+    // These maps are atomic: an added key changes the field.
+    if matches!(name, "selector" | "nodeSelector") { live == sent } else { contains(live, sent) }
 }

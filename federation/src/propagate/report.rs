@@ -14,6 +14,8 @@ use crate::placement::policy::Policy;
 const COPIES_MAX: usize = 200;
 /// The longest message about a copy, in characters.
 const MESSAGE_MAX: usize = 500;
+/// The notes about parts that the application lacks, although the policy is met.
+const INCOMPLETE: [&str; 2] = ["ClusterObjectsNotAllowed", "ServiceWithoutEndpoints"];
 
 /// The state of a copy, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -165,8 +167,9 @@ impl Report {
             let is_workload = entry.target().is_some_and(|target| target.template.is_workload());
             let part = part(cluster, entry, site.lost.is_none());
             if entry.target().is_some() {
+                let has_readiness = entry.target().is_some_and(|target| target.template.can_be_pinned());
                 self.ready &= state == State::Existing
-                    || state == State::Applied && (!is_workload || merge::is_ready(&key.kind, &part));
+                    || state == State::Applied && (!has_readiness || merge::is_ready(&key.kind, &part));
             }
             if state > summary.state {
                 summary.state = state;
@@ -209,12 +212,12 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
         _ => format!("namespace {namespace}: {message}"),
     };
     let notes = reports.iter().flat_map(|(namespace, report)| report.notes.iter().map(move |note| (*namespace, note)));
-    let notes: Vec<_> = notes.collect();
+    let (gaps, notes): (Vec<_>, Vec<_>) = notes.partition(|(_, note)| INCOMPLETE.contains(&&*note.reason));
+    let messages =
+        |notes: &[(&str, &Note)]| listed(notes.iter().map(|(namespace, note)| place(namespace, &note.message)), ". ");
     let (scheduled, why) = match (&policy.invalid, notes.first()) {
         (Some(error), _) => ("Invalid", error.clone()),
-        (None, Some((_, first))) => {
-            (&*first.reason, listed(notes.iter().map(|(namespace, note)| place(namespace, &note.message)), ". "))
-        }
+        (None, Some((_, first))) => (&*first.reason, messages(&notes)),
         _ if reports.is_empty() => ("NoNamespace", "no namespace matches; create one or change spec.namespaces".into()),
         _ => ("Scheduled", String::new()),
     };
@@ -225,11 +228,13 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
         listed(rows.map(|(namespace, row)| place(namespace, &format!("{}: {}", row.cluster, row.message))), ". ");
     let ready = policy.invalid.is_none() && !reports.is_empty() && reports.iter().all(|(_, report)| report.ready);
     let before = items(previous, "/conditions");
-    let mut conditions = [
+    let mut conditions = vec![
         condition(before, "Scheduled", scheduled == "Scheduled", scheduled, &why, now),
         condition(before, "Applied", state == State::Applied, &format!("{state:?}"), &problems, now),
         condition(before, "Ready", ready, if ready { "Ready" } else { "NotReady" }, "", now),
     ];
+    conditions
+        .extend(gaps.first().map(|(_, gap)| condition(before, "Complete", false, &gap.reason, &messages(&gaps), now)));
     for condition in &mut conditions {
         condition["observedGeneration"] = json!(policy.generation);
     }

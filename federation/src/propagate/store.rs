@@ -9,8 +9,9 @@ use quorate_env::Scope;
 use serde_json::Value;
 
 use super::Hub;
+use super::defaults::{self, Defaulted, Table};
 use super::deletion::{self, Tombstone};
-use super::kinds::{Kind, ObjectKey, within};
+use super::kinds::{EXPORT, Kind, ObjectKey, within};
 use super::template::Template;
 use crate::client::text;
 use crate::placement::is_system_namespace;
@@ -19,6 +20,7 @@ use crate::watcher::{self, Event, Source};
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     pub template: Arc<Template>,
+    pub defaulted: Defaulted,
     pub status: Arc<Value>,
     pub resource_version: Arc<str>,
 }
@@ -37,7 +39,7 @@ struct Shared {
 pub(super) struct Store {
     shared: Arc<Shared>,
     scope: Scope,
-    watches: BTreeMap<Arc<str>, (Arc<Kind>, Scope)>,
+    watches: BTreeMap<Arc<str>, (Arc<Kind>, Arc<Table>, Scope)>,
 }
 
 impl Store {
@@ -55,8 +57,8 @@ impl Store {
     pub(super) fn follow(&mut self, definitions: &[Arc<Value>]) {
         let custom = definitions.iter().filter_map(|definition| Kind::custom(definition));
         let kinds: BTreeMap<_, _> = custom.chain(Kind::built_in()).map(|kind| (Arc::clone(&kind.id), kind)).collect();
-        self.watches.retain(|id, (kind, scope)| {
-            let unchanged = kinds.get(id) == Some(&**kind);
+        self.watches.retain(|id, (kind, table, scope)| {
+            let unchanged = kinds.get(id) == Some(&**kind) && **table == defaults::table(kind, definitions);
             if !unchanged {
                 scope.cancel();
                 self.shared.loading.lock().remove(id);
@@ -64,7 +66,7 @@ impl Store {
             // A definition that only stops being served has not lost its objects.
             let is_deleted = |name: &str| definitions.iter().all(|found| found["metadata"]["name"] != name);
             if kind.definition.as_deref().is_some_and(is_deleted) {
-                self.shared.replace(kind, Vec::new());
+                self.shared.replace(kind, table, Vec::new());
             }
             unchanged
         });
@@ -74,10 +76,11 @@ impl Store {
             }
             let (kind, scope, shared) = (Arc::new(kind), self.scope.child(&id), Arc::clone(&self.shared));
             shared.loading.lock().insert(Arc::clone(&id));
-            self.watches.insert(id, (Arc::clone(&kind), scope.clone()));
+            let table = Arc::new(defaults::table(&kind, definitions));
+            self.watches.insert(id, (Arc::clone(&kind), Arc::clone(&table), scope.clone()));
             scope.spawn_until_cancelled("watch templates", async move {
                 let source = Source::new(&shared.hub.rest, kind.resource.clone());
-                watcher::run(&source, &mut |event| shared.receive(&kind, event)).await;
+                watcher::run(&source, &mut |event| shared.receive(&kind, &table, event)).await;
             });
         }
     }
@@ -98,6 +101,12 @@ impl Store {
         within(&self.shared.objects.lock(), namespace).map(|(_, stored)| Arc::clone(&stored.template)).collect()
     }
 
+    pub(super) fn templates_of(&self, namespace: &str, kind: &str) -> Vec<Arc<Template>> {
+        let (objects, first) = (self.shared.objects.lock(), ObjectKey::new(&kind.into(), namespace, ""));
+        let found = objects.range(first..).take_while(|(key, _)| *key.namespace == *namespace && *key.kind == *kind);
+        found.map(|(_, stored)| Arc::clone(&stored.template)).collect()
+    }
+
     /// Every namespace that can be placed, and "" for the cluster-scoped objects.
     pub(super) fn namespaces(&self) -> Vec<Arc<str>> {
         let objects = self.shared.objects.lock();
@@ -106,14 +115,14 @@ impl Store {
 }
 
 impl Shared {
-    fn receive(&self, kind: &Arc<Kind>, event: Event) {
+    fn receive(&self, kind: &Arc<Kind>, table: &Table, event: Event) {
         match event {
             Event::Changed(object) => {
                 let is_new = self.uid_of(&ObjectKey::of(&kind.id, &object)).is_none();
                 if is_new && self.hub.restore.lock().is_holding {
                     self.hub.restore.lock().fresh.insert(text(&object, "/metadata/uid").to_owned());
                 }
-                self.put(kind, object);
+                self.put(kind, table, object);
             }
             Event::Deleted(object) => {
                 let key = ObjectKey::of(&kind.id, &object);
@@ -121,7 +130,7 @@ impl Shared {
                 self.remove(key);
             }
             Event::Listed(objects) => {
-                self.replace(kind, objects);
+                self.replace(kind, table, objects);
                 let id = Arc::clone(&kind.id);
                 self.hub.catalog.send_modify(|catalog| drop(Arc::make_mut(catalog).insert(id, Arc::clone(kind))));
                 self.loaded(kind);
@@ -137,12 +146,12 @@ impl Shared {
         self.hub.wake.notify_one();
     }
 
-    fn replace(&self, kind: &Arc<Kind>, objects: Vec<Value>) {
+    fn replace(&self, kind: &Arc<Kind>, table: &Table, objects: Vec<Value>) {
         let mut gone: BTreeSet<_> = self.objects.lock().keys().filter(|key| key.kind == kind.id).cloned().collect();
         gone.extend(self.withheld.lock().iter().filter(|key| key.kind == kind.id).cloned());
         for object in objects {
             gone.remove(&ObjectKey::of(&kind.id, &object));
-            self.put(kind, object);
+            self.put(kind, table, object);
         }
         for key in gone {
             if let Some(uid) = self.uid_of(&key) {
@@ -170,11 +179,16 @@ impl Shared {
         });
     }
 
-    fn put(&self, kind: &Arc<Kind>, mut object: Value) {
+    fn put(&self, kind: &Arc<Kind>, table: &Table, mut object: Value) {
         let stored = Template::new(kind, &object).map(|template| Stored {
             template: Arc::new(template),
+            defaulted: defaults::find(table, &kind.id, &object),
             resource_version: text(&object, "/metadata/resourceVersion").into(),
-            status: Arc::new(if kind.merges_status { object["status"].take() } else { Value::Null }),
+            status: Arc::new(if kind.merges_status || &*kind.id == EXPORT {
+                object["status"].take()
+            } else {
+                Value::Null
+            }),
         });
         let (key, uid) = (ObjectKey::of(&kind.id, &object), text(&object, "/metadata/uid"));
         let revision = text(&object, "/metadata/resourceVersion").parse().unwrap_or_default();
@@ -207,7 +221,7 @@ impl Shared {
         let mut objects = self.objects.lock();
         let changed = match (objects.remove(&key), &mut stored) {
             (None, None) => return,
-            (Some(old), Some(new)) if old.template == new.template => {
+            (Some(old), Some(new)) if old.template == new.template && old.defaulted == new.defaulted => {
                 new.template = old.template;
                 false
             }
@@ -218,6 +232,9 @@ impl Shared {
         self.hub.mark(|dirty| {
             if changed && key.is_namespace() {
                 dirty.namespaces.insert(Arc::clone(&key.name));
+            }
+            if &*key.kind == EXPORT {
+                dirty.reports.insert(Arc::clone(&key.namespace));
             }
             if changed { &mut dirty.objects } else { &mut dirty.statuses }.insert(key);
         });

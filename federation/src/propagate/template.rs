@@ -99,6 +99,11 @@ impl Template {
         self.is_workload() || self.kind.definition.is_some()
     }
 
+    /// Of the Helm release that it is part of.
+    pub(super) fn release_namespace(&self) -> Option<&str> {
+        self.body["metadata"]["annotations"]["meta.helm.sh/release-namespace"].as_str()
+    }
+
     /// Whether at-most-one refuses it.
     pub fn escapes_fencing(&self) -> bool {
         self.kind.definition.is_some() && crate::fencing::escapes(&self.body)
@@ -172,10 +177,7 @@ fn is_never_copied(key: &ObjectKey, object: &Value) -> bool {
     }
     match &*key.kind {
         "configmap" => name == "kube-root-ca.crt",
-        "secret" => matches!(
-            text(object, "/type"),
-            "kubernetes.io/service-account-token" | "bootstrap.kubernetes.io/token" | "helm.sh/release.v1"
-        ),
+        "secret" => matches!(text(object, "/type"), "bootstrap.kubernetes.io/token" | "helm.sh/release.v1"),
         "service" => &*key.namespace == "default" && name == "kubernetes",
         // Every member makes its own, so it is sent only once a user has set something in it.
         "serviceaccount" => {
@@ -224,12 +226,35 @@ fn remove_allocations(kind: &str, object: &Value, body: &mut Value) {
             }
         }
         "serviceaccount" => remove(body, "/secrets"),
+        "secret" if object["type"] == "kubernetes.io/service-account-token" => remove_token(body),
+        kinds::MUTATING_WEBHOOKS | kinds::VALIDATING_WEBHOOKS => {
+            if let Some(Value::Array(webhooks)) = body.get_mut("webhooks") {
+                webhooks.iter_mut().for_each(|webhook| super::skip_mark::set(webhook, false));
+            }
+        }
         "persistentvolume" => {
             remove(body, "/spec/claimRef/uid");
             remove(body, "/spec/claimRef/resourceVersion");
         }
         "clusterrole.rbac.authorization.k8s.io" if body["aggregationRule"].is_object() => remove(body, "/rules"),
         _ => {}
+    }
+}
+
+/// Each member issues a token of its own, for its own account.
+fn remove_token(body: &mut Value) {
+    let generated = [
+        ("/data", &["token", "ca.crt", "namespace"][..]),
+        ("/metadata/annotations", &["kubernetes.io/service-account.uid"]),
+        ("/metadata/labels", &["kubernetes.io/legacy-token-last-used", "kubernetes.io/legacy-token-invalid-since"]),
+    ];
+    for (pointer, names) in generated {
+        if let Some(Value::Object(fields)) = body.pointer_mut(pointer) {
+            fields.retain(|name, _| !names.contains(&name.as_str()));
+        }
+    }
+    if body["data"].as_object().is_some_and(Map::is_empty) {
+        remove(body, "/data");
     }
 }
 

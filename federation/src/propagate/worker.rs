@@ -15,8 +15,8 @@ use tokio::sync::watch::Receiver;
 use super::kinds::{self, Kind, ObjectKey};
 use super::link::{Copies, Link, Listing, Want};
 use super::write::{self, Task};
-use super::{Catalog, MANAGED_LABEL, claims};
-use crate::client::{Resource, escape, items, text};
+use super::{Catalog, MANAGED_LABEL, claims, survey};
+use crate::client::{Resource, text};
 use crate::object::{self, Reference};
 use crate::watcher::{self, Event, Source};
 
@@ -24,7 +24,6 @@ pub(super) const AUTOSCALERS: Resource =
     Resource::new("autoscaling/v2", "horizontalpodautoscalers", "HorizontalPodAutoscaler");
 /// Requests in flight to one member.
 const WRITES_MAX: usize = 8;
-const SURVEY_RETRY: Duration = Duration::from_secs(1);
 const IDLE: Duration = Duration::from_secs(3600);
 
 /// Works while the member is reachable. Each return starts with new lists, so it does not wait for a watch's back-off.
@@ -37,42 +36,13 @@ pub(super) async fn run(link: Arc<Link>, mut reachable: Receiver<bool>) {
             copies.autoscalers = None;
         }
         tokio::select! {
-            () = reachable.wait_for(|reachable| !*reachable).map(drop) => {}
-            () = Box::pin(survey(&link, &mut surveyed)) => {}
+            is_gone = reachable.wait_for(|reachable| !*reachable).map(|result| result.is_err()) => if is_gone { return },
+            () = Box::pin(survey::run(&link, &mut surveyed)) => {}
             () = Box::pin(work(&link)) => {}
             () = Box::pin(claims::follow(&link)) => {}
         }
         for entry in link.copies.lock().entries.values_mut() {
             entry.busy = false;
-        }
-    }
-}
-
-/// Asks once for each kind whether the member has copies, such as those of a template that was deleted while no leader
-/// could reach the member. Watching every kind in every member would cost far more.
-async fn survey(link: &Link, surveyed: &mut BTreeSet<Arc<str>>) {
-    let mut catalog = link.hub.catalog.subscribe();
-    loop {
-        let kinds = Arc::clone(&catalog.borrow_and_update());
-        for kind in kinds.values() {
-            let path = format!("{}?limit=1&labelSelector={}", kind.resource.collection(""), escape(MANAGED_LABEL));
-            while !surveyed.contains(&kind.id) && !link.copies.lock().kinds.contains_key(&kind.id) {
-                match link.rest.get(&path).await {
-                    Ok(Some(list))
-                        if !items(&list, "/items").is_empty() || !text(&list, "/metadata/continue").is_empty() =>
-                    {
-                        link.copies.lock().kinds.entry(Arc::clone(&kind.id)).or_insert(Listing::Outstanding);
-                        link.wake.notify_one();
-                    }
-                    Err(error) if error.code() != Some(403) => link.rest.env().clock.sleep(SURVEY_RETRY).await,
-                    _ => break,
-                }
-            }
-            surveyed.insert(Arc::clone(&kind.id));
-        }
-        link.copies.lock().surveyed = true;
-        if catalog.changed().await.is_err() {
-            return;
         }
     }
 }

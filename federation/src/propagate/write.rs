@@ -1,6 +1,8 @@
 //! Brings one copy in line: creates, verifies, repairs or deletes it.
 
+mod adapt;
 mod leave;
+mod order;
 mod scale;
 
 use std::sync::Arc;
@@ -74,6 +76,18 @@ impl Task {
     /// Whether an earlier write, which may no longer be wanted, can still change the copy.
     fn is_in_doubt(&self) -> bool {
         self.copy.as_ref().is_some_and(|copy| self.unanswered.as_ref() == Some(&copy.resource_version))
+    }
+
+    fn is_adopted(&self) -> bool {
+        let adopts = matches!(&self.want, Want::Apply(target) if target.adopts());
+        self.copy.as_ref().is_some_and(|copy| copy.marks.is_adopted(adopts))
+    }
+
+    /// Whether a copy whose content is in order needs no write. What an earlier release adopted is marked now, while
+    /// its Placement still says so.
+    fn may_skip_write(&self) -> bool {
+        let is_marked = |copy: &Observed| !self.is_adopted() || copy.marks.origin == Origin::Adopted;
+        self.copy.as_deref().is_some_and(is_marked) && !self.is_in_doubt()
     }
 
     /// Awaits a write to the copy. Notes it first, because the worker drops its writes when the member is lost.
@@ -216,24 +230,28 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
         Err(message) => return Ok(Done::Unsettled(State::Failed, message)),
     };
     let overridden = (!target.overrides.is_empty()).then(|| body.clone());
+    Box::pin(adapt::number(link, task, target, &mut body)).await?;
+    adapt::defer_claim_edits(task.copy.as_deref(), &mut body);
     let released = autoscaled_field(link, task, &body).await?.map(str::to_owned);
     match &released {
         Some(pointer) => remove(&mut body, pointer),
         None => task.surplus = scale::hold(link, task, target, &mut body).await?,
     }
     let hash = render::seal(&mut body);
-    let is_adopted = task.copy.as_ref().is_some_and(|copy| copy.marks.is_adopted(target.adopts()));
-    // What an earlier release adopted is marked now, while its Placement still says so.
-    if let Some(copy) = task.copy.as_ref().filter(|copy| !is_adopted || copy.marks.origin == Origin::Adopted) {
+    if let Some(copy) = task.copy.as_ref().filter(|_| task.may_skip_write()) {
         let in_order = match (task.verified, &task.content) {
             (Some(verified), _) => verified == (hash, copy.digest),
             (None, Some(content)) => render::contains(&serde_json::from_str(content).unwrap_or_default(), &body),
             (None, None) => false,
         };
-        if in_order && !task.is_in_doubt() {
+        if in_order {
             return Ok(Done::Verified(hash, copy.digest));
         }
     }
+    if let Some(digest) = Box::pin(adapt::keep_admitted(link, task, hash, &mut body)).await? {
+        return Ok(Done::Verified(hash, digest));
+    }
+    adapt::resume(task, &mut body);
     if let Some(overridden) = overridden
         && let Some(message) = schema::violation(&link.hub.rest, target, &overridden).await?
     {
@@ -247,6 +265,22 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     if link.is_held(copy, copy.map_or(&*target.template.uid, |copy| &*copy.template_uid)).await? {
         return Ok(held(State::Pending));
     }
+    if let Some(message) = Box::pin(order::awaited(link, task, target)).await? {
+        return Ok(Done::Unsettled(State::Pending, message));
+    }
+    Ok(Done::Written(hash, Box::pin(send(link, task, target, body, released, path)).await?))
+}
+
+/// `released` is the pointer of the replicas, if they are left to an autoscaler.
+async fn send(
+    link: &Link,
+    task: &Task,
+    target: &Target,
+    mut body: Value,
+    released: Option<String>,
+    path: &str,
+) -> Result<Value, Error> {
+    let copy = task.copy.as_deref();
     if let Some(copy) = copy {
         body["metadata"]["uid"] = json!(copy.uid);
         body["metadata"]["resourceVersion"] = json!(copy.resource_version);
@@ -261,14 +295,14 @@ async fn apply(link: &Link, task: &mut Task, target: &Target, path: &str) -> Res
     let annotations = &mut body["metadata"]["annotations"];
     annotations[render::REVISION] = json!(link.hub.revision.to_string());
     annotations[render::SEEN_REVISION] = json!(link.hub.latest.load(Ordering::Relaxed).to_string());
-    annotations[render::ORIGIN] = json!(if is_adopted { marks::ADOPTED } else { marks::CREATED });
+    annotations[render::ORIGIN] = json!(if task.is_adopted() { marks::ADOPTED } else { marks::CREATED });
     if !target.overrides.is_empty() {
         annotations[render::OVERRIDES] = json!(target.overrides.len().to_string());
     }
     // Without force, a creation does not overwrite a foreign object that has appeared since the lookup.
     let path = format!("{path}?fieldManager={FIELD_MANAGER}&fieldValidation=Strict&force={}", task.copy.is_some());
     let request = Request::new(Method::PATCH, &path, Some(("application/apply-patch+yaml", &body)));
-    Ok(Done::Written(hash, task.send(link, link.rest.request(&request)).await?))
+    task.send(link, link.rest.request(&request)).await
 }
 
 /// The pointer of the replicas, if an autoscaler in the member sets them. No autoscaler scales up from zero.

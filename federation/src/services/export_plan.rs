@@ -120,11 +120,12 @@ fn export(observed: &Observed<'_>, cluster: &str, site: &Site, offer: &Offer) ->
         region: site.settings.region.clone(),
         created: offer.created.clone(),
         properties: offer.properties.clone(),
+        unprobed: offer.unprobed,
         ..Export::default()
     };
     let gateways = site.nodes.as_ref().map_or(&[][..], |nodes| nodes.gateways.as_slice());
     if cluster == observed.cluster {
-        export.route = Route::Local;
+        (export.route, export.falls_back) = (Route::Local, offer.falls_back);
     } else if is_routable(observed.site, site) {
         (export.route, export.groups) = (Route::Pods, offer.pods.clone());
     } else if !offer.node_ports.is_empty() && !gateways.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_env::{Env, Scope};
+use quorate_env::Scope;
 use serde_json::{Value, json};
 
 use super::changes::Changes;
@@ -15,9 +15,9 @@ use super::mirror::{Index, Mirror};
 use super::model::{Record, Route};
 use super::offer::{self, Nodes};
 use super::worker::{Dirty, Queue, Worker};
-use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, gateway_name, hub_status};
+use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, gateway_name, hub_status, outdated};
 use crate::client::{Client, Error, Resource, api_client};
-use crate::cluster::Cluster;
+use crate::cluster::{API_VERSION, Cluster};
 use crate::members::{Member, Members};
 use crate::watcher::{self, Source};
 
@@ -34,12 +34,12 @@ pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
     let status = hub_status::run(hub.clone(), Arc::clone(&directory), scope.clone());
     scope.spawn_lasting_until_cancelled("export-status", status);
 
-    let (mut updates, env, parent) = (members.subscribe(), hub.env().clone(), scope.clone());
+    let (mut updates, hub, parent) = (members.subscribe(), hub.clone(), scope.clone());
     scope.spawn_until_cancelled("exporters", async move {
         let mut running = BTreeMap::new();
         loop {
             let members = Arc::clone(&updates.borrow_and_update());
-            follow(&members, &mut running, &directory, &env, &parent);
+            follow(&members, &mut running, &directory, &hub, &parent);
             if updates.changed().await.is_err() {
                 return;
             }
@@ -52,7 +52,7 @@ fn follow(
     members: &BTreeMap<String, Member>,
     running: &mut BTreeMap<String, (String, Scope)>,
     shared: &Shared,
-    env: &Env,
+    hub: &Client,
     parent: &Scope,
 ) {
     let mut directory = shared.lock();
@@ -73,8 +73,9 @@ fn follow(
         site.settings = settings;
         if !running.contains_key(name) {
             let scope = parent.child(&format!("services of {name}"));
-            let worker = Worker::new(api_client(member.client.clone(), env.clone()), Arc::clone(&site.queue));
-            scope.spawn_until_cancelled("exporter", run(name.clone(), worker, Arc::clone(shared), scope.clone()));
+            let worker = Worker::new(api_client(member.client.clone(), hub.env().clone()), Arc::clone(&site.queue));
+            let exporter = run(Arc::clone(&member.cluster), hub.clone(), worker, Arc::clone(shared), scope.clone());
+            scope.spawn_until_cancelled("exporter", exporter);
             running.insert(name.clone(), (member.cluster.metadata.uid.clone(), scope));
             changed = true;
         }
@@ -95,18 +96,21 @@ fn settings(cluster: &Cluster) -> Settings {
     }
 }
 
-async fn run(cluster: String, mut worker: Worker, directory: Shared, scope: Scope) {
+async fn run(cluster: Arc<Cluster>, hub: Client, mut worker: Worker, directory: Shared, scope: Scope) {
+    let metadata = json!({"name": cluster.name(), "uid": cluster.metadata.uid});
+    let object = json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": metadata});
     definitions::install(&worker.rest, definitions::MEMBER).await;
     let mut watches = Watches::new(&worker.rest, &worker.queue, scope);
     loop {
         let dirty = worker.next().await;
         if watches.exports.take_not_served() | watches.records.take_not_served() {
             definitions::install(&worker.rest, definitions::MEMBER).await;
+            Box::pin(outdated::report(&worker.rest, &hub, &object)).await;
         }
         let has_offers = directory.lock().has_offers();
         // A watch that is still listing queues everything when it is done, so nothing is lost here.
         if watches.prepare(has_offers) {
-            let plans = watches.plan(&cluster, dirty, &directory, &worker);
+            let plans = watches.plan(cluster.name(), dirty, &directory, &worker);
             worker.write(plans).await;
         }
     }

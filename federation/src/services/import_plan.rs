@@ -11,7 +11,7 @@ use super::model::{Export, Group, Port, Properties, Record, Route, State, groups
 use super::probe::{Health, Target};
 use super::projections::{ServiceSpec, Slice};
 use super::tiers::{self, Capacity, Tier};
-use super::{IMPORTS, SERVICES, import_name, name};
+use super::{IMPORTS, SERVICES, fallback_name, import_name, name};
 use crate::object;
 use crate::watcher::Key;
 
@@ -19,6 +19,7 @@ use crate::watcher::Key;
 pub(super) const MAX_PROBED: usize = 16;
 /// Ports of one endpoint that a probe tries.
 const MAX_PROBED_PORTS: usize = 3;
+const SOURCE_CLUSTER_LABEL: &str = "multicluster.kubernetes.io/source-cluster";
 
 #[derive(Debug)]
 pub(super) struct Observed<'a> {
@@ -38,17 +39,21 @@ pub(super) struct Observed<'a> {
 /// The remote endpoints to probe.
 pub(super) fn targets(record: &Record) -> Vec<Target> {
     let of_export = |export: &Export| -> Vec<Target> {
-        let all =
-            export.groups.iter().flat_map(|group| (0..group.endpoints.len()).filter_map(move |at| target(group, at)));
+        let all = export
+            .groups
+            .iter()
+            .flat_map(|group| (0..group.endpoints.len()).filter_map(move |at| target(export, group, at)));
         all.take(MAX_PROBED).collect()
     };
     record.exports.iter().flat_map(of_export).collect()
 }
 
-fn target(group: &Group, index: usize) -> Option<Target> {
-    let endpoint = group.endpoints.get(index).filter(|endpoint| endpoint.state == State::Ready)?;
-    let listens = group.ports.iter().any(|port| port.protocol == "TCP");
-    let ports = group.ports.iter().filter(|port| !listens || port.protocol == "TCP");
+fn target(export: &Export, group: &Group, index: usize) -> Option<Target> {
+    let endpoint = group.endpoints.get(index).filter(|endpoint| endpoint.state == State::Ready && !export.unprobed)?;
+    let has_tcp = group.ports.iter().any(|port| port.protocol == "TCP");
+    let ports = group.ports.iter().filter(|port| !has_tcp || port.protocol == "TCP");
+    // Peers find each other by a headless service's names before they listen.
+    let listens = has_tcp && !export.properties.headless;
     let ports: Vec<u16> = ports.map(|port| port.number).take(MAX_PROBED_PORTS).collect();
     (!ports.is_empty()).then_some(Target { address: endpoint.address, ports, listens })
 }
@@ -60,6 +65,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> Changes {
     let (Some(owner), Some(merged)) = (observed.object, merge(&observed.record.exports)) else {
         changes.remove(&SERVICES, derived);
         changes.slices(&derived_name, observed.slices, Vec::new());
+        changes.slices(&observed.key.1, observed.slices, Vec::new());
         changes.remove(&IMPORTS, observed.import);
         return changes;
     };
@@ -76,6 +82,7 @@ pub(super) fn plan(observed: &Observed<'_>) -> Changes {
     let sources: Vec<Source<'_>> =
         observed.record.exports.iter().map(|it| Source::new(it, &merged, observed, &existing)).collect();
     changes.slices(&derived_name, observed.slices, slices(&sources, &merged, owner));
+    changes.slices(&observed.key.1, observed.slices, fallback(&sources, &merged, owner));
 
     // A deleted Service gets its address back, unless the server refuses that.
     let former = observed.import.filter(|_| observed.refusal.is_none()).and_then(|it| it["spec"]["ips"][0].as_str());
@@ -143,7 +150,7 @@ impl<'a> Source<'a> {
             _ => (Tier::Anywhere, export.groups.clone()),
         };
         let probe = |group: &Group, at: usize| {
-            let target = target(group, at).filter(|_| export.route != Route::Local)?;
+            let target = target(export, group, at).filter(|_| export.route != Route::Local)?;
             Some((*observed.health.get(&target)?, target.address.to_string()))
         };
         let probes: Vec<Vec<_>> =
@@ -256,13 +263,30 @@ fn slices(sources: &[Source<'_>], merged: &Properties, owner: &Value) -> Vec<Val
                 let mut metadata = owned_metadata(&slice_name, owner);
                 metadata["labels"] = json!({
                     "multicluster.kubernetes.io/service-name": name(owner),
-                    "multicluster.kubernetes.io/source-cluster": cluster,
+                    SOURCE_CLUSTER_LABEL: cluster,
                 });
                 slices.push(changes::slice(metadata, &ports, &mut group.endpoints.iter().zip(rotation)));
             }
         }
     }
     slices
+}
+
+/// The slices that lead the ordinary Service to the other clusters, while it has no ready endpoint of its own.
+fn fallback(sources: &[Source<'_>], merged: &Properties, owner: &Value) -> Vec<Value> {
+    let Some(own) = sources.iter().find(|source| source.export.falls_back) else { return Vec::new() };
+    if own.up.iter().flatten().any(|up| *up) {
+        return Vec::new();
+    }
+    // A proxy matches the ports of a slice to those of the Service by name.
+    let ordinary = Properties { ports: own.export.properties.ports.clone(), ..merged.clone() };
+    let mut remote = slices(sources, &ordinary, owner);
+    remote.retain(|slice| slice["metadata"]["labels"][SOURCE_CLUSTER_LABEL] != *own.export.cluster);
+    for slice in &mut remote {
+        let renamed = name(slice).replacen(&import_name(name(owner)), &fallback_name(name(owner)), 1);
+        slice["metadata"] = owned_metadata(&renamed, owner);
+    }
+    remote
 }
 
 fn reachable(sources: &[Source<'_>], merged: &Properties) -> Condition {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::SLICE_SERVICE_LABEL;
 use super::projections::{ApiPort, Slice, SliceEndpoint};
+use super::{SERVICE_LABEL, SLICE_SERVICE_LABEL};
 
 /// The most endpoints that the API allows in one EndpointSlice.
 const MAX_GROUP: usize = 1000;
@@ -43,6 +44,12 @@ pub(super) struct Export {
     pub ready: usize,
     pub total: usize,
     pub groups: Vec<Group>,
+    /// Its endpoints are not to be probed.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub unprobed: bool,
+    /// Of the importing cluster's own export: its Service uses the others' endpoints while it has none.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub falls_back: bool,
 }
 
 /// How the importing cluster reaches an export.
@@ -133,7 +140,9 @@ pub(super) enum State {
 pub(super) fn groups_of(service: &str, slices: &[Slice]) -> Vec<Group> {
     let mut by_ports: BTreeMap<Vec<Port>, Vec<Endpoint>> = BTreeMap::new();
     let is_own = |slice: &&Slice| slice.metadata.labels.get(SLICE_SERVICE_LABEL).is_some_and(|name| name == service);
-    for slice in slices.iter().filter(is_own) {
+    // The endpoints that it falls back on belong to other clusters, and must not be offered back to them.
+    let is_derived = |slice: &Slice| slice.metadata.labels.contains_key(SERVICE_LABEL);
+    for slice in slices.iter().filter(is_own).filter(|slice| !is_derived(slice)) {
         let mut ports = Port::list(&slice.ports, |it| it.port);
         ports.sort();
         by_ports.entry(ports).or_default().extend(slice.endpoints.iter().filter_map(endpoint));

@@ -12,9 +12,10 @@ use serde_json::{Value, json};
 use super::changes::{Condition, named};
 use super::model::{Group, Port, Properties, groups_of};
 use super::projections::{ExportSpec, NodeSpec, NodeStatus, ServiceSpec, Slice};
-use super::{SPILL_OVER_ANNOTATION, SpillOver, gateway_name};
+use super::{PROBE_ANNOTATION, SPILL_OVER_ANNOTATION, SpillOver, gateway_name};
 use crate::client::Error;
 use crate::object::{self, Meta};
+use crate::placement::FALLBACK_ANNOTATION;
 
 /// On a Node: the address at which other clusters reach it, if that is neither its external nor its internal address.
 const ADDRESS_ANNOTATION: &str = "federation.quorate.io/address";
@@ -27,6 +28,8 @@ pub(super) struct Offer {
     pub properties: Properties,
     pub pods: Vec<Group>,
     pub has_selector: bool,
+    pub unprobed: bool,
+    pub falls_back: bool,
     /// The node ports that have been allocated, named as the Service's ports.
     pub node_ports: Vec<Port>,
     /// Settings of the export that are invalid, and were left out.
@@ -57,6 +60,10 @@ pub(super) fn offer(
         invalid.push(format!("Annotation {SPILL_OVER_ANNOTATION} is ignored: {error}."));
         spill_over_below = None;
     }
+    let probe = meta.annotation(PROBE_ANNOTATION);
+    if !matches!(probe, "" | "true" | "false") {
+        invalid.push(format!("Annotation {PROBE_ANNOTATION} is ignored: give \"true\" or \"false\", not {probe:?}."));
+    }
     let properties = Properties {
         headless: spec.cluster_ip == "None",
         ports: Port::list(&spec.ports, |it| it.port),
@@ -70,6 +77,8 @@ pub(super) fn offer(
     };
     let gateway: ServiceSpec = object::spec(named(services, &gateway_name(&meta.name)).unwrap_or(&Value::Null))?;
     Ok(Ok(Offer {
+        unprobed: probe == "false",
+        falls_back: Meta::of(service)?.annotation(FALLBACK_ANNOTATION) == "true",
         created: meta.creation_timestamp,
         properties,
         pods: groups_of(&meta.name, &Slice::all(slices)?),

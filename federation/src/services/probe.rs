@@ -31,7 +31,7 @@ pub(super) struct Target {
     pub address: Ipv4Addr,
     /// The endpoint is up if any of these accepts a connection. Never empty.
     pub ports: Vec<u16>,
-    /// False for a service without TCP ports, where a refused connection shows that the host is up.
+    /// False for a headless service and one without TCP ports, where a refused connection shows that the host is up.
     pub listens: bool,
 }
 

@@ -25,6 +25,7 @@ struct Member {
     number: u8,
     settings: Settings,
     export: Option<Value>,
+    annotations: Value,
     spec: Value,
     ready: u8,
     unready: u8,
@@ -36,7 +37,7 @@ impl Member {
         let mut ports = self.spec["ports"].clone();
         ports[0]["nodePort"] = json!(30000);
         let gateway = json!({ "metadata": { "name": gateway_name("web") }, "spec": { "ports": ports } });
-        let service = json!({ "metadata": { "name": "web" }, "spec": self.spec });
+        let service = json!({ "metadata": { "name": "web", "annotations": self.annotations }, "spec": self.spec });
         let count = if self.spec["clusterIP"] == "None" { 1 } else { 2 };
         [service, gateway].into_iter().take(count).map(Arc::new).collect()
     }
@@ -79,6 +80,7 @@ impl World {
             settings: Settings { region: region.to_owned(), ..Settings::default() },
             export: Some(json!({ "metadata": { "name": "web", "creationTimestamp": format!("2025-01-0{number}") } })),
             spec: json!({ "selector": { "app": "web" }, "ports": [{ "name": "http", "port": 80 }] }),
+            annotations: Value::Null,
             ready: 2,
             unready: 0,
             reached: true,
@@ -176,6 +178,48 @@ fn traffic_stays_near_and_spills_over_tier_by_tier() {
     assert_eq!(world.rotation("paris", &[]), ["http 192.0.2.2:30000"]);
     world.at("rome").ready = 0;
     assert_eq!(world.rotation("paris", &[]), ["http 192.0.2.3:30000"]);
+}
+
+#[test]
+fn a_divided_service_falls_back_under_its_own_name_only_while_it_has_no_ready_endpoint() {
+    let mut world = World::new();
+    let ordinary = |world: &World| -> Vec<Value> {
+        let is_ordinary = |slice: &Value| slice["metadata"]["labels"]["kubernetes.io/service-name"] == "web";
+        world.imported("paris", &[]).into_iter().filter(is_ordinary).collect()
+    };
+    (world.at("paris").ready, world.at("paris").unready) = (0, 1);
+    assert!(ordinary(&world).is_empty());
+    world.at("paris").annotations = json!({ crate::placement::FALLBACK_ANNOTATION: "true" });
+    let slices = ordinary(&world);
+    let ready = slices.iter().flat_map(|it| items(it, "/endpoints")).filter(|it| it["conditions"]["ready"] == true);
+    assert_eq!(ready.map(|it| text(it, "/addresses/0")).collect::<Vec<_>>(), ["192.0.2.2"], "the nearest tier");
+
+    let (member, slices) = (&world.0["paris"], slices.into_iter().map(Arc::new).collect::<Vec<_>>());
+    let offer = offer::offer(member.export.as_ref().unwrap(), &member.services(), &slices).unwrap().unwrap();
+    assert!(offer.pods.is_empty(), "they are not offered back");
+    world.at("paris").ready = 1;
+    assert!(ordinary(&world).is_empty());
+}
+
+#[test]
+fn an_export_can_refuse_probes() {
+    let mut world = World::new();
+    for (value, targets, reason) in [("false", 1, "Exported"), ("no", 2, "InvalidSetting")] {
+        world.at("rome").export.as_mut().unwrap()["metadata"]["annotations"] =
+            json!({ super::PROBE_ANNOTATION: value });
+        assert_eq!(import_plan::targets(&Record::of(Some(&world.record("paris"))).unwrap()).len(), targets);
+        assert_eq!(world.reasons("rome")[1], reason);
+    }
+}
+
+#[test]
+fn a_headless_peer_that_does_not_listen_keeps_its_name() {
+    let mut world = World::new();
+    for member in world.0.values_mut() {
+        (member.settings.network, member.spec["clusterIP"]) = ("flat".to_owned(), json!("None"));
+    }
+    let targets = import_plan::targets(&Record::of(Some(&world.record("paris"))).unwrap());
+    assert_eq!(targets.iter().map(|target| target.listens).collect::<Vec<_>>(), [false; 4]);
 }
 
 #[test]

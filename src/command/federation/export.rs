@@ -5,7 +5,7 @@ use clap::Args;
 use quorate_api::validate::dns1123_label;
 use quorate_env::Env;
 use quorate_federation::client::{Client, api_client, text};
-use quorate_federation::services::{EXPORTS, SERVICES, SPILL_OVER_ANNOTATION, SpillOver};
+use quorate_federation::services::{EXPORTS, PROBE_ANNOTATION, SERVICES, SPILL_OVER_ANNOTATION, SpillOver};
 use serde_json::{Value, json};
 
 use crate::command;
@@ -19,8 +19,11 @@ pub(crate) struct Export {
     /// Also use the next tier of clusters when fewer endpoints are ready: a share or a number [default: 70%].
     #[arg(long, value_name = "PERCENT%|COUNT", value_parser = threshold)]
     spill_over_below: Option<String>,
+    /// Keep other clusters from connecting to the endpoints to check them. A cluster that dies then stays in rotation.
+    #[arg(long)]
+    no_probes: bool,
     /// Stop exporting the Service.
-    #[arg(long, conflicts_with = "spill_over_below")]
+    #[arg(long, conflicts_with_all = ["spill_over_below", "no_probes"])]
     undo: bool,
     #[command(flatten)]
     client: commands::Client,
@@ -72,6 +75,9 @@ async fn export(rest: &Client, flags: &Export) -> anyhow::Result<Value> {
     });
     if let Some(threshold) = &flags.spill_over_below {
         export["metadata"]["annotations"] = json!({ SPILL_OVER_ANNOTATION: threshold });
+    }
+    if flags.no_probes {
+        export["metadata"]["annotations"][PROBE_ANNOTATION] = json!("false");
     }
     match rest.apply(&EXPORTS.path(namespace, name), "quorate-federation-export", &export).await {
         Err(error) if error.is_not_found() => {

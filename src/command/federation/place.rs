@@ -8,6 +8,7 @@ use clap::Args;
 use quorate_federation::client::{Client, Resource, items, text};
 use quorate_federation::cluster::CLUSTERS;
 use quorate_federation::placement::{PLACEMENTS, is_system_namespace};
+use quorate_federation::propagate::kinds::DEFINITIONS;
 use quorate_federation::propagate::preview::Preview;
 use serde_json::{Value, json};
 
@@ -71,6 +72,12 @@ pub(crate) struct Place {
     /// Whether the copies without data are deleted with the Placement [default: Delete].
     #[arg(long, value_name = "POLICY", value_parser = ["Delete", "Orphan"])]
     deletion_policy: Option<String>,
+    /// Send the cluster-scoped objects of the namespace's Helm releases to its clusters, such as roles and webhooks.
+    #[arg(long)]
+    allow_cluster_objects: bool,
+    /// Run these Jobs once in each cluster instead of dividing them, such as a hook that prepares its cluster.
+    #[arg(long, value_name = "JOB", value_delimiter = ',')]
+    run_in_each_cluster: Vec<String>,
     /// Print what would start, stop and be kept, and change nothing.
     #[arg(long)]
     dry_run: bool,
@@ -113,8 +120,17 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
             spec[field] = json!(value);
         }
     }
-    for (field, _) in [("adopt", flags.adopt), ("moveClaims", flags.move_claims)].iter().filter(|(_, set)| *set) {
+    let switches = [
+        ("adopt", flags.adopt),
+        ("moveClaims", flags.move_claims),
+        ("allowClusterObjects", flags.allow_cluster_objects),
+    ];
+    for (field, _) in switches.iter().filter(|(_, set)| *set) {
         spec[field] = json!(true);
+    }
+    if !flags.run_in_each_cluster.is_empty() {
+        spec["runInEachCluster"] =
+            flags.run_in_each_cluster.iter().map(|job| json!({"kind": "Job", "name": job})).collect();
     }
     if let Some(after) = flags.failover_after {
         let failback = if flags.automatic_failback { "Automatic" } else { "Manual" };
@@ -132,6 +148,30 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
         spec["atMostOne"]["leaseSeconds"] = json!(lease.as_secs());
     }
     Ok(spec)
+}
+
+/// Gives a new Placement the fields that place whole applications. An existing one keeps those that it has.
+async fn add_behaviour(hub: &Client, spec: &mut Value, old: Option<&Value>) -> anyhow::Result<()> {
+    let fields = [
+        ("ownedFields", json!("Written")),
+        ("dependents", json!("Follow")),
+        ("autoscaling", json!("Hub")),
+        ("lostWithoutNodes", json!(true)),
+        ("moveUnschedulableAfter", json!("2m")),
+    ];
+    // A hub of an earlier release would refuse them.
+    let definition = match hub.get(&DEFINITIONS.path("", "placements.federation.quorate.io")).await {
+        Err(error) if error.code() == Some(403) => None,
+        result => result?,
+    };
+    let schema = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties";
+    let declared = definition.as_ref().and_then(|definition| definition.pointer(schema));
+    for (field, default) in fields.into_iter().filter(|(field, _)| declared.is_none_or(|it| it.get(field).is_some())) {
+        if let Some(value) = old.map_or(Some(&default), |old| old["spec"].get(field)) {
+            spec[field] = value.clone();
+        }
+    }
+    Ok(())
 }
 
 fn period(duration: Duration) -> String {
@@ -159,18 +199,19 @@ async fn place(flags: &Place) -> anyhow::Result<()> {
         cluster(&hub, name).await?;
     }
     let path = PLACEMENTS.path(namespace, namespace);
+    let old = hub.get(&path).await?;
     let names_strategy = flags.at_most_one || flags.duplicate || flags.hashed || flags.divide_by_capacity;
-    if !names_strategy && flags.divide.is_none() {
+    if let Some(old) = old.as_ref().filter(|_| !names_strategy && flags.divide.is_none()) {
         // Falling back to the default would start the workloads in every cluster.
-        let old = hub.get(&path).await?.unwrap_or_default();
         ensure!(
-            old["spec"]["atMostOne"].is_null() && matches!(text(&old, "/spec/strategy"), "" | "Duplicate"),
+            old["spec"]["atMostOne"].is_null() && matches!(text(old, "/spec/strategy"), "" | "Duplicate"),
             "place replaces the flags given before: repeat them, or give --duplicate to copy {namespace} to every cluster"
         );
     }
+    let mut spec = spec(flags)?;
+    add_behaviour(&hub, &mut spec, old.as_ref()).await?;
     let object = json!({
-        "apiVersion": PLACEMENTS.api_version, "kind": PLACEMENTS.kind, "metadata": { "name": namespace },
-        "spec": spec(flags)?,
+        "apiVersion": PLACEMENTS.api_version, "kind": PLACEMENTS.kind, "metadata": { "name": namespace }, "spec": spec,
     });
     if flags.dry_run {
         return dry_run::print(&hub, Preview::place(&hub, MANAGER, &object).await?).await;

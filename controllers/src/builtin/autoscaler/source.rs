@@ -6,10 +6,12 @@ use jiff::Timestamp;
 use quorate_api::quantity::Quantity;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Clock;
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::executor::{escaped, object_path};
 use crate::kind::{Kind, ResourceType};
+use crate::objects::Pod;
 use crate::objects::autoscaling::{MetricSource, MetricSpec, ObjectRef};
 use crate::plan::Target;
 
@@ -46,6 +48,17 @@ pub(super) struct Sample {
 impl Source {
     pub(super) fn new(client: kube::Client, clock: Clock) -> Self {
         Self { client, clock }
+    }
+
+    /// The same for another cluster.
+    pub(super) fn through(&self, client: kube::Client) -> Self {
+        Self { client, clock: self.clock.clone() }
+    }
+
+    pub(super) async fn pods(&self, namespace: &str, selector: &str) -> Result<Vec<Pod>, String> {
+        let list =
+            self.get(&format!("/api/v1/namespaces/{namespace}/pods?labelSelector={}", escaped(selector))).await?;
+        items(&list["items"]).map(|pod| Pod::deserialize(pod).map_err(|error| error.to_string())).collect()
     }
 
     async fn get(&self, path: &str) -> Result<Value, String> {

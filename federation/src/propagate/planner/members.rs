@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use quorate_env::Scope;
+use quorate_env::clock::Instant;
 use serde_json::json;
 use tokio::sync::watch;
 
 use super::Planner;
 use crate::client::api_client;
 use crate::cluster::{CLUSTERS, COPIES_FINALIZER};
+use crate::members::capacity::Strain;
 use crate::members::timers::Timers;
 use crate::members::{Member, Reach};
 use crate::placement::fleet::{Candidate, Fleet, Health, STABLE_AFTER, brakes};
@@ -22,6 +24,9 @@ use crate::propagate::worker;
 pub(super) struct Peer {
     pub link: Arc<Link>,
     pub member: Member,
+    pub strain: Arc<Strain>,
+    /// When it last gained its first ready node, or lost its last.
+    nodes_changed: Instant,
     reachable: watch::Sender<bool>,
     complete: bool,
     is_read: bool,
@@ -67,7 +72,41 @@ fn health(member: &Member, timers: Timers, thresholds: &BTreeSet<Duration>) -> H
     }
 }
 
+/// The health of a cluster for the policies that count ready nodes. `lasted` is how long it has had some, or none.
+fn serving_health(health: Health, lacks_nodes: bool, lasted: Duration, thresholds: &BTreeSet<Duration>) -> Health {
+    let overdue = thresholds.range(..=lasted).next_back().copied().filter(|_| lacks_nodes);
+    match health {
+        Health::Lost(silent) => Health::Lost(silent.max(overdue)),
+        _ if overdue.is_some() => Health::Lost(overdue),
+        Health::Stable if !lacks_nodes && lasted >= STABLE_AFTER => Health::Stable,
+        _ => Health::Reachable,
+    }
+}
+
 impl Planner {
+    /// Returns whether a stored decision could change.
+    pub(super) fn update_fleets(&mut self, candidates: Vec<Candidate>, braking: bool) -> bool {
+        let counting =
+            self.policies.values().filter(|it| self.behaviours.get(&it.name).is_some_and(|it| it.lost_without_nodes));
+        let (thresholds, now) = (counting.filter_map(|policy| policy.spec.failover_after()).collect(), self.now());
+        let serving = candidates.iter().filter_map(|candidate| {
+            let peer = self.peers.get(&candidate.name)?;
+            let lasted = now.saturating_duration_since(peer.nodes_changed);
+            let health = serving_health(candidate.health, peer.member.cluster.lacks_ready_nodes(), lasted, &thresholds);
+            Some(Candidate { health, ..candidate.clone() })
+        });
+        let serving = Fleet::new(serving.collect(), braking);
+        self.serving_fleet.update(serving) | self.fleet.update(Fleet::new(candidates, braking))
+    }
+
+    /// Budgets follow the drains of nodes.
+    pub(super) fn follow_strain(&mut self, cluster: &str, strain: Arc<Strain>) {
+        let Some(peer) = self.peers.get_mut(cluster) else { return };
+        let changed = peer.strain.draining.symmetric_difference(&strain.draining);
+        self.dirty.reports.extend(changed.map(|namespace| namespace.as_str().into()));
+        peer.strain = strain;
+    }
+
     pub(super) fn read_members(&mut self) {
         let members = self.members.snapshot();
         let known = self.peers.len();
@@ -82,6 +121,7 @@ impl Planner {
         let mut changed = self.peers.len() != known || known != members.len();
         for (name, member) in members.iter() {
             changed |= self.follow_member(name, member);
+            self.follow_strain(name, self.members.strain(name));
         }
         let thresholds = self.policies.values().filter_map(|policy| policy.spec.failover_after()).collect();
         let staying = members.values().filter(|member| !member.cluster.is_leaving());
@@ -93,7 +133,7 @@ impl Planner {
             candidates.iter().filter(|candidate| !candidate.is_drained()).map(|candidate| &members[&candidate.name]);
         let counted: Vec<_> = counted.filter(|member| !member.cluster.status.cluster_id.is_empty()).collect();
         let lost: Vec<_> = counted.iter().filter_map(|member| self.members.timers(member).lost).collect();
-        if self.fleet.update(Fleet::new(candidates, brakes(&lost, counted.len()))) || changed {
+        if self.update_fleets(candidates, brakes(&lost, counted.len())) || changed {
             self.dirty_all_namespaces();
         }
     }
@@ -109,6 +149,9 @@ impl Planner {
         let is_read = peer.link.copies.lock().is_read();
         let old = std::mem::replace(&mut peer.member, member.clone());
         let was_complete = std::mem::replace(&mut peer.complete, complete);
+        if old.cluster.lacks_ready_nodes() != member.cluster.lacks_ready_nodes() {
+            peer.nodes_changed = self.members.now();
+        }
         if was_complete != complete || old.reach != member.reach {
             self.dirty.reports.extend(self.units.keys().cloned());
         }
@@ -128,7 +171,8 @@ impl Planner {
         let link = Arc::new(Link::new(name, &member.cluster.metadata.uid, rest, &self.hub));
         let ((reachable, receiver), scope) = (watch::channel(false), self.scope.child(name));
         scope.spawn_until_cancelled("propagate", worker::run(Arc::clone(&link), receiver));
-        Peer { link, member: member.clone(), reachable, complete: false, is_read: false, scope }
+        let (strain, nodes_changed) = (Arc::default(), self.now());
+        Peer { link, member: member.clone(), strain, nodes_changed, reachable, complete: false, is_read: false, scope }
     }
 
     /// Lets the deletion of a Cluster finish. A failure is retried at the next tick.

@@ -17,6 +17,8 @@ use crate::propagate::kinds::ObjectKey;
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN};
 
+const UNSCHEDULABLE: &str = "Unschedulable";
+
 impl Planner {
     pub(super) fn schedule(&mut self, namespace: &Arc<str>) {
         let covering = self.covering(namespace);
@@ -27,6 +29,7 @@ impl Planner {
         for policy in covering {
             let new = || Unit { name: decision::name(&policy.name, namespace).into(), ..Unit::default() };
             let unit = units.entry(policy.name.clone()).or_insert_with(new);
+            unit.behaviour = self.behaviours.get(&policy.name).cloned().unwrap_or_default();
             unit.policy = Some(policy);
         }
         for (name, unit) in units.iter_mut() {
@@ -52,13 +55,14 @@ impl Planner {
             let rest = self.hub.rest.clone();
             let Some(unit) = self.unit(namespace, &name) else { continue };
             unit.notes = notes;
+            let is_limited = !std::mem::take(&mut unit.proposed_limits).is_empty();
             if unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished() {
                 continue;
             }
             (unit.writing, unit.missing) = (true, false);
             // The first decisions of a ClusterPlacement can number thousands, and say nothing that its status does not.
             let moved = unit.decision.as_ref().map_or(!name.namespace.is_empty(), |old| old.clusters != next.clusters);
-            let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved));
+            let write = store(rest, Arc::clone(&unit.name), next, policy.filter(|_| moved || is_limited));
             self.outbox.push(Slot::Decision(Arc::clone(namespace), name), write.boxed());
         }
     }
@@ -82,12 +86,24 @@ impl Planner {
             let from = self.policies.range(PolicyName { namespace: scope.clone(), name: String::new() }..);
             from.take_while(move |(name, _)| name.namespace == scope).map(|(_, policy)| policy)
         };
-        let candidates = of(String::new()).chain(of(namespace.to_owned()).filter(|_| !namespace.is_empty()));
+        let mut candidates: Vec<_> = of(String::new()).collect();
+        if namespace.is_empty() {
+            candidates = self.policies.values().collect();
+        } else {
+            candidates.extend(of(namespace.to_owned()));
+        }
+        let follows_releases = |policy: &Policy| {
+            let is_placing = policy.name.namespace.is_empty()
+                || self.store.get(&ObjectKey::of_namespace(&policy.name.namespace)).is_some();
+            namespace.is_empty()
+                && is_placing
+                && self.behaviours.get(&policy.name).is_some_and(|it| it.allow_cluster_objects)
+        };
         let covers = |policy: &&Arc<Policy>| match policy.invalid {
             Some(_) => self.units.get(namespace).is_some_and(|units| units.contains_key(&policy.name)),
-            None => policy.covers(object.as_ref().map(|stored| &stored.template.body)),
+            None => follows_releases(policy) || policy.covers(object.as_ref().map(|stored| &stored.template.body)),
         };
-        candidates.filter(covers).cloned().collect()
+        candidates.into_iter().filter(covers).cloned().collect()
     }
 
     fn next_decision(&self, namespace: &str, unit: &Unit) -> Option<(Record, Vec<Note>)> {
@@ -99,11 +115,10 @@ impl Planner {
             Some(policy) if policy.invalid.is_some() => {
                 return Some((Record { orphan: unit.orphans, ..unit.decision.clone()? }, unit.notes.clone()));
             }
-            Some(policy) => {
-                let (stateful, owners) = self.find_data(namespace, unit);
-                let (record, notes) = previous.advance(policy, &self.fleet, &stateful);
-                (Record { owners, ..record }, notes)
+            Some(policy) if namespace.is_empty() && unit.follows_releases() => {
+                (self.mirror_clusters(policy, previous), Vec::new())
             }
+            Some(policy) => self.advance(policy, previous, unit),
         };
         record.orphan = unit.orphans;
         record.moving =
@@ -131,6 +146,31 @@ impl Planner {
         Some((record, notes))
     }
 
+    fn advance(&self, policy: &Policy, previous: &Record, unit: &Unit) -> (Record, Vec<Note>) {
+        let (namespace, behaviour) = (&previous.namespace, &unit.behaviour);
+        let (stateful, owners) = self.find_data(namespace, unit);
+        let counts_nodes =
+            behaviour.lost_without_nodes && policy.spec.failover_after().is_some() && !namespace.is_empty();
+        // If no cluster has nodes, the copies wait for them in the members.
+        let serving = counts_nodes.then(|| previous.advance(policy, &self.serving_fleet, &stateful));
+        let serving = serving.filter(|(_, notes)| notes.iter().all(|note| note.reason != "NoCluster"));
+        let (mut record, notes) = serving.unwrap_or_else(|| previous.advance(policy, &self.fleet, &stateful));
+        record.owners = owners;
+        if record.divided && behaviour.has_dependents_follow() {
+            record.assign_ordinal_blocks();
+        }
+        if !unit.proposed_limits.is_empty() && record.clusters == previous.clusters {
+            record.limits.extend(unit.proposed_limits.clone());
+            UNSCHEDULABLE.clone_into(&mut record.decision.reason);
+        }
+        record.limits.retain(|object, _| {
+            let (kind, name) = object.split_once('/').unwrap_or_default();
+            let exists = self.store.get(&ObjectKey::new(&kind.into(), namespace, name)).is_some();
+            exists && behaviour.move_unschedulable_after().is_some()
+        });
+        (record, notes)
+    }
+
     pub(super) fn decision_written(&mut self, namespace: Arc<str>, policy: &PolicyName, written: Written) {
         let now = self.now();
         let Some(unit) = self.unit(&namespace, policy) else { return };
@@ -143,6 +183,8 @@ impl Planner {
         } else {
             (unit.decision, unit.reported) = (None, false);
         }
+        let is_followed = unit.behaviour.allow_cluster_objects;
+        self.dirty.namespaces.extend(is_followed.then(|| "".into()));
         self.dirty.namespaces.insert(namespace);
     }
 }
@@ -168,6 +210,9 @@ async fn store(rest: Client, name: Arc<str>, decision: Record, announce: Option<
     if let Some(policy) = announce.filter(|_| !decision.clusters.is_empty()) {
         let clusters = listed(decision.clusters.iter().map(|assignment| &assignment.name), ", ");
         let message = match decision.namespace.as_str() {
+            _ if decision.reason == UNSCHEDULABLE => {
+                format!("unschedulable replicas of {} move to other clusters", listed(decision.limits.keys(), ", "))
+            }
             "" => format!("cluster-scoped objects are placed in {clusters}"),
             namespace => format!("namespace {namespace} is placed in {clusters}"),
         };

@@ -14,9 +14,9 @@ use crate::placement::DECISIONS;
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::PolicyName;
 use crate::propagate::FIELD_MANAGER;
-use crate::propagate::kinds::{ObjectKey, within};
+use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Kept, Surplus, Want};
-use crate::propagate::merge::{merge, summary_replica_set};
+use crate::propagate::merge::{drop_unused_claims, limit_to_existing, merge, summary_replica_set};
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::report::{self, Report, Site, State};
 use crate::propagate::template::Template;
@@ -36,6 +36,8 @@ impl Planner {
                 self.dirty.reports.extend(self.units.keys().filter(|_| is_wide).cloned());
                 self.dirty.namespaces.insert(Arc::clone(&namespace));
             }
+            self.replan_dependents(&namespace);
+            self.replan_releases(&namespace);
             let names: Vec<_> =
                 self.units.get(&namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
             for name in names {
@@ -50,9 +52,11 @@ impl Planner {
     fn merge_status(&mut self, key: ObjectKey) {
         let Some(stored) = self.store.get(&key).filter(|stored| stored.template.kind.merges_status) else { return };
         let template = stored.template;
-        if self.claimants(&template).first().is_some_and(|unit| unit.settled().is_none()) {
+        let winner = self.claimants(&template).first().copied();
+        if winner.is_some_and(|unit| unit.settled().is_none()) {
             return;
         }
+        let dividing = winner.filter(|unit| unit.decision.as_ref().is_some_and(|record| record.divided));
         let status = {
             let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
             let (mut parts, mut unplaced) = (Vec::new(), 0);
@@ -65,7 +69,14 @@ impl Planner {
                 unplaced = target.unplaced;
                 parts.push(part);
             }
-            merge(&template, &stored.status, &parts, unplaced.into())
+            if dividing.is_some() && &*key.kind == kinds::CLAIM {
+                drop_unused_claims(&mut parts);
+            }
+            let mut status = merge(&template, &stored.status, &parts, unplaced.into());
+            if dividing.is_some_and(|unit| unit.behaviour.has_dependents_follow()) {
+                limit_to_existing(&mut status, &parts);
+            }
+            status
         };
         if is_same(&status, &stored.status) {
             return;
@@ -136,6 +147,10 @@ impl Planner {
             report.notes.extend(self.unenforceable(namespace, unit));
         }
         report.notes.extend(self.kept_running(namespace, unit, decision.lease_seconds.is_some()));
+        if unit.settled().is_some() {
+            report.notes.extend(self.unplaced_release_objects(namespace));
+            report.notes.extend(self.services_without_endpoints(namespace, unit));
+        }
         report.truncate();
         report
     }
@@ -223,7 +238,7 @@ impl Planner {
         let (Some(policy), Some(object)) = (self.policies.get(&name), self.policy_object(&name)) else { return };
         let namespaces: Vec<_> = match name.namespace.as_str() {
             "" => self.units.iter().collect(),
-            namespace => self.units.get_key_value(namespace).into_iter().collect(),
+            namespace => [namespace, ""].into_iter().filter_map(|it| self.units.get_key_value(it)).collect(),
         };
         let reports =
             namespaces.into_iter().filter_map(|(namespace, units)| Some((&**namespace, &units.get(&name)?.report)));

@@ -7,10 +7,12 @@ use super::leftover::Subject;
 use super::{Planner, Unit};
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
+use crate::propagate::defaults::Defaulted;
 use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey, within};
-use crate::propagate::link::{Otherwise, Step, Want};
-use crate::propagate::render::Target;
+use crate::propagate::link::{Kept, Otherwise, Step, Want};
+use crate::propagate::render::{Adaptation, Target};
+use crate::propagate::shares;
 use crate::propagate::template::Template;
 
 impl Unit {
@@ -33,6 +35,7 @@ fn dependency(template: &Arc<Template>, decision: &Arc<str>, adopt: bool) -> Tar
         adopt,
         at_most_one: false,
         dependency: true,
+        adaptation: Adaptation::default(),
     }
 }
 
@@ -51,7 +54,19 @@ impl Planner {
 
     /// The units whose policies claim the object, the winner first.
     pub(super) fn claimants(&self, template: &Template) -> Vec<&Unit> {
-        let claims = |unit: &&Unit| unit.policy.as_ref().is_some_and(|policy| policy.claims(&template.body));
+        if self.scaled_on_hub(template).is_some() {
+            return Vec::new();
+        }
+        let release = self.release_of(template);
+        let claims = |unit: &&Unit| match &unit.policy {
+            None => false,
+            Some(policy) if template.key.namespace.is_empty() && unit.follows_releases() => {
+                release.as_ref().is_some_and(|namespace| self.unit_of_release(namespace, policy).is_some())
+            }
+            Some(policy) => {
+                policy.claims(&template.body) && (policy.invalid.is_some() || unit.behaviour.copies(&template.body))
+            }
+        };
         let mut units: Vec<_> = self.units_of(&template.key.namespace).filter(claims).collect();
         units.sort_by_cached_key(|unit| {
             let decided = unit.decision.as_ref().filter(|decision| !decision.retired).map(|decision| decision.since);
@@ -63,7 +78,7 @@ impl Planner {
     pub(super) fn plan_object(&mut self, key: &ObjectKey) {
         // Read on both sides of the template, which the watch may withhold or release at any moment.
         let was_withheld = self.store.is_withheld(key);
-        let template = self.store.get(key).map(|stored| stored.template);
+        let (template, defaulted) = self.store.get(key).map(|stored| (stored.template, stored.defaulted)).unzip();
         let withheld = template.is_none() && (was_withheld || self.store.is_withheld(key));
         if let Some(template) = &template {
             self.notice_takeover(template);
@@ -77,12 +92,16 @@ impl Planner {
         let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
         let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
         let held = is_new || winner.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
-        let mut targets = template.as_ref().map(|template| self.targets(template, winner)).unwrap_or_default();
+        let defaulted =
+            defaulted.filter(|_| winner.is_some_and(|unit| unit.behaviour.omits_defaults())).unwrap_or_default();
+        let mut targets = template.as_ref().map(|it| self.targets(it, &defaulted, winner)).unwrap_or_default();
         let placed: Vec<_> =
             targets.iter().map(|(name, target)| (name.clone(), Arc::clone(&target.decision))).collect();
         let is_custom = self.hub.catalog.borrow().get(&key.kind).is_some_and(|kind| kind.definition.is_some());
         let exists = template.is_some() || withheld;
         let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
+        let follower = winner.filter(|unit| key.namespace.is_empty() && unit.follows_releases());
+        let release = follower.zip(template.as_ref().and_then(|template| self.release_of(template)));
         let mut concerns_neighbours = false;
         for (name, peer) in &self.peers {
             let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
@@ -90,28 +109,20 @@ impl Planner {
                 let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
                 link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
             } else if !held {
-                let leftover: Otherwise<'_> = &|copy, neighbours| self.leftover(&subject, copy, neighbours);
+                let is_needed = release.as_ref().is_some_and(|(_, namespace)| peer.may_run(namespace));
+                let leftover: Otherwise<'_> = &|copy, neighbours| match self.leftover(&subject, copy, neighbours) {
+                    Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
+                    want => want,
+                };
                 concerns_neighbours |= link.want(key, targets.remove(name), is_reachable, leftover);
             }
         }
 
         let policies: Vec<_> = claimants.iter().filter_map(|unit| unit.policy.clone()).collect();
-        self.conflicts.remove(key);
-        if let [first, others @ ..] = &policies[..] {
-            let tied = others.iter().filter(|other| other.spec.priority == first.spec.priority);
-            let losers: Vec<_> = tied.map(|other| other.name.clone()).collect();
-            if !losers.is_empty() {
-                self.conflicts.insert(key.clone(), (first.name.clone(), losers));
-            }
-        }
+        self.note_conflict(key, &policies);
+        self.index_release(key, template.as_deref(), !policies.is_empty());
         if let Some(definition) = template.as_ref().and_then(|template| template.kind.definition.as_ref()) {
-            let needed = self.needed.entry(Arc::clone(definition)).or_default();
-            for (cluster, decision) in placed {
-                needed.entry(cluster).or_insert_with(|| {
-                    self.dirty.objects.insert(ObjectKey::new(&kinds::DEFINITION.into(), "", definition));
-                    decision
-                });
-            }
+            self.need(definition, placed);
         }
         let lists = |unit: &Unit| {
             let record = unit.settled().filter(|_| !unit.writing).map(|(_, record)| record);
@@ -123,6 +134,29 @@ impl Planner {
         // In this round, before a move can end and take them away.
         if concerns_neighbours {
             self.dirty_objects_of(&key.namespace);
+        }
+    }
+
+    /// `policies` claim the object, the winner first.
+    fn note_conflict(&mut self, key: &ObjectKey, policies: &[Arc<Policy>]) {
+        self.conflicts.remove(key);
+        if let [first, others @ ..] = policies {
+            let tied = others.iter().filter(|other| other.spec.priority == first.spec.priority);
+            let losers: Vec<_> = tied.map(|other| other.name.clone()).collect();
+            if !losers.is_empty() {
+                self.conflicts.insert(key.clone(), (first.name.clone(), losers));
+            }
+        }
+    }
+
+    /// Sends a definition to these clusters, each on behalf of a decision.
+    pub(super) fn need(&mut self, definition: &Arc<str>, clusters: Vec<(String, Arc<str>)>) {
+        let needed = self.needed.entry(Arc::clone(definition)).or_default();
+        for (cluster, decision) in clusters {
+            needed.entry(cluster).or_insert_with(|| {
+                self.dirty.objects.insert(ObjectKey::new(&kinds::DEFINITION.into(), "", definition));
+                decision
+            });
         }
     }
 
@@ -143,7 +177,12 @@ impl Planner {
         }
     }
 
-    fn targets(&self, template: &Arc<Template>, winner: Option<&Unit>) -> BTreeMap<String, Target> {
+    fn targets(
+        &self,
+        template: &Arc<Template>,
+        defaulted: &Defaulted,
+        winner: Option<&Unit>,
+    ) -> BTreeMap<String, Target> {
         let key = &template.key;
         let mut targets = BTreeMap::new();
         if key.is_namespace() {
@@ -161,11 +200,18 @@ impl Planner {
         let Some((unit, (policy, decision))) = winner.and_then(|unit| Some((unit, unit.settled()?))) else {
             return targets;
         };
-        let shares = template.shares(decision);
+        let mut shares = shares::of(template, decision, &unit.behaviour);
+        if let Some(namespace) = self.release_of(template).filter(|_| unit.follows_releases()) {
+            let record = self.unit_of_release(&namespace, policy).and_then(|unit| unit.decision.as_ref());
+            shares.retain(|(cluster, _)| record.is_some_and(|record| record.involved().contains(cluster)));
+        }
+        let adaptations =
+            self.follow_workloads(template, unit, &shares.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+        let webhooks = self.webhooks_for(template);
         let placed = shares.iter().filter_map(|(_, replicas)| *replicas).fold(0, u32::saturating_add);
         let rules = policy.spec.overrides.iter().enumerate().filter(|(_, rule)| rule.target.matches(&template.body));
         let rules: Vec<_> = rules.collect();
-        for (name, replicas) in shares {
+        for ((name, replicas), adaptation) in shares.into_iter().zip(adaptations) {
             let Some(peer) = self.peers.get(name) else { continue };
             let rules =
                 rules.iter().filter(|(_, rule)| rule.clusters.matches(name, &peer.member.cluster.metadata.labels));
@@ -182,6 +228,7 @@ impl Planner {
                 adopt: policy.spec.adopt || key.is_default_account(),
                 at_most_one: decision.lease_seconds.is_some(),
                 dependency: false,
+                adaptation: Adaptation { defaulted: Arc::clone(defaulted), webhooks: webhooks.clone(), ..adaptation },
             };
             targets.insert(name.to_owned(), target);
         }

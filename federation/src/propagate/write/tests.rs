@@ -36,6 +36,7 @@ async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
         adopt: false,
         at_most_one: false,
         dependency: false,
+        adaptation: render::Adaptation::default(),
     };
     let mut copy = render::render("hub", &target).unwrap();
     copy["data"]["a"] = json!("new");

@@ -12,9 +12,10 @@ use tokio_util::sync::CancellationToken;
 use super::server::Server;
 use crate::client::{items, text};
 use crate::cluster::Cluster;
+use crate::members::capacity::Strain;
 use crate::members::{Member, Reach};
 use crate::placement::decision;
-use crate::placement::fleet::{Candidate, Fleet, Health};
+use crate::placement::fleet::{Candidate, Health};
 use crate::placement::policy::PolicyName;
 use crate::propagate::planner::{Planner, TICK};
 
@@ -24,6 +25,9 @@ pub(super) struct Lab {
     pub us: Server,
     /// The members that the hub cannot reach.
     pub lost: BTreeSet<&'static str>,
+    /// Fields of the Clusters' status, by name.
+    pub statuses: Value,
+    pub strains: BTreeMap<&'static str, Arc<Strain>>,
     /// Part of the UID of each Cluster.
     joins: u32,
     leader: Option<Planner>,
@@ -42,7 +46,8 @@ impl Lab {
         });
         let status = json!({"conditions": [{"type": "Established", "status": "True"}]});
         hub.patch("customresourcedefinitions", "", "databases.example.com", &json!({"spec": spec, "status": status}));
-        Self { hub, eu: Server::default(), us: Server::default(), lost: BTreeSet::new(), joins: 0, leader: None }
+        let (eu, us, statuses, strains) = (Server::default(), Server::default(), json!({}), BTreeMap::new());
+        Self { hub, eu, us, lost: BTreeSet::new(), statuses, strains, joins: 0, leader: None }
     }
 
     /// Ends the leader's term. The next one starts when time next passes.
@@ -70,7 +75,8 @@ impl Lab {
         for (name, server) in [("eu", &self.eu), ("us", &self.us)] {
             let (rest, is_lost) = (server.rest(), self.lost.contains(name));
             let metadata = json!({"name": name, "uid": format!("{name}-{}", self.joins)});
-            let cluster = json!({"metadata": metadata, "status": {"clusterID": name}});
+            let mut cluster = json!({"metadata": metadata, "status": self.statuses[name]});
+            cluster["status"]["clusterID"] = json!(name);
             let member = Member {
                 cluster: Arc::new(Cluster::deserialize(&cluster).unwrap()),
                 since: rest.env().clock.now(),
@@ -82,8 +88,9 @@ impl Lab {
             let health = if is_lost { Health::Lost(Some(Duration::MAX)) } else { Health::Reachable };
             candidates.push(Candidate::new(&member.cluster, health));
             planner.follow_member(name, &member);
+            planner.follow_strain(name, self.strains.get(name).cloned().unwrap_or_default());
         }
-        if planner.fleet.update(Fleet::new(candidates, false)) {
+        if planner.update_fleets(candidates, false) {
             planner.dirty_all_namespaces();
         }
     }
@@ -98,6 +105,7 @@ impl Lab {
         while clock.now() < end {
             self.show_members(&mut planner);
             planner.check_moves();
+            planner.check_unschedulable();
             planner.plan();
             planner.tend(true);
             planner.write_statuses();
@@ -127,7 +135,13 @@ impl Lab {
         [&self.eu, &self.us].map(|it| Some(it.get(plural, "shop", name)?["spec"]["replicas"].as_u64().unwrap_or(1)))
     }
 
-    fn report(&self, placement: &str) -> Value {
+    /// The clusters that the hub's own autoscaler of this name measures, and whether each can be read.
+    pub(super) fn autoscaled(&self, name: &str) -> Option<Vec<(String, bool)>> {
+        let clusters = self.leader.as_ref()?.autoscaled.clusters("shop", name)?;
+        Some(clusters.into_iter().map(|(cluster, client)| (cluster, client.is_some())).collect())
+    }
+
+    pub(super) fn report(&self, placement: &str) -> Value {
         let name = decision::name(&PolicyName { namespace: "shop".into(), name: placement.into() }, "shop");
         self.hub.get("placementdecisions", "", &name).unwrap_or_default()["status"].clone()
     }

@@ -1,0 +1,79 @@
+//! The fields of a Placement that make it place an application rather than single objects.
+//!
+//! Each is off when it is absent, so a Placement that an earlier release stored keeps its meaning.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::policy::{Filter, Period};
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Behaviour {
+    owned_fields: OwnedFields,
+    dependents: Dependents,
+    autoscaling: Autoscaling,
+    pub lost_without_nodes: bool,
+    move_unschedulable_after: Option<Period>,
+    pub allow_cluster_objects: bool,
+    run_in_each_cluster: Vec<Filter>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+enum OwnedFields {
+    #[default]
+    All,
+    Written,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+enum Dependents {
+    #[default]
+    Copy,
+    Follow,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
+enum Autoscaling {
+    #[default]
+    Members,
+    Hub,
+}
+
+impl Behaviour {
+    /// A spec that does not decode makes its policy invalid, which then changes nothing.
+    pub(crate) fn of(policy: &Value) -> Self {
+        Self::deserialize(&policy["spec"]).unwrap_or_default()
+    }
+
+    pub(crate) fn omits_defaults(&self) -> bool {
+        self.owned_fields == OwnedFields::Written
+    }
+
+    pub(crate) fn has_dependents_follow(&self) -> bool {
+        self.dependents == Dependents::Follow
+    }
+
+    pub(crate) fn autoscales_on_hub(&self) -> bool {
+        self.autoscaling == Autoscaling::Hub
+    }
+
+    pub(crate) fn move_unschedulable_after(&self) -> Option<Duration> {
+        self.move_unschedulable_after.map(|after| after.0)
+    }
+
+    pub(crate) fn runs_in_each_cluster(&self, object: &Value) -> bool {
+        self.run_in_each_cluster.iter().any(|filter| filter.matches(object))
+    }
+
+    /// Whether an object that the policy selects gets copies. A token Secret makes each member issue a credential.
+    pub(crate) fn copies(&self, object: &Value) -> bool {
+        self.has_dependents_follow() || !is_token_secret(object)
+    }
+}
+
+pub(crate) fn is_token_secret(object: &Value) -> bool {
+    object["kind"] == "Secret" && object["type"] == "kubernetes.io/service-account-token"
+}

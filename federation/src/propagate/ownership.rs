@@ -1,0 +1,99 @@
+//! Reads a field manager's `fieldsV1`, to tell a member's admission from its clients.
+//!
+//! A client that changes or removes a field takes it from its manager. Admission does not, so a field that the hub still
+//! owns and that differs from what it sent was changed by admission.
+
+use serde_json::Value;
+
+use super::render::contains_field;
+
+/// The key fields of a `k:{...}` entry.
+fn key_of(entry: &str) -> Option<serde_json::Map<String, Value>> {
+    serde_json::from_str(entry.strip_prefix("k:")?).ok()
+}
+
+fn has_key(item: &Value, key: &serde_json::Map<String, Value>) -> bool {
+    key.iter().all(|(name, value)| item[name] == *value)
+}
+
+/// The key and the fields of an item of an associative list.
+fn find_item<'a>(fields: &'a Value, item: &Value) -> Option<(serde_json::Map<String, Value>, &'a Value)> {
+    let mut entries = fields.as_object()?.iter().filter_map(|(entry, fields)| Some((key_of(entry)?, fields)));
+    entries.find(|(key, _)| has_key(item, key))
+}
+
+/// Whether `fields` has the field of `object` at a JSON pointer without escapes.
+pub(super) fn owns(mut fields: &Value, mut object: &Value, pointer: &str) -> bool {
+    for step in pointer.split('/').skip(1) {
+        if let Some(item) = step.parse::<usize>().ok().and_then(|index| object.get(index)) {
+            let Some((_, inner)) = find_item(fields, item) else { return false };
+            (fields, object) = (inner, item);
+        } else {
+            (fields, object) = (&fields[format!("f:{step}")], &object[step]);
+        }
+    }
+    fields.is_object()
+}
+
+/// Takes over into `sent` what admission has changed in `live`. Returns whether no client has changed anything.
+/// `name` is the field's name in its parent, and `fields` is what the sender owns of it.
+pub(super) fn accept_admission(name: &str, sent: &mut Value, live: &Value, fields: &Value) -> bool {
+    let is_empty = sent.as_object().is_some_and(|it| it.is_empty()) || sent.as_array().is_some_and(Vec::is_empty);
+    if contains_field(name, live, sent) || is_empty && live.is_null() {
+        return true;
+    }
+    let Some(entries) = fields.as_object() else { return false };
+    if entries.is_empty() && !is_empty {
+        sent.clone_from(live);
+        return true;
+    }
+    let mut is_intact = true;
+    match sent {
+        Value::Object(children) => children.retain(|name, child| {
+            is_intact &= accept_admission(name, child, &live[name], &fields[format!("f:{name}")]);
+            !child.is_null()
+        }),
+        Value::Array(items) => items.retain_mut(|item| {
+            let Some((key, inner)) = find_item(fields, item) else {
+                is_intact &= entries.contains_key(&format!("v:{item}"));
+                return true;
+            };
+            let Some(own) = live.as_array().and_then(|all| all.iter().find(|it| has_key(it, &key))) else {
+                return false;
+            };
+            is_intact &= accept_admission("", item, own, inner);
+            true
+        }),
+        _ => is_intact = false,
+    }
+    is_intact
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn accepted(live: &Value, fields: &Value) -> (bool, Value) {
+        let mut sent = json!({"nodeSelector": {"disk": "ssd"}, "containers": [{"name": "web", "image": "web:1"}]});
+        (accept_admission("", &mut sent, live, fields), sent)
+    }
+
+    #[test]
+    fn a_changed_field_is_admissions_while_the_sender_owns_it_and_drift_once_it_does_not() {
+        let web = r#"k:{"name":"web"}"#;
+        let mut fields = json!({"f:nodeSelector": {}, "f:containers": {web: {".": {}, "f:name": {}, "f:image": {}}}});
+        let mirrored = json!({"name": "web", "image": "mirror.example/web:1"});
+        let live = json!({"nodeSelector": {"disk": "ssd", "pool": "a"}, "containers": [{"name": "proxy"}, mirrored]});
+        let expected = json!({"nodeSelector": live["nodeSelector"], "containers": [mirrored]});
+        assert_eq!(accepted(&live, &fields), (true, expected));
+
+        fields["f:containers"][web] = json!({".": {}, "f:name": {}});
+        let (is_intact, sent) = accepted(&live, &fields);
+        assert_eq!((is_intact, &sent["containers"][0]["image"]), (false, &json!("web:1")));
+        for fields in [json!({"f:nodeSelector": {}}), json!({"f:containers": {web: {"f:image": {}}}}), Value::Null] {
+            assert!(!accepted(&live, &fields).0, "{fields}");
+        }
+    }
+}

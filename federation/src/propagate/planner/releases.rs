@@ -1,0 +1,152 @@
+//! Lets the cluster-scoped objects of a Helm release follow its namespace, where a policy allows that.
+//!
+//! Such a policy has a second unit, for the namespace "", whose decision mirrors the clusters of its others. Only those
+//! who may write cluster-scoped objects on the hub can make one part of a release.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::members::Peer;
+use super::{Planner, Unit};
+use crate::client::{items, text};
+use crate::placement::decide::{Note, listed};
+use crate::placement::decision::{Assignment, Decision};
+use crate::placement::policy::Policy;
+use crate::placement::record::Record;
+use crate::propagate::kinds::{self, ObjectKey, within};
+use crate::propagate::template::Template;
+
+const HOOK: &str = "helm.sh/hook";
+const ROLE: &str = "role.rbac.authorization.k8s.io";
+const CLUSTER_ROLE: &str = "clusterrole.rbac.authorization.k8s.io";
+const CLUSTER_ROLE_BINDING: &str = "clusterrolebinding.rbac.authorization.k8s.io";
+
+/// A cluster-scoped object of a release.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Released {
+    namespace: Arc<str>,
+    is_placed: bool,
+}
+
+fn annotation<'a>(template: &'a Template, name: &str) -> Option<&'a str> {
+    template.body["metadata"]["annotations"][name].as_str()
+}
+
+/// Helm does not mark hooks with their release. A hook's binding belongs to the one namespace of its subjects.
+fn namespace_of_hook(binding: &Template) -> Option<&str> {
+    annotation(binding, HOOK).filter(|_| &*binding.kind.id == CLUSTER_ROLE_BINDING)?;
+    let namespaces: BTreeSet<_> = items(&binding.body, "/subjects").iter().map(|it| text(it, "/namespace")).collect();
+    namespaces.first().copied().filter(|namespace| namespaces.len() == 1 && !namespace.is_empty())
+}
+
+impl Unit {
+    /// For a unit of the namespace "": whether it places the objects of releases, rather than those that its policy lists.
+    pub(super) fn follows_releases(&self) -> bool {
+        self.behaviour.allow_cluster_objects || self.policy.as_ref().is_some_and(|it| !it.name.namespace.is_empty())
+    }
+}
+
+impl Peer {
+    /// Whether a workload of the namespace may still run here.
+    pub(super) fn may_run(&self, namespace: &str) -> bool {
+        let copies = self.link.copies.lock();
+        let mut workloads = within(&copies.entries, namespace).filter(|(key, _)| kinds::pod_spec(&key.kind).is_some());
+        !copies.is_read() || workloads.any(|(_, entry)| entry.copy.as_ref().is_some_and(|copy| !copy.marks.was_stopped))
+    }
+}
+
+impl Planner {
+    /// The namespace of the release that a cluster-scoped object belongs to.
+    pub(super) fn release_of(&self, template: &Template) -> Option<Arc<str>> {
+        if !template.key.namespace.is_empty() {
+            return None;
+        }
+        if let Some(namespace) = template.release_namespace().or_else(|| namespace_of_hook(template)) {
+            return Some(namespace.into()).filter(|_| !namespace.is_empty());
+        }
+        annotation(template, HOOK).filter(|_| &*template.kind.id == CLUSTER_ROLE)?;
+        let bindings = self.store.templates_of("", CLUSTER_ROLE_BINDING);
+        let mut own = bindings.iter().filter(|binding| binding.body["roleRef"]["name"] == *template.key.name);
+        own.find_map(|binding| namespace_of_hook(binding)).map(Arc::from)
+    }
+
+    /// The unit in which a policy places a release's namespace.
+    pub(super) fn unit_of_release(&self, namespace: &str, policy: &Policy) -> Option<&Unit> {
+        self.units.get(namespace)?.get(&policy.name).filter(|unit| unit.policy.is_some())
+    }
+
+    pub(super) fn mirror_clusters(&self, policy: &Policy, previous: &Record) -> Record {
+        let units = self.units.iter().filter(|(namespace, _)| !namespace.is_empty());
+        let records = units.filter_map(|(_, units)| units.get(&policy.name)?.decision.as_ref());
+        let names: BTreeSet<&str> = records.flat_map(|record| record.involved()).collect();
+        let assign = |name: &str| Assignment { name: name.to_owned(), weight: 1, ..Assignment::default() };
+        let mut decision = Decision {
+            placement: policy.name.clone(),
+            clusters: names.into_iter().map(assign).collect(),
+            reason: "Followed".to_owned(),
+            rebalance: policy.rebalance.clone(),
+            since: previous.since,
+            ..Decision::default()
+        };
+        decision.succeed(previous);
+        Record { decision, ..Record::default() }
+    }
+
+    /// Keeps the index of the releases' objects current.
+    pub(super) fn index_release(&mut self, key: &ObjectKey, template: Option<&Template>, is_placed: bool) {
+        let new = template.and_then(|it| self.release_of(it)).map(|namespace| Released { namespace, is_placed });
+        if self.released.get(key) == new.as_ref() {
+            return;
+        }
+        let old = self.released.remove(key);
+        self.dirty.reports.extend(old.iter().chain(&new).map(|it| Arc::clone(&it.namespace)));
+        self.released.extend(new.map(|new| (key.clone(), new)));
+        if let Some(binding) = template.filter(|it| namespace_of_hook(it).is_some()) {
+            self.dirty.objects.insert(ObjectKey::new(&CLUSTER_ROLE.into(), "", text(&binding.body, "/roleRef/name")));
+        }
+    }
+
+    fn released_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = (&'a ObjectKey, &'a Released)> {
+        self.released.iter().filter(move |(_, released)| *released.namespace == *namespace)
+    }
+
+    pub(super) fn unplaced_release_objects(&self, namespace: &str) -> Option<Note> {
+        let unplaced = self.released_in(namespace).filter(|(_, released)| !released.is_placed);
+        let objects = listed(unplaced.map(|(key, _)| key.to_string()), ", ");
+        let message = format!(
+            "the cluster-scoped objects of a Helm release stay on the hub ({objects}); to send them to the members, set \
+             spec.allowClusterObjects"
+        );
+        (!objects.is_empty()).then(|| Note::new("ClusterObjectsNotAllowed", message))
+    }
+
+    /// A release's objects leave a cluster after its workloads, and its definitions arrive with its roles.
+    pub(super) fn replan_releases(&mut self, namespace: &str) {
+        let units =
+            self.units_of(namespace).filter(|unit| unit.behaviour.allow_cluster_objects && !namespace.is_empty());
+        let settled = units.filter_map(|unit| Some((unit, unit.settled()?.1)));
+        let clusters =
+            settled.flat_map(|(unit, record)| record.involved().into_iter().map(|it| (it.to_owned(), &unit.name)));
+        let clusters: Vec<_> = clusters.map(|(cluster, decision)| (cluster, Arc::clone(decision))).collect();
+        if clusters.is_empty() {
+            return;
+        }
+        let keys: Vec<_> = self.released_in(namespace).map(|(key, _)| key.clone()).collect();
+        // Helm installs the definitions of a chart's `crds` folder without any mark, but an operator's roles name their groups.
+        let roles = keys.iter().filter(|key| &*key.kind == CLUSTER_ROLE).filter_map(|key| self.store.get(key));
+        let mut roles: Vec<_> =
+            roles.map(|stored| stored.template).chain(self.store.templates_of(namespace, ROLE)).collect();
+        roles.retain(|role| role.release_namespace().is_some());
+        let groups =
+            roles.iter().flat_map(|role| items(&role.body, "/rules")).flat_map(|rule| items(rule, "/apiGroups"));
+        let groups: BTreeSet<&str> = groups.filter_map(Value::as_str).collect();
+        for definition in self.store.templates_of("", kinds::DEFINITION) {
+            if groups.contains(text(&definition.body, "/spec/group")) {
+                self.need(&definition.key.name, clusters.clone());
+            }
+        }
+        self.dirty.objects.extend(keys);
+    }
+}

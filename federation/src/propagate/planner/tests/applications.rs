@@ -1,0 +1,260 @@
+//! What follows a divided workload, and what its health moves.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::lab::Lab;
+use super::server::Server;
+use super::{CLAIMS, LONG, create, make_ready, only, with};
+use crate::members::capacity::Strain;
+
+fn divided(eu: u32, us: u32) -> Value {
+    let clusters = json!([{"name": "eu", "weight": eu}, {"name": "us", "weight": us}]);
+    json!({
+        "strategy": "Divide", "divide": {"clusters": clusters}, "dependents": "Follow", "autoscaling": "Hub",
+        "lostWithoutNodes": true, "moveUnschedulableAfter": "1m",
+    })
+}
+
+fn workload(app: &str, replicas: u32) -> Value {
+    let container = json!({"name": app, "resources": {"requests": {"cpu": "1"}}});
+    let pod = json!({"metadata": {"labels": {"app": app}}, "spec": {"containers": [container]}});
+    json!({"replicas": replicas, "selector": {"matchLabels": {"app": app}}, "template": pod})
+}
+
+/// Six ready replicas of `web`, four of them in `eu`.
+async fn shop(spec: Value) -> Lab {
+    let mut lab = Lab::new();
+    let nodes = json!({"readyNodes": 1, "free": {"cpu": "8", "memory": "1Gi", "pods": "100"}});
+    lab.statuses = json!({"eu": nodes, "us": nodes});
+    create(&lab.hub, "Deployment", "web", workload("web", 6));
+    lab.place("shop", spec).await;
+    make_web_ready(&mut lab).await;
+    lab
+}
+
+fn without(mut spec: Value, field: &str) -> Value {
+    spec.as_object_mut().unwrap().remove(field);
+    spec
+}
+
+async fn make_web_ready(lab: &mut Lab) {
+    for _before_and_after_a_move in 0..2 {
+        for member in [&lab.eu, &lab.us].into_iter().filter(|it| it.get("deployments", "shop", "web").is_some()) {
+            make_ready(member, "deployments", "web");
+        }
+        lab.settle().await;
+    }
+}
+
+fn field(lab: &Lab, plural: &str, name: &str, pointer: &str) -> [Value; 2] {
+    let of = |member: &Server| member.get(plural, "shop", name)?.pointer(pointer).cloned();
+    [&lab.eu, &lab.us].map(|member| of(member).unwrap_or_default())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_without_ready_nodes_is_lost_only_for_a_placement_that_says_so() {
+    let failing = with(divided(2, 1), "failover", json!({"after": "30s"}));
+    for (counts_nodes, expected) in [(true, [None, Some(6)]), (false, [Some(4), Some(2)])] {
+        let mut lab = shop(with(failing.clone(), "lostWithoutNodes", json!(counts_nodes))).await;
+        lab.statuses["eu"]["readyNodes"] = json!(0);
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(2)]);
+        lab.pass(LONG).await;
+        make_web_ready(&mut lab).await;
+        assert_eq!(lab.copies("deployments", "web"), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_moves_when_no_cluster_has_nodes_and_a_new_namespace_is_placed_all_the_same() {
+    let failing = with(divided(2, 1), "failover", json!({"after": "30s"}));
+    let mut lab = shop(failing.clone()).await;
+    for cluster in ["eu", "us"] {
+        lab.statuses[cluster]["readyNodes"] = json!(0);
+    }
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(2)]);
+    lab.place("new", with(failing, "priority", json!(1))).await;
+    assert!(!lab.reasons("new").contains(&"NoCluster".to_owned()));
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(2)]);
+}
+
+/// Leaves so many pods of `web` ready in `eu`, and the others of its four unschedulable.
+fn starve(lab: &mut Lab, ready: usize) {
+    let pods = vec![BTreeMap::from([("app".to_owned(), "web".to_owned())]); 4 - ready];
+    let strain = Strain { unschedulable: [("shop".to_owned(), pods)].into(), ..Strain::default() };
+    lab.strains.insert("eu", Arc::new(strain));
+    lab.eu.patch("deployments", "shop", "web", &json!({"status": {"readyReplicas": ready}}));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unschedulable_replicas_move_and_return_only_by_a_rebalance() {
+    let mut lab = shop(divided(2, 1)).await;
+    starve(&mut lab, 1);
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(2)]);
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(1), Some(5)]);
+    lab.strains.clear();
+    lab.depose();
+    make_web_ready(&mut lab).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(1), Some(5)]);
+
+    let request = json!({"metadata": {"annotations": {crate::placement::REBALANCE_ANNOTATION: "now"}}});
+    lab.hub.patch("placements", "shop", "shop", &request);
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(5)], "running replicas wait for their replacements");
+    make_web_ready(&mut lab).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unschedulable_replicas_stay_with_their_claims_and_under_an_older_placement() {
+    let mut lab = shop(without(divided(2, 1), "moveUnschedulableAfter")).await;
+    starve(&mut lab, 1);
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(2)]);
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+    lab.hub.patch("deployments", "shop", "web", &json!({"spec": {"template": {"spec": {"volumes": volumes}}}}));
+    lab.place("shop", divided(2, 1)).await;
+    make_ready(&lab.us, "deployments", "web");
+    starve(&mut lab, 1);
+    lab.pass(LONG).await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), Some(2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_budget_is_divided_follows_the_scale_and_lends_its_disruption_to_a_drain() {
+    let mut lab = shop(divided(2, 1)).await;
+    let spec = json!({"minAvailable": 5, "selector": {"matchLabels": {"app": "web"}}});
+    let budget = json!({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "spec": spec});
+    lab.hub.patch("poddisruptionbudgets", "shop", "web", &budget);
+    let minimum = |lab: &Lab| field(lab, "poddisruptionbudgets", "web", "/spec/minAvailable");
+    lab.settle().await;
+    assert_eq!(minimum(&lab), [3, 2]);
+    lab.strains.insert("us", Arc::new(Strain { draining: ["shop".to_owned()].into(), ..Strain::default() }));
+    lab.settle().await;
+    assert_eq!(minimum(&lab), [4, 1]);
+    lab.strains.clear();
+    lab.hub.patch("deployments", "shop", "web", &json!({"spec": {"replicas": 9}}));
+    make_web_ready(&mut lab).await;
+    assert_eq!(minimum(&lab), [3, 2]);
+    lab.place("shop", without(divided(2, 1), "dependents")).await;
+    assert_eq!(minimum(&lab), [5, 5]);
+}
+
+fn create_database(lab: &Lab) {
+    let claims = json!([{"metadata": {"name": "data"}}]);
+    create(&lab.hub, "StatefulSet", "db", with(workload("db", 3), "volumeClaimTemplates", claims));
+}
+
+fn starts(lab: &Lab) -> [u64; 2] {
+    assert!(lab.copies("statefulsets", "db").iter().all(Option::is_some));
+    field(lab, "statefulsets", "db", "/spec/ordinals/start").map(|start| start.as_u64().unwrap_or_default())
+}
+
+#[tokio::test(start_paused = true)]
+async fn ordinals_are_distinct_and_outlast_edits_of_the_placement_and_the_set_itself() {
+    let mut lab = shop(divided(1, 2)).await;
+    create_database(&lab);
+    lab.settle().await;
+    assert_eq!(starts(&lab), [1000, 0], "the first replica is db-0");
+    lab.eu.patch(CLAIMS, "shop", "data-db-1000", &json!({}));
+    lab.us.patch(CLAIMS, "shop", "data-db-0", &json!({}));
+    lab.place("shop", without(divided(2, 1), "dependents")).await;
+    lab.depose();
+    lab.settle().await;
+    assert_eq!(starts(&lab), [1000, 0]);
+
+    lab.place("shop", with(divided(2, 1), "moveClaims", json!(true))).await;
+    lab.hub.set("statefulsets", "shop", "db", None);
+    lab.settle().await;
+    assert_eq!(lab.copies("statefulsets", "db"), [None, None]);
+    create_database(&lab);
+    lab.settle().await;
+    assert_eq!(starts(&lab), [1000, 0], "each finds its claims");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_that_was_divided_with_equal_ordinals_keeps_them() {
+    let mut lab = shop(without(divided(2, 1), "dependents")).await;
+    create_database(&lab);
+    lab.settle().await;
+    lab.place("shop", divided(2, 1)).await;
+    assert_eq!(starts(&lab), [0, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_autoscaler_stays_on_the_hub_only_for_a_divided_template() {
+    let mut lab = shop(divided(2, 1)).await;
+    for target in ["web", "made-by-an-operator"] {
+        let spec = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": target}});
+        let autoscaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "spec": spec});
+        lab.hub.patch("horizontalpodautoscalers", "shop", target, &autoscaler);
+    }
+    lab.lost.insert("us");
+    lab.settle().await;
+    assert_eq!(lab.copies("horizontalpodautoscalers", "web"), [None, None]);
+    assert_eq!(lab.copies("horizontalpodautoscalers", "made-by-an-operator"), [Some(1), None]);
+    assert_eq!(lab.autoscaled("web").unwrap(), [("eu".to_owned(), true), ("us".to_owned(), false)]);
+    assert_eq!(lab.autoscaled("made-by-an-operator"), None);
+    lab.lost.clear();
+    lab.place("shop", without(divided(2, 1), "autoscaling")).await;
+    assert_eq!((lab.copies("horizontalpodautoscalers", "web"), lab.autoscaled("web")), ([Some(1), Some(1)], None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_roles_of_a_release_follow_once_allowed_and_leave_after_its_workloads() {
+    let mut lab = shop(only("eu")).await;
+    for (name, namespace) in [("operator", "shop"), ("other", "elsewhere")] {
+        let role = json!({
+            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "rules": [{"apiGroups": ["example.com"]}],
+            "metadata": {"annotations": {"meta.helm.sh/release-namespace": namespace}},
+        });
+        lab.hub.patch("clusterroles", "", name, &role);
+    }
+    let has = |lab: &Lab, plural, name| [&lab.eu, &lab.us].map(|member| member.get(plural, "", name).is_some());
+    lab.settle().await;
+    assert_eq!(lab.reasons("shop"), ["ClusterObjectsNotAllowed"]);
+    assert_eq!(has(&lab, "clusterroles", "operator"), [false, false]);
+
+    let allowing = |cluster| with(only(cluster), "allowClusterObjects", json!(true));
+    lab.place("shop", allowing("eu")).await;
+    assert_eq!(lab.reasons("shop"), [""; 0]);
+    assert_eq!(
+        (has(&lab, "clusterroles", "operator"), has(&lab, "clusterroles", "other")),
+        ([true, false], [false; 2])
+    );
+    assert_eq!(has(&lab, "customresourcedefinitions", "databases.example.com"), [true, false]);
+
+    lab.place("shop", allowing("us")).await;
+    lab.depose();
+    lab.settle().await;
+    assert_eq!((lab.copies("deployments", "web"), has(&lab, "clusterroles", "operator")), ([Some(6); 2], [true; 2]));
+    make_ready(&lab.us, "deployments", "web");
+    lab.settle().await;
+    assert_eq!(has(&lab, "clusterroles", "operator"), [false, true]);
+    lab.place("shop", only("us")).await;
+    assert_eq!(has(&lab, "clusterroles", "operator"), [false, false]);
+    assert_eq!(has(&lab, "customresourcedefinitions", "databases.example.com"), [true, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_custom_resource_is_ready_by_its_conditions() {
+    let mut lab = Lab::new();
+    create(&lab.hub, "Database", "orders", json!({}));
+    lab.place("shop", only("eu")).await;
+    for (kind, status, is_ready) in [("Ready", "False", false), ("Ready", "True", true), ("Stalled", "True", false)] {
+        lab.eu.patch(
+            "databases",
+            "shop",
+            "orders",
+            &json!({"status": {"conditions": [{"type": kind, "status": status}]}}),
+        );
+        lab.settle().await;
+        assert_eq!(lab.report("shop")["ready"], is_ready, "{kind}={status}");
+    }
+}
