@@ -173,7 +173,7 @@ impl Capacity {
                 }
                 Pod::Bound { .. } => {}
                 Pod::Unschedulable(labels) => {
-                    strain.unschedulable.entry(namespace.clone()).or_default().push(labels.clone())
+                    strain.unschedulable.entry(namespace.clone()).or_default().push(labels.clone());
                 }
             }
         }

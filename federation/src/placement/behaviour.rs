@@ -8,6 +8,10 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::policy::{Filter, Period};
+use crate::client::text;
+
+/// Where a Helm release has objects beside those of its own namespace: the cluster's scope, and roles for leader election.
+pub(crate) const RELEASE_SCOPES: [&str; 2] = ["", "kube-system"];
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -68,10 +72,18 @@ impl Behaviour {
         self.run_in_each_cluster.iter().any(|filter| filter.matches(object))
     }
 
-    /// Whether an object that the policy selects gets copies. A token Secret makes each member issue a credential.
+    /// Whether an object that the policy selects gets copies. A token Secret makes each member issue a credential, and
+    /// the system's roles go only with a release.
     pub(crate) fn copies(&self, object: &Value) -> bool {
-        self.has_dependents_follow() || !is_token_secret(object)
+        (self.has_dependents_follow() || !is_token_secret(object)) && !is_system_role(object)
     }
+}
+
+/// A role or binding that is in the control plane's namespace, or is named like its own.
+pub(crate) fn is_system_role(object: &Value) -> bool {
+    let (namespace, name) = (text(object, "/metadata/namespace"), text(object, "/metadata/name"));
+    text(object, "/apiVersion").starts_with("rbac.authorization.k8s.io/")
+        && (namespace == "kube-system" || namespace.is_empty() && name.starts_with("system:"))
 }
 
 pub(crate) fn is_token_secret(object: &Value) -> bool {

@@ -44,6 +44,16 @@ pub(crate) fn disruptions(allowed: u32, pods: &[Pods], budget: &str) -> Vec<u32>
             shares[borrower] += 1;
         }
     }
+    // Pods that are down beyond their cluster's share use up the others' shares.
+    let mut excess = pods
+        .iter()
+        .zip(&shares)
+        .map(|(pods, share)| pods.unready().saturating_sub(*share))
+        .fold(0, u32::saturating_add);
+    for (pods, share) in pods.iter().zip(&mut shares) {
+        let taken = share.saturating_sub(pods.unready()).min(excess);
+        (*share, excess) = (*share - taken, excess - taken);
+    }
     shares
 }
 
@@ -67,6 +77,12 @@ mod tests {
         assert_eq!(shares(3, &[(4, 4, false), (2, 2, false)]), [2, 1]);
         assert_eq!(shares(9, &[(4, 4, false), (2, 2, false), (0, 0, true)]), [4, 2, 0]);
         assert_eq!(shares(0, &[(4, 4, true), (2, 1, true)]), [0, 0]);
+    }
+
+    #[test]
+    fn pods_that_are_down_in_one_cluster_protect_those_of_the_others() {
+        assert_eq!(shares(2, &[(2, 0, false), (1, 1, true)]), [1, 0]);
+        assert_eq!(shares(3, &[(4, 1, false), (2, 2, false)]), [2, 0]);
     }
 
     #[test]

@@ -29,6 +29,10 @@ pub(crate) fn step(loads: &[Load], limits: &Limits, starved: &str) -> Option<Lim
     };
     let room = loads.iter().filter(takes).map(|load| load.room).fold(0, u32::saturating_add);
     let source = loads.iter().find(|load| load.cluster == starved)?;
+    // Without a running replica, only a lack of resources shows that the cause is the cluster's.
+    if source.room > 0 && loads.iter().all(|load| load.ready == 0) {
+        return None;
+    }
     // The surge of a rolling update is not missing, and lowering the share for it would stop a ready pod.
     let missing = source.unschedulable.min(source.share.saturating_sub(source.ready));
     let moved = missing.min(room).min(MOVED_MAX);
@@ -68,6 +72,7 @@ mod tests {
         assert_eq!(limits(&[(4, 0, 4, 9), (2, 0, 2, 9)], &[]), None, "unschedulable everywhere");
         assert_eq!(limits(&[(4, 0, 4, 0), (2, 0, 0, 9)], &[]), None, "a bad image in the other cluster");
         assert_eq!(limits(&[(4, 4, 1, 0), (2, 2, 0, 9)], &[]), None, "a surge");
-        assert_eq!(limits(&[(1, 0, 1, 9), (0, 0, 0, 9)], &["b"]), None, "it has come from there");
+        assert_eq!(limits(&[(1, 0, 1, 9), (0, 0, 0, 9)], &[]), None, "no node has the label that it selects");
+        assert_eq!(limits(&[(1, 0, 1, 0), (0, 0, 0, 9)], &["b"]), None, "it has come from there");
     }
 }

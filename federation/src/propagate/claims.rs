@@ -29,6 +29,8 @@ const INSPECTION_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Holdings {
     pub names: BTreeSet<String>,
+    /// Those of them that are the hub's copies.
+    pub copies: BTreeSet<String>,
     /// The UIDs of the objects whose deletion makes the garbage collector delete a claim.
     pub owners: BTreeSet<String>,
     /// Those of them that own the claim through a pod, so that stopping them deletes it too.
@@ -192,6 +194,7 @@ pub(super) async fn inspect(link: &Link, namespace: &Arc<str>) -> Result<Arc<Hol
     let mut holdings = Holdings::default();
     for claim in &claims {
         holdings.names.insert(claim.name.clone());
+        holdings.copies.extend(claim.labels.contains_key(MANAGED_LABEL).then(|| claim.name.clone()));
         let by_pod = claim.owner_references.iter().any(|owner| owner.kind == "Pod");
         add_owners(link, claim, if by_pod { &mut holdings.pod_owners } else { &mut holdings.owners }).await?;
         if !is_loose(claim) {

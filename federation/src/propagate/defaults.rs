@@ -15,6 +15,8 @@ use super::ownership;
 use crate::client::items;
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+/// A newline, which charts write where a controller in the cluster is to inject a CA.
+const CA_PLACEHOLDER: &str = "Cg==";
 
 /// Each a JSON pointer, in which `*` stands for every item of a list, and its default.
 pub(super) type Table = Vec<(String, Value)>;
@@ -24,7 +26,7 @@ pub(super) type Defaulted = Arc<[Box<str>]>;
 static BY_KIND: LazyLock<Value> = LazyLock::new(|| {
     let webhooks = json!({"webhooks": {"*": {
         "failurePolicy": "Fail", "matchPolicy": "Equivalent", "timeoutSeconds": 10, "reinvocationPolicy": "Never",
-        "namespaceSelector": {}, "objectSelector": {},
+        "namespaceSelector": {}, "objectSelector": {}, "clientConfig": {"caBundle": CA_PLACEHOLDER},
     }}});
     json!({
         "deployment.apps": {"spec": {"revisionHistoryLimit": 10, "progressDeadlineSeconds": 600}},
@@ -44,11 +46,12 @@ static BY_KIND: LazyLock<Value> = LazyLock::new(|| {
         }},
         "persistentvolumeclaim": {"spec": {"volumeMode": "Filesystem"}},
         "horizontalpodautoscaler.autoscaling": {"spec": {"minReplicas": 1}},
-        "storageclass.storage.k8s.io": {"reclaimPolicy": "Delete", "volumeBindingMode": "Immediate"},
+        "storageclass.storage.k8s.io": {"volumeBindingMode": "Immediate"},
         "csidriver.storage.k8s.io": {"spec": {
             "attachRequired": true, "podInfoOnMount": false, "storageCapacity": false, "requiresRepublish": false,
             "seLinuxMount": false, "preventPodSchedulingIfMissing": false, "fsGroupPolicy": "ReadWriteOnceWithFSType",
         }},
+        kinds::DEFINITION: {"spec": {"conversion": {"webhook": {"clientConfig": {"caBundle": CA_PLACEHOLDER}}}}},
         kinds::MUTATING_WEBHOOKS: webhooks,
         kinds::VALIDATING_WEBHOOKS: webhooks,
     })
@@ -129,7 +132,7 @@ pub(super) fn find(table: &Table, kind: &str, object: &Value) -> Defaulted {
             && (pointer == "/spec/parallelism" && spec["completions"].is_null()
                 || pointer == "/spec/backoffLimit" && !spec["backoffLimitPerIndex"].is_null());
         let is_applied = applies.clone().any(|entry| ownership::owns(&entry["fieldsV1"], object, pointer));
-        !is_needed && !is_applied && last_applied.pointer(pointer).is_none()
+        pointer.ends_with("/caBundle") || !is_needed && !is_applied && last_applied.pointer(pointer).is_none()
     });
     found.into_iter().map(Box::from).collect()
 }

@@ -16,7 +16,7 @@ use crate::cluster::{CLUSTERS, Cluster};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{explain, find_kind};
 use crate::placement::DECISIONS;
-use crate::placement::behaviour::Behaviour;
+use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decide::passed_over;
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Health};
@@ -124,7 +124,7 @@ pub async fn sections(hub: &Client, namespace: &str, object: Option<(Kind, &str)
 }
 
 fn claims(policy: &Policy, behaviour: &Behaviour, template: &Template) -> bool {
-    if template.key.namespace.is_empty() && behaviour.allow_cluster_objects {
+    if RELEASE_SCOPES.contains(&&*template.key.namespace) && behaviour.allow_cluster_objects {
         let own = &policy.name.namespace;
         return template.release_namespace().is_some_and(|namespace| own.is_empty() || own == namespace);
     }

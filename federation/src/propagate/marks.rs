@@ -45,7 +45,7 @@ pub(super) struct Marks {
     pub seen_revision: u64,
     /// How many overrides the copy was written with.
     pub overrides: usize,
-    /// Of the whole copy and of its pod spec, as they were last rendered.
+    /// Of the whole copy and of its pod template, as they were last rendered.
     pub hash: Option<u64>,
     pub pod_hash: Option<u64>,
     pub ordinal_offset: Option<u32>,

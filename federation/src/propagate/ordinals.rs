@@ -19,10 +19,11 @@ pub(super) fn existing(template: &Template, copy: Option<&Marks>, claims: Option
     if let Some(copy) = copy {
         return Some(copy.ordinal_offset.unwrap_or_else(|| offset_at(template, copy.first_ordinal)));
     }
-    let names = &claims?.names;
+    // A claim that a user has prepared on the hub is in every cluster, and says nothing about any.
+    let names = claims.map(|claims| claims.names.difference(&claims.copies))?;
     let ordinals = items(&template.body, "/spec/volumeClaimTemplates").iter().flat_map(|claim| {
         let stem = format!("{}-{}-", text(claim, "/metadata/name"), template.key.name);
-        names.iter().filter_map(move |name| name.strip_prefix(&stem)?.parse::<u32>().ok())
+        names.clone().filter_map(move |name| name.strip_prefix(&stem)?.parse::<u32>().ok())
     });
     ordinals.min().map(|lowest| offset_at(template, lowest))
 }

@@ -26,6 +26,8 @@ pub(super) enum Slot {
     /// By the UID of the template.
     Tombstone(String),
     Webhooks(ObjectKey),
+    /// The replicas of a template.
+    Scale(ObjectKey),
     Review,
     Anchor,
 }

@@ -1,5 +1,6 @@
 //! The one task that owns the decisions. It never waits for a member, and its writes to the hub run beside it.
 
+mod autoscalers;
 mod data;
 mod dependents;
 mod leftover;
@@ -35,7 +36,7 @@ use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error, Resource};
 use crate::members::Members;
 use crate::object::{self, Meta};
-use crate::placement::behaviour::Behaviour;
+use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decide::Note;
 use crate::placement::decision;
 use crate::placement::fleet::Fleet;
@@ -350,7 +351,7 @@ impl Planner {
             self.policy_statuses.remove(&name);
             let behaviour = object.as_deref().map(|object| Arc::new(Behaviour::of(object)));
             if self.behaviours.remove(&name).iter().chain(&behaviour).any(|it| it.allow_cluster_objects) {
-                self.dirty.namespaces.insert("".into());
+                self.dirty.namespaces.extend(RELEASE_SCOPES.map(Arc::from));
             }
             self.behaviours.extend(behaviour.map(|behaviour| (name.clone(), behaviour)));
             self.policies.extend(new.map(|policy| (name.clone(), Arc::new(policy))));
@@ -386,6 +387,7 @@ impl Planner {
             }
             (Slot::Tombstone(uid), written) => self.tombstone_written(&uid, &written),
             (Slot::Webhooks(_), Written::Failed(_)) => self.dirty.webhooks = true,
+            (Slot::Scale(key), Written::Failed(_)) => drop(self.dirty.reports.insert(key.namespace)),
             (Slot::Review, Written::Failed(_)) => self.published_review = None,
             (Slot::Status(key), Written::Failed(_)) => drop(self.dirty.statuses.insert(key)),
             _ => {}

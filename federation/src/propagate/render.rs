@@ -29,8 +29,8 @@ pub(super) const ORIGIN: &str = "federation.quorate.io/origin";
 pub(super) const SCALE: &str = "federation.quorate.io/template-replicas";
 /// How many overrides the copy was written with, if any.
 pub(super) const OVERRIDES: &str = "federation.quorate.io/overrides";
-/// A hash of the pod spec that the hub last rendered, before the member's admission.
-pub(super) const POD_HASH: &str = "federation.quorate.io/pod-spec-hash";
+/// A hash of the pod template that the hub last rendered, before the member's admission.
+pub(super) const POD_HASH: &str = "federation.quorate.io/pod-template-hash";
 /// What the hub has added to a StatefulSet's first ordinal.
 pub(super) const ORDINAL_OFFSET: &str = "federation.quorate.io/ordinal-offset";
 pub(super) const ANNOTATIONS: [&str; 12] = [
@@ -83,6 +83,8 @@ pub(super) struct Adaptation {
     pub falls_back: bool,
     /// The webhook configurations that the member must have first.
     pub webhooks: Vec<ObjectKey>,
+    /// It is such a configuration itself.
+    pub is_awaited: bool,
 }
 
 impl Target {

@@ -7,6 +7,7 @@ use super::kinds::{ObjectKey, within};
 use super::link::{Copies, Entry, Kept, Listing, Step, Surplus, Want};
 use super::merge::{self, Part};
 use crate::client::{condition, items};
+use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::Policy;
 
@@ -242,7 +243,7 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
     json!({
         "observedGeneration": policy.generation,
         "clusters": listed(clusters.collect::<std::collections::BTreeSet<_>>(), ","),
-        "namespaces": reports.iter().filter(|(namespace, report)| !namespace.is_empty() && !report.assigned.is_empty()).count(),
+        "namespaces": reports.iter().filter(|(namespace, report)| !RELEASE_SCOPES.contains(namespace) && !report.assigned.is_empty()).count(),
         "conditions": conditions,
     })
 }

@@ -13,14 +13,18 @@ pub(super) type Shares<'a> = Vec<(&'a str, Option<u32>)>;
 
 pub(super) fn of<'a>(template: &Template, record: &'a Record, behaviour: &Behaviour) -> Shares<'a> {
     let (plain, object) = (template.shares(record), template.key.to_string());
-    if !record.divided || !template.is_workload() || record.pinned.contains_key(&object) {
+    if !record.divided || !template.is_workload() {
         return plain;
     }
-    let names = record.clusters.iter().map(|assignment| assignment.name.as_str());
+    let pinned = record.pinned.get(&object);
+    let names = pinned.unwrap_or(&record.clusters).iter().map(|assignment| assignment.name.as_str());
     if behaviour.runs_in_each_cluster(&template.body) {
         return names.map(|name| (name, template.replicas())).collect();
     }
-    let (Some(limits), Some(total)) = (record.limits.get(&object), template.replicas()) else { return plain };
+    let (Some(limits), Some(total)) = (record.limits.get(&object).filter(|_| pinned.is_none()), template.replicas())
+    else {
+        return plain;
+    };
     let limit = |assignment: &Assignment| Assignment {
         max_replicas: limits.get(&assignment.name).copied().into_iter().chain(assignment.max_replicas).min(),
         ..assignment.clone()

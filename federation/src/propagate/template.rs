@@ -7,10 +7,12 @@ use serde_json::{Map, Value, json};
 use super::LOCAL_LABEL;
 use super::kinds::{self, Kind, ObjectKey};
 use crate::client::{items, text};
+use crate::placement::behaviour::is_system_role;
 use crate::placement::decision::{Assignment, Decision};
 use crate::placement::divide::divide;
 use crate::placement::is_system_namespace;
 
+const RELEASE_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 const POD_SECURITY: &str = "pod-security.kubernetes.io/enforce";
 /// Labels that the hub's API server generated.
 const GENERATED_LABELS: [&str; 3] =
@@ -101,7 +103,7 @@ impl Template {
 
     /// Of the Helm release that it is part of.
     pub(super) fn release_namespace(&self) -> Option<&str> {
-        self.body["metadata"]["annotations"]["meta.helm.sh/release-namespace"].as_str()
+        self.body["metadata"]["annotations"][RELEASE_NAMESPACE].as_str()
     }
 
     /// Whether at-most-one refuses it.
@@ -172,7 +174,9 @@ pub(super) fn is_finished(kind: &str, status: &Value) -> bool {
 
 fn is_never_copied(key: &ObjectKey, object: &Value) -> bool {
     let (name, labels) = (&*key.name, &object["metadata"]["labels"]);
-    if is_system_namespace(&key.namespace) || labels[LOCAL_LABEL] == "true" {
+    let release = object["metadata"]["annotations"][RELEASE_NAMESPACE].as_str().filter(|it| !is_system_namespace(it));
+    let is_released = release.is_some() && is_system_role(object);
+    if is_system_namespace(&key.namespace) && !is_released || labels[LOCAL_LABEL] == "true" {
         return true;
     }
     match &*key.kind {
@@ -190,7 +194,8 @@ fn is_never_copied(key: &ObjectKey, object: &Value) -> bool {
         "apiservice.apiregistration.k8s.io" => !labels["kube-aggregator.kubernetes.io/automanaged"].is_null(),
         kinds::DEFINITION => kinds::is_federation_group(text(object, "/spec/group")),
         kind if kind.ends_with(".rbac.authorization.k8s.io") => {
-            !labels["kubernetes.io/bootstrapping"].is_null() || key.namespace.is_empty() && name.starts_with("system:")
+            !labels["kubernetes.io/bootstrapping"].is_null()
+                || key.namespace.is_empty() && name.starts_with("system:") && !is_released
         }
         _ => object["metadata"]["annotations"]["apf.kubernetes.io/autoupdate-spec"] == "true",
     }
@@ -229,7 +234,9 @@ fn remove_allocations(kind: &str, object: &Value, body: &mut Value) {
         "secret" if object["type"] == "kubernetes.io/service-account-token" => remove_token(body),
         kinds::MUTATING_WEBHOOKS | kinds::VALIDATING_WEBHOOKS => {
             if let Some(Value::Array(webhooks)) = body.get_mut("webhooks") {
-                webhooks.iter_mut().for_each(|webhook| super::skip_mark::set(webhook, false));
+                for webhook in webhooks {
+                    super::skip_mark::set(webhook, false);
+                }
             }
         }
         "persistentvolume" => {

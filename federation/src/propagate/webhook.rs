@@ -8,7 +8,7 @@ use super::template::Template;
 use crate::client::{items, text};
 use crate::placement::policy::labels;
 
-/// One webhook that the hub skips, or is about to.
+/// One webhook that the hub skips, is about to skip, or may have skipped.
 #[derive(Debug, PartialEq)]
 pub(super) struct Skipped {
     pub configuration: ObjectKey,
@@ -22,12 +22,8 @@ pub(super) fn service_of(webhook: &Value) -> Option<ObjectKey> {
 
 impl Skipped {
     /// Whether a member would call the webhook for a write of the template, match conditions aside.
-    ///
-    /// What the webhook itself is made of cannot wait for it: the built-in objects of its namespace, and of its release.
-    /// `namespace` is the template's Namespace, and `release` the namespace of its Helm release.
-    pub(super) fn guards(&self, template: &Template, namespace: Option<&Template>, release: Option<&str>) -> bool {
-        let home = service_of(&self.webhook).map(|service| service.namespace).unwrap_or_default();
-        let is_own = template.kind.definition.is_none() && *release.unwrap_or(&template.key.namespace) == *home;
+    /// `namespace` is the template's Namespace.
+    pub(super) fn guards(&self, template: &Template, namespace: Option<&Template>) -> bool {
         let selects = |field: &str, labels: &serde_json::Map<String, Value>| {
             let selector = self.webhook.get(field).map(|selector| LabelSelector::from_json(Some(selector)));
             selector.and_then(Result::ok).is_none_or(|selector| selector.matches(labels))
@@ -37,8 +33,7 @@ impl Skipped {
             labels.insert("kubernetes.io/metadata.name".to_owned(), json!(namespace.key.name));
             selects("namespaceSelector", &labels)
         };
-        !is_own
-            && !kinds::is_webhook_configuration(&template.kind.id)
+        !kinds::is_webhook_configuration(&template.kind.id)
             && items(&self.webhook, "/rules").iter().any(|rule| matches(rule, template))
             && selects("objectSelector", &labels(&template.body))
             && namespace.is_none_or(selects_namespace)

@@ -72,10 +72,12 @@ pub(crate) struct Place {
     /// Whether the copies without data are deleted with the Placement [default: Delete].
     #[arg(long, value_name = "POLICY", value_parser = ["Delete", "Orphan"])]
     deletion_policy: Option<String>,
-    /// Send the cluster-scoped objects of the namespace's Helm releases to its clusters, such as roles and webhooks.
-    #[arg(long)]
-    allow_cluster_objects: bool,
-    /// Run these Jobs once in each cluster instead of dividing them, such as a hook that prepares its cluster.
+    /// Send the cluster-scoped objects of the namespace's Helm releases to its clusters, such as roles and webhooks
+    /// [default: as before].
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    allow_cluster_objects: Option<bool>,
+    /// Run these Jobs once in each cluster instead of dividing them, such as a hook that prepares its cluster
+    /// [default: as before].
     #[arg(long, value_name = "JOB", value_delimiter = ',')]
     run_in_each_cluster: Vec<String>,
     /// Print what would start, stop and be kept, and change nothing.
@@ -120,13 +122,11 @@ fn spec(flags: &Place) -> anyhow::Result<Value> {
             spec[field] = json!(value);
         }
     }
-    let switches = [
-        ("adopt", flags.adopt),
-        ("moveClaims", flags.move_claims),
-        ("allowClusterObjects", flags.allow_cluster_objects),
-    ];
-    for (field, _) in switches.iter().filter(|(_, set)| *set) {
+    for (field, _) in [("adopt", flags.adopt), ("moveClaims", flags.move_claims)].iter().filter(|(_, set)| *set) {
         spec[field] = json!(true);
+    }
+    if let Some(is_allowed) = flags.allow_cluster_objects {
+        spec["allowClusterObjects"] = json!(is_allowed);
     }
     if !flags.run_in_each_cluster.is_empty() {
         spec["runInEachCluster"] =
@@ -159,6 +159,12 @@ async fn add_behaviour(hub: &Client, spec: &mut Value, old: Option<&Value>) -> a
         ("lostWithoutNodes", json!(true)),
         ("moveUnschedulableAfter", json!("2m")),
     ];
+    // Forgetting these flags would take an operator's roles away, or divide what runs in each cluster.
+    for field in ["allowClusterObjects", "runInEachCluster"] {
+        if let Some(value) = old.and_then(|old| old["spec"].get(field)).filter(|_| spec.get(field).is_none()) {
+            spec[field] = value.clone();
+        }
+    }
     // A hub of an earlier release would refuse them.
     let definition = match hub.get(&DEFINITIONS.path("", "placements.federation.quorate.io")).await {
         Err(error) if error.code() == Some(403) => None,

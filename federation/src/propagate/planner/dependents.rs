@@ -1,4 +1,4 @@
-//! Makes what depends on a divided workload follow it: disruption budgets, ordinals, Services and autoscalers.
+//! Makes what depends on a divided workload follow it: disruption budgets, ordinals and Services.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,6 @@ use crate::placement::record::Record;
 use crate::propagate::kinds::{self, ObjectKey};
 use crate::propagate::render::Adaptation;
 use crate::propagate::template::Template;
-use crate::propagate::worker::scale_target;
 use crate::propagate::{merge, ordinals, shares};
 
 const BUDGET_FIELDS: [&str; 2] = ["minAvailable", "maxUnavailable"];
@@ -169,42 +168,12 @@ impl Planner {
         (!gaps.is_empty()).then(|| Note::new("ServiceWithoutEndpoints", gaps))
     }
 
-    /// The workload of an autoscaler that the hub runs itself, and so does not copy.
-    pub(super) fn scaled_on_hub(&self, autoscaler: &Template) -> Option<ObjectKey> {
-        let body: &Value = Some(&autoscaler.body).filter(|_| &*autoscaler.kind.id == kinds::AUTOSCALER)?;
-        let target = self.store.get(&scale_target(body))?.template;
-        let unit = *self.claimants(Some(&target).filter(|it| it.replicas().is_some())?).first()?;
-        let is_divided = unit.settled()?.1.divided && !unit.behaviour.runs_in_each_cluster(&target.body);
-        (is_divided && unit.behaviour.autoscales_on_hub()).then(|| target.key.clone())
-    }
-
-    /// Budgets and autoscalers change with their workloads' state, not only with their own templates.
-    pub(super) fn replan_dependents(&mut self, namespace: &str) {
-        let is_concerned = |unit: &Unit| unit.behaviour.has_dependents_follow() || unit.behaviour.autoscales_on_hub();
-        let mut scaled = Vec::new();
-        if self.units_of(namespace).any(is_concerned) {
-            let autoscalers = self.store.templates_of(namespace, kinds::AUTOSCALER);
-            for template in self.store.templates_of(namespace, kinds::BUDGET).iter().chain(&autoscalers) {
+    /// Budgets change with their workloads' state, not only with their own templates.
+    pub(super) fn replan_budgets(&mut self, namespace: &str) {
+        if self.units_of(namespace).any(|unit| unit.behaviour.has_dependents_follow()) {
+            for template in self.store.templates_of(namespace, kinds::BUDGET) {
                 self.plan_object(&template.key);
             }
-            for autoscaler in autoscalers {
-                scaled.extend(
-                    self.scaled_on_hub(&autoscaler).map(|it| (autoscaler.key.name.to_string(), self.hosts(&it))),
-                );
-            }
         }
-        self.autoscaled.replace(namespace, scaled);
-    }
-
-    /// The clusters that have pods of a workload, or should have. An unreachable one has no client.
-    fn hosts(&self, workload: &ObjectKey) -> Vec<(String, Option<kube::Client>)> {
-        let hosts = self.peers.iter().filter_map(|(name, peer)| {
-            let (copies, is_reachable) = (peer.link.copies.lock(), peer.member.is_reachable());
-            let entry = copies.entries.get(workload)?;
-            let is_wanted = entry.target().is_some_and(|target| target.replicas != Some(0));
-            (is_wanted || is_reachable && (entry.target().is_some() || entry.copy.is_some()))
-                .then(|| (name.clone(), is_reachable.then(|| peer.member.client.clone())))
-        });
-        hosts.collect()
     }
 }

@@ -77,8 +77,8 @@ fn serving_health(health: Health, lacks_nodes: bool, lasted: Duration, threshold
     let overdue = thresholds.range(..=lasted).next_back().copied().filter(|_| lacks_nodes);
     match health {
         Health::Lost(silent) => Health::Lost(silent.max(overdue)),
-        _ if overdue.is_some() => Health::Lost(overdue),
-        Health::Stable if !lacks_nodes && lasted >= STABLE_AFTER => Health::Stable,
+        _ if lacks_nodes => Health::Lost(overdue),
+        Health::Stable if lasted >= STABLE_AFTER => Health::Stable,
         _ => Health::Reachable,
     }
 }

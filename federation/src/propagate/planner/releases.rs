@@ -1,7 +1,7 @@
 //! Lets the cluster-scoped objects of a Helm release follow its namespace, where a policy allows that.
 //!
-//! Such a policy has a second unit, for the namespace "", whose decision mirrors the clusters of its others. Only those
-//! who may write cluster-scoped objects on the hub can make one part of a release.
+//! Such a policy has a further unit in each of the [`RELEASE_SCOPES`], whose decision mirrors the clusters of its others.
+//! Only those who may write such objects on the hub can make one part of a release.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::members::Peer;
 use super::{Planner, Unit};
 use crate::client::{items, text};
+use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{Assignment, Decision};
 use crate::placement::policy::Policy;
@@ -42,9 +43,11 @@ fn namespace_of_hook(binding: &Template) -> Option<&str> {
 }
 
 impl Unit {
-    /// For a unit of the namespace "": whether it places the objects of releases, rather than those that its policy lists.
-    pub(super) fn follows_releases(&self) -> bool {
-        self.behaviour.allow_cluster_objects || self.policy.as_ref().is_some_and(|it| !it.name.namespace.is_empty())
+    /// Whether the unit of this namespace places the objects of releases, rather than those that its policy lists.
+    pub(super) fn follows_releases(&self, namespace: &str) -> bool {
+        let is_foreign = |policy: &Arc<Policy>| policy.name.namespace != namespace;
+        RELEASE_SCOPES.contains(&namespace)
+            && (self.behaviour.allow_cluster_objects || self.policy.as_ref().is_some_and(is_foreign))
     }
 }
 
@@ -60,11 +63,11 @@ impl Peer {
 impl Planner {
     /// The namespace of the release that a cluster-scoped object belongs to.
     pub(super) fn release_of(&self, template: &Template) -> Option<Arc<str>> {
-        if !template.key.namespace.is_empty() {
+        if !RELEASE_SCOPES.contains(&&*template.key.namespace) {
             return None;
         }
         if let Some(namespace) = template.release_namespace().or_else(|| namespace_of_hook(template)) {
-            return Some(namespace.into()).filter(|_| !namespace.is_empty());
+            return Some(namespace.into()).filter(|_| !RELEASE_SCOPES.contains(&namespace));
         }
         annotation(template, HOOK).filter(|_| &*template.kind.id == CLUSTER_ROLE)?;
         let bindings = self.store.templates_of("", CLUSTER_ROLE_BINDING);
@@ -78,7 +81,7 @@ impl Planner {
     }
 
     pub(super) fn mirror_clusters(&self, policy: &Policy, previous: &Record) -> Record {
-        let units = self.units.iter().filter(|(namespace, _)| !namespace.is_empty());
+        let units = self.units.iter().filter(|(namespace, _)| !RELEASE_SCOPES.contains(&&***namespace));
         let records = units.filter_map(|(_, units)| units.get(&policy.name)?.decision.as_ref());
         let names: BTreeSet<&str> = records.flat_map(|record| record.involved()).collect();
         let assign = |name: &str| Assignment { name: name.to_owned(), weight: 1, ..Assignment::default() };
@@ -116,7 +119,7 @@ impl Planner {
         let unplaced = self.released_in(namespace).filter(|(_, released)| !released.is_placed);
         let objects = listed(unplaced.map(|(key, _)| key.to_string()), ", ");
         let message = format!(
-            "the cluster-scoped objects of a Helm release stay on the hub ({objects}); to send them to the members, set \
+            "the objects of a Helm release outside its namespace stay on the hub ({objects}); to send them to the members, set \
              spec.allowClusterObjects"
         );
         (!objects.is_empty()).then(|| Note::new("ClusterObjectsNotAllowed", message))
@@ -124,8 +127,9 @@ impl Planner {
 
     /// A release's objects leave a cluster after its workloads, and its definitions arrive with its roles.
     pub(super) fn replan_releases(&mut self, namespace: &str) {
-        let units =
-            self.units_of(namespace).filter(|unit| unit.behaviour.allow_cluster_objects && !namespace.is_empty());
+        let units = self
+            .units_of(namespace)
+            .filter(|unit| unit.behaviour.allow_cluster_objects && !RELEASE_SCOPES.contains(&namespace));
         let settled = units.filter_map(|unit| Some((unit, unit.settled()?.1)));
         let clusters =
             settled.flat_map(|(unit, record)| record.involved().into_iter().map(|it| (it.to_owned(), &unit.name)));

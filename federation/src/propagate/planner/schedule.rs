@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{Planner, Unit};
 use crate::client::{Client, Severity, record_event};
 use crate::placement::DECISIONS;
+use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::decision::{self, Decision};
 use crate::placement::policy::{Policy, PolicyName};
@@ -79,7 +80,8 @@ impl Planner {
 
     fn covering(&self, namespace: &str) -> Vec<Arc<Policy>> {
         let object = self.store.get(&ObjectKey::of_namespace(namespace));
-        if object.is_none() && !namespace.is_empty() {
+        let is_shared = RELEASE_SCOPES.contains(&namespace);
+        if object.is_none() && !is_shared {
             return Vec::new();
         }
         let of = |scope: String| {
@@ -87,7 +89,7 @@ impl Planner {
             from.take_while(move |(name, _)| name.namespace == scope).map(|(_, policy)| policy)
         };
         let mut candidates: Vec<_> = of(String::new()).collect();
-        if namespace.is_empty() {
+        if is_shared {
             candidates = self.policies.values().collect();
         } else {
             candidates.extend(of(namespace.to_owned()));
@@ -95,13 +97,15 @@ impl Planner {
         let follows_releases = |policy: &Policy| {
             let is_placing = policy.name.namespace.is_empty()
                 || self.store.get(&ObjectKey::of_namespace(&policy.name.namespace)).is_some();
-            namespace.is_empty()
-                && is_placing
-                && self.behaviours.get(&policy.name).is_some_and(|it| it.allow_cluster_objects)
+            is_shared && is_placing && self.behaviours.get(&policy.name).is_some_and(|it| it.allow_cluster_objects)
         };
         let covers = |policy: &&Arc<Policy>| match policy.invalid {
             Some(_) => self.units.get(namespace).is_some_and(|units| units.contains_key(&policy.name)),
-            None => follows_releases(policy) || policy.covers(object.as_ref().map(|stored| &stored.template.body)),
+            None => {
+                follows_releases(policy)
+                    || (object.is_some() || namespace.is_empty())
+                        && policy.covers(object.as_ref().map(|stored| &stored.template.body))
+            }
         };
         candidates.into_iter().filter(covers).cloned().collect()
     }
@@ -115,9 +119,7 @@ impl Planner {
             Some(policy) if policy.invalid.is_some() => {
                 return Some((Record { orphan: unit.orphans, ..unit.decision.clone()? }, unit.notes.clone()));
             }
-            Some(policy) if namespace.is_empty() && unit.follows_releases() => {
-                (self.mirror_clusters(policy, previous), Vec::new())
-            }
+            Some(policy) if unit.follows_releases(namespace) => (self.mirror_clusters(policy, previous), Vec::new()),
             Some(policy) => self.advance(policy, previous, unit),
         };
         record.orphan = unit.orphans;
@@ -184,7 +186,7 @@ impl Planner {
             (unit.decision, unit.reported) = (None, false);
         }
         let is_followed = unit.behaviour.allow_cluster_objects;
-        self.dirty.namespaces.extend(is_followed.then(|| "".into()));
+        self.dirty.namespaces.extend(RELEASE_SCOPES.into_iter().filter(|_| is_followed).map(Arc::from));
         self.dirty.namespaces.insert(namespace);
     }
 }

@@ -11,6 +11,7 @@ use super::{Planner, Unit};
 use crate::client::{Client, Error, Resource, Severity, items, record_event, text};
 use crate::fencing::NO_PODS_ANNOTATION;
 use crate::placement::DECISIONS;
+use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::decide::{Note, listed};
 use crate::placement::policy::PolicyName;
 use crate::propagate::FIELD_MANAGER;
@@ -36,7 +37,8 @@ impl Planner {
                 self.dirty.reports.extend(self.units.keys().filter(|_| is_wide).cloned());
                 self.dirty.namespaces.insert(Arc::clone(&namespace));
             }
-            self.replan_dependents(&namespace);
+            self.replan_budgets(&namespace);
+            self.replan_autoscalers(&namespace);
             self.replan_releases(&namespace);
             let names: Vec<_> =
                 self.units.get(&namespace).into_iter().flat_map(|units| units.keys().cloned()).collect();
@@ -238,7 +240,9 @@ impl Planner {
         let (Some(policy), Some(object)) = (self.policies.get(&name), self.policy_object(&name)) else { return };
         let namespaces: Vec<_> = match name.namespace.as_str() {
             "" => self.units.iter().collect(),
-            namespace => [namespace, ""].into_iter().filter_map(|it| self.units.get_key_value(it)).collect(),
+            namespace => {
+                [namespace].into_iter().chain(RELEASE_SCOPES).filter_map(|it| self.units.get_key_value(it)).collect()
+            }
         };
         let reports =
             namespaces.into_iter().filter_map(|(namespace, units)| Some((&**namespace, &units.get(&name)?.report)));

@@ -60,7 +60,7 @@ impl Planner {
         let release = self.release_of(template);
         let claims = |unit: &&Unit| match &unit.policy {
             None => false,
-            Some(policy) if template.key.namespace.is_empty() && unit.follows_releases() => {
+            Some(policy) if unit.follows_releases(&template.key.namespace) => {
                 release.as_ref().is_some_and(|namespace| self.unit_of_release(namespace, policy).is_some())
             }
             Some(policy) => {
@@ -91,7 +91,10 @@ impl Planner {
         let is_recorded = |(_, record): (_, &Record)| record.stateful.contains(&key.to_string());
         let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
         let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
-        let held = is_new || winner.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
+        let is_handing_over = template.as_ref().is_some_and(|template| self.replicas_to_take_over(template).is_some());
+        let held = is_new
+            || is_handing_over
+            || winner.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
         let defaulted =
             defaulted.filter(|_| winner.is_some_and(|unit| unit.behaviour.omits_defaults())).unwrap_or_default();
         let mut targets = template.as_ref().map(|it| self.targets(it, &defaulted, winner)).unwrap_or_default();
@@ -100,7 +103,7 @@ impl Planner {
         let is_custom = self.hub.catalog.borrow().get(&key.kind).is_some_and(|kind| kind.definition.is_some());
         let exists = template.is_some() || withheld;
         let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
-        let follower = winner.filter(|unit| key.namespace.is_empty() && unit.follows_releases());
+        let follower = winner.filter(|unit| unit.follows_releases(&key.namespace));
         let release = follower.zip(template.as_ref().and_then(|template| self.release_of(template)));
         let mut concerns_neighbours = false;
         for (name, peer) in &self.peers {
@@ -201,13 +204,14 @@ impl Planner {
             return targets;
         };
         let mut shares = shares::of(template, decision, &unit.behaviour);
-        if let Some(namespace) = self.release_of(template).filter(|_| unit.follows_releases()) {
+        if let Some(namespace) = self.release_of(template).filter(|_| unit.follows_releases(&key.namespace)) {
             let record = self.unit_of_release(&namespace, policy).and_then(|unit| unit.decision.as_ref());
             shares.retain(|(cluster, _)| record.is_some_and(|record| record.involved().contains(cluster)));
         }
         let adaptations =
             self.follow_workloads(template, unit, &shares.iter().map(|(name, _)| *name).collect::<Vec<_>>());
         let webhooks = self.webhooks_for(template);
+        let is_awaited = self.skipped_webhooks.iter().any(|skipped| skipped.configuration == *key);
         let placed = shares.iter().filter_map(|(_, replicas)| *replicas).fold(0, u32::saturating_add);
         let rules = policy.spec.overrides.iter().enumerate().filter(|(_, rule)| rule.target.matches(&template.body));
         let rules: Vec<_> = rules.collect();
@@ -228,7 +232,12 @@ impl Planner {
                 adopt: policy.spec.adopt || key.is_default_account(),
                 at_most_one: decision.lease_seconds.is_some(),
                 dependency: false,
-                adaptation: Adaptation { defaulted: Arc::clone(defaulted), webhooks: webhooks.clone(), ..adaptation },
+                adaptation: Adaptation {
+                    defaulted: Arc::clone(defaulted),
+                    webhooks: webhooks.clone(),
+                    is_awaited,
+                    ..adaptation
+                },
             };
             targets.insert(name.to_owned(), target);
         }

@@ -6,8 +6,8 @@ use futures::FutureExt;
 use quorate_env::Scope;
 use serde_json::json;
 
-use super::Planner;
 use super::status::settle;
+use super::{Planner, Unit};
 use crate::client::{Resource, items};
 use crate::propagate::kinds::{self, ObjectKey};
 use crate::propagate::outbox::Slot;
@@ -47,13 +47,16 @@ impl Planner {
         for (resource, cache) in CONFIGURATIONS.iter().zip(self.webhook_configurations.clone()) {
             for object in cache.all() {
                 let key = ObjectKey::of(&kinds::id(&resource.api_version, &resource.kind), &object);
-                let is_placed = self.store.get(&key).is_some_and(|stored| {
-                    self.claimants(&stored.template).first().is_some_and(|unit| unit.settled().is_some())
-                });
+                let winner = self.store.get(&key).and_then(|stored| self.claimants(&stored.template).first().copied());
+                let (is_claimed, is_placed) = (winner.is_some(), winner.and_then(Unit::settled).is_some());
                 let mut webhooks = items(&object, "/webhooks").to_vec();
                 for hook in &mut webhooks {
                     let is_wanted = is_placed && webhook::service_of(hook).is_some_and(|it| self.runs_in_members(&it));
-                    if is_wanted || skip_mark::is_set(hook) {
+                    // Taking the Service away must not release the copies that the webhook has not seen.
+                    let follows = |service: ObjectKey| {
+                        self.units_of(&service.namespace).any(|it| it.behaviour.has_dependents_follow())
+                    };
+                    if is_claimed && webhook::service_of(hook).is_some_and(follows) || skip_mark::is_set(hook) {
                         skip_mark::set(hook, true);
                         skipped.push(Skipped { configuration: key.clone(), webhook: hook.clone() });
                     }
@@ -80,10 +83,14 @@ impl Planner {
         if self.skipped_webhooks.is_empty() {
             return Vec::new();
         }
+        // What webhooks are made of cannot wait for them, nor for each other.
+        let home = self.release_of(template).unwrap_or_else(|| Arc::clone(&template.key.namespace));
+        let mut services = self.skipped_webhooks.iter().filter_map(|skipped| webhook::service_of(&skipped.webhook));
+        if template.kind.definition.is_none() && services.any(|service| service.namespace == home) {
+            return Vec::new();
+        }
         let namespace = self.store.get(&ObjectKey::of_namespace(&template.key.namespace)).map(|stored| stored.template);
-        let release = self.release_of(template);
-        let guards =
-            self.skipped_webhooks.iter().filter(|it| it.guards(template, namespace.as_deref(), release.as_deref()));
+        let guards = self.skipped_webhooks.iter().filter(|it| it.guards(template, namespace.as_deref()));
         let mut configurations: Vec<_> = guards.map(|skipped| skipped.configuration.clone()).collect();
         configurations.dedup();
         configurations

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Task;
-use crate::client::{Error, items, text};
+use crate::client::{Error, Request, items, text};
 use crate::placement::stable_hash;
 use crate::propagate::link::{Link, Observed};
 use crate::propagate::render::{self, Target};
@@ -18,14 +18,16 @@ pub(super) async fn number(link: &Link, task: &Task, target: &Target, body: &mut
     if &*task.kind.id != kinds::STATEFUL_SET || marks::first_ordinal(body) != start {
         return Ok(());
     }
-    let offset = match target.adaptation.ordinal_offset {
-        None => copy.and_then(|copy| copy.ordinal_offset).unwrap_or_default(),
-        Some(proposed) if copy.is_none() && template.has_claims() => {
+    let proposed = target.adaptation.ordinal_offset;
+    let existing = match copy {
+        Some(copy) if proposed.is_none() => copy.ordinal_offset,
+        None if template.has_claims() => {
             let holdings = Box::pin(claims::inspect(link, &task.key.namespace)).await?;
-            ordinals::existing(template, None, Some(&holdings)).unwrap_or(proposed)
+            ordinals::existing(template, None, Some(&holdings))
         }
-        Some(proposed) => ordinals::existing(template, copy, None).unwrap_or(proposed),
+        _ => ordinals::existing(template, copy, None),
     };
+    let offset = existing.or(proposed).unwrap_or_default();
     if offset > 0 {
         body["spec"]["ordinals"] = json!({ "start": start.saturating_add(offset) });
         body["metadata"]["annotations"][render::ORDINAL_OFFSET] = json!(offset.to_string());
@@ -53,13 +55,32 @@ pub(super) fn resume(task: &Task, body: &mut Value) {
     }
 }
 
+/// Whether a write of `body` would leave the pod spec at `pointer` as it is. Admission that also acts on updates would
+/// change its own result once more.
+async fn is_admitted_again(
+    link: &Link,
+    task: &Task,
+    body: &Value,
+    (pointer, live): (&str, &Value),
+) -> Result<bool, Error> {
+    let request = Request::apply(&task.kind.path(&task.key), FIELD_MANAGER, body).query("dryRun", "All");
+    match link.rest.request(&request).await {
+        Ok(result) => Ok(result.pointer(pointer) == live.pointer(pointer)),
+        Err(error) if error.is_transient() => Err(error),
+        Err(_) => Ok(false),
+    }
+}
+
 /// Leaves in place what the member's admission has made of earlier writes. `body` is sealed with `hash`.
 ///
 /// Returns the digest of the member's object if it needs no write. Otherwise an unchanged pod template is sent as it
 /// was admitted: admission that acts only on creation would not repeat its changes, and the pods would be replaced.
 pub(super) async fn keep_admitted(link: &Link, task: &Task, hash: u64, body: &mut Value) -> Result<Option<u64>, Error> {
-    let pods = kinds::pod_spec(&task.kind.id).and_then(|pointer| Some((pointer, body.pointer(pointer)?)));
-    let pods = pods.map(|(pointer, spec)| (pointer, stable_hash(&[&spec.to_string()])));
+    // The template's metadata counts too, so that a restart sends the pods as the hub has them.
+    let template =
+        |spec: &'static str| body.pointer(spec.strip_suffix("/spec").filter(|it| !it.is_empty()).unwrap_or(spec));
+    let pods =
+        kinds::pod_spec(&task.kind.id).and_then(|spec| Some((spec, stable_hash(&[&template(spec)?.to_string()]))));
     let copy = task.copy.as_ref().map(|copy| &copy.marks);
     let is_same = copy.is_some_and(|copy| copy.hash == Some(hash));
     let same_pods = pods.filter(|(_, hash)| copy.is_some_and(|copy| is_same || copy.pod_hash == Some(*hash)));
@@ -76,7 +97,8 @@ pub(super) async fn keep_admitted(link: &Link, task: &Task, hash: u64, body: &mu
         if is_current && is_intact && task.kind.replicas.as_deref().is_none_or(is_kept) && task.may_skip_write() {
             return Ok(Some(Observed::new(&task.kind, live)?.0.digest));
         }
-        if let Some((pointer, _)) = same_pods
+        if let Some((pointer, _)) = same_pods.filter(|(pointer, _)| !is_kept(pointer))
+            && !is_admitted_again(link, task, body, (pointer, &live)).await?
             && let (Some(field), Some(spec)) = (body.pointer_mut(pointer), admitted.pointer(pointer))
         {
             field.clone_from(spec);

@@ -35,7 +35,7 @@ fn awaited_copy(copies: &Copies, target: &Target, is_new: bool) -> Option<String
         matches!(outcome, Some((State::Applied | State::Foreign, _)))
     };
     if let Some(key) = target.adaptation.webhooks.iter().find(|key| !is_present(key)) {
-        return Some(format!("waits for {key}, whose webhook the hub has skipped; place it in this cluster"));
+        return Some(format!("waits for {key}, whose webhook must check it; place it in this cluster"));
     }
     if !is_new || !kinds::is_webhook_configuration(&target.template.kind.id) {
         return None;
@@ -45,7 +45,14 @@ fn awaited_copy(copies: &Copies, target: &Target, is_new: bool) -> Option<String
     let is_unwritten = |service: &ObjectKey| {
         within(&copies.entries, &service.namespace).any(|(key, entry)| {
             let is_served = !matches!(copies.kinds.get(&key.kind), Some(Listing::Failed(_)));
-            is_served && entry.target().is_some() && entry.copy.is_none() && entry.outcome.is_none()
+            let is_due = match entry.outcome {
+                None => true,
+                Some((State::Pending | State::Failed, _)) => {
+                    target.adaptation.is_awaited && kinds::pod_spec(&key.kind).is_some()
+                }
+                Some(_) => false,
+            };
+            is_served && is_due && entry.target().is_some() && entry.copy.is_none()
         })
     };
     services.find(is_unwritten).map(|service| format!("waits for the copies in namespace {}", service.namespace))

@@ -20,6 +20,15 @@ metadata: {name: operator}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: operator}
 subjects: [{kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: operator}]
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: "system:operator-leader", namespace: kube-system}
+rules: [{apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get]}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "system:operator"}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: operator}
@@ -51,6 +60,7 @@ webhooks:
   sideEffects: None
   timeoutSeconds: 1
   clientConfig:
+    caBundle: Cg==
     service: {namespace: {{ .Release.Namespace }}, name: operator}
   rules: [{apiGroups: [example.com], apiVersions: [v1], resources: [widgets], operations: [CREATE, UPDATE]}]
 ---

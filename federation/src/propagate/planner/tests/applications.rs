@@ -169,13 +169,15 @@ async fn ordinals_are_distinct_and_outlast_edits_of_the_placement_and_the_set_it
     lab.settle().await;
     assert_eq!(starts(&lab), [1000, 0]);
 
-    lab.place("shop", with(divided(2, 1), "moveClaims", json!(true))).await;
-    lab.hub.set("statefulsets", "shop", "db", None);
-    lab.settle().await;
-    assert_eq!(lab.copies("statefulsets", "db"), [None, None]);
-    create_database(&lab);
-    lab.settle().await;
-    assert_eq!(starts(&lab), [1000, 0], "each finds its claims");
+    for spec in [divided(2, 1), without(divided(2, 1), "dependents")] {
+        lab.place("shop", with(spec, "moveClaims", json!(true))).await;
+        lab.hub.set("statefulsets", "shop", "db", None);
+        lab.settle().await;
+        assert_eq!(lab.copies("statefulsets", "db"), [None, None]);
+        create_database(&lab);
+        lab.settle().await;
+        assert_eq!(starts(&lab), [1000, 0], "each finds its claims");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,6 +206,57 @@ async fn an_autoscaler_stays_on_the_hub_only_for_a_divided_template() {
     lab.lost.clear();
     lab.place("shop", without(divided(2, 1), "autoscaling")).await;
     assert_eq!((lab.copies("horizontalpodautoscalers", "web"), lab.autoscaled("web")), ([Some(1), Some(1)], None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_hub_takes_over_the_replicas_that_the_members_autoscalers_have_set() {
+    let mut lab = shop(without(divided(2, 1), "autoscaling")).await;
+    let spec =
+        json!({"maxReplicas": 20, "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}});
+    let autoscaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "spec": spec});
+    lab.hub.patch("horizontalpodautoscalers", "shop", "web", &autoscaler);
+    lab.settle().await;
+    for (member, replicas) in [(&lab.eu, 10), (&lab.us, 5)] {
+        member.patch("deployments", "shop", "web", &json!({"spec": {"replicas": replicas}}));
+    }
+    lab.depose();
+    lab.place("shop", divided(2, 1)).await;
+    assert_eq!(lab.copies("horizontalpodautoscalers", "web"), [None, None]);
+    assert_eq!(lab.copies("deployments", "web"), [Some(10), Some(5)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_that_runs_in_each_cluster_keeps_its_replicas_when_it_is_pinned() {
+    let duplicating = |eu| with(divided(eu, 1), "runInEachCluster", json!([{"name": "db"}]));
+    let mut lab = shop(duplicating(2)).await;
+    create_database(&lab);
+    lab.settle().await;
+    lab.place("shop", duplicating(3)).await;
+    make_ready(&lab.eu, "statefulsets", "db");
+    make_web_ready(&mut lab).await;
+    assert_eq!((lab.copies("statefulsets", "db"), starts(&lab)), ([Some(3), Some(3)], [0, 0]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_that_is_prepared_on_the_hub_does_not_number_the_clusters() {
+    let mut lab = shop(divided(2, 1)).await;
+    create(&lab.hub, "PersistentVolumeClaim", "data-db-0", json!({}));
+    lab.settle().await;
+    create_database(&lab);
+    lab.settle().await;
+    assert_eq!(starts(&lab), [0, 2000]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_does_not_choose_a_cluster_without_nodes() {
+    let mut lab = shop(with(divided(2, 1), "failover", json!({"after": "1m"}))).await;
+    lab.statuses["us"]["readyNodes"] = json!(0);
+    lab.depose();
+    create(&lab.hub, "Deployment", "new", workload("new", 3));
+    let resources =
+        json!({"resources": [{"name": "new"}], "priority": 1, "failover": {"after": "1m"}, "lostWithoutNodes": true});
+    lab.place("new", resources).await;
+    assert_eq!(lab.report("new")["assigned"], "eu");
 }
 
 #[tokio::test(start_paused = true)]

@@ -149,7 +149,11 @@ impl Server {
             (_, Some(mut old)) => {
                 let field = if head.uri.path().ends_with("/status") { "status" } else { "spec" };
                 if is_apply {
-                    old.as_object_mut().unwrap().remove(field);
+                    // Replicas that are not sent belong to an autoscaler.
+                    let replicas = old.as_object_mut().unwrap().remove(field).unwrap_or_default()["replicas"].take();
+                    if field == "spec" && !replicas.is_null() {
+                        old["spec"] = json!({ "replicas": replicas });
+                    }
                 }
                 merge(&mut old, &body);
                 (200, self.set(plural, namespace, name, Some(old)))
