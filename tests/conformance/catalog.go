@@ -103,7 +103,7 @@ func listTests(wanted list) ([]test, error) {
 	err := errors.Join(
 		annotate(all[conformance:], "e2e.tsv", func(t *test, area string) error { t.Area = area; return nil }),
 		annotate(all, "burns.tsv", func(t *test, text string) (err error) { t.Burns, err = strconv.Atoi(text); return }),
-		annotate(all, "not-run.tsv", func(t *test, part string) error { t.Missing = part; return nil }),
+		annotate(all[conformance:], "not-run.tsv", func(t *test, part string) error { t.Missing = part; return nil }),
 		annotate(all, "crowds.tsv", func(t *test, _ string) error { t.Crowds = true; return nil }),
 		annotate(all, "waits.tsv", func(t *test, text string) (err error) { t.Waits, err = time.ParseDuration(text); return }),
 	)
