@@ -9,6 +9,7 @@ pub use crate::autoscaled::Autoscaled;
 use crate::client::api_client;
 pub use crate::config::{Config, Connect, Sign};
 use crate::members::Members;
+pub use crate::view::streams::{REFUSAL_HINT as STREAM_REFUSAL_HINT, prefix as stream_prefix};
 use crate::{install, services};
 
 /// Runs the hub's controllers until the scope is cancelled.

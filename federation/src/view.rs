@@ -8,6 +8,7 @@ mod fan_out;
 mod follow;
 mod merge;
 mod request;
+pub(crate) mod streams;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -24,7 +24,8 @@ impl HubRoutes {
             let call = Call { user, uid, groups, extra, cluster: info.name.clone(), rest: info.rest.clone(), request };
             served.call(&info.subresource, call)
         });
-        server.mount(Mount::new(cluster::GROUP, "clusters", pki, handler)?);
+        let mount = Mount::new(cluster::GROUP, "clusters", pki, handler)?;
+        server.mount(mount.with_alias(hub::stream_prefix, hub::STREAM_REFUSAL_HINT));
         let (pki, env) = (Arc::clone(pki), server.env().clone());
         let sign: hub::Sign = Arc::new(move |request, user, group| {
             let subject = Subject { common_name: user, organization: Some(group) };

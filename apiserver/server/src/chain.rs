@@ -73,9 +73,11 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
 }
 
 pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Response<Body> {
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
     let query = Query::parse(parts.uri.query().unwrap_or_default());
     let info = request_info(&parts, &query);
+    let alias_hint = server.mounted().and_then(|mount| mount.rewrite(&info, &mut parts));
+    let info = if alias_hint.is_some() { request_info(&parts, &query) } else { info };
     let audit_id = audit_id(&server, &parts);
     // Streams are passed on as they are, whoever asks, and so are documents for programs.
     let is_pretty = !is_long_running(&info) && !info.path.starts_with("/openapi") && pretty::is_wanted(&parts, &query);
@@ -93,6 +95,9 @@ pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Res
     let result = guarded.await.unwrap_or_else(|panic| Err(panicked(panic.as_ref(), &call)));
     if let Some(status) = result.as_ref().err().filter(|status| status.code == 403) {
         call.log_refusal(403, &status.message);
+        if let Some(hint) = alias_hint {
+            call.warnings.add(hint);
+        }
     }
     let response = memory::settle(&call, result.unwrap_or_else(|status| respond::status(&status)), is_pretty);
     if let Some(seen) = call.parts.extensions.get::<Arc<Seen>>() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyStream, StreamBody};
 use hyper::upgrade::OnUpgrade;
 use parking_lot::Mutex;
@@ -36,11 +36,19 @@ pub type Handler = Box<
         + Sync,
 >;
 
+/// Requests that are served as if they had been sent to a path below the mount.
+#[derive(Clone, Copy, Debug)]
+struct Alias {
+    prefix: fn(&RequestInfo, &HeaderMap) -> Option<String>,
+    refusal_hint: &'static str,
+}
+
 /// Every subresource of one custom resource, except `status` and `scale`.
 pub struct Mount {
     group: &'static str,
     resource: &'static str,
     handler: Handler,
+    alias: Option<Alias>,
     pki: Arc<Pki>,
     certificate: Arc<Renewed<CertifiedKey>>,
     /// The address and client of the last leader that a request was forwarded to.
@@ -61,7 +69,27 @@ impl Mount {
         handler: Handler,
     ) -> Result<Self, PkiError> {
         let certificate = Arc::new(pki.front_proxy_client()?);
-        Ok(Self { group, resource, handler, pki: Arc::clone(pki), certificate, leader: Mutex::default() })
+        Ok(Self { group, resource, handler, alias: None, pki: Arc::clone(pki), certificate, leader: Mutex::default() })
+    }
+
+    /// Puts what `prefix` returns before the path of a request, ahead of the filter chain, so that it is authorized and
+    /// audited under the longer path. A caller who is refused that path gets `refusal_hint` as a warning.
+    #[must_use]
+    pub fn with_alias(
+        self,
+        prefix: fn(&RequestInfo, &HeaderMap) -> Option<String>,
+        refusal_hint: &'static str,
+    ) -> Self {
+        Self { alias: Some(Alias { prefix, refusal_hint }), ..self }
+    }
+
+    /// Returns the alias's hint if it has rewritten the path.
+    pub(crate) fn rewrite(&self, info: &RequestInfo, parts: &mut http::request::Parts) -> Option<&'static str> {
+        let alias = self.alias?;
+        let (prefix, mut uri) = ((alias.prefix)(info, &parts.headers)?, parts.uri.clone().into_parts());
+        uri.path_and_query = Some(format!("{prefix}{}", uri.path_and_query?).parse().ok()?);
+        parts.uri = Uri::from_parts(uri).ok()?;
+        Some(alias.refusal_hint)
     }
 
     pub fn serves(&self, info: &RequestInfo) -> bool {

@@ -12,7 +12,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::fan_out::Reader;
 use super::merge::{self, Answers};
 use super::request::{self, Target};
-use super::{View, follow};
+use super::{View, follow, streams};
 use crate::client::text;
 use crate::members::Member;
 use crate::routes::{self, Answer, Call};
@@ -102,6 +102,11 @@ fn one(mut answers: Answers, target: &Target, command: &str) -> Result<serde_jso
             if target.cluster.is_some() {
                 merge::qualify(object, cluster);
             }
+            Ok(object.take())
+        }
+        // These commands take any pod of a workload, and its selector matches those of every member.
+        [(cluster, object), ..] if streams::is_stream_command(command) && object["kind"] != "Pod" => {
+            merge::mark(object, cluster);
             Ok(object.take())
         }
         // This command prints a list as well as one object.
