@@ -12,11 +12,11 @@ use super::kinds::{self, DEFINITIONS, Kind};
 use super::mistakes::{is_mistake, unused};
 use super::template::Template;
 use super::worker::scale_target;
-use super::{marks, shares};
+use super::{marks, release, shares};
 use crate::client::{Client, Error, Request, text};
 use crate::cluster::{CLUSTERS, Cluster, Taint, TaintEffect};
 use crate::object;
-use crate::placement::behaviour::Behaviour;
+use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
 use crate::placement::decision::Decision;
 use crate::placement::fleet::{Candidate, Fleet, Health};
 use crate::placement::policy::{Policy, PolicyName};
@@ -54,6 +54,11 @@ struct Unit {
 }
 
 impl Unit {
+    fn precedes(&self, other: &Self) -> bool {
+        let precedence = |unit: &Self| unit.policy.precedence(Some(unit.record.since).filter(|since| *since > 0));
+        precedence(self) < precedence(other)
+    }
+
     fn keeps_on_hub(&self, template: &Template, templates: &[Arc<Template>]) -> bool {
         let is_scaled = || templates.iter().any(|it| it.key == scale_target(&template.body));
         &*template.kind.id == kinds::AUTOSCALER
@@ -119,40 +124,57 @@ impl World {
 
     async fn compare(&self, hub: &Client, namespaces: BTreeSet<String>) -> Result<Preview, Error> {
         let mut preview = Preview::default();
-        for (namespace, templates) in templates(hub, &namespaces).await? {
-            let before = self.units(&self.before, &namespace, &templates);
-            let mut after = self.units(&self.after, &namespace, &templates);
-            for index in 0..after.len() {
-                let notes = self.decide(&mut after, index, &templates);
-                preview.notes.extend(notes.into_iter().map(|note| format!("namespace {namespace}: {note}")));
-            }
-            let (mut running, mut support) = (BTreeSet::new(), Vec::new());
-            for template in templates.iter().filter(|template| !template.key.is_namespace()) {
-                let copying = |units| winner(units, template).filter(|unit| !unit.keeps_on_hub(template, &templates));
-                let (old, new) = (copying(&before), copying(&after));
-                let maker = old.and_then(|old| after.iter().find(|unit| unit.policy.name == old.policy.name));
-                let shown = if namespace.is_empty() { "-" } else { &namespace };
-                for (cluster, action, details) in changes(template, old, new, maker) {
-                    running.extend((details == BOTH_RUN).then(|| cluster.clone()));
-                    let is_moved = action == "stop" && new.is_some_and(|unit| unit.record.lease_seconds.is_none());
-                    support.extend((is_moved && kinds::is_support(&template.kind)).then_some(preview.rows.len()));
-                    preview.rows.push([
-                        shown.to_owned(),
-                        template.key.to_string(),
-                        cluster,
-                        action.to_owned(),
-                        details,
-                    ]);
-                }
-            }
-            for row in support {
-                let [_, _, cluster, action, details] = &mut preview.rows[row];
-                if running.contains(cluster.as_str()) {
-                    (*action, *details) = ("keep".to_owned(), "a retained copy still runs there".to_owned());
-                }
-            }
+        let found = templates(hub, &namespaces).await?;
+        let shared: Vec<_> = RELEASE_SCOPES.iter().filter_map(|scope| found.get(*scope)).flatten().cloned().collect();
+        for (namespace, templates) in found.iter().filter(|(namespace, _)| namespaces.contains(*namespace)) {
+            self.compare_namespace(namespace, templates, &shared, &mut preview);
         }
         Ok(preview)
+    }
+
+    /// `shared` are the objects in the [`RELEASE_SCOPES`].
+    fn compare_namespace(
+        &self,
+        namespace: &str,
+        templates: &[Arc<Template>],
+        shared: &[Arc<Template>],
+        preview: &mut Preview,
+    ) {
+        let before = self.units(&self.before, namespace, templates);
+        let mut after = self.units(&self.after, namespace, templates);
+        let mut notes: Vec<_> = (0..after.len()).flat_map(|index| self.decide(&mut after, index, templates)).collect();
+        let (released, definitions) = released(namespace, templates, shared);
+        let rivals = if released.is_empty() { Vec::new() } else { self.units(&self.after, "", shared) };
+        if !after.is_empty() && follower(&after).is_none() {
+            let unplaced = released.iter().filter(|template| winner(&rivals, template).is_none());
+            notes.extend(release::unplaced(unplaced.map(|it| it.key.to_string())).map(|note| note.message));
+        }
+        preview.notes.extend(notes.into_iter().map(|note| format!("namespace {namespace}: {note}")));
+        let (mut running, mut support) = (BTreeSet::new(), Vec::new());
+        for template in definitions.iter().chain(&released).chain(templates).filter(|it| !it.key.is_namespace()) {
+            let copying = |units| {
+                if *template.key.namespace == *namespace {
+                    return winner(units, template).filter(|unit| !unit.keeps_on_hub(template, templates));
+                }
+                let rival = winner(&rivals, template);
+                follower(units).filter(|unit| rival.is_none_or(|rival| unit.precedes(rival)))
+            };
+            let (old, new) = (copying(&before), copying(&after));
+            let maker = old.and_then(|old| after.iter().find(|unit| unit.policy.name == old.policy.name));
+            let shown = if template.key.namespace.is_empty() { "-" } else { &template.key.namespace };
+            for (cluster, action, details) in changes(template, old, new, maker) {
+                running.extend((details == BOTH_RUN).then(|| cluster.clone()));
+                let is_moved = action == "stop" && new.is_some_and(|unit| unit.record.lease_seconds.is_none());
+                support.extend((is_moved && kinds::is_support(&template.kind)).then_some(preview.rows.len()));
+                preview.rows.push([shown.to_owned(), template.key.to_string(), cluster, action.to_owned(), details]);
+            }
+        }
+        for row in support {
+            let [_, _, cluster, action, details] = &mut preview.rows[row];
+            if running.contains(cluster.as_str()) {
+                (*action, *details) = ("keep".to_owned(), "a retained copy still runs there".to_owned());
+            }
+        }
     }
 
     /// With their stored decisions, the winner of a conflict first.
@@ -213,17 +235,21 @@ impl World {
     }
 }
 
+/// Those of these namespaces, and of the [`RELEASE_SCOPES`].
 async fn templates(hub: &Client, namespaces: &BTreeSet<String>) -> Result<BTreeMap<String, Vec<Arc<Template>>>, Error> {
     let mut found: BTreeMap<String, Vec<Arc<Template>>> = BTreeMap::new();
     let definitions = hub.list(&DEFINITIONS, "", "").await?.items;
     let only = namespaces.first().filter(|_| namespaces.len() == 1).map_or("", String::as_str);
+    let is_wanted =
+        |it: &Template| namespaces.contains(&*it.key.namespace) || RELEASE_SCOPES.contains(&&*it.key.namespace);
     for kind in definitions.iter().filter_map(Kind::custom).chain(Kind::built_in()).map(Arc::new) {
         let mut add = |object: Value| {
-            if let Some(template) = Template::new(&kind, &object).filter(|it| namespaces.contains(&*it.key.namespace)) {
+            if let Some(template) = Template::new(&kind, &object).filter(is_wanted) {
                 found.entry(template.key.namespace.to_string()).or_default().push(Arc::new(template));
             }
         };
-        match hub.list_each(&kind.resource, if kind.namespaced { only } else { "" }, "", &mut add).await {
+        let is_local = kind.namespaced && kind.resource.group() != "rbac.authorization.k8s.io";
+        match hub.list_each(&kind.resource, if is_local { only } else { "" }, "", &mut add).await {
             Err(error) if !error.is_not_found() => return Err(error),
             _ => {}
         }
@@ -232,6 +258,27 @@ async fn templates(hub: &Client, namespaces: &BTreeSet<String>) -> Result<BTreeM
         templates.sort_by(|left, right| left.key.cmp(&right.key));
     }
     Ok(found)
+}
+
+/// The objects of the namespace's Helm releases that lie outside it, and the further definitions that their roles need.
+fn released(
+    namespace: &str,
+    templates: &[Arc<Template>],
+    shared: &[Arc<Template>],
+) -> (Vec<Arc<Template>>, Vec<Arc<Template>>) {
+    if RELEASE_SCOPES.contains(&namespace) {
+        return Default::default();
+    }
+    let is_own = |it: &Arc<Template>| release::namespace_of(it, || shared.to_vec()).is_some_and(|it| *it == *namespace);
+    let (own, mut others): (Vec<_>, Vec<_>) = shared.iter().cloned().partition(is_own);
+    others.retain(|it| &*it.kind.id == kinds::DEFINITION);
+    let roles: Vec<_> = own.iter().filter(|it| it.key.namespace.is_empty()).chain(templates).cloned().collect();
+    (own, release::definitions_of(&roles, others))
+}
+
+/// The unit whose clusters get the objects of the namespace's releases.
+fn follower(units: &[Unit]) -> Option<&Unit> {
+    units.iter().find(|unit| unit.behaviour.allow_cluster_objects)
 }
 
 fn winner<'a>(units: &'a [Unit], template: &Template) -> Option<&'a Unit> {

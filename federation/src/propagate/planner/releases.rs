@@ -6,40 +6,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use serde_json::Value;
-
 use super::members::Peer;
 use super::{Planner, Unit};
-use crate::client::{items, text};
+use crate::client::text;
 use crate::placement::behaviour::RELEASE_SCOPES;
-use crate::placement::decide::{Note, listed};
+use crate::placement::decide::Note;
 use crate::placement::decision::{Assignment, Decision};
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
 use crate::propagate::kinds::{self, ObjectKey, within};
+use crate::propagate::release::{self, CLUSTER_ROLE, CLUSTER_ROLE_BINDING, ROLE, namespace_of_hook};
 use crate::propagate::template::Template;
-
-const HOOK: &str = "helm.sh/hook";
-const ROLE: &str = "role.rbac.authorization.k8s.io";
-const CLUSTER_ROLE: &str = "clusterrole.rbac.authorization.k8s.io";
-const CLUSTER_ROLE_BINDING: &str = "clusterrolebinding.rbac.authorization.k8s.io";
 
 /// A cluster-scoped object of a release.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Released {
     namespace: Arc<str>,
     is_placed: bool,
-}
-
-fn annotation<'a>(template: &'a Template, name: &str) -> Option<&'a str> {
-    template.body["metadata"]["annotations"][name].as_str()
-}
-
-/// Helm does not mark hooks with their release. A hook's binding belongs to the one namespace of its subjects.
-fn namespace_of_hook(binding: &Template) -> Option<&str> {
-    annotation(binding, HOOK).filter(|_| &*binding.kind.id == CLUSTER_ROLE_BINDING)?;
-    let namespaces: BTreeSet<_> = items(&binding.body, "/subjects").iter().map(|it| text(it, "/namespace")).collect();
-    namespaces.first().copied().filter(|namespace| namespaces.len() == 1 && !namespace.is_empty())
 }
 
 impl Unit {
@@ -63,16 +46,7 @@ impl Peer {
 impl Planner {
     /// The namespace of the release that a cluster-scoped object belongs to.
     pub(super) fn release_of(&self, template: &Template) -> Option<Arc<str>> {
-        if !RELEASE_SCOPES.contains(&&*template.key.namespace) {
-            return None;
-        }
-        if let Some(namespace) = template.release_namespace().or_else(|| namespace_of_hook(template)) {
-            return Some(namespace.into()).filter(|_| !RELEASE_SCOPES.contains(&namespace));
-        }
-        annotation(template, HOOK).filter(|_| &*template.kind.id == CLUSTER_ROLE)?;
-        let bindings = self.store.templates_of("", CLUSTER_ROLE_BINDING);
-        let mut own = bindings.iter().filter(|binding| binding.body["roleRef"]["name"] == *template.key.name);
-        own.find_map(|binding| namespace_of_hook(binding)).map(Arc::from)
+        release::namespace_of(template, || self.store.templates_of("", CLUSTER_ROLE_BINDING))
     }
 
     /// The unit in which a policy places a release's namespace.
@@ -117,12 +91,7 @@ impl Planner {
 
     pub(super) fn unplaced_release_objects(&self, namespace: &str) -> Option<Note> {
         let unplaced = self.released_in(namespace).filter(|(_, released)| !released.is_placed);
-        let objects = listed(unplaced.map(|(key, _)| key.to_string()), ", ");
-        let message = format!(
-            "the objects of a Helm release outside its namespace stay on the hub ({objects}); to send them to the members, set \
-             spec.allowClusterObjects"
-        );
-        (!objects.is_empty()).then(|| Note::new("ClusterObjectsNotAllowed", message))
+        release::unplaced(unplaced.map(|(key, _)| key.to_string()))
     }
 
     /// A release's objects leave a cluster after its workloads, and its definitions arrive with its roles.
@@ -138,18 +107,11 @@ impl Planner {
             return;
         }
         let keys: Vec<_> = self.released_in(namespace).map(|(key, _)| key.clone()).collect();
-        // Helm installs the definitions of a chart's `crds` folder without any mark, but an operator's roles name their groups.
         let roles = keys.iter().filter(|key| &*key.kind == CLUSTER_ROLE).filter_map(|key| self.store.get(key));
-        let mut roles: Vec<_> =
+        let roles: Vec<_> =
             roles.map(|stored| stored.template).chain(self.store.templates_of(namespace, ROLE)).collect();
-        roles.retain(|role| role.release_namespace().is_some());
-        let groups =
-            roles.iter().flat_map(|role| items(&role.body, "/rules")).flat_map(|rule| items(rule, "/apiGroups"));
-        let groups: BTreeSet<&str> = groups.filter_map(Value::as_str).collect();
-        for definition in self.store.templates_of("", kinds::DEFINITION) {
-            if groups.contains(text(&definition.body, "/spec/group")) {
-                self.need(&definition.key.name, clusters.clone());
-            }
+        for definition in release::definitions_of(&roles, self.store.templates_of("", kinds::DEFINITION)) {
+            self.need(&definition.key.name, clusters.clone());
         }
         self.dirty.objects.extend(keys);
     }
