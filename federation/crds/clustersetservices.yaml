@@ -31,6 +31,10 @@ spec:
                 description: One entry for each exporting cluster, oldest first, with its route and its endpoints.
                 type: array
                 items: {type: object, x-kubernetes-preserve-unknown-fields: true}
+              sources:
+                description: The source ranges that the pods of this cluster's export see, by calling cluster.
+                type: object
+                additionalProperties: {type: array, items: {type: string}}
               admitted:
                 description: The source ranges that the node ports of this cluster's export admit, by cluster.
                 type: object

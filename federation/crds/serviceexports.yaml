@@ -37,7 +37,7 @@ spec:
                 type: object
                 additionalProperties: {type: string}
           status:
-            description: The conditions are Valid, Ready and Conflict.
+            description: The conditions are Valid, Ready and Conflict, and HostReady if the export names a host.
             type: object
             properties:
               conditions:

@@ -12,6 +12,7 @@ pub const HUB: &[&str] = &[
     include_str!("../crds/clusterplacement.yaml"),
     include_str!("../crds/placementdecision.yaml"),
     crate::services::EXPORT_DEFINITION,
+    crate::services::ZONE_DEFINITION,
 ];
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";

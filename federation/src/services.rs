@@ -7,7 +7,7 @@
 //!   which any service proxy routes. It reads its own endpoints itself and probes the remote ones.
 //!
 //! Start reading at `model`, then the two pure planners `export_plan` and `import_plan`. `exporter` and `importer` are
-//! their shells.
+//! their shells. `global` adds names for clients outside the clusters.
 //!
 //! Invariants:
 //! - what the hub cannot see of a cluster is kept as the importing cluster last received it, also across a restart of
@@ -25,6 +25,7 @@ mod definitions;
 mod directory;
 mod export_plan;
 mod exporter;
+mod global;
 mod hub_status;
 mod import_plan;
 mod importer;
@@ -35,12 +36,21 @@ mod offer;
 mod outdated;
 mod probe;
 mod projections;
+mod properties;
+mod settings;
 mod tiers;
+mod weights;
 mod worker;
 
 pub use self::definitions::EXPORT_DEFINITION;
+pub(crate) use self::definitions::ZONE_DEFINITION;
 pub(crate) use self::exporter::{spawn, withdraw_from};
+pub use self::global::server::serve_names;
 pub(crate) use self::importer::run_import;
+pub use self::settings::{
+    HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SPILL_OVER_ANNOTATION,
+    WEIGHTS_ANNOTATION, validate_annotation,
+};
 pub use self::tiers::SpillOver;
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{import, start_services as start, withdraw};
@@ -51,10 +61,6 @@ const RECORDS: Resource = Resource::new("federation.quorate.io/v1alpha1", "clust
 pub const SERVICES: Resource = Resource::new("v1", "services", "Service");
 const SLICES: Resource = Resource::new("discovery.k8s.io/v1", "endpointslices", "EndpointSlice");
 
-/// On a ServiceExport: how few ready endpoints make traffic spill over to the next tier of clusters.
-pub const SPILL_OVER_ANNOTATION: &str = "federation.quorate.io/spill-over-below";
-/// On a ServiceExport, set to "false": other clusters do not connect to its endpoints to check them.
-pub const PROBE_ANNOTATION: &str = "federation.quorate.io/probe";
 /// Marks what this module derives from a service, with that service's name.
 pub const SERVICE_LABEL: &str = "federation.quorate.io/service";
 const SLICE_SERVICE_LABEL: &str = "kubernetes.io/service-name";

@@ -13,7 +13,9 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 
 pub use self::convert::{service_from, slice_from, slice_from_endpoints};
-pub(crate) use self::entry::{EndpointHints, ServiceEntry, SliceEntry};
+#[cfg(test)]
+pub(crate) use self::entry::MAX_WEIGHT;
+pub(crate) use self::entry::{EndpointHints, ServiceEntry, SliceEntry, UNIT_WEIGHT};
 use self::exposure::Exposure;
 pub use self::object::{Endpoint, EndpointPort, Group, Kind, Protocol, Service, ServiceKey, ServicePort, Slice};
 
@@ -151,6 +153,11 @@ impl Catalog {
     /// The endpoints of a Service, without those of slices that are labelled as headless.
     pub(crate) fn proxied_groups(&self, key: &ServiceKey) -> Vec<&Group> {
         self.entries_of(key).filter(|entry| !entry.is_headless).flat_map(|entry| &entry.slice.groups).collect()
+    }
+
+    /// The groups whose endpoints have a weight.
+    pub(crate) fn weighted_groups(&self, key: &ServiceKey) -> impl Iterator<Item = (&Group, u64)> {
+        self.entries_of(key).flat_map(|entry| entry.slice.groups.iter().filter_map(|it| Some((it, entry.weight?))))
     }
 
     pub(crate) fn hints_of(&self, key: &ServiceKey) -> impl Iterator<Item = &EndpointHints> {

@@ -14,6 +14,7 @@
 //! - nothing is written before the watches have listed, so the rules of a stopped agent stay in force until then;
 //! - without a policy in the cluster, pods and namespaces are not watched; without an isolated pod, there is no table.
 
+pub(crate) mod clusters;
 pub(crate) mod compile;
 pub(crate) mod engine;
 pub(crate) mod ruleset;

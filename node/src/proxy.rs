@@ -3,6 +3,7 @@
 //! There is no chain per service or endpoint. A *front* (cluster IP, external IP or node port, with its port) maps to a
 //! *pool*; a pool maps to the chain for its number of endpoints; that chain picks a slot at random; the slot holds the
 //! endpoint's id, and that leads to its address. So every change of a Service is a handful of map elements, whatever else is loaded.
+//! An endpoint with a greater weight holds several slots.
 //!
 //! Start reading at `plan::plan_service` (what one service wants), then [`Model`] (what the kernel has, and the difference),
 //! then [`ruleset`] (the constant rules and the text of a transaction). All of that is pure; [`nft`] runs a transaction
@@ -29,6 +30,7 @@ pub mod ruleset;
 pub(crate) mod source_ranges;
 pub(crate) mod sysctls;
 pub(crate) mod topology;
+pub(crate) mod weights;
 
 pub use element::{Backend, Chain, Key, Value, Verdict};
 pub use model::{Delta, Model, Owner};

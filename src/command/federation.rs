@@ -1,7 +1,8 @@
-//! `quorate federation`: one file per subcommand. But for `agent` and `firewall`, each only reads and writes API objects.
+//! `quorate federation`: one file per subcommand. But for `agent`, `firewall` and `dns`, each only reads and writes API objects.
 
 mod agent;
 mod confirm_restore;
+mod dns;
 mod drain;
 mod dry_run;
 mod explain;
@@ -45,6 +46,8 @@ pub(crate) enum Federation {
     Export(export::Export),
     /// On a node of an upstream member: admit only the other clusters' nodes to the node ports of exports.
     Firewall(firewall::Firewall),
+    /// Beside a member: answer DNS queries for the hosts of exports, with the load balancers that pass probes.
+    Dns(dns::Dns),
 }
 
 pub(crate) fn run(command: &Federation) -> anyhow::Result<()> {
@@ -64,5 +67,6 @@ pub(crate) fn run(command: &Federation) -> anyhow::Result<()> {
         // Services.
         Federation::Export(flags) => export::run(flags),
         Federation::Firewall(flags) => firewall::run(flags),
+        Federation::Dns(flags) => dns::run(flags),
     }
 }

@@ -9,6 +9,7 @@ use super::{MANAGER, label, name};
 use crate::client::{Client, Error, Resource};
 
 pub const EXPORT_DEFINITION: &str = include_str!("../../crds/serviceexports.yaml");
+pub(crate) const ZONE_DEFINITION: &str = include_str!("../../crds/globalzones.yaml");
 const IMPORT_DEFINITION: &str = include_str!("../../crds/serviceimports.yaml");
 const RECORD_DEFINITION: &str = include_str!("../../crds/clustersetservices.yaml");
 /// A list of the ClusterRoles that extend `view`, `edit` and `admin`.

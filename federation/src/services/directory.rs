@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use serde::Deserialize;
+
 use super::changes::Condition;
 use super::offer::{Nodes, Offer};
 use super::worker::Queue;
@@ -31,6 +33,8 @@ pub(super) struct Site {
     /// The conditions of its ServiceExports.
     pub reports: BTreeMap<Key, Vec<Condition>>,
     pub queue: Arc<Queue>,
+    /// Wakes the task that writes its GlobalNames.
+    pub names_queue: Arc<Queue>,
 }
 
 impl Site {
@@ -40,8 +44,32 @@ impl Site {
     }
 }
 
+/// The GlobalZones, by name.
+pub(super) type Zones = BTreeMap<String, Zone>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Zone {
+    pub uid: String,
+    pub spec: ZoneSpec,
+    /// `None` until the first check has ended.
+    pub delegated: Option<Condition>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ZoneSpec {
+    pub name_servers: Vec<String>,
+    pub ttl_seconds: u32,
+    /// The namespace that owns a host, by host.
+    pub hosts: BTreeMap<String, String>,
+    pub regions: BTreeMap<String, Vec<String>>,
+    pub resolver: String,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Directory {
+    /// `None` until they are listed.
+    pub zones: Option<Zones>,
     pub sites: BTreeMap<String, Site>,
     /// The queue of the ServiceExports on the hub itself.
     pub hub_queue: Arc<Queue>,
@@ -51,6 +79,28 @@ impl Directory {
     pub(super) fn wake_all(&self) {
         for site in self.sites.values() {
             site.queue.push_all();
+            site.names_queue.push_all();
+        }
+    }
+
+    /// A zone that was known keeps the latest result of its check.
+    pub(super) fn publish_zones(&mut self, mut zones: Zones) {
+        for (name, known) in self.zones.iter().flatten() {
+            if let Some(zone) = zones.get_mut(name).filter(|zone| zone.uid == known.uid) {
+                zone.delegated.clone_from(&known.delegated);
+            }
+        }
+        if self.zones.as_ref() != Some(&zones) {
+            self.zones = Some(zones);
+            self.wake_all();
+        }
+    }
+
+    pub(super) fn publish_delegation(&mut self, zone: &str, delegated: Condition) {
+        let zone = self.zones.as_mut().and_then(|zones| zones.get_mut(zone));
+        if let Some(zone) = zone.filter(|zone| zone.delegated.as_ref() != Some(&delegated)) {
+            zone.delegated = Some(delegated);
+            self.wake_all();
         }
     }
 
@@ -75,13 +125,17 @@ impl Directory {
         let Some(site) = self.sites.get_mut(cluster) else { return };
         let is_first = site.offers.is_none();
         let offers = site.offers.get_or_insert_default();
-        let mut changed = Vec::new();
+        let (mut changed, mut entries_changed, mut hosts_changed) = (Vec::new(), false, false);
         for (key, offer) in updates {
             let Ok(offer) = offer else {
                 site.undecodable.insert(key);
                 continue;
             };
             if site.undecodable.remove(&key) || offers.get(&key) != offer.as_ref() {
+                let [old, new] = [offers.get(&key), offer.as_ref()].map(|offer| offer?.entry.as_ref());
+                entries_changed |= old != new;
+                // A host that is taken or given up changes the conditions of other exports.
+                hosts_changed |= old.map(|entry| &entry.host) != new.map(|entry| &entry.host);
                 match offer {
                     Some(offer) => offers.insert(key.clone(), offer),
                     None => offers.remove(&key),
@@ -89,8 +143,10 @@ impl Directory {
                 changed.push(key);
             }
         }
-        if is_first {
+        if is_first || hosts_changed {
             self.wake_all();
+        } else if entries_changed {
+            self.sites.values().for_each(|site| site.names_queue.push_all());
         }
         for key in &changed {
             for site in self.sites.values() {

@@ -7,10 +7,12 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::changes::{self, Changes, Condition, named, owned_metadata};
-use super::directory::Site;
+use super::directory::{Site, Zones};
+use super::global::claims;
 use super::import_plan::MAX_PROBED;
 use super::model::{Endpoint, Export, Group, Record, Route, State, count};
 use super::offer::Offer;
+use super::weights::Weights;
 use super::{EXPORTS, RECORDS, SERVICES, digest, gateway_name, merge};
 use crate::client::items;
 use crate::watcher::Key;
@@ -27,6 +29,8 @@ pub(super) struct Observed<'a> {
     pub site: &'a Site,
     /// All members, this one included.
     pub sites: &'a BTreeMap<String, Site>,
+    /// `None` until the hub has listed them.
+    pub zones: Option<&'a Zones>,
     pub has_namespace: bool,
     pub record: Option<&'a Value>,
     /// The member's own ServiceExport, and its condition `Valid` if that is false.
@@ -52,6 +56,11 @@ pub(super) fn plan(observed: &Observed<'_>) -> (Changes, Vec<Condition>) {
         region: observed.site.settings.region.clone(),
         exports: exports(observed, &previous),
         admitted: if needs_node_ports { admitted(observed, &previous) } else { BTreeMap::new() },
+        sources: if offer.is_some_and(|it| it.preserves_source) {
+            sources(observed, &previous)
+        } else {
+            BTreeMap::new()
+        },
     };
     gateway(observed, offer, &record, &mut changes);
     if observed.has_namespace && !record.exports.is_empty() {
@@ -71,7 +80,10 @@ pub(super) fn plan(observed: &Observed<'_>) -> (Changes, Vec<Condition>) {
         Some(offer) => readiness(observed, offer, &record),
         None => Condition::new("Ready", false, "Failed", &valid.message),
     };
-    let conditions = vec![valid, ready, conflict];
+    let mut conditions = vec![valid, ready, conflict];
+    if let Some((entry, zones)) = offer.and_then(|offer| offer.entry.as_ref()).zip(observed.zones) {
+        conditions.push(claims::condition((observed.cluster, observed.key, entry), observed.sites, zones));
+    }
     changes.status(&EXPORTS, export, json!({}), &conditions, observed.now);
     (changes, conditions)
 }
@@ -123,7 +135,7 @@ fn export(observed: &Observed<'_>, cluster: &str, site: &Site, offer: &Offer) ->
         unprobed: offer.unprobed,
         ..Export::default()
     };
-    let gateways = site.nodes.as_ref().map_or(&[][..], |nodes| nodes.gateways.as_slice());
+    let gateways = site.nodes.as_ref().map(|nodes| nodes.gateways_of(offer)).unwrap_or_default();
     if cluster == observed.cluster {
         (export.route, export.falls_back) = (Route::Local, offer.falls_back);
     } else if is_routable(observed.site, site) {
@@ -159,6 +171,26 @@ fn admitted(observed: &Observed<'_>, previous: &Record) -> BTreeMap<String, Vec<
     admitted
 }
 
+/// The addresses from which each cluster's connections reach this one's pods, for NetworkPolicies that name a cluster.
+fn sources(observed: &Observed<'_>, previous: &Record) -> BTreeMap<String, Vec<String>> {
+    let of = |(cluster, site): (&String, &Site)| {
+        let Some(nodes) = &site.nodes else { return Some((cluster.clone(), previous.sources.get(cluster)?.clone())) };
+        let is_own = cluster == observed.cluster;
+        let mut ranges = site.settings.egress_ranges.clone();
+        if is_own {
+            // Its own nodes also pass on what any client sends to a node port.
+            ranges.clear();
+        } else if ranges.is_empty() || is_routable(observed.site, site) {
+            ranges.extend(nodes.sources.iter().map(ToString::to_string));
+        }
+        if is_own || is_routable(observed.site, site) {
+            ranges.extend(nodes.pod_ranges.iter().map(ToString::to_string));
+        }
+        Some((cluster.clone(), ranges))
+    };
+    observed.sites.iter().filter_map(of).collect()
+}
+
 /// A second Service holds the node ports, so that the exported one stays as its owner wrote it.
 fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, changes: &mut Changes) {
     let name = gateway_name(&observed.key.1);
@@ -177,6 +209,7 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
     metadata["annotations"][SOURCE_RANGES_ANNOTATION] = json!(Vec::from_iter(ranges).join(","));
     let gateway = json!({
         "type": "NodePort",
+        "externalTrafficPolicy": offer.preserves_source.then_some("Local"),
         "ports": items(spec, "/ports").iter().map(port).collect::<Vec<_>>(),
         "selector": spec["selector"],
         "publishNotReadyAddresses": spec["publishNotReadyAddresses"],
@@ -199,21 +232,27 @@ fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Conditi
     let unroutable: Vec<&str> =
         others.filter(|(_, it)| !is_routable(observed.site, it)).map(|it| it.0.as_str()).collect();
     let unroutable = unroutable.join(", ");
+    let weights: Weights = offer.properties.weights.parse().unwrap_or_default();
+    let exported =
+        |how: &str| Condition::new("Ready", true, "Exported", &(how.to_owned() + &unweighted(observed, offer)));
     if let Some(refusal) = observed.refusal {
         not_ready("Failed", refusal)
     } else if observed.site.settings.import_only {
         not_ready("ImportOnly", "This cluster only imports: no other reaches it. See spec.importOnly of its Cluster.")
     } else if !offer.invalid.is_empty() {
         not_ready("InvalidSetting", &offer.invalid.join(" "))
+    } else if let Some(unknown) = weights.clusters().find(|cluster| !observed.sites.contains_key(*cluster)) {
+        let message = format!("The weights name {unknown}, which is not a member. The others apply; correct the name.");
+        not_ready("UnknownCluster", &message)
     } else if unroutable.is_empty() {
-        Condition::new("Ready", true, "Exported", "Other clusters reach the pods directly.")
+        exported("Other clusters reach the pods directly.")
     } else if offer.properties.headless {
         let message = format!(
             "A headless service needs routable pod ranges, so {unroutable} cannot reach these pods. Give the clusters \
              distinct pod ranges, route them, and set the same spec.network on their Clusters."
         );
         not_ready("NotRoutable", &message)
-    } else if observed.site.nodes.as_ref().is_none_or(|nodes| nodes.gateways.is_empty()) {
+    } else if observed.site.nodes.as_ref().is_none_or(|nodes| nodes.gateways_of(offer).is_empty()) {
         not_ready(
             "NoNodeAddress",
             "No ready node has an IPv4 address that other clusters could reach. Check the nodes.",
@@ -223,6 +262,15 @@ fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Conditi
     } else {
         let open = " They admit any source, unless the nodes run `quorate federation firewall`.";
         let open = if observed.site.settings.upstream { open } else { "" };
-        Condition::new("Ready", true, "Exported", &format!("Exported through node ports to {unroutable}.{open}"))
+        exported(&format!("Exported through node ports to {unroutable}.{open}"))
     }
+}
+
+/// A sentence about the importers that cannot apply the offer's weights, if there are any.
+fn unweighted(observed: &Observed<'_>, offer: &Offer) -> String {
+    let upstream =
+        observed.sites.iter().find(|(_, site)| site.settings.upstream && !offer.properties.weights.is_empty());
+    upstream.map_or_else(String::new, |(cluster, _)| {
+        format!(" Clients in upstream members, such as {cluster}, obey only a weight of 0: kube-proxy has no weights.")
+    })
 }

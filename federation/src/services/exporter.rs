@@ -11,11 +11,13 @@ use serde_json::{Value, json};
 use super::changes::Changes;
 use super::directory::{Directory, Settings};
 use super::export_plan::{self, Observed};
+use super::global::{NAMES, delegation, publisher};
 use super::mirror::{Index, Mirror};
 use super::model::{Record, Route};
 use super::offer::{self, Nodes};
+use super::properties::{self, PROPERTIES};
 use super::worker::{Dirty, Queue, Worker};
-use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, gateway_name, hub_status, outdated};
+use super::{EXPORTS, RECORDS, SERVICE_LABEL, SERVICES, SLICES, definitions, gateway_name, hub_status, name, outdated};
 use crate::client::{Client, Error, Resource, api_client};
 use crate::cluster::{API_VERSION, Cluster};
 use crate::members::{Member, Members};
@@ -33,6 +35,8 @@ pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
     scope.spawn_until_cancelled("service-roles", async move { definitions::install(&rest, roles).await });
     let status = hub_status::run(hub.clone(), Arc::clone(&directory), scope.clone());
     scope.spawn_lasting_until_cancelled("export-status", status);
+    let zones = delegation::run(hub.clone(), Arc::clone(&directory), scope.clone());
+    scope.spawn_lasting_until_cancelled("global-zones", zones);
 
     let (mut updates, hub, parent) = (members.subscribe(), hub.clone(), scope.clone());
     scope.spawn_until_cancelled("exporters", async move {
@@ -74,6 +78,13 @@ fn follow(
         if !running.contains_key(name) {
             let scope = parent.child(&format!("services of {name}"));
             let worker = Worker::new(api_client(member.client.clone(), hub.env().clone()), Arc::clone(&site.queue));
+            let names = Worker::new(worker.rest.clone(), Arc::clone(&site.names_queue));
+            scope
+                .spawn_until_cancelled("names", publisher::run(name.clone(), names, Arc::clone(shared), scope.clone()));
+            scope.spawn_until_cancelled(
+                "properties",
+                properties::publish(name.clone(), worker.rest.clone(), hub.clone()),
+            );
             let exporter = run(Arc::clone(&member.cluster), hub.clone(), worker, Arc::clone(shared), scope.clone());
             scope.spawn_until_cancelled("exporter", exporter);
             running.insert(name.clone(), (member.cluster.metadata.uid.clone(), scope));
@@ -197,6 +208,7 @@ impl Watches {
                 cluster,
                 site,
                 sites: &directory.sites,
+                zones: directory.zones.as_ref(),
                 has_namespace: namespaces.get(&(String::new(), key.0.clone())).is_some_and(|active| *active == true),
                 record: self.records.get(key).as_deref(),
                 export: export.as_deref(),
@@ -214,12 +226,21 @@ impl Watches {
 }
 
 /// For a cluster that leaves: closes the node ports of its exports and drops the other clusters' endpoints. Its own
-/// exports keep their `clusterset.local` names.
+/// exports keep their `clusterset.local` names. It loses its global names and ClusterProperties.
 pub(crate) fn withdraw_from(member: Client) -> BoxFuture<'static, Result<(), Error>> {
     Box::pin(async move { withdraw(&member).await })
 }
 
 async fn withdraw(member: &Client) -> Result<(), Error> {
+    for (resource, ours) in [(NAMES, SERVICE_LABEL), (PROPERTIES, definitions::API_LABEL)] {
+        let objects = match member.list(&resource, "", ours).await {
+            Err(error) if error.is_not_found() => continue,
+            list => list?.items,
+        };
+        for object in objects {
+            member.delete(&resource.path("", name(&object)), None).await?;
+        }
+    }
     for object in member.list(&RECORDS, "", "").await?.items {
         let key = watcher::key(&object);
         let gateway = member.get(&SERVICES.path(&key.0, &gateway_name(&key.1))).await?;
@@ -228,6 +249,7 @@ async fn withdraw(member: &Client) -> Result<(), Error> {
         if let Some(mut record) = Record::of(Some(&object)) {
             record.exports.retain(|export| export.route == Route::Local);
             record.admitted.clear();
+            record.sources.clear();
             if record.exports.is_empty() {
                 changes.remove(&RECORDS, Some(&object));
             } else {

@@ -43,7 +43,8 @@ pub(super) async fn run(hub: Client, directory: Arc<Mutex<Directory>>, scope: Sc
 /// Each condition is good if it is good in every cluster; otherwise it is that of the clusters where it is not.
 fn merged(sites: &BTreeMap<String, Site>, key: &Key) -> Vec<Condition> {
     let reports: Vec<_> = sites.iter().filter_map(|(cluster, site)| Some((cluster, site.reports.get(key)?))).collect();
-    let Some((_, kinds)) = reports.first() else {
+    // Only exports that name a host have every condition.
+    let Some((_, kinds)) = reports.iter().rev().max_by_key(|(_, conditions)| conditions.len()) else {
         let message = "No cluster reports this export. Check that the Service exists and that a Placement selects it.";
         return vec![Condition::new("Ready", false, "Pending", message)];
     };

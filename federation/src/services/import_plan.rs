@@ -6,20 +6,23 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::changes::{self, Changes, Condition, named, owned_metadata};
-use super::merge::merge;
+use super::merge::{merge, with_port_names};
 use super::model::{Export, Group, Port, Properties, Record, Route, State, groups_of};
-use super::probe::{Health, Target};
+use super::probe::{Health, MAX_PROBED_PORTS, Target};
 use super::projections::{ServiceSpec, Slice};
 use super::tiers::{self, Capacity, Tier};
+use super::weights::Weights;
 use super::{IMPORTS, SERVICES, fallback_name, import_name, name};
 use crate::object;
 use crate::watcher::Key;
 
 /// Endpoints of one export that are probed. The others are up while any of these is.
 pub(super) const MAX_PROBED: usize = 16;
-/// Ports of one endpoint that a probe tries.
-const MAX_PROBED_PORTS: usize = 3;
 const SOURCE_CLUSTER_LABEL: &str = "multicluster.kubernetes.io/source-cluster";
+/// On an EndpointSlice: the weight of each of its endpoints in Quorate's service proxy, where the default is 1.
+const WEIGHT_ANNOTATION: &str = "quorate.io/endpoint-weight";
+/// On a Service: source ranges by cluster, from which nodes resolve the NetworkPolicies of its namespace.
+const SOURCES_ANNOTATION: &str = "quorate.io/source-clusters";
 
 #[derive(Debug)]
 pub(super) struct Observed<'a> {
@@ -81,15 +84,20 @@ pub(super) fn plan(observed: &Observed<'_>) -> Changes {
     }
     let sources: Vec<Source<'_>> =
         observed.record.exports.iter().map(|it| Source::new(it, &merged, observed, &existing)).collect();
-    changes.slices(&derived_name, observed.slices, slices(&sources, &merged, owner));
+    let routed = with_port_names(&merged);
+    changes.slices(&derived_name, observed.slices, slices(&sources, &routed, owner));
     changes.slices(&observed.key.1, observed.slices, fallback(&sources, &merged, owner));
 
     // A deleted Service gets its address back, unless the server refuses that.
     let former = observed.import.filter(|_| observed.refusal.is_none()).and_then(|it| it["spec"]["ips"][0].as_str());
     let ip = service.as_ref().map(|service| service.cluster_ip.as_str()).or(former).filter(|_| !merged.headless);
-    let mut spec = shared_spec(&merged);
+    let mut spec = shared_spec(&routed);
     spec["clusterIP"] = if merged.headless { json!("None") } else { json!(ip) };
-    changes.ensure(&SERVICES, derived, json!({ "metadata": owned_metadata(&derived_name, owner), "spec": spec }));
+    let mut metadata = owned_metadata(&derived_name, owner);
+    if !observed.record.sources.is_empty() {
+        metadata["annotations"][SOURCES_ANNOTATION] = json!(json!(observed.record.sources).to_string());
+    }
+    changes.ensure(&SERVICES, derived, json!({ "metadata": metadata, "spec": spec }));
     changes.ensure(&IMPORTS, observed.import, service_import(&merged, ip, owner));
 
     if let Some(import) = observed.import {
@@ -138,6 +146,9 @@ struct Source<'a> {
     up: Vec<Vec<bool>>,
     /// All its probes have failed.
     down: bool,
+    /// Its explicit weight; 0 without one.
+    weight: u32,
+    is_drained: bool,
 }
 
 impl<'a> Source<'a> {
@@ -167,7 +178,9 @@ impl<'a> Source<'a> {
             let endpoints = group.endpoints.iter().zip(probes);
             endpoints.map(|(endpoint, probe)| endpoint.state == State::Ready && is_up(probe)).collect()
         });
-        Self { export, tier, up: up.collect(), groups, down }
+        let weights: Weights = merged.weights.parse().unwrap_or_default();
+        let (weight, is_drained) = (weights.of(&export.cluster), weights.drains(&export.cluster));
+        Self { export, tier, up: up.collect(), groups, down, weight, is_drained }
     }
 
     /// The port of `group` behind a port of the import. A Service that gives the port another number does not serve it.
@@ -198,12 +211,14 @@ impl<'a> Source<'a> {
     fn rotation(&self, group: usize, reach: Reach) -> Vec<bool> {
         let endpoints = self.groups[group].endpoints.iter().zip(&self.up[group]);
         let usable = endpoints.map(|(endpoint, up)| match reach {
+            _ if self.is_drained => false,
             Reach::UpTo(tier) => *up && self.tier <= tier,
+            Reach::Weighted => *up && self.weight > 0,
             Reach::IgnoreProbes => endpoint.state == State::Ready,
         });
-        // Proxies weigh endpoints equally, so a cluster gets no more nodes than it has ready pods.
+        // kube-proxy weighs endpoints equally, so a cluster gets no more nodes than it has ready pods.
         let mut left = match (self.export.route, reach) {
-            (Route::NodePorts, Reach::UpTo(_)) => self.export.ready,
+            (Route::NodePorts, Reach::UpTo(_) | Reach::Weighted) => self.export.ready,
             _ => usize::MAX,
         };
         let limit = |usable: bool| {
@@ -212,6 +227,18 @@ impl<'a> Source<'a> {
             taken
         };
         usable.map(limit).collect()
+    }
+
+    /// The cluster's weight, or else its ready pods, divided among its endpoints in rotation. `None` for the default.
+    fn endpoint_weight(&self, port: &Port, reach: Reach) -> Option<String> {
+        let total = match (reach, self.export.route) {
+            (Reach::Weighted | Reach::IgnoreProbes, _) if self.weight > 0 => self.weight,
+            (_, Route::NodePorts) => u32::try_from(self.export.ready).ok()?,
+            _ => return None,
+        };
+        let serving = (0..self.groups.len()).filter(|at| self.backend_port(&self.groups[*at], port).is_some());
+        let endpoints = u32::try_from(serving.flat_map(|at| self.rotation(at, reach)).filter(|it| *it).count()).ok()?;
+        (endpoints > 0 && endpoints != total).then(|| format!("{:.6}", f64::from(total) / f64::from(endpoints)))
     }
 }
 
@@ -226,16 +253,21 @@ fn is_in_rotation(address: &String, cluster: &str, service: &str, slices: &[Slic
 #[derive(Clone, Copy)]
 enum Reach {
     UpTo(Tier),
+    /// To the clusters with a positive weight, however far they are.
+    Weighted,
     /// Nothing passes its probes. The fault may be the prober's, and trying is no worse than refusing.
     IgnoreProbes,
 }
 
 fn reach(sources: &[Source<'_>], port: &Port, merged: &Properties) -> Reach {
-    let capacities: Vec<Capacity> = sources.iter().map(|source| source.capacity(port)).collect();
+    let usable = sources.iter().filter(|source| !source.is_drained);
+    let capacities: Vec<Capacity> = usable.map(|source| source.capacity(port)).collect();
     if capacities.iter().all(|capacity| capacity.ready == 0) {
         Reach::IgnoreProbes
     } else if merged.headless {
         Reach::UpTo(Tier::Anywhere)
+    } else if sources.iter().any(|source| source.weight > 0 && source.capacity(port).ready > 0) {
+        Reach::Weighted
     } else {
         Reach::UpTo(tiers::farthest(&capacities, merged.spill_over_below.parse().unwrap_or_default()))
     }
@@ -247,17 +279,19 @@ fn slices(sources: &[Source<'_>], merged: &Properties, owner: &Value) -> Vec<Val
     let mut slices = Vec::new();
     for source in sources {
         let (cluster, first) = (&source.export.cluster, slices.len());
+        let weights: Vec<Option<String>> =
+            merged.ports.iter().zip(&reaches).map(|(port, reach)| source.endpoint_weight(port, *reach)).collect();
         for (at, group) in source.groups.iter().enumerate() {
-            let mut by_rotation: BTreeMap<Vec<bool>, Vec<Port>> = BTreeMap::new();
-            for (port, reach) in merged.ports.iter().zip(&reaches) {
+            let mut by_rotation: BTreeMap<(Vec<bool>, Option<&String>), Vec<Port>> = BTreeMap::new();
+            for ((port, reach), weight) in merged.ports.iter().zip(&reaches).zip(&weights) {
                 if let Some(backend) = source.backend_port(group, port) {
-                    by_rotation.entry(source.rotation(at, *reach)).or_default().push(backend);
+                    by_rotation.entry((source.rotation(at, *reach), weight.as_ref())).or_default().push(backend);
                 }
             }
             if merged.ports.is_empty() {
-                by_rotation.insert(source.rotation(at, Reach::UpTo(Tier::Anywhere)), Vec::new());
+                by_rotation.insert((source.rotation(at, Reach::UpTo(Tier::Anywhere)), None), Vec::new());
             }
-            for (rotation, ports) in by_rotation {
+            for ((rotation, weight), ports) in by_rotation {
                 // The node's DNS server reads the cluster from this name.
                 let slice_name = format!("{}.{cluster}.{}", import_name(name(owner)), slices.len() - first);
                 let mut metadata = owned_metadata(&slice_name, owner);
@@ -265,6 +299,7 @@ fn slices(sources: &[Source<'_>], merged: &Properties, owner: &Value) -> Vec<Val
                     "multicluster.kubernetes.io/service-name": name(owner),
                     SOURCE_CLUSTER_LABEL: cluster,
                 });
+                metadata["annotations"] = json!({ WEIGHT_ANNOTATION: weight });
                 slices.push(changes::slice(metadata, &ports, &mut group.endpoints.iter().zip(rotation)));
             }
         }
@@ -284,7 +319,7 @@ fn fallback(sources: &[Source<'_>], merged: &Properties, owner: &Value) -> Vec<V
     remote.retain(|slice| slice["metadata"]["labels"][SOURCE_CLUSTER_LABEL] != *own.export.cluster);
     for slice in &mut remote {
         let renamed = name(slice).replacen(&import_name(name(owner)), &fallback_name(name(owner)), 1);
-        slice["metadata"] = owned_metadata(&renamed, owner);
+        (slice["metadata"]["name"], slice["metadata"]["labels"]) = (json!(renamed), json!({}));
     }
     remote
 }
@@ -299,7 +334,10 @@ fn reachable(sources: &[Source<'_>], merged: &Properties) -> Condition {
         Route::NodePorts => merged.headless,
         Route::Local | Route::Pods => false,
     };
-    if let Some(down) = clusters(&|source| source.down) {
+    if sources.iter().all(|source| source.is_drained) {
+        let message = "Every exporting cluster has the weight 0. Give one of them a positive weight.";
+        Condition::new("Reachable", false, "Drained", message)
+    } else if let Some(down) = clusters(&|source| source.down) {
         let message = format!(
             "The endpoints in {down} fail their TCP probes. If they are running, check routes, firewalls and \
              NetworkPolicies; behind NAT, set spec.egressRanges of this Cluster."

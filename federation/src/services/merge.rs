@@ -1,6 +1,7 @@
 //! Conflict resolution among the exports of one name: the oldest export wins, and ports are united. Pure.
 
 use super::model::{Export, Port, Properties};
+use super::weights::Weights;
 
 /// The properties of the import, given its exports from oldest to newest.
 pub(super) fn merge(exports: &[Export]) -> Option<Properties> {
@@ -13,9 +14,24 @@ pub(super) fn merge(exports: &[Export]) -> Option<Properties> {
     Some(merged)
 }
 
-/// A port without a name can only be the single port of a Service.
 fn collide(taken: &Port, port: &Port) -> bool {
-    taken.name == port.name || taken.name.is_empty() || port.name.is_empty() || taken.has_number_of(port)
+    taken.name == port.name || taken.has_number_of(port)
+}
+
+/// A Service with several ports must name each, so the one that an export left unnamed gets a name there.
+pub(super) fn with_port_names(merged: &Properties) -> Properties {
+    let mut name = "unnamed".to_owned();
+    for number in 1.. {
+        if !merged.ports.iter().any(|port| port.name == name) {
+            break;
+        }
+        name = format!("unnamed-{number}");
+    }
+    let mut named = merged.clone();
+    for port in named.ports.iter_mut().filter(|port| port.name.is_empty() && merged.ports.len() > 1) {
+        port.name.clone_from(&name);
+    }
+    named
 }
 
 /// The reason and the message of a `Conflict` condition, if the exports disagree.
@@ -61,6 +77,7 @@ fn differences(a: &Properties, b: &Properties) -> Vec<(&'static str, &'static st
         (a.labels == b.labels, "LabelsConflict", "exportedLabels"),
         (a.annotations == b.annotations, "AnnotationsConflict", "exportedAnnotations"),
         (a.spill_over_below == b.spill_over_below, "SpillOverConflict", "spill-over-below"),
+        (a.weights.parse::<Weights>() == b.weights.parse(), "WeightsConflict", "weights"),
     ];
     checks.into_iter().filter(|(same, ..)| !same).map(|(_, reason, field)| (reason, field)).collect()
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::projections::{ApiPort, Slice, SliceEndpoint};
+use super::settings::Routing;
 use super::{SERVICE_LABEL, SLICE_SERVICE_LABEL};
 
 /// The most endpoints that the API allows in one EndpointSlice.
@@ -22,6 +23,9 @@ pub(super) struct Record {
     pub exports: Vec<Export>,
     /// The source ranges that this cluster's node ports admit, by importing cluster.
     pub admitted: BTreeMap<String, Vec<String>>,
+    /// The source ranges that this cluster's pods see, by calling cluster, if its export preserves them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sources: BTreeMap<String, Vec<String>>,
 }
 
 impl Record {
@@ -77,6 +81,9 @@ pub(super) struct Properties {
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
     pub spill_over_below: String,
+    /// As in the annotation; empty for nearest first.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub weights: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -107,6 +114,23 @@ impl Port {
     pub(super) fn has_number_of(&self, other: &Self) -> bool {
         self.number == other.number && self.protocol == other.protocol
     }
+}
+
+/// What one cluster contributes to a global name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Entry {
+    pub host: String,
+    /// The creation time of the ServiceExport.
+    pub created: String,
+    pub routing: Routing,
+    pub weights: String,
+    /// Of the Service's load balancer.
+    pub addresses: Vec<Ipv4Addr>,
+    pub ports: Vec<Port>,
+    pub unprobed: bool,
+    /// A load balancer may accept connections without any pod behind it.
+    pub has_ready_pods: bool,
 }
 
 /// Endpoints that listen on the same ports. The ports are named as in the exported Service.

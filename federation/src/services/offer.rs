@@ -1,6 +1,7 @@
 //! What the hub reads from one member: its nodes, and what each ServiceExport offers. Pure.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
@@ -10,9 +11,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::changes::{Condition, named};
-use super::model::{Group, Port, Properties, groups_of};
-use super::projections::{ExportSpec, NodeSpec, NodeStatus, ServiceSpec, Slice};
-use super::{PROBE_ANNOTATION, SPILL_OVER_ANNOTATION, SpillOver, gateway_name};
+use super::model::{Entry, Group, Port, Properties, State, count, groups_of};
+use super::projections::{ExportSpec, NodeSpec, NodeStatus, ServiceSpec, ServiceStatus, Slice};
+use super::{
+    HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SPILL_OVER_ANNOTATION,
+    WEIGHTS_ANNOTATION, gateway_name, validate_annotation,
+};
 use crate::client::Error;
 use crate::object::{self, Meta};
 use crate::placement::FALLBACK_ANNOTATION;
@@ -21,6 +25,10 @@ use crate::placement::FALLBACK_ANNOTATION;
 const ADDRESS_ANNOTATION: &str = "federation.quorate.io/address";
 /// Bytes of exported labels, and of exported annotations. Every importing cluster stores those of every export.
 const MAX_EXPORTED_BYTES: usize = 8192;
+/// Addresses of one load balancer that a global name resolves to.
+const MAX_ENTRY_ADDRESSES: usize = 8;
+/// An error quotes the value, which can be longer than a condition's message may be.
+const MAX_ERROR_CHARS: usize = 400;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Offer {
@@ -30,6 +38,9 @@ pub(super) struct Offer {
     pub has_selector: bool,
     pub unprobed: bool,
     pub falls_back: bool,
+    pub preserves_source: bool,
+    /// Its part of a global name.
+    pub entry: Option<Entry>,
     /// The node ports that have been allocated, named as the Service's ports.
     pub node_ports: Vec<Port>,
     /// Settings of the export that are invalid, and were left out.
@@ -55,15 +66,8 @@ pub(super) fn offer(
         return invalid("IPFamilyNotSupported", "Only IPv4 is routed between clusters. Add it to spec.ipFamilies.");
     }
     let mut invalid = Vec::new();
-    let mut spill_over_below = meta.annotations.get(SPILL_OVER_ANNOTATION).map(String::as_str);
-    if let Some(Err(error)) = spill_over_below.map(str::parse::<SpillOver>) {
-        invalid.push(format!("Annotation {SPILL_OVER_ANNOTATION} is ignored: {error}."));
-        spill_over_below = None;
-    }
-    let probe = meta.annotation(PROBE_ANNOTATION);
-    if !matches!(probe, "" | "true" | "false") {
-        invalid.push(format!("Annotation {PROBE_ANNOTATION} is ignored: give \"true\" or \"false\", not {probe:?}."));
-    }
+    let annotations = valid_annotations(&meta, spec.cluster_ip == "None", &mut invalid);
+    let setting = |key| annotations.get(key).copied().unwrap_or_default();
     let properties = Properties {
         headless: spec.cluster_ip == "None",
         ports: Port::list(&spec.ports, |it| it.port),
@@ -73,19 +77,72 @@ pub(super) fn offer(
         traffic_distribution: spec.traffic_distribution,
         labels: exported(settings.exported_labels, "exportedLabels", &mut invalid),
         annotations: exported(settings.exported_annotations, "exportedAnnotations", &mut invalid),
-        spill_over_below: spill_over_below.unwrap_or_default().to_owned(),
+        spill_over_below: setting(SPILL_OVER_ANNOTATION).to_owned(),
+        weights: setting(WEIGHTS_ANNOTATION).to_owned(),
+    };
+    let (pods, unprobed) = (groups_of(&meta.name, &Slice::all(slices)?), setting(PROBE_ANNOTATION) == "false");
+    let entry = match setting(HOST_ANNOTATION) {
+        "" => None,
+        host => Some(Entry {
+            host: host.to_owned(),
+            created: meta.creation_timestamp.clone(),
+            routing: setting(ROUTING_ANNOTATION).parse().unwrap_or_default(),
+            weights: properties.weights.clone(),
+            addresses: load_balancer(service)?,
+            ports: properties.ports.clone(),
+            unprobed,
+            has_ready_pods: count(&pods, State::Ready) > 0,
+        }),
     };
     let gateway: ServiceSpec = object::spec(named(services, &gateway_name(&meta.name)).unwrap_or(&Value::Null))?;
     Ok(Ok(Offer {
-        unprobed: probe == "false",
+        unprobed,
+        preserves_source: setting(PRESERVE_SOURCE_ANNOTATION) == "true",
+        entry,
         falls_back: Meta::of(service)?.annotation(FALLBACK_ANNOTATION) == "true",
-        created: meta.creation_timestamp,
+        created: meta.creation_timestamp.clone(),
         properties,
-        pods: groups_of(&meta.name, &Slice::all(slices)?),
+        pods,
         has_selector: !spec.selector.is_empty(),
         node_ports: Port::list(&gateway.ports, |it| it.node_port),
         invalid,
     }))
+}
+
+/// The annotations that take effect. Why the others do not is added to `invalid`.
+fn valid_annotations<'a>(meta: &'a Meta, is_headless: bool, invalid: &mut Vec<String>) -> BTreeMap<&'a str, &'a str> {
+    let mut valid = BTreeMap::new();
+    for (key, value) in &meta.annotations {
+        let checked = match key.as_str() {
+            WEIGHTS_ANNOTATION if is_headless => {
+                Err("clients of a headless service choose their pod; remove it".into())
+            }
+            ROUTING_ANNOTATION if !meta.annotations.contains_key(HOST_ANNOTATION) => {
+                Err(format!("set {HOST_ANNOTATION} too"))
+            }
+            _ => validate_annotation(key, value),
+        };
+        match checked {
+            Ok(()) => drop(valid.insert(key.as_str(), value.as_str())),
+            Err(error) => invalid.push(format!("Annotation {key} is ignored: {error:.MAX_ERROR_CHARS$}.")),
+        }
+    }
+    valid
+}
+
+/// Only the status counts: `spec.externalIPs` would let a tenant point the name, and its probes, at any address.
+fn load_balancer(service: &Value) -> Result<Vec<Ipv4Addr>, Error> {
+    let ingress = object::status::<ServiceStatus>(service)?.load_balancer.ingress;
+    Ok(ingress
+        .iter()
+        .filter_map(|it| it.ip.parse().ok())
+        .filter(|it| is_usable(*it))
+        .take(MAX_ENTRY_ADDRESSES)
+        .collect())
+}
+
+fn is_usable(address: Ipv4Addr) -> bool {
+    !(address.is_loopback() || address.is_unspecified() || address.is_link_local() || address.is_multicast())
 }
 
 fn exported(entries: BTreeMap<String, String>, field: &str, invalid: &mut Vec<String>) -> BTreeMap<String, String> {
@@ -109,6 +166,8 @@ fn exported(entries: BTreeMap<String, String>, field: &str, invalid: &mut Vec<St
 pub(super) struct Nodes {
     /// Where other clusters reach the ready nodes, sorted.
     pub gateways: Vec<Ipv4Addr>,
+    /// The same, by the node's name.
+    by_name: BTreeMap<String, Ipv4Addr>,
     /// Where its requests and probes come from: all nodes, and the control plane.
     pub sources: Vec<Ipv4Net>,
     pub pod_ranges: Vec<Ipv4Net>,
@@ -117,6 +176,7 @@ pub(super) struct Nodes {
 /// The fields of a Node that [`Nodes::of`] reads. Its heartbeats do not change them.
 #[derive(Serialize, Deserialize)]
 struct Node {
+    name: String,
     /// In order of preference.
     addresses: Vec<Ipv4Addr>,
     is_ready: bool,
@@ -130,6 +190,7 @@ impl Node {
         let chosen = meta.annotations.get(ADDRESS_ANNOTATION).into_iter();
         let addresses = chosen.chain(of_type("ExternalIP")).chain(of_type("InternalIP"));
         Ok(Self {
+            name: meta.name.clone(),
             addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
             is_ready: object::has_condition(node, "Ready")?,
             pod_ranges: object::spec::<NodeSpec>(node)?.pod_cidrs,
@@ -145,23 +206,35 @@ pub(super) fn project_node(node: &Value) -> Value {
 impl Nodes {
     /// From projected Nodes, and the EndpointSlices of the `kubernetes` Service. `None` if any does not decode.
     pub(super) fn of(nodes: &[Arc<Value>], control_plane: &[Arc<Value>]) -> Option<Self> {
-        let is_usable = |address: &Ipv4Addr| {
-            !(address.is_loopback() || address.is_unspecified() || address.is_link_local() || address.is_multicast())
-        };
+        let mut by_name = BTreeMap::new();
         let (mut gateways, mut sources, mut pod_ranges) = (Vec::new(), Vec::new(), Vec::new());
         for node in nodes {
             let node = Node::deserialize(&**node).ok()?;
-            let addresses: Vec<Ipv4Addr> = node.addresses.into_iter().filter(is_usable).collect();
-            gateways.extend(addresses.first().copied().filter(|_| node.is_ready));
+            let addresses: Vec<Ipv4Addr> = node.addresses.into_iter().filter(|it| is_usable(*it)).collect();
+            let gateway = addresses.first().copied().filter(|_| node.is_ready);
+            gateways.extend(gateway);
+            by_name.extend(gateway.map(|address| (node.name, address)));
             sources.extend(addresses);
             pod_ranges.extend(node.pod_ranges.iter().filter_map(|it| it.parse::<Ipv4Net>().ok()));
         }
         let servers = groups_of("kubernetes", &Slice::all(control_plane).ok()?).into_iter().flat_map(|it| it.endpoints);
-        sources.extend(servers.map(|server| server.address).filter(is_usable));
+        sources.extend(servers.map(|server| server.address).filter(|it| is_usable(*it)));
         gateways.sort_unstable();
         gateways.dedup();
         let sources: Vec<Ipv4Net> = sources.into_iter().map(Ipv4Net::from).collect();
-        Some(Self { gateways, sources: Ipv4Net::aggregate(&sources), pod_ranges: Ipv4Net::aggregate(&pod_ranges) })
+        let (sources, pod_ranges) = (Ipv4Net::aggregate(&sources), Ipv4Net::aggregate(&pod_ranges));
+        Some(Self { gateways, by_name, sources, pod_ranges })
+    }
+
+    /// The gateways that lead to the pods of an offer, sorted. Passing a connection on to another node would hide its
+    /// source, so an offer that preserves it is served only where its ready pods run.
+    pub(super) fn gateways_of(&self, offer: &Offer) -> Cow<'_, [Ipv4Addr]> {
+        if !offer.preserves_source || count(&offer.pods, State::Ready) == 0 {
+            return Cow::Borrowed(&self.gateways);
+        }
+        let ready = offer.pods.iter().flat_map(|group| &group.endpoints).filter(|it| it.state == State::Ready);
+        let hosts: BTreeSet<Ipv4Addr> = ready.filter_map(|it| self.by_name.get(it.node.as_ref()?).copied()).collect();
+        hosts.into_iter().collect()
     }
 
     pub(super) fn overlap(&self, other: &Self) -> bool {

@@ -1,4 +1,4 @@
-//! TCP probes of remote endpoints, run by the importing cluster.
+//! TCP probes of remote endpoints, run by the importing cluster and by the name server of global zones.
 //!
 //! An endpoint that stops answering is down after at most `INTERVAL + 2 × TIMEOUT + RETRY`, which is 1.7 seconds.
 
@@ -25,6 +25,8 @@ const FAILURES: usize = 2;
 const SUCCESSES: usize = 3;
 /// Targets that one cluster probes. Others share the result of probes to the same address.
 const MAX_PROBES: usize = 1024;
+/// Ports of one endpoint that a probe tries.
+pub(super) const MAX_PROBED_PORTS: usize = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {

@@ -27,6 +27,24 @@ pub(super) struct ServiceSpec {
 }
 
 #[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ServiceStatus {
+    pub load_balancer: LoadBalancer,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct LoadBalancer {
+    pub ingress: Vec<Ingress>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Ingress {
+    pub ip: String,
+}
+
+#[derive(Default, Deserialize)]
 pub(super) struct AffinityConfig {
     #[serde(default, rename = "clientIP")]
     pub client_ip: ClientIpConfig,

@@ -43,7 +43,7 @@ impl Member {
     }
 
     fn slices(&self) -> Vec<Arc<Value>> {
-        let endpoint = |at| json!({ "addresses": [format!("10.{}.0.{at}", self.number)], "conditions": { "ready": at <= self.ready } });
+        let endpoint = |at| json!({ "addresses": [format!("10.{}.0.{at}", self.number)], "conditions": { "ready": at <= self.ready }, "nodeName": "a" });
         vec![Arc::new(json!({
             "metadata": { "name": "web-1", "labels": { "kubernetes.io/service-name": "web" } },
             "ports": [{ "name": self.spec["ports"][0]["name"], "port": 8080 }],
@@ -53,6 +53,7 @@ impl Member {
 
     fn site(&self) -> Site {
         let node = offer::project_node(&json!({
+            "metadata": { "name": "a" },
             "spec": { "podCIDRs": [format!("10.{}.0.0/24", self.number)] },
             "status": {
                 "addresses": [{ "type": "InternalIP", "address": format!("192.0.2.{}", self.number) }],
@@ -100,6 +101,7 @@ impl World {
             cluster,
             site: &sites[cluster],
             sites: &sites,
+            zones: None,
             has_namespace: true,
             record,
             export: member.export.as_ref(),
@@ -148,6 +150,23 @@ impl World {
             }
         }
         found
+    }
+
+    /// The summed weight of the endpoints in rotation, each as "CLUSTER WEIGHT".
+    fn shares(&self, cluster: &str, down: &[&str]) -> Vec<String> {
+        let share = |slice: &Value| {
+            let weight = slice["metadata"]["annotations"]["quorate.io/endpoint-weight"].as_str().unwrap_or("1");
+            let ready = items(slice, "/endpoints").iter().filter(|it| it["conditions"]["ready"] == true);
+            let sum: f64 = ready.map(|_| weight.parse::<f64>().unwrap()).sum();
+            (sum > 0.0).then(|| format!("{} {sum:.0}", name(slice).split('.').nth(1).unwrap()))
+        };
+        self.imported(cluster, down).iter().filter_map(share).collect()
+    }
+
+    fn annotate(&mut self, key: &str, value: &str) {
+        for export in self.0.values_mut().filter_map(|member| member.export.as_mut()) {
+            export["metadata"]["annotations"][key] = json!(value);
+        }
     }
 
     fn reasons(&self, cluster: &str) -> Vec<String> {
@@ -199,6 +218,83 @@ fn a_divided_service_falls_back_under_its_own_name_only_while_it_has_no_ready_en
     assert!(offer.pods.is_empty(), "they are not offered back");
     world.at("paris").ready = 1;
     assert!(ordinary(&world).is_empty());
+}
+
+#[test]
+fn within_a_tier_traffic_follows_ready_pods_also_through_node_ports() {
+    let mut world = World::new();
+    (world.at("paris").ready, world.at("rome").ready, world.at("ohio").export) = (3, 1, None);
+    assert_eq!(world.shares("ohio", &[]), ["paris 3", "rome 1"]);
+    (world.at("rome").unready, world.at("paris").unready) = (3, 1);
+    assert_eq!(world.shares("rome", &[]), ["paris 3", "rome 1"], "local pods count like remote ones");
+}
+
+#[test]
+fn weights_cross_tiers_and_zero_drains_and_the_unnamed_stand_by() {
+    let mut world = World::new();
+    world.at("paris").ready = 7;
+    world.annotate(super::WEIGHTS_ANNOTATION, "paris=10,ohio=90");
+    assert_eq!(world.shares("paris", &[]), ["paris 10", "ohio 90"]);
+    assert_eq!(world.shares("rome", &["192.0.2.3"]), ["paris 10"]);
+    assert_eq!(world.shares("rome", &["192.0.2.1", "192.0.2.3"]), ["rome 2"]);
+    world.annotate(super::WEIGHTS_ANNOTATION, "paris=0,rome=0,ohio=1");
+    assert_eq!(world.shares("paris", &[]), ["ohio 1"]);
+    assert_eq!(world.shares("paris", &["192.0.2.3"]), ["ohio 1"], "a drained cluster is no last resort");
+}
+
+#[test]
+fn bad_weights_are_reported_and_take_no_traffic_away() {
+    let mut world = World::new();
+    for bad in
+        ["paris=0,rome=0", "", "paris", "paris=-1", "paris=1,paris=2", "paris=10001", "a b=1", &"x".repeat(50_000)]
+    {
+        world.annotate(super::WEIGHTS_ANNOTATION, bad);
+        let ready = world.hub_writes("paris", None).1.remove(1);
+        assert!(ready.reason == "InvalidSetting" && ready.message.len() < 1000, "{ready:?}");
+        assert_eq!(world.shares("paris", &[]), ["paris 2"]);
+    }
+    world.annotate(super::WEIGHTS_ANNOTATION, "prais=1");
+    assert_eq!((&*world.reasons("paris")[1], world.shares("paris", &[])), ("UnknownCluster", vec!["paris 2".into()]));
+    world.at("rome").export.as_mut().unwrap()["metadata"]["annotations"] = json!({});
+    assert_eq!(world.reasons("paris")[2], "WeightsConflict");
+}
+
+#[test]
+fn an_export_that_preserves_sources_lists_them_and_is_served_only_beside_its_pods() {
+    let mut world = World::new();
+    assert!(Record::of(Some(&world.record("paris"))).unwrap().sources.is_empty());
+    world.annotate(super::PRESERVE_SOURCE_ANNOTATION, "true");
+    world.at("ohio").settings.egress_ranges = vec!["198.51.100.0/24".to_owned()];
+    for cluster in ["paris", "rome"] {
+        world.at(cluster).settings.network = "flat".to_owned();
+    }
+    let (writes, _) = world.hub_writes("paris", None);
+    assert_eq!(writes[0]["spec"]["externalTrafficPolicy"], "Local");
+    let sources =
+        json!({"paris": ["10.1.0.0/24"], "rome": ["192.0.2.2/32", "10.2.0.0/24"], "ohio": ["198.51.100.0/24"]});
+    assert_eq!(writes[1]["spec"]["sources"], sources);
+
+    let node = |name, address| {
+        let status = json!({"addresses": [{"type": "InternalIP", "address": address}], "conditions": [{"type": "Ready", "status": "True"}]});
+        Arc::new(offer::project_node(&json!({"metadata": {"name": name}, "status": status})))
+    };
+    let nodes = Nodes::of(&[node("a", "192.0.2.1"), node("b", "192.0.2.9")], &[]).unwrap();
+    let offers = world.0["paris"].site().offers.unwrap();
+    assert_eq!(json!(nodes.gateways_of(&offers[&key()])), json!(["192.0.2.1"]));
+}
+
+#[test]
+fn a_named_port_is_imported_beside_an_unnamed_one() {
+    let mut world = World::new();
+    world.at("paris").spec["ports"] = json!([{ "port": 80 }]);
+    world.at("rome").spec["ports"] = json!([{ "name": "unnamed", "port": 90 }]);
+    assert_eq!(
+        world.rotation("paris", &[]),
+        ["unnamed-1 10.1.0.1:8080", "unnamed-1 10.1.0.2:8080", "unnamed 192.0.2.2:30000"]
+    );
+    let names = |object: Value| items(&object, "/spec/ports").iter().map(|it| it["name"].clone()).collect::<Vec<_>>();
+    let mut written = world.imported("paris", &[]);
+    assert_eq!([0, 1].map(|_| names(written.pop().unwrap())), [["", "unnamed"], ["unnamed-1", "unnamed"]]);
 }
 
 #[test]
@@ -342,6 +438,7 @@ fn an_object_that_does_not_decode_takes_no_endpoints_away() {
         cluster: "paris",
         site: &directory.sites["paris"],
         sites: &directory.sites,
+        zones: None,
         has_namespace: true,
         record: Some(&before),
         export: paris.export.as_ref(),

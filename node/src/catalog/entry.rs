@@ -10,6 +10,12 @@ use super::exposure::Exposure;
 use super::{Service, Slice, service_from, slice_from};
 
 const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+/// On an EndpointSlice: the weight of each of its endpoints, a positive decimal number.
+const WEIGHT_ANNOTATION: &str = "quorate.io/endpoint-weight";
+/// Weights are kept in millionths.
+pub(crate) const UNIT_WEIGHT: u64 = 1_000_000;
+/// Small enough that the sum over a pool, times its slots, fits into 64 bits.
+pub(crate) const MAX_WEIGHT: u64 = 100_000 * UNIT_WEIGHT;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ServiceEntry {
@@ -36,6 +42,8 @@ pub(crate) struct SliceEntry {
     pub(super) hints: Vec<EndpointHints>,
     /// It is for DNS alone.
     pub(super) is_headless: bool,
+    /// Of each endpoint, unless it is the default.
+    pub(super) weight: Option<u64>,
 }
 
 impl SliceEntry {
@@ -44,13 +52,20 @@ impl SliceEntry {
             slice: slice_from(object)?,
             hints: object.endpoints.iter().flatten().filter_map(EndpointHints::of).collect(),
             is_headless: object.metadata.labels.iter().any(|labels| labels.contains_key(HEADLESS_LABEL)),
+            weight: object.metadata.annotations.as_ref().and_then(|all| weight(all.get(WEIGHT_ANNOTATION)?)),
         })
     }
 }
 
+fn weight(text: &str) -> Option<u64> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let millionths: u64 = format!("{whole}{fraction:0<6.6}").parse().ok()?;
+    (millionths > 0).then_some(millionths.min(MAX_WEIGHT))
+}
+
 impl From<Slice> for SliceEntry {
     fn from(slice: Slice) -> Self {
-        Self { slice, hints: Vec::new(), is_headless: false }
+        Self { slice, hints: Vec::new(), is_headless: false, weight: None }
     }
 }
 

@@ -32,6 +32,7 @@ pub use crate::proxy::progress::Progress;
 use crate::proxy::ruleset::{self, Constants, Reload};
 use crate::proxy::source_ranges::{self, SourceRanges};
 use crate::proxy::topology::Hints;
+use crate::proxy::weights::Weights;
 use crate::proxy::{Backend, Chain, Delta, Model, Plan, Viewpoint, conntrack, nft, presence};
 
 /// How long changes are collected before they are written.
@@ -332,7 +333,7 @@ impl Owner {
                 let left_out = wanted.addresses_left_out;
                 tracing::warn!(service = %key, left_out, "external addresses beyond the bound are not served");
             }
-            self.model.set_service(key, &wanted);
+            self.model.set_weighted_service(key, &wanted, &Weights::of(catalog.weighted_groups(key)));
         }
     }
 

@@ -19,6 +19,7 @@ use super::ipam::Allocation;
 use super::link;
 use super::watch::{self, Object};
 use crate::events::{Level, Recorder};
+use crate::policy::clusters::{Sources, sources_of};
 use crate::policy::compile::{MAX_PORT_LISTS, Policy};
 use crate::policy::engine::{Engine, Sandbox};
 use crate::policy::ruleset::{self, EGRESS_CHAIN, TABLE};
@@ -29,6 +30,7 @@ const POLICIES: &str = "/apis/networking.k8s.io/v1/networkpolicies";
 /// Labels, addresses and named ports of all pods. Nodes may not read other nodes' pods themselves.
 const PEERS: &str = "/apis/network.quorate.io/v1/podpeers";
 const NAMESPACES: &str = "/api/v1/namespaces";
+const SERVICES: &str = "/api/v1/services";
 /// How long a new pod waits for the API server to say which policies exist, before the watched ones have to do.
 const READ_DEADLINE: Duration = Duration::from_secs(5);
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
@@ -88,6 +90,7 @@ impl Enforcer {
             own_dns,
             policies: Watch::new(&client, POLICIES, env),
             peers: None,
+            sources: None,
             table: Table::Unknown,
             waiters: Vec::new(),
             reported: BTreeSet::new(),
@@ -219,6 +222,12 @@ impl Peers {
     }
 }
 
+/// Cancel safe.
+async fn next_sources(watch: Option<&mut Watch<Key, Sources>>) -> Change<Key, Sources> {
+    let Some(watch) = watch else { return std::future::pending().await };
+    watch.next(key_of, |service| sources_of(&service.value)).await
+}
+
 /// What the kernel has.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Table {
@@ -235,6 +244,8 @@ struct Task {
     own_dns: Option<Ipv4Addr>,
     policies: Watch<Key, Policy>,
     peers: Option<Peers>,
+    /// Runs only while a policy names a cluster.
+    sources: Option<Watch<Key, Sources>>,
     table: Table,
     waiters: Vec<Waiter>,
     /// The truncated policies that have got their event.
@@ -260,6 +271,7 @@ impl Task {
                 }
                 Some(command) = inbox.recv() => self.obey(command),
                 change = self.policies.next(key_of, read_policy) => self.change_policies(change),
+                change = next_sources(self.sources.as_mut()) => self.change_sources(change),
                 () = Peers::feed(self.peers.as_mut(), &mut self.engine, &self.node) => self.flush_within(COALESCE),
             }
         }
@@ -267,7 +279,9 @@ impl Task {
 
     fn has_listed(&self) -> bool {
         let listed = |peers: &Peers| peers.pods.revision.is_some() && peers.namespaces.revision.is_some();
-        self.policies.revision.is_some() && self.peers.as_ref().is_none_or(listed)
+        self.policies.revision.is_some()
+            && self.peers.as_ref().is_none_or(listed)
+            && self.sources.as_ref().is_none_or(|sources| sources.revision.is_some())
     }
 
     fn obey(&mut self, command: Command) {
@@ -298,6 +312,19 @@ impl Task {
         } else if self.peers.take().is_some() {
             self.engine.replace_pods(BTreeMap::new());
             self.engine.replace_namespaces(BTreeMap::new());
+        }
+        if self.engine.names_clusters() {
+            self.sources.get_or_insert_with(|| Watch::new(&self.client, SERVICES, &self.env));
+        } else if self.sources.take().is_some() {
+            self.engine.replace_sources(BTreeMap::new());
+        }
+        self.flush_within(COALESCE);
+    }
+
+    fn change_sources(&mut self, change: Change<Key, Sources>) {
+        match change {
+            Change::One(service, sources) => self.engine.set_sources(service, sources),
+            Change::All(list) => self.engine.replace_sources(list),
         }
         self.flush_within(COALESCE);
     }
@@ -373,12 +400,17 @@ impl Task {
                 uid: policy.uid.clone(),
                 ..ObjectReference::default()
             };
-            let message = format!(
-                "the policy has more than {MAX_PORT_LISTS} different port lists in one direction, and {} of its rules \
-                 allow nothing; join rules, or use endPort",
-                policy.left_out
-            );
-            self.events.record(about, Level::Warning, "TooManyRules", message);
+            if let Some(problem) = policy.problem {
+                self.events.record(about.clone(), Level::Warning, "UnresolvedSourceCluster", problem.to_owned());
+            }
+            if policy.left_out > 0 {
+                let message = format!(
+                    "the policy has more than {MAX_PORT_LISTS} different port lists in one direction, and {} of its \
+                     rules allow nothing; join rules, or use endPort",
+                    policy.left_out
+                );
+                self.events.record(about, Level::Warning, "TooManyRules", message);
+            }
         }
     }
 }

@@ -7,6 +7,7 @@ use ipnet::{IpNet, Ipv4Net};
 use quorate_api::selector::{LabelSelector, SelectorError};
 use serde_json::Value;
 
+use super::clusters::{self, Sources};
 use super::selection::{Namespaces, Peer, PortName, Selection, content_name, items};
 use crate::catalog::Protocol;
 
@@ -89,10 +90,35 @@ pub(crate) struct Policy {
     pub(crate) chains: BTreeMap<Direction, Arc<Chain>>,
     /// Rules beyond [`MAX_PORT_LISTS`], which allow nothing.
     pub(crate) left_out: usize,
+    /// The object, if it has peers that name a cluster, whose ranges may change.
+    pub(super) unresolved: Option<Value>,
+    /// Why such a peer allows nothing.
+    pub(crate) problem: Option<&'static str>,
 }
 
 impl Policy {
+    /// Peers that name a cluster allow nothing before [`Policy::resolve`].
     pub(crate) fn of(object: &Value) -> Result<Self, SelectorError> {
+        if clusters::names_any(&object["spec"]) {
+            Self::resolved(object, &Sources::new())
+        } else {
+            Self::compile(object)
+        }
+    }
+
+    pub(super) fn resolve(&mut self, sources: &Sources) {
+        if let Some(Ok(resolved)) = self.unresolved.as_ref().map(|object| Self::resolved(object, sources)) {
+            *self = resolved;
+        }
+    }
+
+    fn resolved(object: &Value, sources: &Sources) -> Result<Self, SelectorError> {
+        let mut plain = object.clone();
+        let problem = clusters::resolve(&mut plain["spec"], sources);
+        Ok(Self { unresolved: Some(object.clone()), problem, ..Self::compile(&plain)? })
+    }
+
+    fn compile(object: &Value) -> Result<Self, SelectorError> {
         let (spec, namespace) = (&object["spec"], object["metadata"]["namespace"].as_str().unwrap_or_default());
         let selector = selector(&spec["podSelector"])?.unwrap_or_else(LabelSelector::everything);
         let target = Peer { namespaces: Namespaces::Named(namespace.to_owned()), pods: selector.clone() };
@@ -117,7 +143,8 @@ impl Policy {
             }
             chains.insert(direction, Chain::new("policy", rules));
         }
-        Ok(Self { uid: object["metadata"]["uid"].as_str().map(str::to_owned), selector, chains, left_out })
+        let uid = object["metadata"]["uid"].as_str().map(str::to_owned);
+        Ok(Self { uid, selector, chains, left_out, unresolved: None, problem: None })
     }
 }
 

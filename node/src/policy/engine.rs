@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use super::clusters::Sources;
 use super::compile::{Chain, Direction, Policy, Rule};
 use super::selection::{Candidate, Element, Key, Labels, Pod, Selection};
 use crate::catalog::Protocol;
@@ -96,6 +97,8 @@ fn in_namespace<'a, V>(map: &'a BTreeMap<Key, V>, namespace: &'a str) -> impl It
 pub(crate) struct Engine {
     cluster: Cluster,
     policies: BTreeMap<Key, Policy>,
+    /// The source ranges of clusters, by the Service that notes them.
+    sources: BTreeMap<Key, Sources>,
     /// By the node's end of their interface.
     sandboxes: BTreeMap<String, Sandbox>,
     /// Interfaces whose chains may have changed.
@@ -134,7 +137,42 @@ impl Engine {
         !self.chains.is_empty()
     }
 
-    pub(crate) fn set_policy(&mut self, key: Key, policy: Option<Policy>) {
+    pub(crate) fn names_clusters(&self) -> bool {
+        self.policies.values().any(|policy| policy.unresolved.is_some())
+    }
+
+    pub(crate) fn set_sources(&mut self, service: Key, sources: Option<Sources>) {
+        if self.sources.get(&service) != sources.as_ref() {
+            let namespace = service.0.clone();
+            set_entry(&mut self.sources, service, sources);
+            let naming = in_namespace(&self.policies, &namespace).filter(|(_, policy)| policy.unresolved.is_some());
+            for key in naming.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                let policy = self.policies.remove(&key);
+                self.set_policy(key, policy);
+            }
+        }
+    }
+
+    pub(crate) fn replace_sources(&mut self, list: BTreeMap<Key, Sources>) {
+        for (service, sources) in replacement(&self.sources, list) {
+            self.set_sources(service, sources);
+        }
+    }
+
+    /// Only the policy's own namespace counts, so a tenant's annotation affects no other tenant.
+    fn resolve(&self, namespace: &str, policy: &mut Policy) {
+        let mut sources = Sources::new();
+        let noted = in_namespace(&self.sources, namespace).filter(|_| policy.unresolved.is_some());
+        for (cluster, ranges) in noted.flat_map(|(_, sources)| sources) {
+            sources.entry(cluster.clone()).or_default().extend(ranges.iter().cloned());
+        }
+        policy.resolve(&sources);
+    }
+
+    pub(crate) fn set_policy(&mut self, key: Key, mut policy: Option<Policy>) {
+        if let Some(policy) = &mut policy {
+            self.resolve(&key.0, policy);
+        }
         let interfaces = in_namespace(&self.cluster.local, &key.0).flat_map(|(_, interfaces)| interfaces.keys());
         self.dirty.extend(interfaces.cloned());
         set_entry(&mut self.policies, key, policy);
@@ -171,7 +209,10 @@ impl Engine {
         self.dirty.insert(interface.to_owned());
     }
 
-    pub(crate) fn replace_policies(&mut self, list: BTreeMap<Key, Policy>) {
+    pub(crate) fn replace_policies(&mut self, mut list: BTreeMap<Key, Policy>) {
+        for (key, policy) in &mut list {
+            self.resolve(&key.0, policy);
+        }
         self.policies = list;
         self.dirty.extend(self.sandboxes.keys().cloned());
     }
@@ -208,10 +249,12 @@ impl Engine {
         self.dirty.extend(self.sandboxes.keys().cloned());
     }
 
-    /// The policies that select a pod of this node and were cut short.
+    /// The policies that select a pod of this node and have rules that allow nothing.
     pub(crate) fn truncated_policies(&self) -> impl Iterator<Item = (&Key, &Policy)> {
         let in_use = |policy: &Policy| policy.chains.values().any(|chain| self.chains.contains_key(&chain.name));
-        self.policies.iter().filter(move |(_, policy)| policy.left_out > 0 && in_use(policy))
+        self.policies
+            .iter()
+            .filter(move |(_, policy)| (policy.left_out > 0 || policy.problem.is_some()) && in_use(policy))
     }
 
     /// What brings the kernel from the state of the last call to the current one. Everything is added before anything

@@ -9,7 +9,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 
 use super::element::{Backend, Chain, DROP_POOL, EndpointId, Key, PoolId, Value};
-use super::plan::{HostPort, Plan, Pool, PoolName, Target};
+use super::plan::{HostPort, MAX_BACKENDS, MAX_SLOTS, Plan, Pool, PoolName, Target};
+use super::weights::Weights;
 use crate::catalog::ServiceKey;
 
 /// Who wants an element.
@@ -69,11 +70,16 @@ pub struct Model {
 impl Model {
     /// Set the desired state of a service. An empty plan removes it.
     pub fn set_service(&mut self, key: &ServiceKey, plan: &Plan) {
+        self.set_weighted_service(key, plan, &Weights::default());
+    }
+
+    pub(crate) fn set_weighted_service(&mut self, key: &ServiceKey, plan: &Plan, weights: &Weights) {
         let owner = Owner::Service(key.clone());
         let id = self.owners.of(&owner);
         let mut elements = BTreeMap::new();
         for (name, pool) in &plan.pools {
-            self.pool_elements(name, pool, &mut elements);
+            let shares = weights.slots(&pool.backends, (MAX_SLOTS / plan.pools.len()).min(MAX_BACKENDS));
+            self.pool_elements(name, pool, shares, &mut elements);
         }
         self.forget_pools(id, plan);
         for (front, target) in &plan.fronts {
@@ -173,9 +179,15 @@ impl Model {
         }
     }
 
-    fn pool_elements(&mut self, name: &PoolName, pool: &Pool, elements: &mut BTreeMap<Key, Value>) {
+    fn pool_elements(
+        &mut self,
+        name: &PoolName,
+        pool: &Pool,
+        shares: BTreeMap<Backend, u64>,
+        elements: &mut BTreeMap<Key, Value>,
+    ) {
         let id = PoolId(self.pool_ids.of(name));
-        let slots = reslot(self.slots.remove(name).unwrap_or_default(), &pool.backends);
+        let slots = reslot(self.slots.remove(name).unwrap_or_default(), shares);
         let endpoints = u16::try_from(slots.len()).unwrap_or(u16::MAX);
         let chain = match pool.affinity {
             None => Chain::Random { endpoints },
@@ -274,25 +286,24 @@ impl Model {
 }
 
 /// The slots of a pool after a change: those that stay keep their slot, as far as the slots remain dense.
-fn reslot(old: Vec<Backend>, wanted: &BTreeSet<Backend>) -> Vec<Backend> {
-    let mut missing: BTreeSet<Backend> = wanted.clone();
-    for backend in &old {
-        missing.remove(backend);
-    }
-    let mut fresh = missing.into_iter();
-    let mut slots = old;
-    let mut index = 0;
-    while index < slots.len() {
-        if wanted.contains(&slots[index]) {
-            index += 1;
-        } else if let Some(backend) = fresh.next() {
-            slots[index] = backend;
-            index += 1;
-        } else {
-            slots.swap_remove(index);
+fn reslot(mut slots: Vec<Backend>, mut wanted: BTreeMap<Backend, u64>) -> Vec<Backend> {
+    let mut free = Vec::new();
+    for (index, backend) in slots.iter().enumerate() {
+        match wanted.get_mut(backend) {
+            Some(missing @ 1..) => *missing -= 1,
+            _ => free.push(index),
         }
     }
-    slots.extend(fresh);
+    let mut free = free.into_iter();
+    for backend in wanted.into_iter().flat_map(|(backend, missing)| (0..missing).map(move |_| backend)) {
+        match free.next() {
+            Some(index) => slots[index] = backend,
+            None => slots.push(backend),
+        }
+    }
+    for index in free.rev() {
+        slots.swap_remove(index);
+    }
     slots
 }
 

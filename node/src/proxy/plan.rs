@@ -15,7 +15,7 @@ pub use crate::compat::network::plan;
 /// Endpoints of one port that are programmed; the rest gets no traffic from this node.
 pub const MAX_BACKENDS: usize = 4096;
 /// Ports times endpoints of one Service that are programmed, and that are looked at to choose them.
-const MAX_SLOTS: usize = 1 << 17;
+pub(super) const MAX_SLOTS: usize = 1 << 17;
 const MAX_CANDIDATES: usize = 1 << 22;
 /// External addresses times ports of one Service that are programmed: one object can ask for hundreds of millions.
 const MAX_EXTERNAL_FRONTS: usize = 1 << 16;

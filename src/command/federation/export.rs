@@ -5,8 +5,11 @@ use clap::Args;
 use quorate_api::validate::dns1123_label;
 use quorate_env::Env;
 use quorate_federation::client::{Client, api_client, text};
-use quorate_federation::services::{EXPORTS, PROBE_ANNOTATION, SERVICES, SPILL_OVER_ANNOTATION, SpillOver};
-use serde_json::{Value, json};
+use quorate_federation::services::{
+    EXPORTS, HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SERVICES,
+    SPILL_OVER_ANNOTATION, WEIGHTS_ANNOTATION, validate_annotation,
+};
+use serde_json::{Map, Value, json};
 
 use crate::command;
 use crate::flags::commands::{self, Output};
@@ -22,8 +25,20 @@ pub(crate) struct Export {
     /// Keep other clusters from connecting to the endpoints to check them. A cluster that dies then stays in rotation.
     #[arg(long)]
     no_probes: bool,
+    /// Divide connections among clusters however far they are, such as eu=90,us=10; 0 drains. Kept until `--weights=`.
+    #[arg(long, value_name = "CLUSTER=WEIGHT,...", value_parser = |text: &str| setting(WEIGHTS_ANNOTATION, text))]
+    weights: Option<String>,
+    /// Let pods see the calling cluster's addresses, so that a NetworkPolicy can name that cluster. Kept until `=false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    preserve_source: Option<bool>,
+    /// A name in a GlobalZone that resolves to the Service's load balancers. Kept until `--host=`.
+    #[arg(long, value_name = "NAME", value_parser = |text: &str| setting(HOST_ANNOTATION, text))]
+    host: Option<String>,
+    /// Which clusters the host resolves to: weighted (at first), region, or failover=CLUSTER,CLUSTER. Kept with the host.
+    #[arg(long, value_name = "POLICY", value_parser = |text: &str| setting(ROUTING_ANNOTATION, text))]
+    routing: Option<String>,
     /// Stop exporting the Service.
-    #[arg(long, conflicts_with_all = ["spill_over_below", "no_probes"])]
+    #[arg(long, conflicts_with_all = ["spill_over_below", "no_probes", "weights", "preserve_source", "host", "routing"])]
     undo: bool,
     #[command(flatten)]
     client: commands::Client,
@@ -38,7 +53,36 @@ fn service(text: &str) -> Result<(String, String), String> {
 }
 
 fn threshold(text: &str) -> Result<String, String> {
-    text.parse::<SpillOver>().map(|_| text.to_owned())
+    validate_annotation(SPILL_OVER_ANNOTATION, text).map(|()| text.to_owned())
+}
+
+/// An empty value removes the setting.
+fn setting(annotation: &str, text: &str) -> Result<String, String> {
+    if !text.is_empty() {
+        validate_annotation(annotation, text)?;
+    }
+    Ok(text.to_owned())
+}
+
+/// Sets the annotations that outlast a call without their flag: shifting weights must not take a host off the internet.
+/// Returns a merge patch of those that the flags remove.
+fn keep_or_set(flags: &Export, existing: &Value, annotations: &mut Value) -> Map<String, Value> {
+    let mut removed = Map::new();
+    let preserve_source = flags.preserve_source.map(|is_set| if is_set { "true" } else { "" });
+    let routing = flags.routing.as_deref().or(flags.host.as_deref().filter(|host| host.is_empty()));
+    for (key, given) in [
+        (WEIGHTS_ANNOTATION, flags.weights.as_deref()),
+        (PRESERVE_SOURCE_ANNOTATION, preserve_source),
+        (HOST_ANNOTATION, flags.host.as_deref()),
+        (ROUTING_ANNOTATION, routing),
+    ] {
+        if let Some(value) = given.or(existing[key].as_str()).filter(|value| !value.is_empty()) {
+            annotations[key] = json!(value);
+        } else if existing[key].is_string() {
+            removed.insert(key.to_owned(), Value::Null);
+        }
+    }
+    removed
 }
 
 pub(crate) fn run(flags: &Export) -> anyhow::Result<()> {
@@ -71,13 +115,30 @@ async fn export(rest: &Client, flags: &Export) -> anyhow::Result<Value> {
         "{namespace}/{name} is an ExternalName Service, which cannot be exported; create it in each cluster instead"
     );
     let mut export = json!({
-        "apiVersion": EXPORTS.api_version, "kind": EXPORTS.kind, "metadata": { "namespace": namespace, "name": name },
+        "apiVersion": EXPORTS.api_version, "kind": EXPORTS.kind,
+        "metadata": { "namespace": namespace, "name": name, "annotations": {} },
     });
     if let Some(threshold) = &flags.spill_over_below {
         export["metadata"]["annotations"] = json!({ SPILL_OVER_ANNOTATION: threshold });
     }
     if flags.no_probes {
         export["metadata"]["annotations"][PROBE_ANNOTATION] = json!("false");
+    }
+    let existing = rest.get(&EXPORTS.path(namespace, name)).await?.unwrap_or_default();
+    let removed = keep_or_set(flags, &existing["metadata"]["annotations"], &mut export["metadata"]["annotations"]);
+    let has = |key: &str| export["metadata"]["annotations"][key].is_string();
+    ensure!(has(HOST_ANNOTATION) || !has(ROUTING_ANNOTATION), "--routing chooses the addresses of a host; add --host");
+    ensure!(
+        !has(WEIGHTS_ANNOTATION) || service["spec"]["clusterIP"] != "None",
+        "{namespace}/{name} is headless, so its clients choose their pod; export it with `--weights=`, or give it a cluster IP"
+    );
+    ensure!(
+        flags.host.as_deref().is_none_or(str::is_empty) || service["spec"]["type"] == "LoadBalancer",
+        "a host resolves to load balancer addresses; give Service {namespace}/{name} the type LoadBalancer"
+    );
+    // An apply leaves an annotation that `kubectl annotate` has set.
+    if !removed.is_empty() {
+        rest.patch(&EXPORTS.path(namespace, name), &json!({ "metadata": { "annotations": removed } })).await?;
     }
     match rest.apply(&EXPORTS.path(namespace, name), "quorate-federation-export", &export).await {
         Err(error) if error.is_not_found() => {

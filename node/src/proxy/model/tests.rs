@@ -81,17 +81,17 @@ fn backend(text: &str) -> Backend {
 #[test]
 fn slots_stay_in_place_when_others_go() {
     let of = |texts: &[&str]| texts.iter().map(|text| backend(text)).collect::<Vec<_>>();
-    let wanted = |texts: &[&str]| texts.iter().map(|text| backend(text)).collect::<BTreeSet<_>>();
+    let wanted = |texts: &[&str]| texts.iter().map(|text| (backend(text), 1)).collect::<BTreeMap<_, _>>();
     let old = of(&["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"]);
     assert_eq!(
-        reslot(old.clone(), &wanted(&["10.0.0.1", "10.0.0.3", "10.0.0.4"])),
+        reslot(old.clone(), wanted(&["10.0.0.1", "10.0.0.3", "10.0.0.4"])),
         of(&["10.0.0.1", "10.0.0.4", "10.0.0.3"])
     );
     assert_eq!(
-        reslot(old.clone(), &wanted(&["10.0.0.1", "10.0.0.3", "10.0.0.4", "10.0.0.9"])),
+        reslot(old.clone(), wanted(&["10.0.0.1", "10.0.0.3", "10.0.0.4", "10.0.0.9"])),
         of(&["10.0.0.1", "10.0.0.9", "10.0.0.3", "10.0.0.4"])
     );
-    assert_eq!(reslot(old, &wanted(&[])), of(&[]));
+    assert_eq!(reslot(old, wanted(&[])), of(&[]));
 }
 
 #[test]
