@@ -3,6 +3,7 @@
 pub(crate) mod admin_kubeconfig;
 pub(crate) mod control_plane;
 pub(crate) mod etcd_api;
+mod hub_checks;
 mod hub_role;
 mod hub_routes;
 mod leader_parts;

@@ -69,7 +69,7 @@ fn every_bug_on_purpose_is_caught() {
 }
 
 /// Bugs of the control plane, the workload that each needs, and the check that must fail.
-const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 10] = [
+const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 11] = [
     ("force-delete", Workload::StatefulSet, Check::Ordinal),
     ("unbounded-ledger", Workload::Packing, Check::Capacity),
     ("unready-pods", Workload::Rollout, Check::Converged),
@@ -79,6 +79,7 @@ const OF_THE_CONTROL_PLANE: [(&str, Workload, Check); 10] = [
     ("early-lease", Workload::Federation, Check::AtMostOne),
     ("move-deletes-claim-owner", Workload::Claims, Check::Claims),
     ("move-empties-before-ready", Workload::Moves, Check::Moves),
+    ("stage-starts-early", Workload::Stages, Check::Stages),
     ("stall-counts-against-nodes", Workload::Registers, Check::LiveNodes),
 ];
 /// Those of them that lack the bug's workload are not run.

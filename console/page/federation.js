@@ -55,6 +55,17 @@ function placements() {
   return card('Placements', '', placed().length > 0 ? grid('placements', headings, placed(), line) : nothing);
 }
 
+/** Absent while no placement has a staged rollout. */
+function rollouts() {
+  const staged = placed().filter(({ decision }) => decision?.stages.length > 0);
+  const stage = ({ name, state, clusters }, index) => [
+    index > 0 && muted('→'),
+    h('span.chip', { title: clusters.join(', '), 'data-stage': name }, h('strong', name), muted(plural(clusters.length, 'cluster')), badge(state)),
+  ];
+  const line = ({ placement, decision }) => [link(placement), decision.namespace, h('span.number', count(decision.revision)), h('.chips', decision.stages.flatMap(stage))];
+  return staged.length > 0 && card('Rollouts', '', grid('rollouts', ['Placement', 'Namespace', 'Revision', 'Stages'], staged, line));
+}
+
 /** Exports of the hub, and those made directly in a member, which only their routes reveal. */
 const services = derived(['ServiceExport', 'Route'], () => {
   const routes = Map.groupBy(rows('Route'), keyOf);
@@ -85,4 +96,4 @@ function serviceRoutes() {
   return card('Service routes', '', h('div', services().length > 0 && watchNotice('Route')), content);
 }
 
-export const federation = () => h('.page', { id: 'focus', tabindex: -1 }, clusters(), placements(), serviceRoutes());
+export const federation = () => h('.page', { id: 'focus', tabindex: -1 }, clusters(), placements(), rollouts(), serviceRoutes());

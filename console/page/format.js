@@ -30,9 +30,10 @@ const TONES = new Map(
   Object.entries({
     lead: ['leader'],
     good: ['follower', 'witness', 'learner', 'Ready', 'Running', 'Applied', 'Existing'],
-    idle: ['not started', 'Completed', 'Complete', 'ScaledToZero', 'Scheduled', 'Suspended', 'Terminating', 'Retained', 'Unused', 'Normal'],
+    idle: ['not started', 'Completed', 'Complete', 'ScaledToZero', 'Scheduled', 'Suspended', 'Terminating', 'Retained', 'Unused', 'Normal', 'Empty'],
     warn: ['catching up', 'not ready', 'Pending', 'Waiting', 'ContainerCreating', 'PodInitializing', 'Updating', 'Degraded', 'Cordoned',
-      'Drained', 'DeletionPending', 'MemoryPressure', 'DiskPressure', 'PIDPressure', 'Warning'],
+      'Drained', 'DeletionPending', 'MemoryPressure', 'DiskPressure', 'PIDPressure', 'Warning', 'Progressing', 'RollingOut', 'RolloutPending',
+      'AwaitingApproval'],
   }).flatMap(([name, states]) => states.map((state) => [state, name])),
 );
 

@@ -18,6 +18,7 @@ spec:
     - {name: Scheduled, type: string, jsonPath: '.status.conditions[?(@.type=="Scheduled")].reason'}
     - {name: Applied, type: string, jsonPath: '.status.conditions[?(@.type=="Applied")].reason'}
     - {name: Ready, type: string, jsonPath: '.status.conditions[?(@.type=="Ready")].status'}
+    - {name: Rollout, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="RolledOut")].reason'}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     schema:
       openAPIV3Schema:
@@ -313,6 +314,97 @@ spec:
                   If absent, Members, which copies it to each.
                 type: string
                 enum: [Members, Hub]
+              quota:
+                description: >-
+                  With Hub, a ResourceQuota bounds the pods and claims of all clusters together. If absent, Members,
+                  which gives each cluster the whole quota.
+                type: string
+                enum: [Members, Hub]
+              rollout:
+                description: Send changes to the clusters in stages, and keep revisions. If absent, to all at once.
+                type: object
+                properties:
+                  onFailure:
+                    description: Pause, the default, leaves the clusters as they are. Rollback returns them to the last good revision.
+                    type: string
+                    enum: [Pause, Rollback]
+                  deadline:
+                    description: How long a stage may be unhealthy in all, unless it has a deadline of its own. If absent, 10m.
+                    type: string
+                    maxLength: 32
+                    pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
+                  historyLimit: {type: integer, minimum: 2, maximum: 100, description: 'How many revisions are kept. If absent, 10.'}
+                  stages:
+                    description: A cluster belongs to the first stage that selects it. Those of no stage come last.
+                    type: array
+                    maxItems: 32
+                    x-kubernetes-validations:
+                    - rule: self.all(a, self.exists_one(b, a.name == b.name))
+                      message: two stages have the same name
+                    items:
+                      type: object
+                      required: [name]
+                      properties:
+                        name:
+                          type: string
+                          maxLength: 63
+                          pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'
+                          x-kubernetes-validations:
+                          - rule: self != 'remaining'
+                            message: this is the name of the clusters that no stage selects; choose another
+                        clusters:
+                          description: Names and selector must both match. If absent, all that no earlier stage has.
+                          type: object
+                          properties:
+                            names: {type: array, minItems: 1, maxItems: 1000, items: {type: string, maxLength: 63}}
+                            selector:
+                              description: A label selector.
+                              type: object
+                              x-kubernetes-map-type: atomic
+                              properties:
+                                matchLabels: {type: object, additionalProperties: {type: string}}
+                                matchExpressions:
+                                  type: array
+                                  items:
+                                    type: object
+                                    required: [key, operator]
+                                    properties:
+                                      key: {type: string}
+                                      operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                                      values: {type: array, items: {type: string}}
+                        approval: {type: boolean, description: The stage starts only after quorate federation rollout approve.}
+                        soak:
+                          description: How long the stage must be healthy without a break. If absent, 0s.
+                          type: string
+                          maxLength: 32
+                          pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
+                        deadline:
+                          description: How long the stage may be unhealthy in all before it fails.
+                          type: string
+                          maxLength: 32
+                          pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
+                        check:
+                          description: >-
+                            The stage is healthy only while the hub gets a 2xx answer from url, or with query while every
+                            series of that Prometheus is within min and max. $(CLUSTER) repeats it for each cluster.
+                          type: object
+                          required: [url]
+                          properties:
+                            url: {type: string, maxLength: 2048, pattern: '^https?://[^\s/@#]+(/[^\s#]*)?$'}
+                            query: {type: string, minLength: 1, maxLength: 4096}
+                            min: {type: number}
+                            max: {type: number}
+                            caBundle: {type: string, format: byte, description: 'The CAs to trust, as PEM. If absent, those of the machine.'}
+                            interval:
+                              description: The time between two checks, at least 1s. If absent, 10s.
+                              type: string
+                              maxLength: 32
+                              pattern: '^(0|(([0-9]{1,9}(\.[0-9]*)?|\.[0-9]+)(ns|us|µs|ms|s|m|h))+)$'
+                          x-kubernetes-validations:
+                          - rule: has(self.query) == (has(self.min) || has(self.max))
+                            message: a query needs min or max, and these need a query
+                          - rule: '!has(self.min) || !has(self.max) || self.min <= self.max'
+                            message: min must not exceed max
               lostWithoutNodes:
                 description: A cluster without a ready node counts as lost, for failover.
                 type: boolean

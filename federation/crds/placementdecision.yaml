@@ -89,6 +89,46 @@ spec:
                 description: For each workload whose unschedulable replicas have moved, the most that a cluster gets.
                 type: object
                 additionalProperties: {type: object, additionalProperties: {type: integer}}
+              rollout:
+                description: How far the latest revision has come. Revisions are named by their numbers.
+                type: object
+                properties:
+                  latest: {type: integer}
+                  good: {type: integer, description: The last revision that passed all stages.}
+                  phase: {type: string}
+                  message: {type: string}
+                  stage: {type: string, description: The last stage that has started.}
+                  members: {type: array, items: {type: string}, description: The clusters by whose health it passes.}
+                  attempt: {type: integer}
+                  updated:
+                    description: The revision of each cluster that does not run the good one.
+                    type: object
+                    additionalProperties: {type: integer}
+                  newest:
+                    description: The newest revision that each cluster was sent since the good one.
+                    type: object
+                    additionalProperties: {type: integer}
+                  inherited: {type: array, items: {type: string}, description: Objects whose copies are older than their first revision.}
+                  stateful: {type: array, items: {type: string}, description: Objects that were seen to have data.}
+                  history:
+                    type: array
+                    items:
+                      type: object
+                      properties:
+                        number: {type: integer}
+                        id: {type: string, description: The label federation.quorate.io/revision of its Secrets in kube-system.}
+                        parts: {type: integer}
+                        created: {type: integer, format: int64, description: In seconds since 1970.}
+                        changes: {type: string}
+                        phase: {type: string}
+                  stages:
+                    type: array
+                    items:
+                      type: object
+                      properties:
+                        name: {type: string}
+                        state: {type: string}
+                        clusters: {type: array, items: {type: string}}
               rebalance: {type: string, description: The last rebalance request that was served.}
               leaseSeconds: {type: integer, description: Set for at-most-one.}
               retired: {type: boolean, description: The placement is gone and some of its copies are left.}

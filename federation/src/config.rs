@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::autoscaled::Autoscaled;
 use crate::credentials;
+use crate::fetch::{Fetch, without_network};
 use crate::routes::Routes;
 
 /// Issues a client certificate of the hub: from a certificate request in PEM, a user and a group.
@@ -25,13 +26,21 @@ pub struct Config {
     pub connect: Connect,
     /// For the controller of HorizontalPodAutoscalers that runs beside the hub.
     pub autoscaled: Autoscaled,
+    pub fetch: Fetch,
 }
 
 impl Config {
     pub fn new(client: kube::Client) -> Self {
         let sign: Sign = Arc::new(|_, _, _| Err("this hub has no CA".to_owned()));
         let connect: Connect = Arc::new(credentials::member_client);
-        Self { client, routes: Routes::default(), sign, connect, autoscaled: Autoscaled::default() }
+        Self {
+            client,
+            routes: Routes::default(),
+            sign,
+            connect,
+            autoscaled: Autoscaled::default(),
+            fetch: without_network(),
+        }
     }
 }
 

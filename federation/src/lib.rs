@@ -13,7 +13,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `autoscaled`, `client`, `routes`
+//! 1. `autoscaled`, `client`, `fetch`, `routes`
 //! 2. `addresses`, `object`, `relay`, `watcher`
 //! 3. `cluster`, `tunnel`
 //! 4. `credentials`, `fencing`
@@ -33,6 +33,7 @@ mod config;
 pub mod credentials;
 mod enrollment;
 pub mod fencing;
+pub mod fetch;
 pub mod hub;
 pub mod install;
 mod leases;

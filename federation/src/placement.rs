@@ -11,8 +11,10 @@ pub mod divide;
 pub mod fleet;
 pub(crate) mod limits;
 pub mod policy;
+pub(crate) mod quota;
 pub(crate) mod record;
 pub mod ring;
+pub(crate) mod rollout;
 
 use crate::client::Resource;
 use crate::cluster::API_VERSION;

@@ -26,12 +26,14 @@ mod release;
 mod render;
 pub mod report;
 pub mod restore;
+pub mod rollout;
 mod schema;
 mod shares;
 mod skip_mark;
 mod store;
 mod survey;
 pub mod template;
+mod usage;
 mod webhook;
 mod worker;
 mod write;
@@ -79,7 +81,7 @@ pub(crate) fn spawn(hub: Client, members: Members, autoscaled: Autoscaled, scope
             }
             hub.env().clock.sleep(backoff.next_delay()).await;
         };
-        Box::pin(planner.run(autoscaled)).await;
+        Box::pin(planner.run(autoscaled, crate::fetch::without_network())).await;
     });
 }
 

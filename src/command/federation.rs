@@ -13,6 +13,7 @@ mod kubeconfig;
 mod leave;
 mod place;
 mod rebalance;
+mod rollout;
 mod token;
 
 use clap::Subcommand;
@@ -35,6 +36,9 @@ pub(crate) enum Federation {
     Place(Box<place::Place>),
     /// Show where an object or a namespace is, why, and what is waiting or has failed.
     Explain(explain::Explain),
+    /// Follow, approve or undo the staged rollout of a namespace.
+    #[command(subcommand)]
+    Rollout(rollout::Command),
     /// Move everything away from a cluster.
     Drain(drain::Drain),
     /// Decide placements afresh: fail back, and use clusters that have joined since.
@@ -61,6 +65,7 @@ pub(crate) fn run(command: &Federation) -> anyhow::Result<()> {
         // Placement.
         Federation::Place(flags) => place::run(flags),
         Federation::Explain(flags) => explain::run(flags),
+        Federation::Rollout(command) => rollout::run(command),
         Federation::Drain(flags) => drain::run(flags),
         Federation::Rebalance(flags) => rebalance::run(flags),
         Federation::ConfirmRestore(flags) => confirm_restore::run(flags),

@@ -15,6 +15,7 @@ use quorate_scheduler::tenancy;
 use crate::flags::commands::{ApiFlags, LoadBalancer, Part, is_without};
 use crate::process::shutdown;
 use crate::run::control_plane;
+use crate::run::hub_checks;
 use crate::run::hub_routes::HubRoutes;
 
 const SCHEDULER_USER: &str = "system:kube-scheduler";
@@ -201,7 +202,7 @@ impl Parts {
         let (env, part) = (self.env.clone(), scope.child("federation"));
         let run = if let Some(routes) = &self.hub {
             let mut config = routes.config(client);
-            config.autoscaled = autoscaled;
+            (config.autoscaled, config.fetch) = (autoscaled, hub_checks::fetch(&self.server, &part));
             hub::run(config, env, part)
         } else {
             member::run(member::Config::new(client), env, part)

@@ -12,6 +12,7 @@ mod moves;
 mod nodes;
 mod owners;
 mod restore;
+mod stages;
 #[cfg(test)]
 mod tests;
 
@@ -64,6 +65,8 @@ pub enum Check {
     LiveNodes,
     /// Until its restore is confirmed, a hub deletes and rolls back nothing in its members.
     Restore,
+    /// No stage of a rollout starts before the one ahead is healthy.
+    Stages,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +100,7 @@ const OF_EACH_CLUSTER: [(Check, OfCluster); 12] = [
     (Check::Owners, owners::collected_too_early),
 ];
 
-const OF_THE_WHOLE: [(Check, OfHistory); 13] = [
+const OF_THE_WHOLE: [(Check, OfHistory); 14] = [
     (Check::Owners, final_orphans),
     (Check::Owners, owners::wrongly_deleted),
     (Check::Ordinal, instances::ordinals),
@@ -109,6 +112,7 @@ const OF_THE_WHOLE: [(Check, OfHistory); 13] = [
     (Check::Moves, moves::shortfalls),
     (Check::LiveNodes, nodes::wrongly_marked),
     (Check::Restore, restore::unconfirmed_changes),
+    (Check::Stages, stages::early_starts),
     (Check::Converged, converged::pending),
     (Check::Failure, |history| history.failures.clone()),
 ];

@@ -75,6 +75,8 @@ pub enum Workload {
     Moves,
     /// Beside [`Workload::Moves`]: a claim, and a custom resource and a StatefulSet that own claims in the members.
     Claims,
+    /// A Deployment on a hub that is updated in two stages, once to a bad version.
+    Stages,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -218,7 +220,7 @@ impl Plan {
             if seed / FEDERATED_EVERY % 2 == 1 {
                 workloads = BTreeSet::from([Workload::Moves, Workload::Claims]);
             } else {
-                workloads.extend([Workload::Moves, Workload::Federation]);
+                workloads.extend([Workload::Moves, Workload::Federation, Workload::Stages]);
             }
         } else {
             workloads.extend(Workload::OPTIONAL.into_iter().filter(|_| random.below(2) == 0));
@@ -302,7 +304,7 @@ mod tests {
         let has = |kind: &FaultKind| plans.iter().flat_map(|plan| &plan.faults).any(|fault| fault.kind == *kind);
         let missing: Vec<FaultKind> = FaultKind::all().skip(FaultKind::ALL.len()).filter(|kind| !has(kind)).collect();
         assert_eq!(missing, []);
-        for workload in [Workload::Federation, Workload::Moves, Workload::Claims] {
+        for workload in [Workload::Federation, Workload::Moves, Workload::Claims, Workload::Stages] {
             assert!(plans.iter().any(|plan| plan.workloads.contains(&workload)), "{workload:?}");
         }
     }

@@ -4,6 +4,7 @@ mod claims;
 mod manifests;
 pub(crate) mod moves;
 mod registers;
+pub(crate) mod stages;
 
 use std::time::Duration;
 
@@ -125,6 +126,11 @@ impl<'a> Users<'a> {
         {
             self.context.recorder.failure(format!("the Placement is not corrected: {error:#}"));
         }
+        if plan.workloads.contains(&Workload::Stages)
+            && let Err(error) = stages::release_again(self).await
+        {
+            self.context.recorder.failure(format!("the last version is not released: {error:#}"));
+        }
     }
 
     /// Only creations and edits of a Placement are tried again. Any other request may or may not take effect, and the checks hold either way.
@@ -155,6 +161,7 @@ impl<'a> Users<'a> {
                 self.patch(&manifests::divided(), &json!({"spec": {"replicas": 1 + random.below(4)}})).await;
             }
             Workload::Moves => moves::act(self, round, random).await?,
+            Workload::Stages => stages::act(self, round).await?,
             Workload::Claims => claims::act(self, round, random).await?,
             _ => {}
         }
@@ -233,6 +240,7 @@ fn initial_objects(workload: Workload, random: &Random) -> Vec<Value> {
             objects
         }
         Workload::Moves => moves::initial_objects(random),
+        Workload::Stages => stages::initial_objects(),
         Workload::Claims => claims::initial_objects(),
         Workload::Packing | Workload::Gang | Workload::Job | Workload::CronJob | Workload::Owners => Vec::new(),
     }

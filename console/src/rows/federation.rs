@@ -38,7 +38,8 @@ fn summary(object: &Value, wanted: &[(&str, &str)]) -> Value {
 
 /// A Placement or ClusterPlacement.
 pub(crate) fn placement(placement: &Value) -> Value {
-    let mut row = summary(placement, &[("Scheduled", "True"), ("Applied", "True"), ("Ready", "True")]);
+    let mut row =
+        summary(placement, &[("Scheduled", "True"), ("RolledOut", "True"), ("Applied", "True"), ("Ready", "True")]);
     row["strategy"] = placement["spec"]["strategy"].as_str().unwrap_or("Duplicate").into();
     row
 }
@@ -49,6 +50,7 @@ pub(crate) fn decision(decision: &Value) -> Value {
         "namespace": text(decision, "/spec/namespace"), "reason": text(decision, "/spec/reason"),
         "clusters": items(decision, "/status/clusters"), "copies": items(decision, "/status/copies"),
         "omitted": number(decision, "/status/omitted"),
+        "revision": number(decision, "/spec/rollout/latest"), "stages": items(decision, "/spec/rollout/stages"),
     })
 }
 

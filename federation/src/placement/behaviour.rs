@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::policy::{Filter, Period};
+use super::rollout::Strategy;
 use crate::client::text;
 
 /// Where a Helm release has objects beside those of its own namespace: the cluster's scope, and roles for leader election.
@@ -18,11 +19,13 @@ pub(crate) const RELEASE_SCOPES: [&str; 2] = ["", "kube-system"];
 pub(crate) struct Behaviour {
     owned_fields: OwnedFields,
     dependents: Dependents,
-    autoscaling: Autoscaling,
+    autoscaling: Owner,
+    quota: Owner,
     pub lost_without_nodes: bool,
     move_unschedulable_after: Option<Period>,
     pub allow_cluster_objects: bool,
     run_in_each_cluster: Vec<Filter>,
+    pub rollout: Option<Strategy>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
@@ -39,14 +42,20 @@ enum Dependents {
     Follow,
 }
 
+/// Whether each member acts alone, or the hub for all.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
-enum Autoscaling {
+enum Owner {
     #[default]
     Members,
     Hub,
 }
 
 impl Behaviour {
+    /// Why the fields do not decode.
+    pub(crate) fn validate(policy: &Value) -> Result<(), serde_json::Error> {
+        Self::deserialize(&policy["spec"]).map(drop)
+    }
+
     /// A spec that does not decode makes its policy invalid, which then changes nothing.
     pub(crate) fn of(policy: &Value) -> Self {
         Self::deserialize(&policy["spec"]).unwrap_or_default()
@@ -61,7 +70,11 @@ impl Behaviour {
     }
 
     pub(crate) fn autoscales_on_hub(&self) -> bool {
-        self.autoscaling == Autoscaling::Hub
+        self.autoscaling == Owner::Hub
+    }
+
+    pub(crate) fn sums_quotas(&self) -> bool {
+        self.quota == Owner::Hub
     }
 
     pub(crate) fn move_unschedulable_after(&self) -> Option<Duration> {

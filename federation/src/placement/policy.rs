@@ -214,11 +214,9 @@ impl Policy {
         } else if is_system_namespace(&namespace) {
             Err(format!("{namespace} is a system namespace, which is never copied; use another namespace"))
         } else {
-            let period = |field: &str| Option::<Period>::deserialize(&object["spec"][field]);
-            period("moveTimeout")
-                .and(period("moveUnschedulableAfter"))
-                .and(Option::<Vec<Filter>>::deserialize(&object["spec"]["runInEachCluster"]))
-                .and_then(|_| Spec::deserialize(&object["spec"]))
+            Option::<Period>::deserialize(&object["spec"]["moveTimeout"])
+                .and(super::behaviour::Behaviour::validate(object))
+                .and_then(|()| Spec::deserialize(&object["spec"]))
                 .map_err(|error| format!("{error}; correct the spec"))
         };
         let meta = meta.unwrap_or_default();

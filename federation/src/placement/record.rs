@@ -10,6 +10,7 @@ use super::decision::{Assignment, Decision};
 use super::fleet::Fleet;
 use super::limits::Limits;
 use super::policy::Policy;
+use super::rollout::Progress;
 
 /// Objects are named as `KIND/NAME`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +42,8 @@ pub(crate) struct Record {
     /// Of the workloads whose unschedulable replicas have moved.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub limits: BTreeMap<String, Limits>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Progress>,
 }
 
 /// An object that must not start in another cluster without `moveClaims`.

@@ -120,7 +120,7 @@ impl Observed {
             marks: Marks::of(kind, &meta, &object),
             status: Value::Null,
         };
-        if kind.merges_status {
+        if kind.merges_status || &*kind.id == super::kinds::QUOTA {
             observed.status = object["status"].take();
         }
         for pointer in ["/status", "/metadata/managedFields", "/metadata/resourceVersion", "/metadata/generation"] {

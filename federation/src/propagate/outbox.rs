@@ -28,6 +28,8 @@ pub(super) enum Slot {
     Webhooks(ObjectKey),
     /// The replicas of a template.
     Scale(ObjectKey),
+    /// By its id, with the unit that it is stored for, unless it is erased.
+    Revision(String, Option<(Arc<str>, PolicyName)>),
     Review,
     Anchor,
 }

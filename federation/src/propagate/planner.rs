@@ -3,17 +3,22 @@
 mod autoscalers;
 mod data;
 mod dependents;
+mod health;
 mod leftover;
 mod members;
 mod mistakes;
 mod moves;
+mod quotas;
 mod releases;
 mod review;
+mod revisions;
+mod rollouts;
 mod schedule;
 mod status;
 mod targets;
 mod tombstones;
 mod unschedulable;
+mod versions;
 mod webhooks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,11 +34,13 @@ use super::deletion::Safeguards;
 use super::kinds::{self, DEFINITIONS, ObjectKey};
 use super::outbox::{Outbox, Slot, Written};
 use super::report::Report;
+use super::rollout::revision;
 use super::store::Store;
 use super::webhook::Skipped;
 use super::{Dirty, Hub, restore};
 use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error, Resource};
+use crate::fetch::{self, Fetch};
 use crate::members::Members;
 use crate::object::{self, Meta};
 use crate::placement::behaviour::{Behaviour, RELEASE_SCOPES};
@@ -62,6 +69,7 @@ struct Unit {
     behaviour: Arc<Behaviour>,
     /// By workload, for the next decision.
     proposed_limits: BTreeMap<String, Limits>,
+    staging: rollouts::Staging,
     /// As stored. Nothing acts on a decision before it is.
     decision: Option<Record>,
     generation: i64,
@@ -83,6 +91,9 @@ struct Unit {
     /// `report` is stored, or on its way.
     reported: bool,
 }
+
+/// By namespace.
+type Units = BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>>;
 
 pub(super) struct Planner {
     hub: Arc<Hub>,
@@ -109,7 +120,7 @@ pub(super) struct Planner {
     published_review: Option<Value>,
     /// The last status written for each policy.
     policy_statuses: BTreeMap<PolicyName, Value>,
-    units: BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>>,
+    units: Units,
     /// The names of the stored decisions that do not decode. Replacing one could move or delete its copies.
     undecodable: BTreeSet<String>,
     /// Watched only to notice that a user has deleted one of those.
@@ -124,6 +135,9 @@ pub(super) struct Planner {
     /// Since when a workload has had unschedulable pods in a cluster, or since the last attempt to move them.
     starved: BTreeMap<(ObjectKey, String), Instant>,
     autoscaled: Autoscaled,
+    fetch: Fetch,
+    /// How many Secrets each revision has, by its id.
+    stored_revisions: BTreeMap<String, usize>,
     /// Taken from the inbox, or added by the planner itself.
     dirty: Dirty,
     dirty_policy_statuses: BTreeSet<PolicyName>,
@@ -139,31 +153,41 @@ fn watch_policies(hub: &Arc<Hub>, resource: Resource, scope: &Scope) -> Cache {
     })
 }
 
+/// Reads the stored decisions, and names those that do not decode. They are not watched: the leader is their only writer.
+async fn load_units(rest: &Client, members: &Members) -> Result<(Units, BTreeSet<String>), Error> {
+    let (mut units, mut undecodable) = (Units::new(), BTreeSet::new());
+    for object in rest.list(&DECISIONS, "", "").await?.items {
+        let (Ok(meta), Ok(stored)) = (Meta::of(&object), object::spec::<Record>(&object)) else {
+            undecodable.insert(crate::watcher::key(&object).1);
+            continue;
+        };
+        let (namespace, policy) = (stored.namespace.as_str().into(), stored.placement.clone());
+        let staging = match &stored.rollout {
+            Some(progress) => revisions::load(rest, progress).await?,
+            None => rollouts::Staging::default(),
+        };
+        let unit = Unit {
+            staging,
+            name: decision::name(&policy, &stored.namespace).into(),
+            generation: meta.generation,
+            moving: stored.moving.then(|| members.now()),
+            decision: Some(stored),
+            report: object::status(&object).unwrap_or_default(),
+            reported: true,
+            ..Unit::default()
+        };
+        if meta.name == *unit.name {
+            units.entry(namespace).or_default().insert(policy, unit);
+        }
+    }
+    Ok((units, undecodable))
+}
+
 impl Planner {
-    /// Reads the stored decisions. They are not watched: the leader is their only writer.
     pub(super) async fn load(rest: &Client, members: &Members, scope: &Scope) -> Result<Self, Error> {
         let hub = Arc::new(Hub::new(rest).await?);
-        let mut units: BTreeMap<Arc<str>, BTreeMap<PolicyName, Unit>> = BTreeMap::new();
-        let mut undecodable = BTreeSet::new();
-        for object in rest.list(&DECISIONS, "", "").await?.items {
-            let (Ok(meta), Ok(stored)) = (Meta::of(&object), object::spec::<Record>(&object)) else {
-                undecodable.insert(crate::watcher::key(&object).1);
-                continue;
-            };
-            let (namespace, policy) = (stored.namespace.as_str().into(), stored.placement.clone());
-            let unit = Unit {
-                name: decision::name(&policy, &stored.namespace).into(),
-                generation: meta.generation,
-                moving: stored.moving.then(|| members.now()),
-                decision: Some(stored),
-                report: object::status(&object).unwrap_or_default(),
-                reported: true,
-                ..Unit::default()
-            };
-            if meta.name == *unit.name {
-                units.entry(namespace).or_default().insert(policy, unit);
-            }
-        }
+        let (units, undecodable) = Box::pin(load_units(rest, members)).await?;
+        let stored_revisions = revision::list(rest).await?;
         let marker = Arc::clone(&hub);
         let changed = move |_: Option<&_>| marker.mark(|dirty| dirty.definitions = true);
         Ok(Self {
@@ -197,6 +221,8 @@ impl Planner {
             skipped_webhooks: Vec::new(),
             starved: BTreeMap::new(),
             autoscaled: Autoscaled::default(),
+            fetch: fetch::without_network(),
+            stored_revisions,
             dirty: Dirty::default(),
             dirty_policy_statuses: BTreeSet::new(),
         })
@@ -217,8 +243,8 @@ impl Planner {
         self.dirty_all_namespaces();
     }
 
-    pub(super) async fn run(&mut self, autoscaled: Autoscaled) {
-        self.autoscaled = autoscaled;
+    pub(super) async fn run(&mut self, autoscaled: Autoscaled, fetch: Fetch) {
+        (self.autoscaled, self.fetch) = (autoscaled, fetch);
         let (hub, mut members) = (Arc::clone(&self.hub), self.members.subscribe());
         let clock = &hub.rest.env().clock;
         self.synchronize().await;
@@ -257,7 +283,7 @@ impl Planner {
         }
     }
 
-    /// Follows up on deletions and on a restore, which both depend on a finished plan.
+    /// Follows up on deletions, a restore and rollouts, which all depend on a finished plan.
     fn tend(&mut self, is_tick: bool) {
         if std::mem::take(&mut self.dirty.tombstones) || is_tick {
             self.tend_tombstones();
@@ -267,6 +293,7 @@ impl Planner {
             self.unblock_policies();
             self.follow_anchor();
             self.review_restore();
+            self.tend_rollouts();
         }
     }
 
@@ -308,6 +335,7 @@ impl Planner {
         for namespace in std::mem::take(&mut self.dirty.namespaces) {
             self.schedule(&namespace);
             self.review_mistakes(&namespace);
+            self.take_first_revisions(&namespace);
             self.dirty_objects_of(&namespace);
             self.dirty.reports.insert(namespace);
         }
@@ -316,6 +344,9 @@ impl Planner {
         }
         while let Some(key) = self.dirty.objects.pop_first() {
             self.plan_object(&key);
+            for unit in self.units.get_mut(&key.namespace).into_iter().flat_map(BTreeMap::values_mut) {
+                unit.staging.is_current = false;
+            }
             self.dirty.reports.insert(Arc::clone(&key.namespace));
             self.dirty.statuses.insert(key);
         }
@@ -388,6 +419,7 @@ impl Planner {
             (Slot::Tombstone(uid), written) => self.tombstone_written(&uid, &written),
             (Slot::Webhooks(_), Written::Failed(_)) => self.dirty.webhooks = true,
             (Slot::Scale(key), Written::Failed(_)) => drop(self.dirty.reports.insert(key.namespace)),
+            (Slot::Revision(id, owner), written) => self.revision_written(&id, owner, &written),
             (Slot::Review, Written::Failed(_)) => self.published_review = None,
             (Slot::Status(key), Written::Failed(_)) => drop(self.dirty.statuses.insert(key)),
             _ => {}

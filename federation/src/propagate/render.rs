@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_api::patch::json_patch;
+use quorate_api::quota::Amounts;
 use serde_json::{Value, json};
 
 use super::MANAGED_LABEL;
@@ -77,6 +78,10 @@ pub(super) struct Adaptation {
     pub defaulted: Defaulted,
     /// The field of a disruption budget, and this cluster's part of it.
     pub budget: Option<(&'static str, u32)>,
+    /// This cluster's part of a quota.
+    pub limits: Amounts,
+    /// The UID of a deleted template with the same content, whose copy is updated instead of replaced.
+    pub predecessor: Option<String>,
     /// For a StatefulSet that has none in the cluster so far.
     pub ordinal_offset: Option<u32>,
     /// A Service that uses the other clusters' endpoints while it has none.
@@ -107,6 +112,9 @@ pub(super) fn render(hub: &str, target: &Target) -> Result<Value, String> {
     }
     if let Some((field, value)) = target.adaptation.budget {
         body["spec"][field] = json!(value);
+    }
+    for (name, limit) in target.adaptation.limits.iter() {
+        body["spec"]["hard"][name] = json!(limit);
     }
     for (index, rule) in &target.overrides {
         apply_override(template, rule, &mut body)

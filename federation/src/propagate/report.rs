@@ -16,7 +16,10 @@ const COPIES_MAX: usize = 200;
 /// The longest message about a copy, in characters.
 const MESSAGE_MAX: usize = 500;
 /// The notes about parts that the application lacks, although the policy is met.
-const INCOMPLETE: [&str; 2] = ["ClusterObjectsNotAllowed", "ServiceWithoutEndpoints"];
+const INCOMPLETE: [&str; 3] = ["ClusterObjectsNotAllowed", "ServiceWithoutEndpoints", "QuotaExceeded"];
+/// The notes that say where a rollout stands, from the one that needs the most attention.
+pub(super) const ROLLOUT_REASONS: [&str; 7] =
+    ["RolledBack", "RolloutPaused", "RolloutBlocked", "AwaitingApproval", "RollingOut", "RolloutPending", "RolledOut"];
 
 /// The state of a copy, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -213,7 +216,8 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
         _ => format!("namespace {namespace}: {message}"),
     };
     let notes = reports.iter().flat_map(|(namespace, report)| report.notes.iter().map(move |note| (*namespace, note)));
-    let (gaps, notes): (Vec<_>, Vec<_>) = notes.partition(|(_, note)| INCOMPLETE.contains(&&*note.reason));
+    let (rollouts, notes): (Vec<_>, Vec<_>) = notes.partition(|(_, note)| ROLLOUT_REASONS.contains(&&*note.reason));
+    let (gaps, notes): (Vec<_>, Vec<_>) = notes.into_iter().partition(|(_, note)| INCOMPLETE.contains(&&*note.reason));
     let messages =
         |notes: &[(&str, &Note)]| listed(notes.iter().map(|(namespace, note)| place(namespace, &note.message)), ". ");
     let (scheduled, why) = match (&policy.invalid, notes.first()) {
@@ -236,6 +240,10 @@ pub(super) fn policy_status(policy: &Policy, reports: &[(&str, &Report)], previo
     ];
     conditions
         .extend(gaps.first().map(|(_, gap)| condition(before, "Complete", false, &gap.reason, &messages(&gaps), now)));
+    conditions.extend(ROLLOUT_REASONS.iter().find_map(|reason| {
+        let own: Vec<_> = rollouts.iter().filter(|(_, note)| note.reason == *reason).copied().collect();
+        (!own.is_empty()).then(|| condition(before, "RolledOut", *reason == "RolledOut", reason, &messages(&own), now))
+    }));
     for condition in &mut conditions {
         condition["observedGeneration"] = json!(policy.generation);
     }

@@ -62,7 +62,8 @@ async fn set_taint(hub: &Client, name: &str, drained: bool) -> anyhow::Result<()
 fn awaited(Stored { spec, status, .. }: &Stored, name: &str) -> Vec<String> {
     let own = status.clusters.iter().filter(|row| row.cluster == name && !row.message.is_empty());
     let refused = status.copies.iter().filter(|row| row.cluster != name && row.state >= State::Foreign);
-    let lines = own.map(|row| &row.message).chain(status.notes.iter().map(|note| &note.message));
+    let notes = status.notes.iter().filter(|note| note.reason != "RolledOut");
+    let lines = own.map(|row| &row.message).chain(notes.map(|note| &note.message));
     let lines = lines.map(|line| format!("namespace {}: {line}", spec.namespace));
     lines.chain(refused.map(|row| format!("{} in {}: {}", row.object, row.cluster, row.message))).collect()
 }

@@ -156,6 +156,7 @@ async fn add_behaviour(hub: &Client, spec: &mut Value, old: Option<&Value>) -> a
         ("ownedFields", json!("Written")),
         ("dependents", json!("Follow")),
         ("autoscaling", json!("Hub")),
+        ("quota", json!("Hub")),
         ("lostWithoutNodes", json!(true)),
         ("moveUnschedulableAfter", json!("2m")),
     ];

@@ -3,7 +3,7 @@
 use quorate_federation::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
-use super::{claims, moves, nodes, restore};
+use super::{claims, moves, nodes, restore, stages};
 use crate::history::{Cluster, History, JOBS, Outcome, PLACEMENTS, PODS, REPLICA_SETS};
 use crate::object::{condition, name, namespace, node_name, owners, phase};
 
@@ -33,7 +33,7 @@ const CASES: [(&str, Count); 12] = [
     ("PlacementDeleted", |it| it.changes_of(PLACEMENTS).filter_map(|change| change.deleted()).count()),
 ];
 
-const CASES_OF_THE_WHOLE: [(&str, CountOfTheWhole); 9] = [
+const CASES_OF_THE_WHOLE: [(&str, CountOfTheWhole); 10] = [
     ("ClaimLeftBehind", claims::left_behind),
     ("ClaimDeleted", claims::deleted_by_users),
     ("ClaimAfterBackup", claims::newer_than_backup),
@@ -43,6 +43,7 @@ const CASES_OF_THE_WHOLE: [(&str, CountOfTheWhole); 9] = [
     ("CopyAfterBackup", restore::newer_than_backup),
     ("RestoreWaiting", |it| usize::from(restore::is_waiting(it))),
     ("RestoreConfirmed", restore::confirmed),
+    ("StagePassed", stages::passed),
 ];
 
 fn swaps(cluster: &Cluster, ended: fn(&Outcome) -> bool) -> usize {

@@ -40,7 +40,11 @@ impl Planner {
         if template.holds_data() && template.is_workload() && quorate_env::bugs::happens("move-deletes-claim-owner") {
             return false;
         }
-        template.can_be_pinned() && (template.uses_claims() || self.owns_claims(template))
+        // Under a rollout, some clusters may still run a version with claims.
+        let used_claims = || {
+            self.units_of(&template.key.namespace).flat_map(|it| it.versions(&template.key)).any(|it| it.uses_claims)
+        };
+        template.can_be_pinned() && (template.uses_claims() || used_claims() || self.owns_claims(template))
     }
 
     /// The objects that the unit places and that must stay with their data, and those of all kinds that own claims.

@@ -40,6 +40,9 @@ impl Planner {
     /// One adaptation for each of these clusters.
     pub(super) fn follow_workloads(&self, template: &Template, unit: &Unit, clusters: &[&str]) -> Vec<Adaptation> {
         let mut adaptations = vec![Adaptation::default(); clusters.len()];
+        if &*template.kind.id == kinds::QUOTA && unit.behaviour.sums_quotas() {
+            adaptations.iter_mut().zip(self.divide_quota(template, clusters)).for_each(|(it, part)| it.limits = part);
+        }
         let Some(record) = unit.decision.as_ref().filter(|_| unit.behaviour.has_dependents_follow()) else {
             return adaptations;
         };

@@ -55,7 +55,8 @@ impl Planner {
             let policy = self.policy_object(&name);
             let rest = self.hub.rest.clone();
             let Some(unit) = self.unit(namespace, &name) else { continue };
-            unit.notes = notes;
+            (unit.notes, unit.staging.proposed) = (notes, None);
+            unit.trim_staging(namespace);
             let is_limited = !std::mem::take(&mut unit.proposed_limits).is_empty();
             if unit.decision.as_ref() == Some(&next) && !unit.missing && !next.is_finished() {
                 continue;
@@ -122,6 +123,7 @@ impl Planner {
             Some(policy) if unit.follows_releases(namespace) => (self.mirror_clusters(policy, previous), Vec::new()),
             Some(policy) => self.advance(policy, previous, unit),
         };
+        unit.carry_rollout(&mut record);
         record.orphan = unit.orphans;
         record.moving =
             record.divided && (unit.moving.is_some() || unit.decision.is_some() && previous.moves_to(&record));
@@ -185,6 +187,7 @@ impl Planner {
         } else {
             (unit.decision, unit.reported) = (None, false);
         }
+        unit.trim_staging(&namespace);
         let is_followed = unit.behaviour.allow_cluster_objects;
         self.dirty.namespaces.extend(RELEASE_SCOPES.into_iter().filter(|_| is_followed).map(Arc::from));
         self.dirty.namespaces.insert(namespace);

@@ -23,6 +23,9 @@ use crate::propagate::report::{self, Report, Site, State};
 use crate::propagate::template::Template;
 
 const REPLICA_SETS: Resource = Resource::new("apps/v1", "replicasets", "ReplicaSet");
+/// The reasons of false conditions that deserve no warning.
+const EXPECTED: [&str; 6] =
+    ["Pending", "DeletionPending", "NotReady", "RolloutPending", "RollingOut", "AwaitingApproval"];
 const RETRY: Duration = Duration::from_millis(500);
 
 impl Planner {
@@ -38,6 +41,7 @@ impl Planner {
                 self.dirty.namespaces.insert(Arc::clone(&namespace));
             }
             self.replan_budgets(&namespace);
+            self.replan_quotas(&namespace);
             self.replan_autoscalers(&namespace);
             self.replan_releases(&namespace);
             let names: Vec<_> =
@@ -59,6 +63,7 @@ impl Planner {
             return;
         }
         let dividing = winner.filter(|unit| unit.decision.as_ref().is_some_and(|record| record.divided));
+        let is_everywhere = winner.is_none_or(|unit| !unit.is_introducing(&template));
         let status = {
             let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
             let (mut parts, mut unplaced) = (Vec::new(), 0);
@@ -67,7 +72,7 @@ impl Planner {
                 let Some(target) = entry.target() else { continue };
                 let mut part = report::part(name, entry, peer.member.is_reachable());
                 // The watch may have delivered a template that is not planned.
-                part.current &= target.template == template;
+                part.current &= target.template == template && is_everywhere;
                 unplaced = target.unplaced;
                 parts.push(part);
             }
@@ -152,6 +157,8 @@ impl Planner {
         if unit.settled().is_some() {
             report.notes.extend(self.unplaced_release_objects(namespace));
             report.notes.extend(self.services_without_endpoints(namespace, unit));
+            report.notes.extend(self.exhausted_quotas(namespace, unit));
+            report.notes.extend(unit.rollout_note(namespace));
         }
         report.truncate();
         report
@@ -259,10 +266,8 @@ impl Planner {
         }
         let is_new =
             |condition: &&Value| !items(previous, "/conditions").iter().any(|old| old["reason"] == condition["reason"]);
-        let is_problem = |condition: &&Value| {
-            condition["status"] == "False"
-                && !matches!(text(condition, "/reason"), "Pending" | "DeletionPending" | "NotReady")
-        };
+        let is_problem =
+            |condition: &&Value| condition["status"] == "False" && !EXPECTED.contains(&text(condition, "/reason"));
         let warnings: Vec<Value> =
             items(&status, "/conditions").iter().filter(is_problem).filter(is_new).cloned().collect();
         let path = format!("{}/status", name.resource().path(&name.namespace, &name.name));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::leftover::Subject;
+use super::versions::Wanted;
 use super::{Planner, Unit};
 use crate::placement::policy::Policy;
 use crate::placement::record::Record;
@@ -12,6 +13,7 @@ use crate::propagate::deletion::Options;
 use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Kept, Otherwise, Step, Want};
 use crate::propagate::render::{Adaptation, Target};
+use crate::propagate::rollout::revision::key_of;
 use crate::propagate::shares;
 use crate::propagate::template::Template;
 
@@ -43,6 +45,10 @@ impl Planner {
     pub(super) fn dirty_objects_of(&mut self, namespace: &str) {
         let objects = &mut self.dirty.objects;
         objects.extend(self.store.templates(namespace).iter().map(|template| template.key.clone()));
+        let units = self.units.get(namespace).into_iter().flat_map(BTreeMap::values);
+        for revision in units.flat_map(|unit| unit.staging.revisions.values()) {
+            objects.extend(revision.objects.keys().map(|object| key_of(namespace, object)));
+        }
         for peer in self.peers.values() {
             objects.extend(within(&peer.link.copies.lock().entries, namespace).map(|(key, _)| key.clone()));
         }
@@ -85,47 +91,37 @@ impl Planner {
         }
         let claimants = template.as_ref().filter(|_| !key.is_namespace()).map(|template| self.claimants(template));
         let claimants = claimants.unwrap_or_default();
-        let winner = claimants.first().copied();
+        let (winner, exists) = (claimants.first().copied(), template.is_some() || withheld);
         // An object with data gets copies only once a stored decision has considered where that data is.
         let is_stateful = winner.is_some() && template.as_ref().is_some_and(|template| self.is_stateful(template));
         let is_recorded = |(_, record): (_, &Record)| record.stateful.contains(&key.to_string());
         let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
         let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
         let is_handing_over = template.as_ref().is_some_and(|template| self.replicas_to_take_over(template).is_some());
+        let placer = if exists { winner } else { self.former_claimant(key) };
         let held = is_new
             || is_handing_over
-            || winner.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
+            || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
         let defaulted =
             defaulted.filter(|_| winner.is_some_and(|unit| unit.behaviour.omits_defaults())).unwrap_or_default();
-        let mut targets = template.as_ref().map(|it| self.targets(it, &defaulted, winner)).unwrap_or_default();
-        let placed: Vec<_> =
-            targets.iter().map(|(name, target)| (name.clone(), Arc::clone(&target.decision))).collect();
-        let is_custom = self.hub.catalog.borrow().get(&key.kind).is_some_and(|kind| kind.definition.is_some());
-        let exists = template.is_some() || withheld;
+        let wanted =
+            placer.and_then(|unit| self.staged(key, template.as_ref(), &defaulted, unit)).unwrap_or_else(|| {
+                let targets = template.as_ref().map(|it| self.targets(it, &defaulted, winner)).unwrap_or_default();
+                Wanted { targets, ..Wanted::default() }
+            });
+        let definition = self.kind_of(key).and_then(|kind| kind.definition.clone());
+        let definition = template.as_ref().map_or(definition, |template| template.kind.definition.clone());
+        let placed = wanted.targets.iter().filter(|_| definition.is_some());
+        let placed: Vec<_> = placed.map(|(name, target)| (name.clone(), Arc::clone(&target.decision))).collect();
+        let is_custom = self.kind_of(key).is_some_and(|kind| kind.definition.is_some());
         let subject = Subject { key, template: template.as_deref(), exists, is_custom, winner };
-        let follower = winner.filter(|unit| unit.follows_releases(&key.namespace));
-        let release = follower.zip(template.as_ref().and_then(|template| self.release_of(template)));
-        let mut concerns_neighbours = false;
-        for (name, peer) in &self.peers {
-            let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
-            if peer.is_purging() {
-                let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
-                link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
-            } else if !held {
-                let is_needed = release.as_ref().is_some_and(|(_, namespace)| peer.may_run(namespace));
-                let leftover: Otherwise<'_> = &|copy, neighbours| match self.leftover(&subject, copy, neighbours) {
-                    Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
-                    want => want,
-                };
-                concerns_neighbours |= link.want(key, targets.remove(name), is_reachable, leftover);
-            }
-        }
+        let concerns_neighbours = self.tell_members(&subject, Some(wanted).filter(|_| !held));
 
         let policies: Vec<_> = claimants.iter().filter_map(|unit| unit.policy.clone()).collect();
         self.note_conflict(key, &policies);
         self.index_release(key, template.as_deref(), !policies.is_empty());
-        if let Some(definition) = template.as_ref().and_then(|template| template.kind.definition.as_ref()) {
-            self.need(definition, placed);
+        if let Some(definition) = definition.filter(|_| template.is_some() || !placed.is_empty()) {
+            self.need(&definition, placed);
         }
         let lists = |unit: &Unit| {
             let record = unit.settled().filter(|_| !unit.writing).map(|(_, record)| record);
@@ -138,6 +134,30 @@ impl Planner {
         if concerns_neighbours {
             self.dirty_objects_of(&key.namespace);
         }
+    }
+
+    /// Without `wanted` the copies stay as they are. Returns whether that concerns the other objects of the namespace.
+    fn tell_members(&self, subject: &Subject<'_>, mut wanted: Option<Wanted>) -> bool {
+        let key = subject.key;
+        let follower = subject.winner.filter(|unit| unit.follows_releases(&key.namespace));
+        let release = follower.and(subject.template).and_then(|template| self.release_of(template));
+        let (unclaimed, mut concerns_neighbours) = (Subject { winner: None, ..*subject }, false);
+        for (name, peer) in &self.peers {
+            let (link, is_reachable) = (&peer.link, peer.member.is_reachable());
+            if peer.is_purging() {
+                let step = |is_adopted| if is_adopted { Step::Release } else { Step::Delete(Options::default()) };
+                link.want(key, None, is_reachable, &|copy, _| Want::Leave(step(copy.marks.is_adopted(false))));
+            } else if let Some(wanted) = wanted.as_mut().filter(|wanted| !wanted.untouched.contains(name)) {
+                let subject = if wanted.withdrawn.contains(name) { &unclaimed } else { subject };
+                let is_needed = release.as_ref().is_some_and(|namespace| peer.may_run(namespace));
+                let leftover: Otherwise<'_> = &|copy, neighbours| match self.leftover(subject, copy, neighbours) {
+                    Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
+                    want => want,
+                };
+                concerns_neighbours |= link.want(key, wanted.targets.remove(name), is_reachable, leftover);
+            }
+        }
+        concerns_neighbours
     }
 
     /// `policies` claim the object, the winner first.
@@ -180,7 +200,7 @@ impl Planner {
         }
     }
 
-    fn targets(
+    pub(super) fn targets(
         &self,
         template: &Arc<Template>,
         defaulted: &Defaulted,

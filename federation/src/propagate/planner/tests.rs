@@ -1,5 +1,6 @@
 mod applications;
 mod lab;
+mod rollouts;
 mod server;
 
 use std::time::Duration;

@@ -37,6 +37,9 @@ pub(super) async fn take(link: &Link, task: &Task, copy: &Observed, step: Step) 
 /// Deletes the copy of an earlier template of the same name: the new one may differ in immutable fields, and a Job is
 /// meant to run again. `None` if the copy is to be updated instead.
 pub(super) async fn replace(link: &Link, task: &Task, copy: &Observed, target: &Target) -> Result<Option<Done>, Error> {
+    if target.adaptation.predecessor.as_deref() == Some(&copy.template_uid) {
+        return Ok(None);
+    }
     let deletion = link.hub.deletion_of(&copy.template_uid);
     // The restore lost the copy's template, and the user has applied its manifest again to keep it.
     if deletion.is_none() && link.hub.restore.lock().is_later_than(&link.uid, copy.marks.seen_revision) {

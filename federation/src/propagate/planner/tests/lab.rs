@@ -28,6 +28,7 @@ pub(super) struct Lab {
     /// Fields of the Clusters' status, by name.
     pub statuses: Value,
     pub strains: BTreeMap<&'static str, Arc<Strain>>,
+    pub fetch: crate::fetch::Fetch,
     /// Part of the UID of each Cluster.
     joins: u32,
     leader: Option<Planner>,
@@ -47,7 +48,17 @@ impl Lab {
         let status = json!({"conditions": [{"type": "Established", "status": "True"}]});
         hub.patch("customresourcedefinitions", "", "databases.example.com", &json!({"spec": spec, "status": status}));
         let (eu, us, statuses, strains) = (Server::default(), Server::default(), json!({}), BTreeMap::new());
-        Self { hub, eu, us, lost: BTreeSet::new(), statuses, strains, joins: 0, leader: None }
+        Self {
+            hub,
+            eu,
+            us,
+            lost: BTreeSet::new(),
+            statuses,
+            strains,
+            fetch: crate::fetch::without_network(),
+            joins: 0,
+            leader: None,
+        }
     }
 
     /// Ends the leader's term. The next one starts when time next passes.
@@ -102,6 +113,7 @@ impl Lab {
         };
         let clock = planner.hub.rest.env().clock.clone();
         let end = clock.now() + time;
+        planner.fetch = Arc::clone(&self.fetch);
         while clock.now() < end {
             self.show_members(&mut planner);
             planner.check_moves();

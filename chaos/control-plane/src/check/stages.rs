@@ -1,0 +1,56 @@
+//! No stage of a rollout starts before the one ahead is healthy.
+
+use serde_json::Value;
+
+use crate::history::{Change, DECISIONS, DEPLOYMENTS, History, Time};
+use crate::object::{items, number, text};
+use crate::workload::stages::{FIRST_STAGE, STAGED};
+
+fn round(copy: &Value) -> &str {
+    text(&copy["spec"]["template"]["metadata"]["annotations"]["round"])
+}
+
+fn copies(history: &History, of_first_stage: bool) -> impl Iterator<Item = (&Change, &Value)> {
+    let clusters = history.member_clusters().filter(move |(name, _)| (*name == FIRST_STAGE) == of_first_stage);
+    let changes = clusters.flat_map(|(_, cluster)| cluster.changes_of(DEPLOYMENTS));
+    changes.filter(|change| change.key == format!("{STAGED}/{STAGED}")).filter_map(|it| Some((it, it.new.as_deref()?)))
+}
+
+fn decisions(history: &History) -> impl Iterator<Item = (Time, &Value)> {
+    let changes = history.hub_changes().filter(|change| change.resource == DECISIONS);
+    let specs = changes.filter_map(|change| Some((change.at, &change.new.as_deref()?["spec"])));
+    specs.filter(|(_, spec)| spec["namespace"] == STAGED)
+}
+
+/// The writes that bring another version to the second stage. A drain of the first stage skips it.
+fn arrivals(history: &History) -> impl Iterator<Item = (&Change, &str)> {
+    let lacks_first = |spec: &Value| items(&spec["clusters"]).iter().all(|cluster| cluster["name"] != FIRST_STAGE);
+    let drained = decisions(history).filter(|(_, spec)| spec["rollout"].is_object() && lacks_first(spec));
+    let drained = drained.map(|(at, _)| at).min().unwrap_or(Time::MAX);
+    let versions = copies(history, false).map(|(change, copy)| (change, round(copy)));
+    versions.filter(move |(it, new)| it.at < drained && !new.is_empty() && it.old.as_deref().map(round) != Some(new))
+}
+
+pub(super) fn early_starts(history: &History) -> Vec<String> {
+    let is_rolled_out = |copy: &Value| {
+        let (status, wanted) = (&copy["status"], number(&copy["spec"]["replicas"]));
+        status["observedGeneration"] == copy["metadata"]["generation"]
+            && ["replicas", "updatedReplicas", "availableReplicas"]
+                .iter()
+                .all(|count| number(&status[*count]) == wanted)
+    };
+    let is_early = |(arrival, version): &(&Change, &str)| {
+        !copies(history, true).any(|(it, copy)| it.at <= arrival.at && round(copy) == *version && is_rolled_out(copy))
+    };
+    let describe = |(change, version): (&Change, &str)| {
+        format!(
+            "round {version} of {} reaches the second stage at {}, before {FIRST_STAGE} has run it",
+            change.key, change.revision
+        )
+    };
+    arrivals(history).filter(is_early).map(describe).collect()
+}
+
+pub(super) fn passed(history: &History) -> usize {
+    arrivals(history).count()
+}

@@ -1,0 +1,117 @@
+//! Whether the clusters that run a new revision are healthy with it.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::{Planner, Unit};
+use crate::members::Reach;
+use crate::placement::decide::listed;
+use crate::placement::rollout::Progress;
+use crate::propagate::kinds::{self, ObjectKey};
+use crate::propagate::link::Entry;
+use crate::propagate::merge::{self, Part, count};
+use crate::propagate::report::{self, State};
+use crate::propagate::rollout::revision::key_of;
+use crate::propagate::template::Template;
+
+/// By cluster and object: the replicas with which a copy was first seen rolled out. Later it is held to no more than
+/// these, so that an autoscaler's new pods do not count against the revision.
+pub(super) type Proven = BTreeMap<(String, ObjectKey), u64>;
+
+#[derive(Debug)]
+pub(super) enum Health {
+    /// The hub has not read a member, or may not write to it.
+    Unknown,
+    Healthy,
+    Unhealthy(String),
+}
+
+/// Unlike for readiness, the old pods must be gone: they keep a workload available however bad the new ones are.
+fn is_rolled_out(template: &Template, part: &Part<'_>) -> bool {
+    let (strategy, has) = (&template.body["spec"]["updateStrategy"], |field| count(part.status, field));
+    merge::is_ready(&template.key.kind, part)
+        && match &*template.key.kind {
+            "deployment.apps" => has("replicas") <= has("updatedReplicas"),
+            _ if strategy["type"] == "OnDelete" => true,
+            kinds::STATEFUL_SET => {
+                has("updatedReplicas").saturating_add(count(&strategy["rollingUpdate"], "partition")) >= part.replicas
+            }
+            "daemonset.apps" => has("updatedNumberScheduled") >= has("desiredNumberScheduled"),
+            _ => true,
+        }
+}
+
+/// The ready and the wanted pods of a built-in workload.
+fn pods(template: &Template, part: &Part<'_>) -> Option<(u64, u64)> {
+    match &*template.key.kind {
+        "daemonset.apps" => Some((count(part.status, "numberReady"), count(part.status, "desiredNumberScheduled"))),
+        _ if template.kind.definition.is_some() => None,
+        _ => template.replicas().map(|_| (count(part.status, "readyReplicas"), part.replicas)),
+    }
+}
+
+/// `proven` is the copy's entry in [`Proven`].
+fn problem(entry: &Entry, template: &Template, proven: &mut Option<u64>) -> Option<String> {
+    let part = report::part("", entry, true);
+    let counts = pods(template, &part);
+    match &entry.outcome {
+        Some((State::Foreign, _)) if !template.can_be_pinned() => return None,
+        Some((State::Failed | State::Foreign, message)) => return Some(message.to_string()),
+        Some((State::Applied, _)) => {}
+        _ if proven.is_some() => {}
+        Some((_, message)) if !message.is_empty() => return Some(message.to_string()),
+        _ => return Some("not written".to_owned()),
+    }
+    let is_healthy = match (*proven, counts) {
+        _ if !template.can_be_pinned() => true,
+        (Some(proven), Some((ready, wanted))) => ready >= wanted.min(proven),
+        (Some(_), None) => merge::is_ready(&template.key.kind, &Part { current: true, ..part }),
+        (None, _) => is_rolled_out(template, &part),
+    };
+    if is_healthy {
+        *proven = (*proven).max(Some(counts.map_or(0, |(ready, wanted)| ready.min(wanted))));
+        return None;
+    }
+    let status = entry.copy.as_ref().map_or(&Value::Null, |copy| &copy.status);
+    Some(match counts {
+        Some((ready, wanted)) if ready < wanted => format!("{ready} of {wanted} ready"),
+        Some(_) if !status.is_null() => "its new pods are not ready".to_owned(),
+        _ => "not ready".to_owned(),
+    })
+}
+
+impl Planner {
+    /// Earlier stages count too while they can be reached, since a fault may take time to show.
+    pub(super) fn health(&self, namespace: &str, unit: &Unit, progress: &Progress, proven: &mut Proven) -> Health {
+        let Some(revision) = unit.revision(progress.latest) else { return Health::Unknown };
+        let runs_latest = |cluster: &&String| progress.updated.get(*cluster) == Some(&progress.latest);
+        if !progress.members.is_empty() && !progress.members.iter().any(|cluster| runs_latest(&cluster)) {
+            return Health::Unhealthy(format!("the namespace has left {}", listed(&progress.members, ", ")));
+        }
+        let keys: Vec<_> = revision.objects.keys().map(|object| key_of(namespace, object)).collect();
+        let mut problems = Vec::new();
+        for (cluster, peer) in self.peers.iter().filter(|(cluster, _)| runs_latest(cluster)) {
+            if peer.member.reach == Reach::Unreachable {
+                problems.extend(progress.members.contains(cluster).then(|| format!("{cluster} is unreachable")));
+                continue;
+            }
+            let is_held = self.hub.restore.lock().holds(&peer.link.uid);
+            let copies = peer.link.copies.lock();
+            if is_held || peer.member.reach == Reach::Unknown || !copies.is_read() {
+                return Health::Unknown;
+            }
+            for key in &keys {
+                let Some((entry, target)) = copies.entries.get(key).and_then(|it| Some((it, it.target()?))) else {
+                    continue;
+                };
+                let id = (cluster.clone(), key.clone());
+                let mut replicas = proven.get(&id).copied();
+                let found = problem(entry, &target.template, &mut replicas);
+                problems.extend(found.map(|problem| format!("{key} in {cluster} ({problem:.300})")));
+                proven.extend(replicas.map(|replicas| (id, replicas)));
+            }
+        }
+        if problems.is_empty() { Health::Healthy } else { Health::Unhealthy(listed(problems, ", ")) }
+    }
+}

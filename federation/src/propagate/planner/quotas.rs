@@ -1,0 +1,208 @@
+//! Gives each cluster a part of a ResourceQuota that follows its use and need. The members enforce their parts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use quorate_api::quantity::Quantity;
+use quorate_api::quota::Amounts;
+use serde_json::Value;
+
+use super::members::Peer;
+use super::{Planner, Unit};
+use crate::client::items;
+use crate::placement::decide::{Note, listed};
+use crate::placement::quota::{Demand, divide};
+use crate::propagate::kinds::{self, ObjectKey, within};
+use crate::propagate::link::{Entry, Want};
+use crate::propagate::merge::count;
+use crate::propagate::render::Target;
+use crate::propagate::template::Template;
+use crate::propagate::usage::{self, Meter};
+
+/// Of one copy, in pods; for a claim, in claims.
+#[derive(Debug, Default)]
+struct Counts {
+    wanted: u64,
+    existing: u64,
+    /// The next pod of a rolling update.
+    surge: u64,
+    /// Those that stay only until a move has ended.
+    leaving: u64,
+    is_refused: bool,
+}
+
+impl Counts {
+    fn of(entry: &Entry, target: Option<&Target>, template: &Template) -> Self {
+        let (copy, spec) = (entry.copy.as_deref(), &template.body["spec"]);
+        let status = copy.map_or(&Value::Null, |copy| &copy.status);
+        let live = copy.and_then(|copy| copy.replicas).filter(|_| entry.is_applied() && entry.surplus.is_none());
+        let (wanted, existing, updated) = match &*template.kind.id {
+            kinds::CLAIM => (1, copy.is_some().into(), u64::MAX),
+            "pod" | "job.batch" if template.finished => (0, 0, 0),
+            "pod" => (1, copy.is_some().into(), u64::MAX),
+            "job.batch" if spec["suspend"] == true => (0, count(status, "active"), 0),
+            "job.batch" => (spec["parallelism"].as_u64().unwrap_or(1), count(status, "active"), u64::MAX),
+            // Its Jobs' pods are not reported, so each active Job is given room for one more.
+            "cronjob.batch" => (items(status, "/active").len() as u64, items(status, "/active").len() as u64, 0),
+            "daemonset.apps" => {
+                (count(status, "desiredNumberScheduled"), count(status, "currentNumberScheduled"), u64::MAX)
+            }
+            kind => {
+                let updated = if kind == "deployment.apps" { count(status, "updatedReplicas") } else { u64::MAX };
+                (
+                    live.or(target.and_then(|it| it.replicas)).unwrap_or_default().into(),
+                    count(status, "replicas"),
+                    updated,
+                )
+            }
+        };
+        let wanted = if target.is_some() { wanted } else { 0 };
+        let is_moving = matches!(entry.want, Want::Wait(..)) || target.is_some_and(|target| target.holds_replicas);
+        let is_failure = |it: &Value| it["type"] == "ReplicaFailure" && it["status"] == "True";
+        Self {
+            wanted,
+            existing,
+            surge: (updated < wanted && existing >= wanted).into(),
+            leaving: if is_moving { existing.saturating_sub(wanted) } else { 0 },
+            is_refused: target.is_some() && items(status, "/conditions").iter().any(is_failure),
+        }
+    }
+}
+
+/// One cluster's amounts, of all resources.
+#[derive(Debug, Default)]
+struct Load {
+    planned: Amounts,
+    used: Amounts,
+    needed: Amounts,
+    leaving: Amounts,
+    in_force: Amounts,
+    is_short: bool,
+    is_lost: bool,
+}
+
+fn add_times(total: &mut Amounts, each: &Amounts, times: u64) {
+    let mut all = Amounts::default();
+    for (name, amount) in each.iter().filter(|_| times > 0) {
+        let product = i64::try_from(times).ok().and_then(|times| amount.checked_mul(times));
+        all.set(name, product.unwrap_or_else(|| Quantity::new(i64::MAX, amount.format())));
+    }
+    total.add(&all);
+}
+
+/// CPU is counted in thousandths, and all else in whole units.
+fn is_cpu(name: &str) -> bool {
+    matches!(name, "cpu" | "requests.cpu" | "limits.cpu")
+}
+
+fn units(amounts: &Amounts, name: &str) -> i64 {
+    amounts.get(name).map_or(0, |it| if is_cpu(name) { it.milli_value() } else { it.value() }).max(0)
+}
+
+impl Load {
+    /// Pods that a move will take away are not counted, so that their replacements fit.
+    fn demand(&self, name: &str) -> Demand {
+        if self.is_lost {
+            return Demand { used: units(&self.planned, name), is_lost: true, ..Demand::default() };
+        }
+        let staying = |amounts| (units(amounts, name) - units(&self.leaving, name)).max(0);
+        let (used, in_force, needed) = (staying(&self.used), staying(&self.in_force), units(&self.needed, name));
+        Demand { used, needed, is_short: self.is_short, in_force, is_lost: false }
+    }
+}
+
+impl Planner {
+    /// `sizes` remembers the pod and the claims of each object, by the address of its template.
+    fn cluster_load(
+        &self,
+        quota: &ObjectKey,
+        peer: &Peer,
+        meter: &Meter,
+        sizes: &mut BTreeMap<usize, (Arc<Template>, [Amounts; 2])>,
+    ) -> Load {
+        let mut load = Load { is_lost: !peer.member.is_reachable(), ..Load::default() };
+        let copies = peer.link.copies.lock();
+        for (key, entry) in within(&copies.entries, &quota.namespace) {
+            let target = entry.target().map(|target| &**target);
+            let template =
+                target.map(|it| Arc::clone(&it.template)).or_else(|| self.store.get(key).map(|it| it.template));
+            let Some(template) = template.filter(|it| it.is_workload() || &*key.kind == kinds::CLAIM) else { continue };
+            let measure = || (Arc::clone(&template), [meter.pod(&template), meter.claims(&template)]);
+            let (_, [pod, claims]) = sizes.entry(Arc::as_ptr(&template).addr()).or_insert_with(measure);
+            let counts = Counts::of(entry, target, &template);
+            let missing = counts.wanted.saturating_sub(counts.existing);
+            for each in [&*pod, &*claims] {
+                add_times(&mut load.planned, each, counts.wanted);
+                add_times(&mut load.used, each, counts.existing);
+                add_times(&mut load.needed, each, missing);
+                add_times(&mut load.leaving, each, counts.leaving);
+            }
+            add_times(&mut load.needed, pod, counts.surge);
+            load.is_short |=
+                (counts.is_refused || missing > 0) && !load.is_lost && !(pod.is_empty() && claims.is_empty());
+        }
+        if let Some(entry) = copies.entries.get(quota) {
+            let status = entry.copy.as_ref().map_or(&Value::Null, |copy| &copy.status);
+            load.used.replace_by(Amounts::read(status.get("used")));
+            load.in_force = Amounts::read(status.get("hard"));
+            load.in_force.raise_to(&entry.target().map(|target| target.adaptation.limits.clone()).unwrap_or_default());
+        }
+        load
+    }
+
+    fn loads(&self, quota: &Template, clusters: &[&str]) -> Vec<Load> {
+        let meter = Meter::new(quota, &self.store.templates_of(&quota.key.namespace, "limitrange"));
+        let mut sizes = BTreeMap::new();
+        let load = |cluster: &&str| {
+            self.peers.get(*cluster).map(|peer| self.cluster_load(&quota.key, peer, &meter, &mut sizes))
+        };
+        clusters.iter().map(load).map(|load| load.unwrap_or(Load { is_lost: true, ..Load::default() })).collect()
+    }
+
+    /// The limits on pods and claims for each of these clusters.
+    pub(super) fn divide_quota(&self, quota: &Template, clusters: &[&str]) -> Vec<Amounts> {
+        let (loads, hard) =
+            (self.loads(quota, clusters), Amounts::read(quota.body.pointer("/spec/hard")).only(usage::is_divided));
+        let mut parts = vec![Amounts::default(); clusters.len()];
+        for (name, total) in hard.iter() {
+            let demands: Vec<_> = loads.iter().map(|load| load.demand(name)).collect();
+            for ((part, load), limit) in parts.iter_mut().zip(&loads).zip(divide(units(&hard, name), &demands)) {
+                let limit = limit.saturating_add(if load.is_lost { 0 } else { units(&load.leaving, name) });
+                let new = if is_cpu(name) { Quantity::from_milli } else { Quantity::new };
+                part.set(name, new(limit, total.format()));
+            }
+        }
+        parts
+    }
+
+    /// Names the limits that keep pods or claims from being created. A member's own message knows only its part.
+    pub(super) fn exhausted_quotas(&self, namespace: &str, unit: &Unit) -> Option<Note> {
+        let (_, record) = unit.settled().filter(|_| unit.behaviour.sums_quotas())?;
+        let (clusters, mut exhausted) = (Vec::from_iter(record.involved()), Vec::new());
+        for quota in self.store.templates_of(namespace, kinds::QUOTA) {
+            if self.claimants(&quota).first().is_none_or(|winner| winner.name != unit.name) {
+                continue;
+            }
+            let (loads, hard) = (self.loads(&quota, &clusters), Amounts::read(quota.body.pointer("/spec/hard")));
+            for (name, total) in hard.iter().filter(|(name, _)| usage::is_divided(name)) {
+                let wanted = loads.iter().map(|load| load.demand(name)).flat_map(|it| [it.used, it.needed]);
+                let is_wanted = |load: &Load| load.is_short && units(&load.needed, name) > 0;
+                if loads.iter().any(is_wanted) && wanted.fold(0, i64::saturating_add) > units(&hard, name) {
+                    exhausted.push(format!("{name}={total} of {}", quota.key));
+                }
+            }
+        }
+        let message =
+            format!("the clusters together need more than {}; raise it or scale down", listed(&exhausted, ", "));
+        (!exhausted.is_empty()).then(|| Note::new("QuotaExceeded", message))
+    }
+
+    /// The parts change with the members' use, not only with the template.
+    pub(super) fn replan_quotas(&mut self, namespace: &str) {
+        if self.units_of(namespace).any(|unit| unit.behaviour.sums_quotas()) {
+            for template in self.store.templates_of(namespace, kinds::QUOTA) {
+                self.plan_object(&template.key);
+            }
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Moves each rollout on by its clusters' health, its timers and its approvals, and says where it stands.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::health::{Health, Proven};
+use super::revisions::{Changed, Unsaved};
+use super::{Planner, Unit};
+use crate::placement::behaviour::Behaviour;
+use crate::placement::decide::Note;
+use crate::placement::policy::PolicyName;
+use crate::placement::record::Record;
+use crate::placement::rollout::{Phase, Progress, Site, Strategy, Timer, Verdict};
+use crate::propagate::rollout::APPROVAL_PREFIX;
+use crate::propagate::rollout::check::Running;
+use crate::propagate::rollout::revision::Revision;
+
+/// What the leader holds of a unit's rollout beside the stored [`Progress`].
+#[derive(Debug, Default)]
+pub(super) struct Staging {
+    /// By id, those that clusters run.
+    pub revisions: BTreeMap<String, Arc<Revision>>,
+    pub unsaved: Option<Unsaved>,
+    /// For the next decision.
+    pub proposed: Option<Progress>,
+    /// Nothing has happened in the namespace since the rollout was last looked at.
+    pub is_current: bool,
+    /// Why no revision can be stored.
+    pub obstacle: Option<String>,
+    empty_stage: Option<String>,
+    changed: Option<Changed>,
+    watch: Watch,
+}
+
+/// The observation of one attempt at a stage. A new leader begins it again.
+#[derive(Debug, Default)]
+struct Watch {
+    attempt: u32,
+    timer: Timer,
+    proven: Proven,
+    /// With the spec that it was started from.
+    check: Option<(Arc<Behaviour>, Running)>,
+    problem: Option<String>,
+}
+
+impl Unit {
+    /// Puts the rollout into the next record.
+    pub(super) fn carry_rollout(&self, record: &mut Record) {
+        let progress = self.staging.proposed.as_ref().or(self.progress());
+        record.rollout = progress.filter(|_| self.strategy(&record.namespace).is_some()).cloned();
+        if let Some(progress) = &mut record.rollout {
+            progress.stateful.extend(record.stateful.iter().chain(&record.owners).cloned());
+        }
+    }
+
+    /// Forgets what the stored decision no longer needs.
+    pub(super) fn trim_staging(&mut self, namespace: &str) {
+        let Some(progress) = self.decision.as_ref().and_then(|record| record.rollout.as_ref()) else {
+            if self.strategy(namespace).is_none() {
+                self.staging = Staging::default();
+            }
+            return;
+        };
+        if self.staging.unsaved.take_if(|unsaved| progress.history.iter().any(|it| it.id == unsaved.entry.id)).is_some()
+        {
+            self.staging.is_current = false;
+        }
+        let in_use = progress.in_use().into_iter().filter_map(|number| progress.entry(number));
+        let in_use: Vec<_> = in_use.collect();
+        let unsaved = self.staging.unsaved.as_ref().map(|unsaved| &unsaved.entry);
+        self.staging.revisions.retain(|id, _| in_use.iter().copied().chain(unsaved).any(|entry| entry.id == *id));
+    }
+
+    pub(super) fn rollout_note(&self, namespace: &str) -> Option<Note> {
+        self.strategy(namespace)?;
+        let staging = &self.staging;
+        if let Some(obstacle) = staging.obstacle.as_ref().or(staging.empty_stage.as_ref()) {
+            return Some(Note::new("RolloutBlocked", obstacle.clone()));
+        }
+        let Some(progress) = self.progress().filter(|_| staging.changed.is_none() && staging.unsaved.is_none()) else {
+            return Some(Note::new("RolloutPending", "the hub is taking a new revision".to_owned()));
+        };
+        let Progress { latest, good, stage, message, .. } = progress;
+        let command = |verb| format!("quorate federation rollout {verb} -n {namespace}");
+        let next = format!("correct the templates, or run {} or {}", command("undo"), command("approve"));
+        let (reason, text) = match (progress.phase, &staging.watch.problem) {
+            (Phase::Complete, _) => ("RolledOut", "is complete".to_owned()),
+            (Phase::Paused, _) => {
+                ("RolloutPaused", format!("failed in stage {stage} and is paused: {message}; {next}"))
+            }
+            (Phase::RolledBack, _) => {
+                ("RolledBack", format!("failed in stage {stage} and is rolled back to {good}: {message}; {next}"))
+            }
+            (Phase::Blocked, _) => ("RolloutBlocked", format!("is blocked: {message}")),
+            (Phase::AwaitingApproval, None) => {
+                ("AwaitingApproval", format!("waits: {message}; run {}", command("approve")))
+            }
+            (_, Some(problem)) => ("RollingOut", format!("is in stage {stage}: {problem}")),
+            _ if stage.is_empty() => ("RollingOut", "is starting".to_owned()),
+            _ => ("RollingOut", format!("is in stage {stage}")),
+        };
+        Some(Note::new(reason, format!("revision {latest} {text}")))
+    }
+}
+
+impl Planner {
+    /// Call it after planning: a copy's health counts only once its target is that of the stored decision.
+    pub(super) fn tend_rollouts(&mut self) {
+        let mut due = Vec::new();
+        for (namespace, units) in self.units.iter().filter(|(it, _)| !self.dirty.namespaces.contains(*it)) {
+            for (name, unit) in units.iter().filter(|(_, unit)| unit.strategy(namespace).is_some()) {
+                let Staging { is_current, changed, unsaved, proposed, .. } = &unit.staging;
+                let is_complete = unit.progress().is_some_and(|progress| progress.phase == Phase::Complete);
+                let is_idle = *is_current && is_complete && changed.is_none() && unsaved.is_none();
+                if !is_idle && !unit.writing && proposed.is_none() && unit.settled().is_some() {
+                    due.push((Arc::clone(namespace), name.clone()));
+                }
+            }
+        }
+        for (namespace, name) in due {
+            let note = self.units[&namespace][&name].rollout_note(&namespace);
+            self.revise(&namespace, &name);
+            self.save_revision(&namespace, &name);
+            self.advance_rollout(&namespace, &name);
+            if note != self.units[&namespace][&name].rollout_note(&namespace) {
+                self.dirty.reports.insert(namespace);
+            }
+        }
+        self.erase_revisions();
+    }
+
+    fn revise(&mut self, namespace: &str, name: &PolicyName) {
+        let Some(Unit { staging, decision, .. }) = self.unit(namespace, name) else { return };
+        let was_current = std::mem::replace(&mut staging.is_current, true);
+        // A revision that cannot be stored makes way for one of the corrected namespace.
+        if !was_current && staging.obstacle.is_some() && decision.as_ref().is_some_and(|it| it.rollout.is_some()) {
+            staging.unsaved = None;
+        }
+        if staging.unsaved.is_some() || was_current && staging.changed.is_none() {
+            return;
+        }
+        let mut changed = staging.changed.take();
+        let unsaved = self.follow_templates(namespace, &self.units[namespace][name], &mut changed);
+        if let Some(Unit { staging, .. }) = self.unit(namespace, name) {
+            staging.obstacle.take_if(|_| changed.is_none() && unsaved.is_none());
+            (staging.changed, staging.unsaved) = (changed, unsaved);
+        }
+    }
+
+    fn sites(&self, strategy: &Strategy, record: &Record) -> Vec<Site<'_>> {
+        let involved = record.involved();
+        let sites = self.peers.iter().map(|(name, peer)| Site {
+            name,
+            stage: strategy
+                .stages
+                .iter()
+                .position(|it| it.clusters.matches(name, &peer.member.cluster.metadata.labels)),
+            is_placed: involved.contains(&**name),
+            is_reachable: peer.member.reach != crate::members::Reach::Unreachable,
+            is_displaced: record.displaced.contains(name),
+        });
+        sites.collect()
+    }
+
+    fn advance_rollout(&mut self, namespace: &Arc<str>, name: &PolicyName) {
+        let Some(mut watch) = self.unit(namespace, name).map(|unit| std::mem::take(&mut unit.staging.watch)) else {
+            return;
+        };
+        let unit = &self.units[namespace][name];
+        let (Some(strategy), Some(record)) = (unit.strategy(namespace), &unit.decision) else { return };
+        let mut next = record.rollout.clone().unwrap_or_default();
+        let begun = unit.staging.unsaved.as_ref().filter(|unsaved| unsaved.is_stored);
+        let verdict = if let Some(unsaved) = begun {
+            next.inherited.extend(unsaved.inherited.iter().cloned());
+            next.begin(unsaved.entry.clone(), unsaved.is_proven);
+            Verdict::Passed
+        } else if record.rollout.is_none() {
+            return;
+        } else {
+            self.observe(namespace, unit, strategy, &next, &mut watch)
+        };
+        let (sites, policy) = (self.sites(strategy, record), self.policy_object(name).unwrap_or_default());
+        let approval = policy["metadata"]["annotations"][format!("{APPROVAL_PREFIX}{namespace}")].as_str();
+        next.step(strategy, &sites, verdict, approval.unwrap_or_default());
+        let is_placed = |object: &String| record.stateful.contains(object) || record.owners.contains(object);
+        next.stateful.retain(|object| {
+            is_placed(object) || unit.staging.revisions.values().any(|it| it.objects.contains_key(object))
+        });
+        let empty_stage = strategy.empty_stage(&sites).map(crate::placement::rollout::Stage::complaint);
+        let begun = begun.map(|unsaved| (unsaved.entry.id.clone(), Arc::clone(&unsaved.revision)));
+        let proposed = Some(next).filter(|next| Some(next) != record.rollout.as_ref());
+        self.dirty.namespaces.extend(proposed.is_some().then(|| Arc::clone(namespace)));
+        if let Some(Unit { staging, .. }) = self.unit(namespace, name) {
+            staging.revisions.extend(begun);
+            (staging.proposed, staging.watch, staging.empty_stage) = (proposed, watch, empty_stage);
+        }
+    }
+
+    fn observe(
+        &self,
+        namespace: &str,
+        unit: &Unit,
+        strategy: &Strategy,
+        progress: &Progress,
+        watch: &mut Watch,
+    ) -> Verdict {
+        if watch.attempt != progress.attempt || !progress.is_under_way() {
+            *watch = Watch { attempt: progress.attempt, ..Watch::default() };
+        }
+        if !progress.is_under_way() || progress.members.is_empty() {
+            return Verdict::Passed;
+        }
+        watch.check.take_if(|(behaviour, _)| !Arc::ptr_eq(behaviour, &unit.behaviour));
+        let stage = &progress.stage;
+        watch.problem = match self.health(namespace, unit, progress, &mut watch.proven) {
+            Health::Unknown => {
+                watch.timer.interrupt();
+                return Verdict::Unhealthy;
+            }
+            Health::Unhealthy(problem) => Some(problem),
+            Health::Healthy => strategy.stage(stage).and_then(|stage| stage.check.as_ref()).and_then(|check| {
+                let (env, members) = (self.hub.rest.env(), &progress.members);
+                let start =
+                    || (Arc::clone(&unit.behaviour), Running::start(check, members, &self.fetch, env, &self.scope));
+                watch.check.get_or_insert_with(start).1.problem()
+            }),
+        };
+        watch.timer.observe(self.now(), watch.problem.as_deref(), strategy.soak(stage), strategy.deadline(stage))
+    }
+}

@@ -1,0 +1,162 @@
+//! Repeats the HTTP or PromQL check of a stage.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures::{StreamExt, stream};
+use parking_lot::Mutex;
+use quorate_env::{Env, Scope};
+use serde_json::Value;
+use tokio_util::sync::DropGuard;
+
+use crate::client::{escape, items, text};
+use crate::fetch::Fetch;
+use crate::placement::rollout::Check;
+
+/// In a URL or query, it makes the check run once for each cluster of the stage.
+const CLUSTER: &str = "$(CLUSTER)";
+const TIMEOUT: Duration = Duration::from_secs(5);
+const REQUESTS_MAX: usize = 8;
+/// The longest text of a server that a message repeats, in characters.
+const QUOTE_MAX: usize = 200;
+
+/// Runs until it is dropped.
+#[derive(Debug)]
+pub(in crate::propagate) struct Running {
+    problem: Arc<Mutex<Option<String>>>,
+    _stop: DropGuard,
+}
+
+impl Running {
+    pub(in crate::propagate) fn start(
+        check: &Check,
+        clusters: &[String],
+        fetch: &Fetch,
+        env: &Env,
+        scope: &Scope,
+    ) -> Self {
+        let problem = Arc::new(Mutex::new(Some("the check has not answered".to_owned())));
+        let is_per_cluster = check.url.contains(CLUSTER) || check.query.as_ref().is_some_and(|it| it.contains(CLUSTER));
+        let subjects = if is_per_cluster { clusters.to_vec() } else { vec![String::new()] };
+        let (check, fetch, env, result) = (check.clone(), Arc::clone(fetch), env.clone(), Arc::clone(&problem));
+        let scope = scope.child("rollout check");
+        scope.spawn_until_cancelled("check", async move {
+            loop {
+                let asked: Vec<_> = subjects.iter().map(|cluster| ask(&check, cluster, &fetch, &env)).collect();
+                let mut failures = stream::iter(asked).buffered(REQUESTS_MAX);
+                let mut found = None;
+                while found.is_none()
+                    && let Some(failure) = failures.next().await
+                {
+                    found = failure;
+                }
+                drop(failures);
+                *result.lock() = found;
+                env.clock.sleep(check.interval()).await;
+            }
+        });
+        Self { problem, _stop: scope.token().drop_guard() }
+    }
+
+    /// What the last round found.
+    pub(in crate::propagate) fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+}
+
+/// The message leaves the URL out, which may hold a token.
+async fn ask(check: &Check, cluster: &str, fetch: &Fetch, env: &Env) -> Option<String> {
+    let ca = STANDARD.decode(&check.ca_bundle).unwrap_or_default();
+    let problem = match env.clock.timeout(TIMEOUT, fetch(url(check, cluster), ca)).await {
+        Ok(Ok((code, body))) => evaluate(check, code, &body).err()?,
+        Ok(Err(error)) => format!("{}; see that the hub reaches its url", quote(&error)),
+        Err(_) => format!("no answer within {} s; see that the hub reaches its url", TIMEOUT.as_secs()),
+    };
+    Some(if cluster.is_empty() {
+        format!("the check fails: {problem}")
+    } else {
+        format!("the check of {cluster} fails: {problem}")
+    })
+}
+
+fn url(check: &Check, cluster: &str) -> String {
+    let url = check.url.replace(CLUSTER, cluster);
+    let Some(query) = &check.query else { return url };
+    let (base, parameters) =
+        url.split_once('?').map_or((&*url, String::new()), |(base, own)| (base, format!("&{own}")));
+    format!(
+        "{}/api/v1/query?query={}{parameters}",
+        base.trim_end_matches('/'),
+        escape(&query.replace(CLUSTER, cluster))
+    )
+}
+
+fn quote(text: &str) -> String {
+    text.chars().filter(|letter| !letter.is_control()).take(QUOTE_MAX).collect()
+}
+
+fn evaluate(check: &Check, code: u16, body: &[u8]) -> Result<(), String> {
+    let answer: Value = check.query.as_ref().and_then(|_| serde_json::from_slice(body).ok()).unwrap_or_default();
+    if !(200..300).contains(&code) {
+        return Err(format!("HTTP {code} {}", quote(text(&answer, "/error"))).trim_end().to_owned());
+    }
+    let samples: Vec<_> = match text(&answer, "/data/resultType") {
+        _ if check.query.is_none() => return Ok(()),
+        "scalar" => vec![text(&answer, "/data/result/1")],
+        "vector" => items(&answer, "/data/result").iter().map(|series| text(series, "/value/1")).collect(),
+        _ => return Err("the answer is no scalar or instant vector of Prometheus; correct the url or query".to_owned()),
+    };
+    for sample in &samples {
+        let value = sample.parse::<f64>().ok().filter(|value| !value.is_nan());
+        let value = value.ok_or_else(|| format!("the query gives {:?}, which is no number", quote(sample)))?;
+        if let Some(min) = check.min.filter(|min| value < *min) {
+            return Err(format!("the query gives {value}, below the minimum {min}"));
+        }
+        if let Some(max) = check.max.filter(|max| value > *max) {
+            return Err(format!("the query gives {value}, above the maximum {max}"));
+        }
+    }
+    if samples.is_empty() {
+        Err("the query gives no data; to let that pass, add `or vector(0)`".to_owned())
+    } else {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::Deserialize;
+    use serde_json::json;
+
+    use super::*;
+
+    fn promql() -> Check {
+        let check = json!({"url": "http://prometheus/p/?timeout=3s", "query": "a{c=\"$(CLUSTER)\"}+1&b", "max": 0.01});
+        Check::deserialize(&check).unwrap()
+    }
+
+    #[test]
+    fn a_query_stays_one_parameter() {
+        let expected = format!("http://prometheus/p/api/v1/query?query={}&timeout=3s", escape("a{c=\"eu\"}+1&b"));
+        assert_eq!(url(&promql(), "eu"), expected);
+        assert!(!escape("+&").contains(['+', '&']));
+    }
+
+    #[test]
+    fn every_series_must_be_a_number_within_the_bounds() {
+        let passes = |values: &[&str]| {
+            let series: Vec<_> = values.iter().map(|value| json!({"value": [1, value]})).collect();
+            let answer = json!({"data": {"resultType": "vector", "result": series}});
+            evaluate(&promql(), 200, answer.to_string().as_bytes()).is_ok()
+        };
+        assert!(passes(&["0", "0.01"]));
+        for values in [&["0", "0.02"][..], &[], &["NaN"], &["+Inf"]] {
+            assert!(!passes(values), "{values:?}");
+        }
+        assert_eq!(evaluate(&promql(), 400, br#"{"error": "parse error"}"#), Err("HTTP 400 parse error".to_owned()));
+        assert!(evaluate(&promql(), 200, b"<html>").is_err());
+        assert_eq!([200, 302].map(|code| evaluate(&Check::default(), code, b"").is_ok()), [true, false]);
+    }
+}
