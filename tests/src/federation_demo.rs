@@ -71,8 +71,12 @@ pub const STEPS: &[(&str, &[Line])] = &[
             Run("cp \"$TESTS/federation/stages.yaml\" ."),
             Show("kubectl -n shop patch placement shop --type merge --patch-file stages.yaml"),
             Await("kubectl -n shop wait placement/shop --for=condition=RolledOut"),
-            Show("kubectl -n shop patch deployment web --type json -p '[{\"op\": \"add\", \"path\": \"/spec/template/spec/containers/0/command\", \"value\": [\"/missing\"]}]'"),
-            Report("echo '$ quorate federation rollout status -n shop'; ! quorate federation rollout status -n shop 2>&1"),
+            Show(
+                "kubectl -n shop patch deployment web --type json -p '[{\"op\": \"add\", \"path\": \"/spec/template/spec/containers/0/command\", \"value\": [\"/missing\"]}]'",
+            ),
+            Report(
+                "echo '$ quorate federation rollout status -n shop'; ! quorate federation rollout status -n shop 2>&1",
+            ),
             Run("test \"$(on us -n shop get replicasets -o name | wc -l)\" = 1"),
             Show("kubectl -n shop rollout undo deployment/web"),
             Await("kubectl -n shop wait placement/shop --for=condition=RolledOut"),
