@@ -99,7 +99,9 @@ impl Members {
 
 #[deprecated(note = "`hub::run` starts it")]
 pub fn start_propagation(hub: Rest, members: Members, scope: &Scope) {
-    propagate::spawn(hub.successor(), members, crate::autoscaled::Autoscaled::default(), scope);
+    let hub = hub.successor();
+    let config = crate::config::Config::new(hub.kube().clone());
+    propagate::spawn(hub, members, &config, scope);
 }
 
 #[deprecated(note = "`hub::run` starts it")]

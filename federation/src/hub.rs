@@ -23,7 +23,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
         let known = Members::watch(&hub, Arc::clone(&config.connect), services::withdraw_from, &scope);
         let Some(members) = scope.token().run_until_cancelled(known).await else { return };
         tracing::info!(members = members.snapshot().len(), "member clusters loaded");
-        crate::propagate::spawn(hub.clone(), members.clone(), config.autoscaled.clone(), &scope);
+        crate::propagate::spawn(hub.clone(), members.clone(), &config, &scope);
         crate::enrollment::serve(&config, &hub, &members, &scope);
         crate::view::serve(&config.routes, &hub, &members, &scope);
         crate::leases::start(hub.clone(), members.clone(), &scope);

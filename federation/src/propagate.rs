@@ -52,10 +52,10 @@ use self::deletion::Tombstone;
 use self::kinds::{Kind, ObjectKey};
 use self::link::Observed;
 use self::restore::Restore;
-use crate::autoscaled::Autoscaled;
 use crate::client::{Client, Error, Request, text};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::start_propagation as start;
+use crate::config::Config;
 use crate::members::Members;
 use crate::placement::policy::PolicyName;
 
@@ -70,8 +70,8 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Propagates until the scope is cancelled. `hub` must be fenced by the leader's term.
-pub(crate) fn spawn(hub: Client, members: Members, autoscaled: Autoscaled, scope: &Scope) {
-    let tasks = scope.clone();
+pub(crate) fn spawn(hub: Client, members: Members, config: &Config, scope: &Scope) {
+    let (tasks, autoscaled, fetch) = (scope.clone(), config.autoscaled.clone(), Arc::clone(&config.fetch));
     scope.spawn_lasting_until_cancelled("placement", async move {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, hub.env().random.clone());
         let mut planner = loop {
@@ -81,7 +81,7 @@ pub(crate) fn spawn(hub: Client, members: Members, autoscaled: Autoscaled, scope
             }
             hub.env().clock.sleep(backoff.next_delay()).await;
         };
-        Box::pin(planner.run(autoscaled, crate::fetch::without_network())).await;
+        Box::pin(planner.run(autoscaled, fetch)).await;
     });
 }
 

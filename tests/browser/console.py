@@ -223,6 +223,12 @@ def hub(processes: Processes, browser: Browser) -> None:
     browser.shows("#placements", "shop shop Divide Ready eu 4/4 Applied us 2/2 Applied")
     browser.shows("[data-from=asia]", "^asia → eu 4 endpoints us 2 endpoints$")
     browser.shows("[data-from=us]", "^us → eu 4 unused us 2 endpoints$")
+    stages = [{"name": "canary", "clusters": {"names": ["eu"]}}, {"name": "world", "approval": True}]
+    placement = "/apis/federation.quorate.io/v1alpha1/namespaces/shop/placements/shop"
+    centre.api.request("PATCH", placement, {"spec": {"rollout": {"stages": stages}}})
+    browser.shows("#rollouts", "shop shop 1 canary 1 cluster Complete → world 1 cluster Complete")
+    centre.api.create("v1", "ConfigMap", "shop", "settings")
+    browser.shows("#rollouts", "shop shop 2 canary 1 cluster Complete → world 1 cluster AwaitingApproval")
     browser.screenshot("hub")
     # The hub's leader serves the view that routes are read through.
     lost = centre.status()["leader"]

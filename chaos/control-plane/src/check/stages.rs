@@ -30,7 +30,8 @@ fn decisions(history: &History) -> impl Iterator<Item = (Time, &Value)> {
 
 /// Whether the first stage was drained, and so skipped, at some time from the version's release until `until`.
 fn was_drained(history: &History, version: &str, until: Time) -> bool {
-    let is_release = |it: &&Change| it.resource == DEPLOYMENTS && it.key == key() && it.new.as_deref().map(round) == Some(version);
+    let is_release =
+        |it: &&Change| it.resource == DEPLOYMENTS && it.key == key() && it.new.as_deref().map(round) == Some(version);
     let released = history.hub_changes().filter(is_release).map(|change| change.at).min().unwrap_or_default();
     let lacks_first = |spec: &Value| items(&spec["clusters"]).iter().all(|cluster| cluster["name"] != FIRST_STAGE);
     let timeline: BTreeMap<Time, bool> = decisions(history).map(|(at, spec)| (at, lacks_first(spec))).collect();
