@@ -19,6 +19,18 @@ const CONCURRENT_WRITES: usize = 16;
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
+/// Retries a request outside any queue, with back-off.
+pub(super) async fn until_done<T, F: Future<Output = Result<T, Error>>>(rest: &Client, attempt: impl Fn() -> F) -> T {
+    let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rest.env().random.clone());
+    loop {
+        match attempt().await {
+            Ok(done) => return done,
+            Err(error) => tracing::debug!(%error, "retrying a request of multi-cluster services"),
+        }
+        rest.env().clock.sleep(backoff.next_delay()).await;
+    }
+}
+
 /// Holds each service at most once.
 #[derive(Debug, Default)]
 pub(super) struct Queue {

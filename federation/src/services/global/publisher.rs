@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use super::name::GlobalName;
 use super::{NAMES, claims};
-use crate::client::Client;
+use crate::client::{Client, Error};
 use crate::object;
 use crate::services::changes::Changes;
 use crate::services::directory::Directory;
 use crate::services::mirror::{Index, Mirror};
-use crate::services::worker::Worker;
+use crate::services::worker::{Worker, until_done};
 use crate::services::{definitions, name};
 use crate::watcher::{Key, Source};
 
@@ -22,7 +22,7 @@ const DEFINITION: &str = include_str!("../../../crds/globalnames.yaml");
 
 pub(in crate::services) async fn run(cluster: String, mut worker: Worker, shared: Arc<Mutex<Directory>>, scope: Scope) {
     // The last zone may have been deleted while an earlier leader could not reach the member.
-    if !may_have_names(&worker.rest).await {
+    if !until_done(&worker.rest, || has_names(&worker.rest)).await {
         while shared.lock().zones.as_ref().is_none_or(BTreeMap::is_empty) {
             worker.next().await;
         }
@@ -41,8 +41,11 @@ pub(in crate::services) async fn run(cluster: String, mut worker: Worker, shared
     }
 }
 
-async fn may_have_names(member: &Client) -> bool {
-    member.list(&NAMES, "", "").await.map_or_else(|error| !error.is_not_found(), |list| !list.items.is_empty())
+async fn has_names(member: &Client) -> Result<bool, Error> {
+    match member.list(&NAMES, "", "").await {
+        Err(error) if error.is_not_found() => Ok(false),
+        list => Ok(!list?.items.is_empty()),
+    }
 }
 
 /// `None` until the zones are listed, and while a name does not decode: a newer hub may have written it.
