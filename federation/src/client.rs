@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 /// How long a request may take, including its response body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Objects in one page of a list. A new leader holds a page of every member at once.
-const PAGE_SIZE: usize = 200;
+pub(crate) const PAGE_SIZE: usize = 200;
 /// The longest message of an Event, in characters.
 const EVENT_MESSAGE_MAX: usize = 1000;
 

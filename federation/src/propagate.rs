@@ -39,14 +39,14 @@ mod worker;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Scope};
 use serde_json::json;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use self::deletion::Tombstone;
 use self::kinds::{Kind, ObjectKey};
@@ -66,6 +66,9 @@ pub const LOCAL_LABEL: &str = "federation.quorate.io/local";
 const FIELD_MANAGER: &str = "quorate-federation";
 /// Each leader writes this ConfigMap to get a revision above those of all earlier leaders.
 const TERM_PATH: &str = "/api/v1/namespaces/kube-system/configmaps/quorate-federation-term";
+/// Pages of copies that are verified at once. A new leader lists every member, and without a bound the probes would wait
+/// behind all those pages, time out, and so make the lists start again.
+const PAGES_MAX: usize = 4;
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
@@ -128,6 +131,10 @@ struct Hub {
     tombstones: Mutex<BTreeMap<String, Tombstone>>,
     /// The kinds whose templates have been listed. Only for those does a missing template mean a deleted one.
     catalog: watch::Sender<Arc<Catalog>>,
+    /// See [`PAGES_MAX`].
+    pace: Arc<Semaphore>,
+    /// Most clusters get the same copy, and then share one target.
+    last_target: Mutex<Weak<render::Target>>,
     inbox: Mutex<Dirty>,
     wake: Notify,
 }
@@ -146,6 +153,8 @@ impl Hub {
             restore: Mutex::new(restore),
             tombstones: Mutex::new(tombstones.into_iter().collect()),
             catalog: watch::Sender::default(),
+            pace: Arc::new(Semaphore::new(PAGES_MAX)),
+            last_target: Mutex::default(),
             inbox: Mutex::default(),
             wake: Notify::new(),
         })
@@ -179,6 +188,15 @@ impl Hub {
     /// How a user deleted the template with this UID, if one did.
     fn deletion_of(&self, uid: &str) -> Option<deletion::Options> {
         self.tombstones.lock().get(uid).map(|tombstone| tombstone.options)
+    }
+
+    fn share(&self, target: render::Target) -> Arc<render::Target> {
+        let mut last = self.last_target.lock();
+        last.upgrade().filter(|last| **last == target).unwrap_or_else(|| {
+            let target = Arc::new(target);
+            *last = Arc::downgrade(&target);
+            target
+        })
     }
 
     fn mark(&self, change: impl FnOnce(&mut Dirty)) {

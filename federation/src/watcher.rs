@@ -10,10 +10,11 @@ use std::time::Duration;
 use http_body_util::BodyExt;
 use parking_lot::RwLock;
 use quorate_env::{Backoff, Scope};
-use serde_json::Value;
-use tokio::sync::watch;
+use quorate_reflector::client::Pages;
+use serde_json::{Value, json};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-use crate::client::{Client, Error, Request, Resource, escape, text};
+use crate::client::{Client, Error, PAGE_SIZE, Request, Resource, escape, text};
 
 /// The server ends a watch after this long plus jitter; it then resumes from the last revision.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
@@ -45,12 +46,21 @@ pub(crate) struct Source {
     /// Deliver a list as one [`Event::Changed`] for each object and then an empty [`Event::Listed`], to save memory.
     /// Every list but the first follows an [`Event::Failed`]. Not for a [`Cache`].
     pub streamed: bool,
+    /// A streamed list decodes and delivers a page only while it holds one of these permits.
+    pub pace: Option<Arc<Semaphore>>,
 }
 
 impl Source {
     /// All objects of the resource.
     pub(crate) fn new(rest: &Client, resource: Resource) -> Self {
-        Self { rest: rest.clone(), resource, namespace: String::new(), labels: String::new(), streamed: false }
+        Self {
+            rest: rest.clone(),
+            resource,
+            namespace: String::new(),
+            labels: String::new(),
+            streamed: false,
+            pace: None,
+        }
     }
 
     pub(crate) fn namespace(self, namespace: &str) -> Self {
@@ -96,10 +106,10 @@ pub(crate) async fn run(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) {
 
 /// Lists if there is no revision to resume from, then follows one watch to its end.
 async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Event) + Send)) -> Result<(), Error> {
-    let Source { rest, resource, namespace, labels, streamed } = source;
+    let Source { rest, resource, namespace, labels, streamed, .. } = source;
     let clock = &rest.env().clock;
     if revision.is_empty() && *streamed {
-        *revision = rest.list_each(resource, namespace, labels, &mut |object| sink(Event::Changed(object))).await?;
+        *revision = stream_list(source, sink).await?;
         sink(Event::Listed(Vec::new()));
     } else if revision.is_empty() {
         let list = rest.list(resource, namespace, labels).await?;
@@ -138,6 +148,33 @@ async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Ev
         Ok(())
     };
     clock.timeout(timeout + GRACE, follow).await.map_err(|error| Error::transport(&error))?
+}
+
+/// Returns the revision of the list. A page waits for its permit undecoded, and outside the deadline of its request.
+async fn stream_list(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) -> Result<String, Error> {
+    let Source { rest, resource, namespace, labels, pace, .. } = source;
+    let (mut pages, mut revision) = (Pages::new(&resource.collection(namespace), labels, PAGE_SIZE), String::new());
+    while let Some(request) = pages.request() {
+        let response = match rest.exchange(&request).await {
+            Ok(response) => response,
+            Err(error) => return Err(error.wait(rest.env()).await),
+        };
+        let _permit = if let Some(pace) = pace { Some(take_permit(pace).await) } else { None };
+        let page: Value = serde_json::from_slice(response.body()).map_err(|error| Error::transport(&error))?;
+        text(&page, "/metadata/resourceVersion").clone_into(&mut revision);
+        for mut object in pages.advance(page)? {
+            (object["apiVersion"], object["kind"]) = (json!(resource.api_version), json!(resource.kind));
+            sink(Event::Changed(object));
+        }
+    }
+    Ok(revision)
+}
+
+/// Yields while it holds the permit. Otherwise no task would ever have to wait for one, and all would stay runnable.
+pub(crate) async fn take_permit(pace: &Semaphore) -> Option<SemaphorePermit<'_>> {
+    let permit = pace.acquire().await.ok();
+    tokio::task::yield_now().await;
+    permit
 }
 
 fn deliver(line: &[u8], revision: &mut String, sink: &mut (dyn FnMut(Event) + Send)) -> Result<(), Error> {
@@ -247,4 +284,24 @@ pub fn trim(mut object: Value) -> Arc<Value> {
         metadata.remove("managedFields");
     }
     Arc::new(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_page_waits_for_its_permit_without_timing_out() {
+        let rest = crate::mock::server(|_, _, _| (200, json!({"metadata": {"resourceVersion": "7"}, "items": [{}]})));
+        let pace = Arc::new(Semaphore::new(0));
+        let source = Source { pace: Some(Arc::clone(&pace)), ..Source::new(&rest, Resource::new("v1", "pods", "Pod")) };
+        let (clock, mut seen) = (&rest.env().clock, Vec::new());
+        let started = clock.now();
+        let mut sink = |event| seen.push((matches!(event, Event::Changed(_)), clock.now() - started >= WATCH_TIMEOUT));
+        let (revision, ()) = tokio::join!(stream_list(&source, &mut sink), async {
+            clock.sleep(WATCH_TIMEOUT).await;
+            pace.add_permits(1);
+        });
+        assert_eq!((revision.unwrap(), seen, pace.available_permits()), ("7".to_owned(), vec![(true, true)], 1));
+    }
 }

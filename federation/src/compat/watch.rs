@@ -39,7 +39,7 @@ impl Source {
 
     fn successor(&self) -> watcher::Source {
         let Self { rest, resource, namespace, labels, streamed } = self.clone();
-        watcher::Source { rest: rest.successor(), resource, namespace, labels, streamed }
+        watcher::Source { rest: rest.successor(), resource, namespace, labels, streamed, pace: None }
     }
 }
 

@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 
 use super::claims::{Claims, Holdings};
 use super::deletion::Options;
-use super::kinds::{Kind, ObjectKey, within};
-use super::marks::Marks;
+use super::kinds::{self, Kind, ObjectKey, within};
+use super::marks::{Marks, Origin};
 use super::render::{self, Target};
 use super::report::State;
 use super::template::remove;
@@ -81,7 +81,7 @@ pub(super) enum Surplus {
 pub(super) struct Observed {
     pub uid: Box<str>,
     pub resource_version: Box<str>,
-    pub decision: Box<str>,
+    pub decision: Arc<str>,
     pub template_uid: Box<str>,
     pub hub_revision: u64,
     /// Of everything but the status and the bookkeeping in the metadata.
@@ -98,10 +98,16 @@ pub(super) struct Observed {
 impl Observed {
     /// Also returns the text that the digest is taken of.
     pub(super) fn new(kind: &Kind, mut object: Value) -> Result<(Self, String), Error> {
-        let meta = Meta::of(&object)?;
+        Self::reduce(kind, &mut object)
+    }
+
+    /// Leaves in `object` what the digest is taken of.
+    fn reduce(kind: &Kind, object: &mut Value) -> Result<(Self, String), Error> {
+        let meta = Meta::of(object)?;
+        let managers = items(object, "/metadata/managedFields");
         let owners = kind.replicas.iter().flat_map(|pointer| {
             let field = format!("/fieldsV1{}", pointer.replace('/', "/f:"));
-            items(&object, "/metadata/managedFields").iter().filter(move |entry| entry.pointer(&field).is_some())
+            managers.iter().filter(move |entry| entry.pointer(&field).is_some())
         });
         let owners: Vec<&str> = owners.map(|entry| text(entry, "/manager")).collect();
         let replicas = kind.replicas.as_ref().and_then(|pointer| object.pointer(pointer)?.as_u64());
@@ -117,14 +123,14 @@ impl Observed {
             replicas: replicas.and_then(|replicas| replicas.try_into().ok()),
             owns_replicas: owners.contains(&FIELD_MANAGER),
             replicas_manager: owners.iter().find(|name| !name.starts_with(FIELD_MANAGER)).map(|name| (*name).into()),
-            marks: Marks::of(kind, &meta, &object),
+            marks: Marks::of(kind, &meta, object),
             status: Value::Null,
         };
-        if kind.merges_status || &*kind.id == super::kinds::QUOTA {
+        if kind.merges_status || &*kind.id == kinds::QUOTA {
             observed.status = object["status"].take();
         }
         for pointer in ["/status", "/metadata/managedFields", "/metadata/resourceVersion", "/metadata/generation"] {
-            remove(&mut object, pointer);
+            remove(object, pointer);
         }
         let content = object.to_string();
         observed.digest = digest(&content);
@@ -174,6 +180,20 @@ impl Entry {
     pub(super) fn is_applied(&self) -> bool {
         matches!(self.outcome, Some((State::Applied, _)))
     }
+
+    /// Whether the copy is in order if it has the rendered content. Replicas, claims, Namespaces and copies without a mark
+    /// of their origin also depend on what else the member has, which only a write's task looks at.
+    fn needs_only_content(&self, copy: &Observed) -> bool {
+        let is_plain = |kind: &Kind| kind.replicas.is_none() && !matches!(&*kind.id, kinds::CLAIM | kinds::NAMESPACE);
+        self.target().is_some_and(|target| is_plain(&target.template.kind))
+            && !(self.busy || self.unanswered.is_some() || copy.terminating || copy.marks.origin == Origin::Unknown)
+    }
+
+    /// Whether a task would find nothing to do.
+    pub(super) fn is_settled(&self) -> bool {
+        let is_verified = |copy: &Observed| self.verified.is_some_and(|(_, digest)| digest == copy.digest);
+        self.is_applied() && self.copy.as_deref().is_some_and(|copy| is_verified(copy) && self.needs_only_content(copy))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,7 +205,8 @@ pub(super) enum Listing {
 
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    pub entries: BTreeMap<ObjectKey, Entry>,
+    /// Boxed, because keys arrive in order and leave the nodes of the tree half empty.
+    pub entries: BTreeMap<ObjectKey, Box<Entry>>,
     pub queue: BTreeSet<ObjectKey>,
     pub retries: BTreeSet<(Instant, ObjectKey)>,
     /// The kinds to watch: those that are wanted here, or were found here.
@@ -241,7 +262,8 @@ impl Copies {
     }
 
     pub(super) fn enqueue_kind(&mut self, kind: &str) {
-        self.queue.extend(self.entries.keys().filter(|key| &*key.kind == kind).cloned());
+        let due = self.entries.iter().filter(|(key, entry)| &*key.kind == kind && !entry.is_settled());
+        self.queue.extend(due.map(|(key, _)| key.clone()));
     }
 
     /// Forgets an entry that has neither a target nor a copy.
@@ -302,7 +324,7 @@ impl Link {
         let runs_in = |running: &BTreeSet<ObjectKey>| running.iter().any(|other| other.namespace == key.namespace);
         let has_running = runs_in(&copies.running);
         let want = match (target, &entry.copy) {
-            (Some(target), _) => Want::Apply(Arc::new(target)),
+            (Some(target), _) => Want::Apply(self.hub.share(target)),
             (None, Some(copy)) => {
                 otherwise(copy, Neighbours { holdings: copies.claims.of(&key.namespace).as_deref(), has_running })
             }
@@ -316,10 +338,13 @@ impl Link {
         let has_waited = matches!((&want, &entry.want), (Want::Wait(step, _), Want::Leave(taken)) if step == taken);
         if entry.want != want && !(has_waited && is_reachable) {
             (entry.want, entry.outcome, entry.failures, entry.surplus) = (want, None, 0, None);
-            copies.kinds.entry(Arc::clone(&key.kind)).or_insert(Listing::Outstanding);
-            copies.queue.insert(key.clone());
+            // The end of a list queues the copies of its kind.
+            if copies.kinds.get(&key.kind) != Some(&Listing::Outstanding) {
+                copies.kinds.entry(Arc::clone(&key.kind)).or_insert(Listing::Outstanding);
+                copies.queue.insert(key.clone());
+                self.wake.notify_one();
+            }
             copies.tidy(key);
-            self.wake.notify_one();
             if copies.claims.is_stale(&key.namespace) {
                 self.inspect.notify_one();
             }
@@ -355,11 +380,11 @@ impl Link {
     }
 
     /// Records an object of the member, or its deletion. A list overrides revisions, as the member may be restored.
-    pub(super) fn observe(&self, kind: &Kind, object: Value, exists: bool, listed: bool) {
+    pub(super) fn observe(&self, kind: &Kind, mut object: Value, exists: bool, listed: bool) {
         let key = ObjectKey::of(&kind.id, &object);
         let is_marked = self.is_source_of(&key, &object);
         // What was seen before stays, and its resourceVersion fails the precondition of any write.
-        let Ok((observed, content)) = Observed::new(kind, object) else { return };
+        let Ok((mut observed, content)) = Observed::reduce(kind, &mut object) else { return };
         let (uid, revision) = (digest(&observed.uid), observed.resource_version.parse().unwrap_or(u64::MAX));
         let copies = &mut *self.copies.lock();
         let entry = match copies.entries.get_mut(&key) {
@@ -372,12 +397,18 @@ impl Link {
         if !exists || !is_marked && entry.known_uid != uid {
             return self.forget(copies, &key);
         }
+        if let Some(target) = entry.target().filter(|target| target.decision == observed.decision) {
+            observed.decision = Arc::clone(&target.decision);
+        }
         let is_now_bound = |old: &Observed| old.marks.unbound_claim.is_some() && observed.marks.unbound_claim.is_none();
         let changed = entry.copy.as_ref().is_none_or(|old| old.digest != observed.digest || is_now_bound(old));
         // A new leader lists every copy of every member at once, and must not hold them all until the lists end.
         if listed && entry.verified.is_none() {
-            let hash = entry.target().and_then(|target| render::verify(&self.hub.id, target, &content));
+            let hash = entry.target().and_then(|target| render::verify(&self.hub.id, target, &object));
             entry.verified = hash.map(|hash| (hash, observed.digest));
+            if hash.is_some() && entry.outcome.is_none() && entry.needs_only_content(&observed) {
+                entry.outcome = Some((State::Applied, Box::default()));
+            }
         }
         let (old, now) = (entry.copy.as_deref(), self.rest.env().clock.now());
         if let Some(replicas) = observed.replicas.filter(|new| old.is_some_and(|old| old.replicas > Some(*new))) {
@@ -393,12 +424,15 @@ impl Link {
             entry.unverified = Some(content);
         }
         let replan = entry.want == Want::Undecided || changed && entry.target().is_none();
-        if changed {
+        if changed && !entry.is_settled() {
             let at = entry.written.map_or(now, |written| written + REPAIR_INTERVAL);
             copies.retry(&key, at);
             self.wake.notify_one();
         }
-        self.changed(&key, replan);
+        // The end of the list has everything reported, and waking the planner for each copy would cost as much as verifying it.
+        if !listed || replan || kind.merges_status {
+            self.changed(&key, replan);
+        }
     }
 
     /// Records that the member has no copy.

@@ -39,8 +39,8 @@ pub(super) struct Marks {
     pub is_fenced: bool,
     pub has_finalizers: bool,
     pub runs_no_pods: bool,
-    /// The template's replicas and generation when the copy was written.
-    pub scale: Option<(u32, i64)>,
+    /// The template's replicas and generation when the copy was written. Boxed, as few copies have it.
+    pub scale: Option<Box<(u32, i64)>>,
     /// The newest revision that the hub had seen when the copy was written.
     pub seen_revision: u64,
     /// How many overrides the copy was written with.
@@ -79,7 +79,8 @@ impl Marks {
             is_fenced: fencing::is_decorated(object),
             has_finalizers: !meta.finalizers.is_empty(),
             runs_no_pods: annotation(NO_PODS_ANNOTATION) == "true",
-            scale: scale.and_then(|(replicas, generation)| Some((replicas.parse().ok()?, generation.parse().ok()?))),
+            scale: scale
+                .and_then(|(count, generation)| Some(Box::new((count.parse().ok()?, generation.parse().ok()?)))),
             seen_revision: revision(render::SEEN_REVISION).max(revision(render::REVISION)),
             overrides: annotation(render::OVERRIDES).parse().unwrap_or_default(),
             hash: hash(render::HASH),

@@ -175,11 +175,11 @@ pub(super) fn seal(body: &mut Value) -> u64 {
     hash
 }
 
-/// The hash of the target's copy, if the member's object, given as JSON text, has all of it.
-pub(super) fn verify(hub: &str, target: &Target, content: &str) -> Option<u64> {
+/// The hash of the target's copy, if the member's object has all of it.
+pub(super) fn verify(hub: &str, target: &Target, live: &Value) -> Option<u64> {
     let mut body = render(hub, target).ok()?;
     let hash = seal(&mut body);
-    contains(&serde_json::from_str(content).ok()?, &body).then_some(hash)
+    contains(live, &body).then_some(hash)
 }
 
 fn set_replicas(template: &Template, body: &mut Value, replicas: u32) -> Result<(), String> {

@@ -161,6 +161,8 @@ impl Report {
             summary.state = State::DeletionPending;
             "what is left there is deleted once the cluster is reachable".clone_into(&mut summary.message);
         }
+        // The rows are sorted. One that is no worse than the last of a full list would be dropped.
+        let cutoff = self.copies.get(COPIES_MAX - 1).map(|row| row.state);
         for (key, entry) in within(&site.copies.entries, namespace) {
             let owner =
                 entry.target().map(|target| &*target.decision).or(entry.copy.as_ref().map(|copy| &*copy.decision));
@@ -185,6 +187,10 @@ impl Report {
             if !is_workload && matches!(state, State::Applied | State::Unreachable) {
                 continue;
             }
+            if cutoff.is_some_and(|cutoff| state <= cutoff) {
+                self.omitted += 1;
+                continue;
+            }
             let mut row =
                 Row { object: key.to_string(), cluster: cluster.to_owned(), state, message, ..Row::default() };
             if entry.target().is_some_and(|target| target.replicas.is_some()) {
@@ -200,11 +206,12 @@ impl Report {
         }
         self.state = self.state.max(summary.state);
         self.clusters.push(summary);
+        self.truncate();
     }
 
     pub(super) fn truncate(&mut self) {
         self.copies.sort_by_key(|row| std::cmp::Reverse(row.state));
-        self.omitted = self.copies.len().saturating_sub(COPIES_MAX);
+        self.omitted += self.copies.len().saturating_sub(COPIES_MAX);
         self.copies.truncate(COPIES_MAX);
     }
 }

@@ -9,6 +9,7 @@ use super::MANAGED_LABEL;
 use super::kinds::Kind;
 use super::link::{Link, Listing};
 use crate::client::{Error, escape, items, text};
+use crate::watcher;
 
 const RETRY: Duration = Duration::from_secs(1);
 /// How often a custom kind may fail with a server error before the survey ends without it.
@@ -53,6 +54,8 @@ async fn ask(link: &Link, kind: &Kind) -> Result<(), Error> {
     if link.copies.lock().kinds.contains_key(&kind.id) {
         return Ok(());
     }
+    // The known copies of all members are verified first.
+    drop(watcher::take_permit(&link.hub.pace).await);
     let path = format!("{}?limit=1&labelSelector={}", kind.resource.collection(""), escape(MANAGED_LABEL));
     let list = match link.rest.get(&path).await {
         Err(error) if error.code() == Some(403) => return Ok(()),

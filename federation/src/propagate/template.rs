@@ -20,7 +20,8 @@ const GENERATED_LABELS: [&str; 3] =
 const HUB_ANNOTATIONS: [&str; 2] =
     ["kubectl.kubernetes.io/last-applied-configuration", "deployment.kubernetes.io/revision"];
 
-#[derive(Debug, PartialEq)]
+// With `Eq`, an `Arc` compares its address before its content.
+#[derive(Debug, PartialEq, Eq)]
 pub struct Template {
     pub key: ObjectKey,
     pub kind: Arc<Kind>,

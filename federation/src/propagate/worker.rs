@@ -97,8 +97,8 @@ async fn work(link: &Link) {
             Some(()) = watches.next() => {}
             Some(()) = writes.next() => {}
         }
-        // Verifying a copy awaits nothing, and a member may have thousands.
-        tokio::task::coop::consume_budget().await;
+        // Verifying a copy awaits nothing, and each of a thousand members may have thousands.
+        tokio::task::yield_now().await;
     }
 }
 
@@ -121,14 +121,20 @@ fn next_task(copies: &mut Copies, kinds: &Catalog, cursor: &mut Option<ObjectKey
             || kind.replicas.is_some() && copies.autoscalers.is_none();
         let autoscaled = kind.replicas.is_some() && copies.autoscaler_of(&key).is_some();
         let Some(entry) = copies.entries.get_mut(&key) else { continue };
-        if !awaits_list && !awaits_namespace && matches!(entry.want, Want::Apply(_) | Want::Leave(_)) {
+        if !awaits_list
+            && !awaits_namespace
+            && !entry.is_settled()
+            && matches!(entry.want, Want::Apply(_) | Want::Leave(_))
+        {
             return Some(Task::take(key, kind, entry, autoscaled));
         }
     }
 }
 
 async fn watch_copies(link: &Link, kind: Arc<Kind>) {
-    let source = Source { streamed: true, ..Source::new(&link.rest, kind.resource.clone()).labels(MANAGED_LABEL) };
+    let pace = Some(Arc::clone(&link.hub.pace));
+    let source =
+        Source { streamed: true, pace, ..Source::new(&link.rest, kind.resource.clone()).labels(MANAGED_LABEL) };
     // The keys of the list that is being read.
     let mut listed = Some(BTreeSet::new());
     let mut sink = |event| match event {

@@ -16,7 +16,7 @@ impl Peer {
     /// Whether it has a copy that the hub has not begun to withdraw.
     fn has_copy(&self, key: &ObjectKey) -> bool {
         let is_kept = |entry: &Entry| entry.copy.is_some() && matches!(entry.want, Want::Apply(_) | Want::Undecided);
-        self.member.is_reachable() && self.link.copies.lock().entries.get(key).is_some_and(is_kept)
+        self.member.is_reachable() && self.link.copies.lock().entries.get(key).is_some_and(|entry| is_kept(entry))
     }
 }
 

@@ -88,7 +88,7 @@ impl Planner {
         self.peers.iter().any(|(name, peer)| {
             let mut records = self.records(&key.namespace);
             let copies = peer.link.copies.lock();
-            copies.entries.get(key).is_some_and(has_copy)
+            copies.entries.get(key).is_some_and(|entry| has_copy(entry))
                 || counts_unread
                     && !copies.is_complete()
                     && (&*key.kind == kinds::DEFINITION

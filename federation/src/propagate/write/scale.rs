@@ -26,7 +26,7 @@ pub(super) async fn hold(
     }
     let mut floor = (if target.holds_replicas { live.min(total) } else { 0 }, Surplus::Moving);
     if deletes_claims(body, "whenScaled") || task.kind.definition.is_some() && holds_claims(link, task, copy).await? {
-        let mark = copy.marks.scale.filter(|_| *copy.template_uid == *target.template.uid);
+        let mark = copy.marks.scale.as_deref().copied().filter(|_| *copy.template_uid == *target.template.uid);
         let kept = kept_for_claims(live, mark, (total, target.template.generation));
         if kept >= floor.0 {
             floor = (kept, Surplus::Claims);

@@ -9,6 +9,25 @@ use crate::propagate::template::Template;
 /// The revision at which the leader under test started.
 const OWN_REVISION: u64 = 10;
 
+fn settings() -> Target {
+    let kind = Arc::new(Kind::built_in().into_iter().find(|kind| &*kind.id == "configmap").unwrap());
+    let object = json!({"metadata": {"namespace": "shop", "name": "settings", "uid": "one"}, "data": {"a": "old"}});
+    let template = Arc::new(Template::new(&kind, &object).unwrap());
+    Target {
+        template,
+        decision: "main".into(),
+        replicas: None,
+        holds_replicas: false,
+        keeps_overrides: false,
+        unplaced: 0,
+        overrides: Vec::new(),
+        adopt: false,
+        at_most_one: false,
+        dependency: false,
+        adaptation: render::Adaptation::default(),
+    }
+}
+
 /// The writes that reach a member whose copy differs from the template and was written at `revision`.
 async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
     let is_started = Arc::new(Mutex::new(false));
@@ -21,23 +40,8 @@ async fn writes(is_deposed: bool, revision: u64, deletes: bool) -> Vec<Method> {
             (200, stored)
         }
     });
-    let kind = Arc::new(Kind::built_in().into_iter().find(|kind| &*kind.id == "configmap").unwrap());
-    let object = json!({"metadata": {"namespace": "shop", "name": "settings", "uid": "one"}, "data": {"a": "old"}});
-    let template = Arc::new(Template::new(&kind, &object).unwrap());
-    let key = template.key.clone();
-    let target = Target {
-        template,
-        decision: "main".into(),
-        replicas: None,
-        holds_replicas: false,
-        keeps_overrides: false,
-        unplaced: 0,
-        overrides: Vec::new(),
-        adopt: false,
-        at_most_one: false,
-        dependency: false,
-        adaptation: render::Adaptation::default(),
-    };
+    let target = settings();
+    let (key, kind) = (target.template.key.clone(), Arc::clone(&target.template.kind));
     let mut copy = render::render("hub", &target).unwrap();
     copy["data"]["a"] = json!("new");
     copy["metadata"]["annotations"][render::REVISION] = json!(revision.to_string());
@@ -76,11 +80,36 @@ async fn a_busy_member_fails_no_copy_and_is_retried_with_jitter() {
         let copy = Some(Arc::new(Observed::new(&kind, json!({"metadata": {}})).unwrap().0));
         let mut entry = Entry { want: Want::Leave(Step::Remove), copy, failures: 20, ..Entry::default() };
         let task = Task::take(key.clone(), &kind, &mut entry, false);
-        link.copies.lock().entries.insert(key.clone(), entry);
+        link.copies.lock().entries.insert(key.clone(), Box::new(entry));
         perform(&link, task).await;
         let entry = link.copies.lock().entries.remove(&key).unwrap();
         assert_eq!(entry.outcome.unwrap().0, State::DeletionPending);
         delays.insert(entry.retry_at.unwrap() - link.rest.env().clock.now());
     }
     assert!(delays.len() > 1 && delays.iter().all(|delay| *delay >= RETRY_MAX), "{delays:?}");
+}
+
+#[tokio::test]
+async fn a_listed_copy_needs_a_task_only_if_it_differs_and_clusters_share_a_target() {
+    let hub = Arc::new(Hub::new(&mock::server(|_, _, _| (200, json!({})))).await.unwrap());
+    let template = settings().template;
+    let mut copy = render::render(&hub.id, &settings()).unwrap();
+    render::seal(&mut copy);
+    let mut drifted = copy.clone();
+    drifted["data"]["a"] = json!("new");
+    let links = [("eu", &copy), ("us", &drifted)].map(|(name, listed)| {
+        let link = Link::new(name, name, mock::server(|_, _, _| (500, json!({}))), &hub);
+        link.want(&template.key, Some(settings()), true, &|_, _| Want::Undecided);
+        link.observe(&template.kind, listed.clone(), true, true);
+        link
+    });
+    let state = |link: &Link| {
+        let copies = link.copies.lock();
+        (copies.entries[&template.key].is_settled(), copies.retries.len())
+    };
+    assert_eq!(links.each_ref().map(state), [(true, 0), (false, 1)]);
+    let [eu, us] = links.each_ref().map(|link| Arc::clone(link.copies.lock().entries[&template.key].target().unwrap()));
+    assert!(Arc::ptr_eq(&eu, &us));
+    links[0].observe(&template.kind, drifted, true, false);
+    assert_eq!(state(&links[0]), (false, 1));
 }
