@@ -259,7 +259,7 @@ bench-node: root build ## Pod start and exit beside the kubelet; memory and the 
 bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd once)
 	bench/store $(TARGET)/bench-store.md
 
-bench-federation: root build ## The figures of federation: placement, 100 simulated clusters, services, at-most-one (needs openssl)
+bench-federation: root build ## The figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs openssl)
 	$(TEST_OPTIMISED) --test federation -- --bench
 
 ALL_ROUND_TRIPS := 0,2,20,40,80

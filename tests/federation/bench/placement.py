@@ -13,6 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -21,6 +22,7 @@ GROUP = "/apis/federation.quorate.io/v1alpha1"
 DEADLINE_SECONDS = 900
 IDLE_SECONDS = 30
 SIMULATED_PORT = 6443
+JOINS_AT_ONCE = 4
 
 
 def run(*words: str, text: str | None = None) -> str:
@@ -30,7 +32,7 @@ def run(*words: str, text: str | None = None) -> str:
 class Api:
     """One connection to the cluster of NAME.kc."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, timeout: float | None = 120) -> None:
         config = json.loads(run("on", name, "config", "view", "--raw", "--flatten", "--minify", "-o", "json"))
         cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
         identity = Path(f"{name}.pem")
@@ -38,7 +40,7 @@ class Api:
         tls = ssl.create_default_context(cadata=base64.b64decode(cluster["certificate-authority-data"]).decode())
         tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
         tls.load_cert_chain(identity)
-        self.connection = http.client.HTTPSConnection(urlsplit(cluster["server"]).netloc, context=tls, timeout=120)
+        self.connection = http.client.HTTPSConnection(urlsplit(cluster["server"]).netloc, context=tls, timeout=timeout)
 
     def open(self, method: str, path: str, body: Any = None) -> http.client.HTTPResponse:
         media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
@@ -174,33 +176,42 @@ def simulated_address() -> str:
     return f"{Path('simulated.address').read_text().strip()}:{SIMULATED_PORT}"
 
 
-def totals() -> Any:
+def simulated(path: str) -> Any:
     tls = ssl.create_default_context(cafile="simulated.crt")
     connection = http.client.HTTPSConnection(simulated_address(), context=tls, timeout=120)
-    connection.request("GET", "/totals")
+    connection.request("GET", path)
     return json.load(connection.getresponse())
 
 
 def fill(clusters: int, objects: int) -> None:
-    """Joins the simulated clusters, and duplicates ConfigMaps in all of them."""
+    """Joins the simulated clusters, and duplicates ConfigMaps in all of them. The hub writes only the first one's."""
     authority = base64.b64encode(Path("simulated.crt").read_bytes()).decode()
     server = {"server": f"https://{simulated_address()}", "certificate-authority-data": authority}
-    for name in (f"simulated-{index}" for index in range(clusters)):
+
+    def join(name: str) -> None:
         config = {
             "current-context": name,
             "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
             "clusters": [{"name": name, "cluster": server}],
             "users": [{"name": name, "user": {"token": name}}],
         }
-        Path("member.kc").write_text(json.dumps(config))
-        run("quorate", "federation", "join", name, "--member-kubeconfig", "member.kc", "--keep-credential")
+        Path(f"{name}.kc").write_text(json.dumps(config))
+        run("quorate", "federation", "join", name, "--member-kubeconfig", f"{name}.kc", "--keep-credential")
+
+    with ThreadPoolExecutor(JOINS_AT_ONCE) as pool:
+        list(pool.map(join, (f"simulated-{index}" for index in range(clusters))))
     run("kubectl", "create", "namespace", "scale")
-    run("quorate", "federation", "place", "scale", "--duplicate")
-    hub = Api("hub")
+    run("quorate", "federation", "place", "scale", "--duplicate", "--clusters", "simulated-0")
+    hub, placement = Api("hub"), f"{GROUP}/namespaces/scale/placements/scale"
     for index in range(objects):
         hub.call("POST", "/api/v1/namespaces/scale/configmaps", config_map(index))
-    wait_for("the copies", lambda: totals()["objects"] == clusters * objects)
-    Path("writes").write_text(str(totals()["writes"]))
+    wait_for("the first copies", lambda: simulated("/totals")["objects"] == objects)
+    simulated("/spread/simulated-0")
+    generation = hub.call("PATCH", placement, {"spec": {"clusters": None}})["metadata"]["generation"]
+    wait_for("the copies", lambda: hub.is_ready(placement, generation))
+    if simulated("/totals")["objects"] != clusters * objects:
+        sys.exit("a simulated cluster lacks copies")
+    Path("writes").write_text(str(simulated("/totals")["writes"]))
 
 
 def verified(clusters: int, objects: int) -> None:
@@ -214,18 +225,24 @@ def verified(clusters: int, objects: int) -> None:
 
     generation = hub.call("PATCH", placement, {"spec": {"priority": 1}})["metadata"]["generation"]
     wait_for("the verification", lambda: hub.is_ready(placement, generation))
-    took = time.clock_gettime(time.CLOCK_BOOTTIME) - seconds(22)
-    time.sleep(IDLE_SECONDS / 3)
+    took, worked = time.clock_gettime(time.CLOCK_BOOTTIME) - seconds(22), seconds(14, 15)
+    if len(hub.call("GET", f"{GROUP}/placementdecisions")["items"][0]["spec"]["clusters"]) != clusters:
+        sys.exit("the namespace is not placed in every cluster")
+    # The hub is idle only when it has searched every member for stray copies.
+    surveys = None
+    while surveys != (surveys := simulated("/totals")["surveys"]):
+        time.sleep(IDLE_SECONDS / 6)
     used = seconds(14, 15)
     time.sleep(IDLE_SECONDS)
     cores = (seconds(14, 15) - used) / IDLE_SECONDS
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
     resident, peak = (int(status[field].split()[0]) // 1024 for field in ("VmRSS", "VmHWM"))
-    rewritten = totals()["writes"] - int(Path("writes").read_text())
+    rewritten = simulated("/totals")["writes"] - int(Path("writes").read_text())
     size = f"{clusters} simulated clusters, {objects} objects in each"
-    print(f"| {size}: hub restart to all verified; copies rewritten | {took:.1f} s; {rewritten} |")
+    print(f"| {size}: restart to all verified; hub CPU; copies rewritten | {took:.1f} s; {worked:.1f} s; {rewritten} |")
     print(f"| {size}: hub memory idle, at its peak; idle CPU | {resident} MiB, {peak} MiB; {cores:.3f} cores |")
 
 
 STEPS: list[Callable[..., None]] = [latency, slow_member, drift, partial_view, rebalance, fill, verified]
-{step.__name__: step for step in STEPS}[sys.argv[1]](*map(int, sys.argv[2:]))
+if __name__ == "__main__":
+    {step.__name__: step for step in STEPS}[sys.argv[1]](*map(int, sys.argv[2:]))

@@ -47,7 +47,10 @@ const SCENARIOS: &[(&str, &str, Scenario)] = &[
     ("long", "outages of ten minutes", outages::ten_minutes),
     ("bench", "placement-healing", placement_bench::healing),
     ("bench", "placement-routing", placement_bench::routing),
+    ("bench", "placement-dead-nodes", placement_bench::dead_nodes),
+    ("bench", "placement-autoscaled-drain", placement_bench::autoscaled_drain),
     ("bench", "placement-scale", placement_bench::scale),
+    ("bench", "placement-thousand", placement_bench::thousand),
     ("bench", "services", services_bench::figures),
     ("bench", "at-most-one: 20 partitions", fencing::twenty_partitions),
 ];

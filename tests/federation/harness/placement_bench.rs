@@ -1,6 +1,7 @@
-//! The figures of placement. `tests/federation/bench/placement.py` measures; this sets the stage.
+//! The figures of placement. The programs in `tests/federation/bench` measure; this sets the stage.
 //!
-//! `FEDERATION_BENCH_DIVISOR=10` runs a tenth of each size.
+//! `FEDERATION_BENCH_DIVISOR=10` runs a tenth of each size. `FEDERATION_BENCH_SIZE=300x500` sets the clusters and
+//! objects of `placement-thousand`.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -16,23 +17,38 @@ use quorate_tests::tools::repository;
 const DEADLINE: Duration = Duration::from_secs(120);
 const HEALINGS: usize = 5;
 
+/// `step` is a program and its first argument.
 fn measure(federation: &Federation, step: &str, sizes: &[usize]) -> Result<()> {
     let divisor: usize = std::env::var("FEDERATION_BENCH_DIVISOR").map_or(Ok(1), |text| text.parse())?;
     let sizes = sizes.iter().map(|size| Some(size.checked_div(divisor)?.max(1).to_string()));
     let sizes = sizes.collect::<Option<Vec<_>>>().context("FEDERATION_BENCH_DIVISOR must not be 0")?.join(" ");
-    Ok(answer::print(&federation.sh(&format!("python3 \"$TESTS/federation/bench/placement.py\" {step} {sizes}"))?)?)
+    Ok(answer::print(&federation.sh(&format!("python3 -B \"$TESTS/federation/bench/\"{step} {sizes}"))?)?)
 }
 
 pub(crate) fn routing(federation: &mut Federation) -> Result<()> {
     for directive in ["hub", "clusters a b c d", "join a b c"] {
         federation.direct(directive)?;
     }
-    measure(federation, "latency", &[1000])?;
-    measure(federation, "drift", &[100])?;
-    measure(federation, "rebalance", &[1000])?;
-    measure(federation, "slow_member", &[1000])?;
+    measure(federation, "placement.py latency", &[1000])?;
+    measure(federation, "placement.py drift", &[100])?;
+    measure(federation, "placement.py rebalance", &[1000])?;
+    measure(federation, "placement.py slow_member", &[1000])?;
     federation.direct("freeze d")?;
-    measure(federation, "partial_view", &[])
+    measure(federation, "placement.py partial_view", &[])
+}
+
+pub(crate) fn dead_nodes(federation: &mut Federation) -> Result<()> {
+    for directive in ["hub", "machine a", "clusters b", "join b"] {
+        federation.direct(directive)?;
+    }
+    measure(federation, "moves.py dead_nodes", &[3])
+}
+
+pub(crate) fn autoscaled_drain(federation: &mut Federation) -> Result<()> {
+    for directive in ["hub", "clusters a b client containers", "join a b client"] {
+        federation.direct(directive)?;
+    }
+    measure(federation, "moves.py autoscaled_drain", &[100])
 }
 
 /// FED-1: the time from the end of a cut until the old cluster has neither the workload nor its pod.
@@ -66,6 +82,17 @@ pub(crate) fn healing(federation: &mut Federation) -> Result<()> {
 }
 
 pub(crate) fn scale(federation: &mut Federation) -> Result<()> {
+    restart(federation, &[100, 1000])
+}
+
+pub(crate) fn thousand(federation: &mut Federation) -> Result<()> {
+    let size = std::env::var("FEDERATION_BENCH_SIZE").unwrap_or_else(|_unset| "1000x1000".to_owned());
+    let (clusters, objects) = size.split_once('x').context("FEDERATION_BENCH_SIZE must be CLUSTERSxOBJECTS")?;
+    restart(federation, &[clusters.parse()?, objects.parse()?])
+}
+
+/// `size` is the number of simulated clusters, and of the objects in each.
+fn restart(federation: &mut Federation, size: &[usize]) -> Result<()> {
     federation.direct("hub")?;
     federation.direct("machine simulated")?;
     let machine = federation.machine("simulated")?;
@@ -82,10 +109,10 @@ pub(crate) fn scale(federation: &mut Federation) -> Result<()> {
     await_until("the simulated clusters to listen", DEADLINE, || {
         Ok(std::net::TcpStream::connect((address, API_PORT)).ok())
     })?;
-    measure(federation, "fill", &[100, 1000])?;
+    measure(federation, "placement.py fill", size)?;
     federation.direct("kill hub")?;
     federation.direct("start hub")?;
-    measure(federation, "verified", &[100, 1000])?;
+    measure(federation, "placement.py verified", size)?;
     ensure!(members.is_running(), "{}", members.log_tail());
     members.kill()
 }
