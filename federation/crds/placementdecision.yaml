@@ -110,6 +110,11 @@ spec:
                     additionalProperties: {type: integer}
                   inherited: {type: array, items: {type: string}, description: Objects whose copies are older than their first revision.}
                   stateful: {type: array, items: {type: string}, description: Objects that were seen to have data.}
+                  recreated:
+                    description: For each such object that was recreated, the first revision that has it.
+                    type: object
+                    additionalProperties: {type: integer}
+                  hasFailedOver: {type: boolean}
                   history:
                     type: array
                     items:

@@ -4,7 +4,7 @@
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Demand {
     pub used: i64,
-    /// For the pods and claims that it is about to create.
+    /// For the pods and claims that it is about to create, as far as they are [`admit`]ted.
     pub needed: i64,
     /// It lacks pods, which may need more than their templates say.
     pub is_short: bool,
@@ -14,8 +14,36 @@ pub(crate) struct Demand {
     pub is_lost: bool,
 }
 
-/// What each cluster uses stays its own. The rest goes first to those in need, whole and in order, since half of a pod
-/// helps neither; then in equal parts to those that lack pods, or else to all.
+/// Pods or claims of one size that a cluster is about to create.
+#[derive(Clone, Debug)]
+pub(crate) struct Need {
+    /// Of each resource.
+    pub each: Vec<i64>,
+    pub count: u64,
+    /// It is a claim that no pod in that cluster mounts.
+    pub can_wait: bool,
+}
+
+/// How many of each need fit what is `free` of every resource. The smallest come first, so that a pod that is too large
+/// holds no other back.
+pub(crate) fn admit(mut free: Vec<i64>, needs: &[Need]) -> Vec<u64> {
+    let fitting = |free: &[i64], need: &Need| {
+        let times = free.iter().zip(&need.each).filter_map(|(free, each)| free.max(&0).checked_div(*each));
+        times.min().map_or(u64::MAX, i64::unsigned_abs)
+    };
+    let (mut order, mut admitted) = ((0..needs.len()).collect::<Vec<_>>(), vec![0; needs.len()]);
+    order.sort_by_key(|index| (needs[*index].can_wait, std::cmp::Reverse(fitting(&free, &needs[*index]))));
+    for index in order {
+        admitted[index] = needs[index].count.min(fitting(&free, &needs[index]));
+        for (free, each) in free.iter_mut().zip(&needs[index].each) {
+            *free -= each.saturating_mul(admitted[index].try_into().unwrap_or(i64::MAX));
+        }
+    }
+    admitted
+}
+
+/// What each cluster uses stays its own. The rest goes first to those in need, and then in equal parts to those that lack
+/// pods, or else to all.
 pub(crate) fn divide(hard: i64, demands: &[Demand]) -> Vec<i64> {
     let used: i128 = demands.iter().map(|it| i128::from(it.used)).sum();
     let Some(mut rest) = i64::try_from(i128::from(hard) - used).ok().filter(|rest| *rest >= 0) else {
@@ -60,6 +88,14 @@ mod tests {
         assert_eq!(limits(10, &[(4, 0, 7), (1, 5, 3)]), [4, 3]);
         assert_eq!(limits(10, &[(4, 0, 4), (1, 5, 3)]), [4, 6]);
         assert_eq!(limits(7, &[(3, 1, 3), (3, 1, 3)]), [4, 3]);
+    }
+
+    #[test]
+    fn only_whole_pods_are_admitted_and_a_large_one_holds_no_other_back() {
+        let need = |cpu, count, can_wait| Need { each: vec![cpu, 1], count, can_wait };
+        assert_eq!(admit(vec![3400, 9], &[need(8000, 1, false), need(3400, 1, false), need(100, 3, false)]), [0, 0, 3]);
+        assert_eq!(admit(vec![3400, 2], &[need(100, 1, true), need(1000, 5, false)]), [0, 2]);
+        assert_eq!(admit(vec![-1, 2], &[need(100, 1, false), need(0, 5, false)]), [0, 2]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-pub(crate) use self::progress::{Entry, Phase, Progress, Site};
+pub(crate) use self::progress::{Entry, Evidence, Phase, Progress, Site};
 pub(crate) use self::timer::{Timer, Verdict};
 use super::policy::{Period, Selection};
 

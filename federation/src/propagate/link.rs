@@ -65,6 +65,8 @@ pub(super) enum Kept {
     /// This decision has moved it, but a copy that is `Running` may need it.
     Needed(Arc<str>),
     Orphaned,
+    /// Its template is deleted, but it has data, and a rollback may still need it.
+    Staged,
     /// The hub does not have the decision that made it.
     Unrecorded,
 }

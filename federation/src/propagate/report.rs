@@ -132,6 +132,7 @@ fn kept(why: &Kept) -> &'static str {
         Kept::Stopped => "stopped and kept with its data",
         Kept::Running(_) => "kept with its data, and still running",
         Kept::Needed(_) => "kept for a retained copy that still runs there",
+        Kept::Staged => "kept until the rollout is complete",
         Kept::Orphaned => "kept because the deletionPolicy is Orphan",
         Kept::Unrecorded => "kept because the hub has no record of it",
     }

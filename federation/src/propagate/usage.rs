@@ -19,6 +19,12 @@ pub(super) fn is_divided(limit: &str) -> bool {
     [PODS, CLAIMS].into_iter().filter_map(|it| Metered::of("", it)).any(|it| it.draws_on(limit, &Devices::default()))
 }
 
+/// The claims that a workload's pods mount by name.
+pub(super) fn mounted_claims<'a>(kind: &str, body: &'a Value) -> impl Iterator<Item = &'a str> + use<'a> {
+    let volumes = items(body, &format!("{}/volumes", kinds::pod_spec(kind).unwrap_or("/spec/template/spec")));
+    volumes.iter().filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
+}
+
 /// Measures for one quota.
 #[derive(Debug)]
 pub(super) struct Meter {

@@ -78,7 +78,7 @@ fn list(review: &Review) -> String {
         command::table(&mut text, head, review.changes.iter().map(cells).collect());
         let _written = writeln!(
             text,
-            "to keep a copy as it is, apply its manifest to the hub; to go ahead: quorate federation confirm-restore {}",
+            "to keep a copy as it is, apply its manifest to the hub (under spec.rollout, then run quorate federation rollout approve --all); to go ahead: quorate federation confirm-restore {}",
             review.token
         );
     }

@@ -43,6 +43,11 @@ pub(crate) struct Progress {
     pub inherited: BTreeSet<String>,
     /// The objects that were seen to have data. It outlasts their deletion, so that no rollback starts them empty.
     pub stateful: BTreeSet<String>,
+    /// For each such object that was recreated since `good`, the first revision that has it. It is never rolled back further.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub recreated: BTreeMap<String, u32>,
+    /// A failover has happened since the last step.
+    pub has_failed_over: bool,
     /// Oldest first.
     pub history: Vec<Entry>,
     /// For people: nothing is decided by it.
@@ -80,8 +85,17 @@ pub(crate) struct Site<'a> {
     pub stage: Option<usize>,
     pub is_placed: bool,
     pub is_reachable: bool,
-    /// The namespace has failed over from it.
+    /// The namespace has failed over from it, or would be there but for a drain.
     pub is_displaced: bool,
+}
+
+/// What a step goes by, beside the clusters.
+#[derive(Debug)]
+pub(crate) struct Evidence<'a> {
+    pub verdict: Verdict,
+    pub approval: &'a str,
+    /// The changed workloads, if none of them has a pod in the clusters that run the revision.
+    pub untested: Option<String>,
 }
 
 impl Progress {
@@ -99,7 +113,8 @@ impl Progress {
 
     /// The revisions from which copies are rendered.
     pub(crate) fn in_use(&self) -> BTreeSet<u32> {
-        self.updated.values().chain(self.newest.values()).copied().chain([self.good, self.latest]).collect()
+        let numbers = [&self.updated, &self.newest, &self.recreated].into_iter().flat_map(BTreeMap::values);
+        numbers.copied().chain([self.good, self.latest]).collect()
     }
 
     /// The value of the approval that lets the rollout go on, or with `skips_stages` that completes it.
@@ -128,22 +143,30 @@ impl Progress {
         }
     }
 
-    pub(crate) fn step(&mut self, strategy: &Strategy, sites: &[Site<'_>], verdict: Verdict, approval: &str) {
+    pub(crate) fn step(&mut self, strategy: &Strategy, sites: &[Site<'_>], evidence: Evidence<'_>) {
+        let Evidence { verdict, approval, untested } = evidence;
+        let has_failed_over = std::mem::take(&mut self.has_failed_over);
         let placed: BTreeSet<_> = sites.iter().filter(|site| site.is_placed).map(|site| site.name).collect();
         self.updated.retain(|cluster, _| placed.contains(&**cluster));
         let is_approved = approval == self.approval(false);
         match (self.phase, verdict) {
             (Phase::Complete, _) => {}
             _ if approval == self.approval(true) => self.complete(),
+            // The replicas that are taken over must not start with a revision that is not known to work.
+            (Phase::Paused, _) if has_failed_over => self.roll_back(),
+            (_, Verdict::Unhealthy | Verdict::Failed(_)) if has_failed_over && self.is_under_way() => {
+                self.fail(strategy, "a failover came before the stage was healthy".to_owned());
+                self.roll_back();
+            }
             (Phase::Paused, _) if is_approved => self.start(&self.stage.clone(), self.members.clone()),
             (Phase::RolledBack, _) if is_approved => self.restart(),
             (Phase::Paused, _) if strategy.on_failure == OnFailure::Rollback => self.roll_back(),
             (Phase::Paused | Phase::RolledBack, _) => {}
             (_, Verdict::Failed(problem)) => self.fail(strategy, problem),
             (_, Verdict::Passed) | (Phase::AwaitingApproval | Phase::Blocked, Verdict::Soaking) => {
-                self.proceed(strategy, sites, is_approved);
+                self.proceed(strategy, sites, is_approved, untested);
             }
-            _ if quorate_env::bugs::happens("stage-starts-early") => self.proceed(strategy, sites, is_approved),
+            _ if quorate_env::bugs::happens("stage-starts-early") => self.proceed(strategy, sites, is_approved, None),
             _ => {}
         }
         self.tidy(strategy.history_limit());
@@ -170,7 +193,7 @@ impl Progress {
     fn complete(&mut self) {
         self.restart();
         (self.phase, self.good) = (Phase::Complete, self.latest);
-        (self.updated, self.newest, self.inherited) = Default::default();
+        (self.updated, self.newest, self.inherited, self.recreated) = Default::default();
     }
 
     fn fail(&mut self, strategy: &Strategy, problem: String) {
@@ -193,7 +216,8 @@ impl Progress {
     }
 
     /// Starts the next stage that has clusters. One that cannot be reached now gets the revision once it is complete.
-    fn proceed(&mut self, strategy: &Strategy, sites: &[Site<'_>], is_approved: bool) {
+    fn proceed(&mut self, strategy: &Strategy, sites: &[Site<'_>], is_approved: bool, untested: Option<String>) {
+        let doubt = untested.filter(|_| !is_approved).map(|it| format!("stage {} runs no pod of {it}", self.stage));
         let names = |sites: &[&Site<'_>]| sites.iter().map(|site| site.name.to_owned()).collect::<Vec<_>>();
         if let Some(stage) = strategy.empty_stage(sites) {
             (self.phase, self.message) = (Phase::Blocked, stage.complaint());
@@ -211,6 +235,8 @@ impl Progress {
                 let (name, lost) = (&stage.name, listed(names(&lost), ", "));
                 let message = format!("stage {name} has lost its clusters ({lost}); wait, or approve to skip it");
                 (self.phase, self.message) = (Phase::Blocked, message);
+            } else if let Some(doubt) = doubt {
+                (self.phase, self.message) = (Phase::AwaitingApproval, doubt);
             } else if stage.approval && !is_approved {
                 (self.phase, self.message) =
                     (Phase::AwaitingApproval, format!("stage {} needs an approval", stage.name));
@@ -221,7 +247,16 @@ impl Progress {
         }
         let is_behind = |site: &&Site<'_>| site.is_placed && self.revision_of(site.name) != self.latest;
         let remaining: Vec<_> = sites.iter().filter(is_behind).filter(|site| site.is_reachable).collect();
-        if remaining.is_empty() { self.complete() } else { self.send(REMAINING, names(&remaining)) }
+        let is_unproven = !is_approved && sites.iter().all(|site| !site.is_placed || is_behind(&site));
+        match doubt {
+            _ if remaining.is_empty() && is_unproven => {
+                self.phase = Phase::Blocked;
+                "no cluster can be reached to run it; wait, or approve it untested".clone_into(&mut self.message);
+            }
+            _ if remaining.is_empty() => self.complete(),
+            Some(doubt) => (self.phase, self.message) = (Phase::AwaitingApproval, doubt),
+            None => self.send(REMAINING, names(&remaining)),
+        }
     }
 
     fn tidy(&mut self, limit: usize) {

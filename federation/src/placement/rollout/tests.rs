@@ -32,7 +32,7 @@ impl Run {
     }
 
     fn step(&mut self, verdict: Verdict, approval: &str) -> (Phase, [u32; 3]) {
-        self.progress.step(&self.strategy, &self.sites, verdict, approval);
+        self.progress.step(&self.strategy, &self.sites, Evidence { verdict, approval, untested: None });
         (self.progress.phase, ["a", "b", "c"].map(|cluster| self.progress.revision_of(cluster)))
     }
 
@@ -115,6 +115,31 @@ fn a_cluster_that_is_offline_or_added_keeps_the_good_revision_and_holds_nothing_
     (run.sites[2].is_placed, run.sites[2].is_reachable) = (true, false);
     assert_eq!(run.pass(), (Phase::Progressing, [2, 2, 1]));
     assert_eq!(run.pass(), (Phase::Complete, [2, 2, 2]));
+}
+
+#[test]
+fn a_revision_that_no_cluster_has_run_is_not_good() {
+    let mut run = Run::new(json!({}), "Pause");
+    run.strategy.stages.clear();
+    run.sites.iter_mut().for_each(|site| (site.stage, site.is_reachable) = (None, false));
+    assert_eq!(run.pass(), (Phase::Blocked, [1, 1, 1]));
+    run.sites[1].is_reachable = true;
+    assert_eq!(run.pass(), (Phase::Progressing, [1, 2, 1]));
+}
+
+#[test]
+fn a_failover_rolls_back_unless_the_stage_is_healthy() {
+    for (is_paused, verdict, eu) in
+        [(true, Verdict::Passed, 1), (false, Verdict::Unhealthy, 1), (false, Verdict::Soaking, 2)]
+    {
+        let mut run = Run::new(json!({}), "Pause");
+        run.pass();
+        if is_paused {
+            run.fail("");
+        }
+        run.progress.has_failed_over = true;
+        assert_eq!(run.step(verdict, "").1, [eu, 1, 1]);
+    }
 }
 
 #[test]

@@ -40,6 +40,11 @@ impl Timer {
         if self.unhealthy_for >= deadline { Verdict::Failed(problem.to_owned()) } else { Verdict::Unhealthy }
     }
 
+    /// A timer for the same stage of the next revision, which has not fixed what is wrong.
+    pub(crate) fn continued(&self) -> Self {
+        Self { unhealthy_for: self.unhealthy_for, last_unhealthy: self.last_unhealthy, healthy_since: None }
+    }
+
     /// For a time in which the hub cannot tell. It counts for neither the soak nor the deadline.
     pub(crate) fn interrupt(&mut self) {
         (self.healthy_since, self.last_unhealthy) = (None, None);

@@ -12,7 +12,7 @@ use crate::propagate::kinds::{self, ObjectKey};
 use crate::propagate::link::Entry;
 use crate::propagate::merge::{self, Part, count};
 use crate::propagate::report::{self, State};
-use crate::propagate::rollout::revision::key_of;
+use crate::propagate::rollout::revision::{Version, key_of};
 use crate::propagate::template::Template;
 
 /// By cluster and object: the replicas with which a copy was first seen rolled out. Later it is held to no more than
@@ -24,7 +24,8 @@ pub(super) enum Health {
     /// The hub has not read a member, or may not write to it.
     Unknown,
     Healthy,
-    Unhealthy(String),
+    /// With the objects that are not, as `KIND/NAME`.
+    Unhealthy(String, Vec<String>),
 }
 
 /// Unlike for readiness, the old pods must be gone: they keep a workload available however bad the new ones are.
@@ -87,10 +88,13 @@ impl Planner {
         let Some(revision) = unit.revision(progress.latest) else { return Health::Unknown };
         let runs_latest = |cluster: &&String| progress.updated.get(*cluster) == Some(&progress.latest);
         if !progress.members.is_empty() && !progress.members.iter().any(|cluster| runs_latest(&cluster)) {
-            return Health::Unhealthy(format!("the namespace has left {}", listed(&progress.members, ", ")));
+            return Health::Unhealthy(
+                format!("the namespace has left {}", listed(&progress.members, ", ")),
+                Vec::new(),
+            );
         }
         let keys: Vec<_> = revision.objects.keys().map(|object| key_of(namespace, object)).collect();
-        let mut problems = Vec::new();
+        let (mut problems, mut failing) = (Vec::new(), Vec::new());
         for (cluster, peer) in self.peers.iter().filter(|(cluster, _)| runs_latest(cluster)) {
             if peer.member.reach == Reach::Unreachable {
                 problems.extend(progress.members.contains(cluster).then(|| format!("{cluster} is unreachable")));
@@ -108,10 +112,34 @@ impl Planner {
                 let id = (cluster.clone(), key.clone());
                 let mut replicas = proven.get(&id).copied();
                 let found = problem(entry, &target.template, &mut replicas);
+                failing.extend(found.is_some().then(|| key.to_string()));
                 problems.extend(found.map(|problem| format!("{key} in {cluster} ({problem:.300})")));
                 proven.extend(replicas.map(|replicas| (id, replicas)));
             }
         }
-        if problems.is_empty() { Health::Healthy } else { Health::Unhealthy(listed(problems, ", ")) }
+        if problems.is_empty() { Health::Healthy } else { Health::Unhealthy(listed(problems, ", "), failing) }
+    }
+
+    /// The workloads with new pod templates, if the clusters that run the latest revision have no replica of any.
+    pub(super) fn untested(&self, namespace: &str, unit: &Unit, progress: &Progress) -> Option<String> {
+        let (good, latest) = (unit.revision(progress.good)?, unit.revision(progress.latest)?);
+        let pods = |version: &Version| version.body["spec"].get("template").cloned();
+        let changed =
+            latest.objects.iter().filter(|(object, new)| good.objects.get(*object).and_then(pods) != pods(new));
+        let mut untested = Vec::new();
+        for key in changed.map(|(object, _)| key_of(namespace, object)) {
+            let runs_in = |cluster: &String| {
+                let copies = self.peers.get(cluster).map(|peer| peer.link.copies.lock());
+                copies.is_some_and(|it| {
+                    it.entries.get(&key).and_then(|it| it.target()).is_some_and(|it| it.replicas != Some(0))
+                })
+            };
+            if progress.updated.iter().any(|(cluster, number)| *number == progress.latest && runs_in(cluster)) {
+                return None;
+            }
+            let has_replicas = self.store.get(&key).is_some_and(|stored| stored.template.replicas() > Some(0));
+            untested.extend(has_replicas.then(|| key.to_string()));
+        }
+        (!untested.is_empty() && !progress.members.is_empty()).then(|| listed(untested, ", "))
     }
 }

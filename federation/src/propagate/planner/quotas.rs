@@ -1,6 +1,6 @@
 //! Gives each cluster a part of a ResourceQuota that follows its use and need. The members enforce their parts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_api::quantity::Quantity;
@@ -11,7 +11,7 @@ use super::members::Peer;
 use super::{Planner, Unit};
 use crate::client::items;
 use crate::placement::decide::{Note, listed};
-use crate::placement::quota::{Demand, divide};
+use crate::placement::quota::{Demand, Need, admit, divide};
 use crate::propagate::kinds::{self, ObjectKey, within};
 use crate::propagate::link::{Entry, Want};
 use crate::propagate::merge::count;
@@ -41,8 +41,12 @@ impl Counts {
             "pod" | "job.batch" if template.finished => (0, 0, 0),
             "pod" => (1, copy.is_some().into(), u64::MAX),
             "job.batch" if spec["suspend"] == true => (0, count(status, "active"), 0),
-            "job.batch" => (spec["parallelism"].as_u64().unwrap_or(1), count(status, "active"), u64::MAX),
-            // Its Jobs' pods are not reported, so each active Job is given room for one more.
+            "job.batch" => {
+                let left =
+                    spec["completions"].as_u64().map_or(u64::MAX, |all| all.saturating_sub(count(status, "succeeded")));
+                (spec["parallelism"].as_u64().unwrap_or(1).min(left), count(status, "active"), u64::MAX)
+            }
+            // Its Jobs' pods are not reported, so each active Job is given quota for one more.
             "cronjob.batch" => (items(status, "/active").len() as u64, items(status, "/active").len() as u64, 0),
             "daemonset.apps" => {
                 (count(status, "desiredNumberScheduled"), count(status, "currentNumberScheduled"), u64::MAX)
@@ -69,14 +73,28 @@ impl Counts {
     }
 }
 
+#[derive(Debug)]
+struct Shortage {
+    each: Amounts,
+    count: u64,
+    /// The name, if it is a claim.
+    claim: Option<Arc<str>>,
+    /// The member has failed to create it, or has not tried so far.
+    is_missing: bool,
+}
+
 /// One cluster's amounts, of all resources.
 #[derive(Debug, Default)]
 struct Load {
     planned: Amounts,
     used: Amounts,
+    /// What it is about to create, and the part of that which fits.
+    needs: Vec<Shortage>,
     needed: Amounts,
     leaving: Amounts,
     in_force: Amounts,
+    /// The claims that its pods mount by name.
+    mounted: BTreeSet<String>,
     is_short: bool,
     is_lost: bool,
 }
@@ -111,6 +129,35 @@ impl Load {
     }
 }
 
+/// Sets what each cluster is to get for its needs. Returns the limits that keep a missing pod or claim out.
+fn admit_needs(hard: &Amounts, loads: &mut [Load]) -> BTreeSet<String> {
+    let spare = |loads: &[Load], name: &str| {
+        let demands = loads.iter().map(|load| load.demand(name));
+        demands.flat_map(|it| [it.used, it.needed]).fold(units(hard, name), i64::saturating_sub)
+    };
+    let need = |load: &Load, it: &Shortage| Need {
+        each: hard.names().map(|name| units(&it.each, name)).collect(),
+        count: it.count,
+        can_wait: it.claim.as_ref().is_some_and(|claim| !load.mounted.contains(&**claim)),
+    };
+    let needs: Vec<_> = loads.iter().flat_map(|load| load.needs.iter().map(move |it| need(load, it))).collect();
+    let mut admitted = admit(hard.names().map(|name| spare(loads, name)).collect(), &needs).into_iter();
+    let mut refused = Vec::new();
+    for load in loads.iter_mut() {
+        for (need, count) in std::mem::take(&mut load.needs).into_iter().zip(&mut admitted) {
+            add_times(&mut load.needed, &need.each, count);
+            load.is_short |= need.is_missing && count > 0;
+            refused.extend((need.is_missing && count < need.count).then_some(need.each));
+        }
+    }
+    let is_exhausted = |name: &&str| refused.iter().any(|each| units(each, name) > spare(loads, name).max(0));
+    hard.names().filter(is_exhausted).map(str::to_owned).collect()
+}
+
+fn divided_limits(quota: &Template) -> Amounts {
+    Amounts::read(quota.body.pointer("/spec/hard")).only(usage::is_divided)
+}
+
 impl Planner {
     /// `sizes` remembers the pod and the claims of each object, by the address of its template.
     fn cluster_load(
@@ -134,12 +181,17 @@ impl Planner {
             for each in [&*pod, &*claims] {
                 add_times(&mut load.planned, each, counts.wanted);
                 add_times(&mut load.used, each, counts.existing);
-                add_times(&mut load.needed, each, missing);
                 add_times(&mut load.leaving, each, counts.leaving);
             }
-            add_times(&mut load.needed, pod, counts.surge);
-            load.is_short |=
-                (counts.is_refused || missing > 0) && !load.is_lost && !(pod.is_empty() && claims.is_empty());
+            let mut each = pod.clone();
+            each.add(claims);
+            let (count, is_missing) = (missing + counts.surge, counts.is_refused || missing > 0);
+            if count > 0 && !load.is_lost && !each.is_empty() {
+                let claim = (&*key.kind == kinds::CLAIM).then(|| Arc::clone(&key.name));
+                load.needs.push(Shortage { each, count, claim, is_missing });
+            }
+            let mounted = usage::mounted_claims(&key.kind, &template.body).filter(|_| counts.wanted > 0);
+            load.mounted.extend(mounted.map(str::to_owned));
         }
         if let Some(entry) = copies.entries.get(quota) {
             let status = entry.copy.as_ref().map_or(&Value::Null, |copy| &copy.status);
@@ -161,8 +213,8 @@ impl Planner {
 
     /// The limits on pods and claims for each of these clusters.
     pub(super) fn divide_quota(&self, quota: &Template, clusters: &[&str]) -> Vec<Amounts> {
-        let (loads, hard) =
-            (self.loads(quota, clusters), Amounts::read(quota.body.pointer("/spec/hard")).only(usage::is_divided));
+        let (mut loads, hard) = (self.loads(quota, clusters), divided_limits(quota));
+        admit_needs(&hard, &mut loads);
         let mut parts = vec![Amounts::default(); clusters.len()];
         for (name, total) in hard.iter() {
             let demands: Vec<_> = loads.iter().map(|load| load.demand(name)).collect();
@@ -183,14 +235,10 @@ impl Planner {
             if self.claimants(&quota).first().is_none_or(|winner| winner.name != unit.name) {
                 continue;
             }
-            let (loads, hard) = (self.loads(&quota, &clusters), Amounts::read(quota.body.pointer("/spec/hard")));
-            for (name, total) in hard.iter().filter(|(name, _)| usage::is_divided(name)) {
-                let wanted = loads.iter().map(|load| load.demand(name)).flat_map(|it| [it.used, it.needed]);
-                let is_wanted = |load: &Load| load.is_short && units(&load.needed, name) > 0;
-                if loads.iter().any(is_wanted) && wanted.fold(0, i64::saturating_add) > units(&hard, name) {
-                    exhausted.push(format!("{name}={total} of {}", quota.key));
-                }
-            }
+            let hard = divided_limits(&quota);
+            let names = admit_needs(&hard, &mut self.loads(&quota, &clusters));
+            let limits = hard.iter().filter(|(name, _)| names.contains(*name));
+            exhausted.extend(limits.map(|(name, total)| format!("{name}={total} of {}", quota.key)));
         }
         let message =
             format!("the clusters together need more than {}; raise it or scale down", listed(&exhausted, ", "));

@@ -15,7 +15,7 @@ use crate::placement::policy::PolicyName;
 use crate::placement::rollout::{Entry, Progress};
 use crate::propagate::outbox::{Slot, Written};
 use crate::propagate::rollout::kubectl;
-use crate::propagate::rollout::revision::{self, PARTS_MAX, Revision, is_staged};
+use crate::propagate::rollout::revision::{self, PARTS_MAX, Revision};
 use crate::propagate::template::Template;
 
 /// How long a namespace must stay unchanged, so that the objects of one `helm upgrade` share a revision.
@@ -31,6 +31,8 @@ pub(super) struct Unsaved {
     templates: Vec<Arc<Template>>,
     pub is_proven: bool,
     pub inherited: BTreeSet<String>,
+    /// The objects with data whose UID is new.
+    pub recreated: Vec<String>,
     is_writing: bool,
     pub is_stored: bool,
 }
@@ -59,7 +61,7 @@ impl Planner {
     fn staged_templates(&self, namespace: &str, unit: &Unit) -> Vec<Arc<Template>> {
         let mut templates = self.store.templates(namespace);
         templates
-            .retain(|it| is_staged(it) && self.claimants(it).first().is_some_and(|winner| winner.name == unit.name));
+            .retain(|it| unit.stages(it) && self.claimants(it).first().is_some_and(|winner| winner.name == unit.name));
         templates
     }
 
@@ -98,7 +100,18 @@ impl Planner {
         };
         let inherited =
             templates.iter().filter(|it| progress.is_some_and(|progress| self.has_older_copy(it, unit, progress)));
+        let is_recreated = |template: &&Arc<Template>| {
+            let object = template.key.to_string();
+            let is_new_to = |it: Option<&Arc<Revision>>| {
+                it.and_then(|it| it.objects.get(&object)).is_none_or(|old| old.uid != template.uid)
+            };
+            unit.versions(&template.key).next().is_some()
+                && is_new_to(good)
+                && is_new_to(latest)
+                && self.is_stateful(template)
+        };
         Unsaved {
+            recreated: templates.iter().filter(is_recreated).map(|template| template.key.to_string()).collect(),
             revision: Arc::new(Revision::take(&objects, good.map(|good| &**good))),
             entry,
             is_proven: good.is_some_and(|good| good.has(&templates, false)),

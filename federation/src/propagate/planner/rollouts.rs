@@ -7,10 +7,10 @@ use super::health::{Health, Proven};
 use super::revisions::{Changed, Unsaved};
 use super::{Planner, Unit};
 use crate::placement::behaviour::Behaviour;
-use crate::placement::decide::Note;
-use crate::placement::policy::PolicyName;
+use crate::placement::decide::{Note, listed};
+use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
-use crate::placement::rollout::{Phase, Progress, Site, Strategy, Timer, Verdict};
+use crate::placement::rollout::{Evidence, Phase, Progress, Site, Strategy, Timer, Verdict};
 use crate::propagate::rollout::APPROVAL_PREFIX;
 use crate::propagate::rollout::check::Running;
 use crate::propagate::rollout::revision::Revision;
@@ -41,6 +41,20 @@ struct Watch {
     /// With the spec that it was started from.
     check: Option<(Arc<Behaviour>, Running)>,
     problem: Option<String>,
+    failing: Vec<String>,
+    /// The stage at which the previous revision was failing in a way that this one does not change, and its timer.
+    inherited: Option<(String, Timer)>,
+}
+
+impl Watch {
+    /// Without this, an object that changes often would put off the rollback of another for ever.
+    fn hand_on(&mut self, stage: &str, old: Option<&Arc<Revision>>, new: &Revision) {
+        let is_unchanged = |object: &String| {
+            let versions = old.and_then(|old| old.objects.get(object)).zip(new.objects.get(object));
+            versions.is_some_and(|(old, new)| old.uid == new.uid && old.body == new.body)
+        };
+        self.inherited = self.failing.iter().any(is_unchanged).then(|| (stage.to_owned(), self.timer.continued()));
+    }
 }
 
 impl Unit {
@@ -49,6 +63,9 @@ impl Unit {
         let progress = self.staging.proposed.as_ref().or(self.progress());
         record.rollout = progress.filter(|_| self.strategy(&record.namespace).is_some()).cloned();
         if let Some(progress) = &mut record.rollout {
+            let known = self.decision.as_ref().map(|old| &old.displaced);
+            progress.has_failed_over |=
+                !progress.updated.is_empty() && known.is_some_and(|it| !record.decision.displaced.is_subset(it));
             progress.stateful.extend(record.stateful.iter().chain(&record.owners).cloned());
         }
     }
@@ -89,6 +106,9 @@ impl Unit {
                 ("RolloutPaused", format!("failed in stage {stage} and is paused: {message}; {next}"))
             }
             (Phase::RolledBack, _) => {
+                let kept = listed(self.kept_by_rollback().unwrap_or_default(), ", ");
+                let good =
+                    if kept.is_empty() { good.to_string() } else { format!("{good}, but for what has data ({kept})") };
                 ("RolledBack", format!("failed in stage {stage} and is rolled back to {good}: {message}; {next}"))
             }
             (Phase::Blocked, _) => ("RolloutBlocked", format!("is blocked: {message}")),
@@ -147,7 +167,12 @@ impl Planner {
         }
     }
 
-    fn sites(&self, strategy: &Strategy, record: &Record) -> Vec<Site<'_>> {
+    fn sites(&self, strategy: &Strategy, policy: &Policy, record: &Record) -> Vec<Site<'_>> {
+        let (spec, is_everywhere) = (&policy.spec, policy.spec.count().is_none());
+        let is_drained = |name: &str| {
+            let drained = self.fleet.clusters.get(name).filter(|cluster| is_everywhere && cluster.is_drained());
+            drained.is_some_and(|cluster| spec.clusters.matches(name, &cluster.labels) && spec.share(name).is_some())
+        };
         let involved = record.involved();
         let sites = self.peers.iter().map(|(name, peer)| Site {
             name,
@@ -157,7 +182,7 @@ impl Planner {
                 .position(|it| it.clusters.matches(name, &peer.member.cluster.metadata.labels)),
             is_placed: involved.contains(&**name),
             is_reachable: peer.member.reach != crate::members::Reach::Unreachable,
-            is_displaced: record.displaced.contains(name),
+            is_displaced: record.displaced.contains(name) || is_drained(name),
         });
         sites.collect()
     }
@@ -167,11 +192,13 @@ impl Planner {
             return;
         };
         let unit = &self.units[namespace][name];
-        let (Some(strategy), Some(record)) = (unit.strategy(namespace), &unit.decision) else { return };
+        let (Some(strategy), Some((policy, record))) = (unit.strategy(namespace), unit.settled()) else { return };
         let mut next = record.rollout.clone().unwrap_or_default();
         let begun = unit.staging.unsaved.as_ref().filter(|unsaved| unsaved.is_stored);
         let verdict = if let Some(unsaved) = begun {
             next.inherited.extend(unsaved.inherited.iter().cloned());
+            next.recreated.extend(unsaved.recreated.iter().map(|object| (object.clone(), unsaved.entry.number)));
+            watch.hand_on(&next.stage, unit.revision(next.latest), &unsaved.revision);
             next.begin(unsaved.entry.clone(), unsaved.is_proven);
             Verdict::Passed
         } else if record.rollout.is_none() {
@@ -179,9 +206,10 @@ impl Planner {
         } else {
             self.observe(namespace, unit, strategy, &next, &mut watch)
         };
-        let (sites, policy) = (self.sites(strategy, record), self.policy_object(name).unwrap_or_default());
+        let (sites, policy) = (self.sites(strategy, policy, record), self.policy_object(name).unwrap_or_default());
         let approval = policy["metadata"]["annotations"][format!("{APPROVAL_PREFIX}{namespace}")].as_str();
-        next.step(strategy, &sites, verdict, approval.unwrap_or_default());
+        let untested = next.is_under_way().then(|| self.untested(namespace, unit, &next)).flatten();
+        next.step(strategy, &sites, Evidence { verdict, approval: approval.unwrap_or_default(), untested });
         let is_placed = |object: &String| record.stateful.contains(object) || record.owners.contains(object);
         next.stateful.retain(|object| {
             is_placed(object) || unit.staging.revisions.values().any(|it| it.objects.contains_key(object))
@@ -205,19 +233,26 @@ impl Planner {
         watch: &mut Watch,
     ) -> Verdict {
         if watch.attempt != progress.attempt || !progress.is_under_way() {
-            *watch = Watch { attempt: progress.attempt, ..Watch::default() };
+            let mut inherited = watch.inherited.take().filter(|_| progress.is_under_way());
+            let timer =
+                inherited.take_if(|(stage, _)| *stage == progress.stage).map(|(_, timer)| timer).unwrap_or_default();
+            *watch = Watch { attempt: progress.attempt, timer, inherited, ..Watch::default() };
         }
         if !progress.is_under_way() || progress.members.is_empty() {
             return Verdict::Passed;
         }
         watch.check.take_if(|(behaviour, _)| !Arc::ptr_eq(behaviour, &unit.behaviour));
         let stage = &progress.stage;
+        watch.failing.clear();
         watch.problem = match self.health(namespace, unit, progress, &mut watch.proven) {
             Health::Unknown => {
                 watch.timer.interrupt();
                 return Verdict::Unhealthy;
             }
-            Health::Unhealthy(problem) => Some(problem),
+            Health::Unhealthy(problem, failing) => {
+                watch.failing = failing;
+                Some(problem)
+            }
             Health::Healthy => strategy.stage(stage).and_then(|stage| stage.check.as_ref()).and_then(|check| {
                 let (env, members) = (self.hub.rest.env(), &progress.members);
                 let start =

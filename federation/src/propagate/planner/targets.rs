@@ -98,14 +98,15 @@ impl Planner {
         let is_new = is_stateful && winner.and_then(Unit::settled).is_some_and(|settled| !is_recorded(settled));
         let needs_decision = is_new && winner.is_some_and(|unit| !unit.writing);
         let is_handing_over = template.as_ref().is_some_and(|template| self.replicas_to_take_over(template).is_some());
-        let placer = if exists { winner } else { self.former_claimant(key) };
+        let placer = winner.or_else(|| self.former_claimant(key));
         let held = is_new
             || is_handing_over
             || placer.is_some_and(|unit| unit.settled().is_none() || unit.writing && is_stateful);
         let defaulted =
             defaulted.filter(|_| winner.is_some_and(|unit| unit.behaviour.omits_defaults())).unwrap_or_default();
-        let wanted =
-            placer.and_then(|unit| self.staged(key, template.as_ref(), &defaulted, unit)).unwrap_or_else(|| {
+        let wanted = placer
+            .and_then(|unit| self.staged(key, winner.and(template.as_ref()), &defaulted, unit))
+            .unwrap_or_else(|| {
                 let targets = template.as_ref().map(|it| self.targets(it, &defaulted, winner)).unwrap_or_default();
                 Wanted { targets, ..Wanted::default() }
             });
@@ -150,7 +151,9 @@ impl Planner {
             } else if let Some(wanted) = wanted.as_mut().filter(|wanted| !wanted.untouched.contains(name)) {
                 let subject = if wanted.withdrawn.contains(name) { &unclaimed } else { subject };
                 let is_needed = release.as_ref().is_some_and(|namespace| peer.may_run(namespace));
+                let is_deferred = wanted.deferred.contains(name);
                 let leftover: Otherwise<'_> = &|copy, neighbours| match self.leftover(subject, copy, neighbours) {
+                    Want::Leave(_) if is_deferred => Want::Keep(Kept::Staged),
                     Want::Wait(_, successor) if is_needed => Want::Keep(Kept::Needed(successor)),
                     want => want,
                 };

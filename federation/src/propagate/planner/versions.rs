@@ -7,10 +7,11 @@ use super::{Planner, Unit};
 use crate::placement::behaviour::RELEASE_SCOPES;
 use crate::placement::rollout::{Progress, Strategy};
 use crate::propagate::defaults::Defaulted;
-use crate::propagate::kinds::{Kind, ObjectKey};
+use crate::propagate::kinds::{self, Kind, ObjectKey};
 use crate::propagate::render::Target;
-use crate::propagate::rollout::revision::{Revision, Version, is_staged};
+use crate::propagate::rollout::revision::{Revision, Version, is_setting, is_staged, key_of, supports_hook};
 use crate::propagate::template::Template;
+use crate::propagate::worker::scale_target;
 
 /// What the clusters get of one object.
 #[derive(Debug, Default)]
@@ -20,6 +21,8 @@ pub(super) struct Wanted {
     pub withdrawn: BTreeSet<String>,
     /// The clusters whose revision says nothing about it. A copy there stays as it is.
     pub untouched: BTreeSet<String>,
+    /// The clusters that keep the copy of a deleted template until no rollback can need it.
+    pub deferred: BTreeSet<String>,
 }
 
 impl Unit {
@@ -41,9 +44,33 @@ impl Unit {
         self.staging.revisions.values().filter_map(|revision| revision.objects.get(&key.to_string()))
     }
 
+    /// An object cannot leave the stages by being marked as a hook.
+    pub(super) fn stages(&self, template: &Template) -> bool {
+        is_staged(template) && (!supports_hook(template) || self.versions(&template.key).next().is_some())
+    }
+
+    /// Whether the first of these revisions has an object with data that the second lacks.
+    fn adds_data(&self, newer: u32, older: u32) -> bool {
+        let has = |number, object: &String| self.revision(number).is_some_and(|it| it.objects.contains_key(object));
+        self.progress().is_some_and(|progress| progress.stateful.iter().any(|it| has(newer, it) && !has(older, it)))
+    }
+
+    /// The objects that a rollback leaves as they are.
+    pub(super) fn kept_by_rollback(&self) -> Option<Vec<&String>> {
+        let progress = self.progress()?;
+        let (good, latest) = (self.revision(progress.good)?, self.revision(progress.latest)?);
+        let is_kept = |object: &&String| match (good.objects.get(*object), latest.objects.get(*object)) {
+            (Some(old), Some(new)) => {
+                old.uid != new.uid || old.body != new.body && kinds::pod_spec(&key_of("", object).kind).is_none()
+            }
+            (old, new) => old.or(new).is_some(),
+        };
+        Some(progress.stateful.iter().filter(is_kept).collect())
+    }
+
     /// Whether some clusters lack the object because it came after the last good revision.
     pub(super) fn is_introducing(&self, template: &Template) -> bool {
-        self.progress().filter(|_| is_staged(template)).is_some_and(|progress| {
+        self.progress().filter(|_| self.stages(template)).is_some_and(|progress| {
             let object = template.key.to_string();
             !progress.inherited.contains(&object)
                 && self.revision(progress.good).is_some_and(|good| !good.objects.contains_key(&object))
@@ -56,15 +83,35 @@ impl Planner {
         self.hub.catalog.borrow().get(&key.kind).cloned()
     }
 
-    /// The unit that still places a deleted template, from an earlier revision.
+    /// The unit that still places an object from an earlier revision, although its template is deleted or has been edited
+    /// out of the selection. For a claim, the unit of a version that mounts it.
     pub(super) fn former_claimant(&self, key: &ObjectKey) -> Option<&Unit> {
-        self.units_of(&key.namespace).find(|unit| {
-            let old = unit.versions(key).next().and_then(|it| Some(it.template(key, &self.kind_of(key)?, None)));
-            old.is_some_and(|old| self.claimants(&old).first().is_some_and(|winner| winner.name == unit.name))
-        })
+        self.units_of(&key.namespace)
+            .filter(|unit| unit.strategy(&key.namespace).is_some() || unit.settled().is_none())
+            .find(|unit| {
+                if &*key.kind == kinds::CLAIM {
+                    let mut versions = unit.staging.revisions.values().flat_map(|revision| revision.objects.values());
+                    return self.store.get(key).is_none()
+                        && versions.any(|it| it.mounts().any(|claim| *claim == *key.name));
+                }
+                let old = unit.versions(key).next().and_then(|it| Some(it.template(key, &self.kind_of(key)?, None)));
+                old.is_some_and(|old| self.claimants(&old).first().is_some_and(|winner| winner.name == unit.name))
+            })
     }
 
-    /// `None` if the object bypasses the stages. `live` is its present template, unless that is deleted.
+    /// A rollback could only start it empty, so it leaves when the revision without it is complete. The exception is a
+    /// workload whose claims its successor mounts, since the two must not run side by side.
+    fn defer(&self, key: &ObjectKey, unit: &Unit, progress: &Progress) -> Wanted {
+        let claims: BTreeSet<&str> = unit.versions(key).flat_map(Version::mounts).collect();
+        let is_succeeded = |cluster: &String| {
+            let revision =
+                unit.revision(progress.revision_of(cluster)).filter(|it| !it.objects.contains_key(&key.to_string()));
+            revision.is_some_and(|it| it.objects.values().flat_map(Version::mounts).any(|claim| claims.contains(claim)))
+        };
+        Wanted { deferred: self.peers.keys().filter(|it| !is_succeeded(it)).cloned().collect(), ..Wanted::default() }
+    }
+
+    /// `None` if the object bypasses the stages. `live` is its present template, unless the unit no longer has one.
     pub(super) fn staged(
         &self,
         key: &ObjectKey,
@@ -72,22 +119,34 @@ impl Planner {
         defaulted: &Defaulted,
         unit: &Unit,
     ) -> Option<Wanted> {
-        unit.strategy(&key.namespace).filter(|_| live.is_none_or(|live| is_staged(live)))?;
+        unit.strategy(&key.namespace).filter(|_| live.is_none_or(|live| unit.stages(live)))?;
         let (object, first) = (key.to_string(), Progress::default());
         let progress = unit.progress().unwrap_or(&first);
-        let has_data = progress.stateful.contains(&object)
+        let has_data = &*key.kind == kinds::CLAIM
+            || progress.stateful.contains(&object)
             || live.is_some_and(|live| self.is_stateful(live))
             || unit.versions(key).any(|version| version.uses_claims);
-        // Its deletion may take data with it, and a rollback would then start it empty.
-        let kind = live.map(|live| Arc::clone(&live.kind)).or_else(|| self.kind_of(key).filter(|_| !has_data))?;
-        // Only its operator knows which fields would shrink its claims.
-        let keeps_newest = has_data && kind.definition.is_some();
+        if has_data && live.is_none() {
+            return Some(self.defer(key, unit, progress));
+        }
+        let kind = live.map(|live| Arc::clone(&live.kind)).or_else(|| self.kind_of(key))?;
+        let version_in = |number| unit.revision(number).map(|revision| revision.objects.get(&object));
         let mut groups: BTreeMap<u32, Vec<&String>> = BTreeMap::new();
         for cluster in self.peers.keys() {
-            let number = if keeps_newest { progress.newest_of(cluster) } else { progress.revision_of(cluster) };
-            groups.entry(number).or_default().push(cluster);
+            let (number, newest) = (progress.revision_of(cluster), progress.newest_of(cluster));
+            let number = match version_in(number) {
+                // Only its operator knows which fields would shrink its claims.
+                _ if has_data && kind.definition.is_some() => newest,
+                Some(None) if has_data || live.is_some() && is_setting(&kind.id) && unit.adds_data(newest, number) => {
+                    newest
+                }
+                _ => number,
+            };
+            let is_replaced =
+                has_data && version_in(number).flatten().zip(live).is_some_and(|(it, live)| it.uid != live.uid);
+            let recreated = progress.recreated.get(&object).filter(|_| is_replaced);
+            groups.entry(recreated.copied().unwrap_or(number)).or_default().push(cluster);
         }
-        let version_in = |number| unit.revision(number).map(|revision| revision.objects.get(&object));
         let mut wanted = Wanted::default();
         for (number, clusters) in groups {
             let is_usable = |version: &Version| version.body["apiVersion"] == *kind.resource.api_version;
@@ -96,7 +155,9 @@ impl Planner {
                     self.targets(live, defaulted, Some(unit))
                 }
                 (Some(Some(version)), _) if is_usable(version) => {
-                    self.targets_of(version, key, &kind, live.zip(Some(defaulted)), unit)
+                    let mut template = version.template(key, &kind, live.map(|live| &**live));
+                    self.await_autoscaler(&mut template, version, unit, number);
+                    self.targets_of(version, template, live.zip(Some(defaulted)), unit)
                 }
                 (Some(None), Some(live)) if progress.inherited.contains(&object) => {
                     self.targets(live, defaulted, Some(unit))
@@ -115,22 +176,35 @@ impl Planner {
         Some(wanted)
     }
 
+    /// A chart that turns its autoscaler on drops `replicas`, whose default must not reach a cluster before the autoscaler.
+    fn await_autoscaler(&self, template: &mut Template, version: &Version, unit: &Unit, number: u32) {
+        let (Some(1), Some(pointer)) = (template.replicas(), &template.kind.replicas) else { return };
+        let is_awaited = |it: &Arc<Template>| {
+            let is_sent =
+                unit.revision(number).is_some_and(|revision| revision.objects.contains_key(&it.key.to_string()));
+            scale_target(&it.body) == template.key && !is_sent && !self.claimants(it).is_empty()
+        };
+        if self.store.templates_of(&template.key.namespace, kinds::AUTOSCALER).iter().any(is_awaited)
+            && let Some(old) = version.body.pointer(pointer).filter(|old| old.as_u64() > Some(1))
+            && let Some(field) = template.body.pointer_mut(pointer)
+        {
+            field.clone_from(old);
+        }
+    }
+
     fn targets_of(
         &self,
         version: &Version,
-        key: &ObjectKey,
-        kind: &Arc<Kind>,
+        template: Template,
         live: Option<(&Arc<Template>, &Defaulted)>,
         unit: &Unit,
     ) -> BTreeMap<String, Target> {
+        let key = template.key.clone();
         let mut targets = match live {
-            Some((live, defaulted)) if version.uid == live.uid && version.has_content_of(live) => {
-                self.targets(live, defaulted, Some(unit))
-            }
+            Some((live, defaulted)) if **live == template => self.targets(live, defaulted, Some(unit)),
             _ => {
-                let template = Arc::new(version.template(key, kind, live.map(|(live, _)| &**live)));
                 let defaulted = version.defaulted.iter().filter(|_| unit.behaviour.omits_defaults()).cloned().collect();
-                self.targets(&template, &defaulted, Some(unit))
+                self.targets(&Arc::new(template), &defaulted, Some(unit))
             }
         };
         for (cluster, target) in &mut targets {
@@ -138,7 +212,7 @@ impl Planner {
             // A deleted workload may have been scaled since the revision was taken.
             if let (None, Some(replicas), Some(peer)) = (live, &mut target.replicas, self.peers.get(cluster)) {
                 let copies = peer.link.copies.lock();
-                let running = copies.entries.get(key).and_then(|entry| entry.copy.as_ref()?.replicas);
+                let running = copies.entries.get(&key).and_then(|entry| entry.copy.as_ref()?.replicas);
                 *replicas = running.unwrap_or(*replicas);
             }
         }

@@ -8,13 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::client::{Client, Error, text};
+use crate::client::{Client, Error, items, text};
 use crate::cluster::SECRETS;
 use crate::placement::decide::listed;
 use crate::placement::rollout::Entry;
-use crate::propagate::FIELD_MANAGER;
 use crate::propagate::kinds::{self, Kind, ObjectKey};
 use crate::propagate::template::{Template, remove};
+use crate::propagate::{FIELD_MANAGER, usage};
 
 const NAMESPACE: &str = "kube-system";
 /// On each part: the id of its revision.
@@ -53,7 +53,27 @@ pub(in crate::propagate) fn is_staged(template: &Template) -> bool {
     let kind = &*template.kind.id;
     !kinds::is_data(kind)
         && !matches!(kind, "job.batch" | "pod" | kinds::QUOTA | kinds::EXPORT)
-        && template.body["metadata"]["annotations"]["helm.sh/hook"].is_null()
+        && !binds_users(template)
+}
+
+/// What a hook's Job needs before the rest of its release is written.
+pub(in crate::propagate) fn supports_hook(template: &Template) -> bool {
+    is_setting(&template.kind.id) && template.body["metadata"]["annotations"]["helm.sh/hook"].is_string()
+}
+
+/// Whether pods can depend on objects of the kind to start.
+pub(in crate::propagate) fn is_setting(kind: &str) -> bool {
+    matches!(kind, "configmap" | "secret" | kinds::SERVICE | "serviceaccount")
+        || kind.ends_with(".rbac.authorization.k8s.io")
+}
+
+/// Whether it grants access to others than the application's own accounts. No rollback may restore that.
+fn binds_users(template: &Template) -> bool {
+    let is_own = |subject: &Value| {
+        subject["kind"] == "ServiceAccount" && ["", &*template.key.namespace].contains(&text(subject, "/namespace"))
+    };
+    &*template.kind.id == "rolebinding.rbac.authorization.k8s.io"
+        && !items(&template.body, "/subjects").iter().all(is_own)
 }
 
 /// `object` is `KIND/NAME`.
@@ -79,6 +99,12 @@ impl Version {
 
     pub(in crate::propagate) fn has_content_of(&self, live: &Template) -> bool {
         self.body == live.body || self.scaled_like(live) == live.body
+    }
+
+    /// The claims that its pods mount by name.
+    pub(in crate::propagate) fn mounts(&self) -> impl Iterator<Item = &str> {
+        let kind = kinds::id(text(&self.body, "/apiVersion"), text(&self.body, "/kind"));
+        usage::mounted_claims(&kind, &self.body)
     }
 
     /// `live` is the present template, unless it has been deleted.

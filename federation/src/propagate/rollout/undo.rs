@@ -37,6 +37,8 @@ struct Step {
 enum Action {
     Create(Value),
     Patch(Value),
+    /// Deletes the object with this UID, which is immutable, and creates it again.
+    Replace(String, Value),
     /// With the UID.
     Delete(String),
     Keep,
@@ -50,6 +52,9 @@ fn choose(wanted: Option<&Version>, live: Option<&Template>, has_data: bool) -> 
         (Some(wanted), Some(live)) if wanted.has_content_of(live) => return None,
         (Some(_), Some(live)) if has_data && live.kind.definition.is_some() => Action::Keep,
         (Some(wanted), Some(live)) if has_data && wanted.uid != live.uid => Action::Keep,
+        (Some(wanted), Some(live)) if live.body["immutable"] == true => {
+            Action::Replace(live.uid.clone(), wanted.body.clone())
+        }
         (Some(wanted), Some(live)) => Action::Patch(diff(&live.body, &wanted.scaled_like(live))),
         _ if has_data => Action::Keep,
         (Some(wanted), None) => Action::Create(wanted.body.clone()),
@@ -130,7 +135,7 @@ impl Undo {
     pub fn changes(&self) -> Vec<(&'static str, String)> {
         let verb = |action: &Action| match action {
             Action::Create(_) => "create",
-            Action::Patch(_) => "revert",
+            Action::Patch(_) | Action::Replace(..) => "revert",
             Action::Delete(_) => "delete",
             Action::Keep => "keep",
         };
@@ -148,7 +153,11 @@ impl Undo {
                         hub.delete(&kind.path(key), Some(uid)).await?;
                         continue;
                     }
-                    Action::Delete(_) | Action::Keep => continue,
+                    Action::Replace(uid, body) if !is_dry => {
+                        hub.delete(&kind.path(key), Some(uid)).await?;
+                        Request::post(&kind.resource.collection(&key.namespace), body)
+                    }
+                    Action::Delete(_) | Action::Replace(..) | Action::Keep => continue,
                 };
                 if is_dry {
                     request = request.query("dryRun", "All");

@@ -153,6 +153,7 @@ async fn a_rollback_neither_removes_nor_shrinks_nor_recreates_what_has_data() {
     set_image(&lab, "web", "bad");
     create(&lab.hub, "Database", "grown", json!({"instances": 3}));
     create(&lab.hub, "Database", "added", json!({}));
+    create(&lab.hub, "Secret", "password", json!({}));
     create(&lab.hub, "StatefulSet", "db", stateful_set(0, "Retain"));
     create(&lab.hub, "StatefulSet", "more", stateful_set(1, "Delete"));
     lab.hub.set("databases", "shop", "deleted", None);
@@ -163,8 +164,8 @@ async fn a_rollback_neither_removes_nor_shrinks_nor_recreates_what_has_data() {
     lab.settle().await;
     assert_eq!(images(&lab), json!(["v1", "v1"]));
     assert_eq!(field(&lab, "databases", "grown", "/spec/instances"), json!([3, 1]));
-    assert_eq!([lab.copies("databases", "added"), lab.copies("databases", "deleted")], [[Some(1), None], [None; 2]]);
-    assert_eq!(lab.copies("statefulsets", "more"), [Some(1), None]);
+    assert_eq!([lab.copies("databases", "added"), lab.copies("databases", "deleted")], [[Some(1), None], [Some(1); 2]]);
+    assert_eq!([lab.copies("statefulsets", "more"), lab.copies("secrets", "password")], [[Some(1), None]; 2]);
     let policy = "/spec/persistentVolumeClaimRetentionPolicy/whenScaled";
     assert_eq!(field(&lab, "statefulsets", "db", policy), json!(["Retain", "Retain"]));
 
@@ -234,4 +235,100 @@ async fn a_stage_that_selects_no_cluster_stops_changes_and_nothing_else() {
     assert!(rollout(&lab).await.approve(&lab.hub.rest(), false).await.is_err());
     lab.place("shop", staged(json!({}))).await;
     assert_eq!(images(&lab), json!(["v2", "v1"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_claim_stays_until_no_revision_mounts_it() {
+    let mount = |lab: &Lab, claim: &str| {
+        create(&lab.hub, "PersistentVolumeClaim", claim, json!({}));
+        let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": claim}}]);
+        create(&lab.hub, "Deployment", "web", json!({"template": {"spec": {"volumes": volumes}}}));
+    };
+    let mut lab = shop(staged(json!({}))).await;
+    mount(&lab, "old");
+    succeed(&mut lab, &["web"]).await;
+    mount(&lab, "new");
+    lab.hub.set(CLAIMS, "shop", "old", None);
+    lab.pass(LONG).await;
+    lab.depose();
+    lab.settle().await;
+    assert_eq!((lab.reasons("shop"), lab.copies(CLAIMS, "old")), (vec!["RolledBack".into()], [Some(1); 2]));
+    rollout(&lab).await.approve(&lab.hub.rest(), true).await.unwrap();
+    lab.settle().await;
+    assert_eq!(lab.copies(CLAIMS, "old"), [None; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_edits_of_a_recreated_workload_with_claims_are_staged() {
+    let version = |image: &str| with(stateful_set(1, "Retain"), "template", json!({"spec": {"image": image}}));
+    let mut lab = Lab::new();
+    create(&lab.hub, "StatefulSet", "db", version("v1"));
+    lab.place("shop", staged(json!({"approval": true}))).await;
+    lab.hub.set("statefulsets", "shop", "db", None);
+    for image in ["v2", "bad"] {
+        create(&lab.hub, "StatefulSet", "db", version(image));
+        lab.settle().await;
+        assert_eq!(field(&lab, "statefulsets", "db", "/spec/template/spec/image"), json!(["v2", "v2"]));
+        lab.depose();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_label_or_annotation_takes_an_object_out_of_the_stages_and_a_revocation_does_not_wait() {
+    let mut lab = shop(staged(json!({"approval": true}))).await;
+    let binding =
+        json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "subjects": [{"kind": "User"}]});
+    lab.hub.patch("rolebindings", "shop", "ann", &binding);
+    let hook = json!({"metadata": {"annotations": {"helm.sh/hook": "pre-upgrade"}}});
+    lab.hub.patch("deployments", "shop", "web", &hook);
+    set_image(&lab, "web", "bad");
+    lab.hub.patch("configmaps", "shop", "old", &with(hook, "spec", json!({"a": 2})));
+    lab.settle().await;
+    assert_eq!((images(&lab), field(&lab, "configmaps", "old", "/spec/a")), (json!(["v1", "v1"]), json!([1, 1])));
+    assert_eq!(lab.copies("rolebindings", "ann"), [Some(1); 2]);
+    lab.hub.set("rolebindings", "shop", "ann", None);
+    lab.hub.patch(
+        "deployments",
+        "shop",
+        "web",
+        &json!({"metadata": {"labels": {crate::propagate::LOCAL_LABEL: "true"}}}),
+    );
+    lab.settle().await;
+    assert_eq!((images(&lab), lab.copies("rolebindings", "ann")), (json!(["v1", "v1"]), [None; 2]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stage_without_replicas_proves_nothing() {
+    let shares = json!({"clusters": [{"name": "eu", "weight": 1}, {"name": "us", "weight": 99}]});
+    let mut lab = shop(with(with(staged(json!({})), "strategy", json!("Divide")), "divide", shares)).await;
+    set_image(&lab, "web", "v2");
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!((images(&lab), lab.reasons("shop")), (json!(["v2", "v1"]), vec!["AwaitingApproval".into()]));
+    rollout(&lab).await.approve(&lab.hub.rest(), false).await.unwrap();
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!((images(&lab), lab.reasons("shop")), (json!(["v2", "v2"]), vec!["RolledOut".into()]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_changes_do_not_put_off_a_rollback() {
+    let mut lab = shop(staged(json!({}))).await;
+    set_image(&lab, "web", "bad");
+    let mut seen = Vec::new();
+    for round in 2..9 {
+        create(&lab.hub, "ConfigMap", "old", json!({ "a": round }));
+        lab.settle().await;
+        seen.extend(lab.reasons("shop"));
+    }
+    assert!(seen.contains(&"RolledBack".to_owned()), "{seen:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_that_are_left_to_a_new_autoscaler_stay_until_it_arrives() {
+    let mut lab = shop(staged(json!({"approval": true}))).await;
+    let target = json!({"scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"}});
+    let autoscaler = json!({"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "spec": target});
+    lab.hub.patch("horizontalpodautoscalers", "shop", "web", &autoscaler);
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 1}));
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(2); 2]);
 }
