@@ -22,6 +22,8 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(300);
 const GRACE: Duration = Duration::from_secs(15);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(3);
+/// A page of every member may wait for its permit at once.
+const PACED_PAGE_SIZE: usize = 100;
 /// The largest watch event, in bytes.
 const EVENT_MAX: usize = 16 << 20;
 
@@ -153,7 +155,8 @@ async fn resume(source: &Source, revision: &mut String, sink: &mut (dyn FnMut(Ev
 /// Returns the revision of the list. A page waits for its permit undecoded, and outside the deadline of its request.
 async fn stream_list(source: &Source, sink: &mut (dyn FnMut(Event) + Send)) -> Result<String, Error> {
     let Source { rest, resource, namespace, labels, pace, .. } = source;
-    let (mut pages, mut revision) = (Pages::new(&resource.collection(namespace), labels, PAGE_SIZE), String::new());
+    let size = if pace.is_some() { PACED_PAGE_SIZE } else { PAGE_SIZE };
+    let (mut pages, mut revision) = (Pages::new(&resource.collection(namespace), labels, size), String::new());
     while let Some(request) = pages.request() {
         let response = match rest.exchange(&request).await {
             Ok(response) => response,

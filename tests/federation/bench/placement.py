@@ -23,6 +23,7 @@ DEADLINE_SECONDS = 900
 IDLE_SECONDS = 30
 SIMULATED_PORT = 6443
 JOINS_AT_ONCE = 4
+JOIN_ATTEMPTS = 5
 
 
 def run(*words: str, text: str | None = None) -> str:
@@ -196,7 +197,12 @@ def fill(clusters: int, objects: int) -> None:
             "users": [{"name": name, "user": {"token": name}}],
         }
         Path(f"{name}.kc").write_text(json.dumps(config))
-        run("quorate", "federation", "join", name, "--member-kubeconfig", f"{name}.kc", "--keep-credential")
+        words = ["quorate", "federation", "join", name, "--member-kubeconfig", f"{name}.kc", "--keep-credential"]
+        # A burst of joins can delay the first probe beyond its timeout.
+        for _ in range(JOIN_ATTEMPTS):
+            if (joined := subprocess.run(words, capture_output=True, text=True, check=False)).returncode == 0:
+                return
+        sys.exit(joined.stderr)
 
     with ThreadPoolExecutor(JOINS_AT_ONCE) as pool:
         list(pool.map(join, (f"simulated-{index}" for index in range(clusters))))
