@@ -8,9 +8,11 @@ use super::{MANAGER, label};
 use crate::client::{Client, Error, Resource};
 use crate::cluster::read_identity;
 
+pub(super) mod profiles;
+
 pub(super) const PROPERTIES: Resource = Resource::new("about.k8s.io/v1alpha1", "clusterproperties", "ClusterProperty");
-pub(super) const CLUSTER_ID: &str = "cluster.clusterset.k8s.io";
-pub(super) const CLUSTER_SET_ID: &str = "clusterset.k8s.io";
+const CLUSTER_ID: &str = "cluster.clusterset.k8s.io";
+const CLUSTER_SET_ID: &str = "clusterset.k8s.io";
 const DEFINITION: &str = include_str!("../../crds/clusterproperties.yaml");
 
 /// Retries until both are written. They do not change while the cluster is a member, so nothing watches them.
