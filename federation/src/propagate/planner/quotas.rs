@@ -141,10 +141,15 @@ fn admit_needs(hard: &Amounts, loads: &mut [Load]) -> BTreeSet<String> {
         can_wait: it.claim.as_ref().is_some_and(|claim| !load.mounted.contains(&**claim)),
     };
     let needs: Vec<_> = loads.iter().flat_map(|load| load.needs.iter().map(move |it| need(load, it))).collect();
-    let mut admitted = admit(hard.names().map(|name| spare(loads, name)).collect(), &needs).into_iter();
-    let mut refused = Vec::new();
+    let admitted = admit(hard.names().map(|name| spare(loads, name)).collect(), &needs);
+    // Unless all unused copies of a claim fit, one of them could take the quota of the cluster that will mount it.
+    let all = loads.iter().flat_map(|load| &load.needs).zip(needs.iter().zip(&admitted));
+    let crowded = all.filter(|(_, (need, count))| need.can_wait && **count == 0).filter_map(|(it, _)| it.claim.clone());
+    let crowded: BTreeSet<_> = crowded.collect();
+    let (mut admitted, mut refused) = (needs.iter().zip(admitted), Vec::new());
     for load in loads.iter_mut() {
-        for (need, count) in std::mem::take(&mut load.needs).into_iter().zip(&mut admitted) {
+        for (need, (Need { can_wait, .. }, count)) in std::mem::take(&mut load.needs).into_iter().zip(&mut admitted) {
+            let count = if *can_wait && need.claim.as_ref().is_some_and(|it| crowded.contains(it)) { 0 } else { count };
             add_times(&mut load.needed, &need.each, count);
             load.is_short |= need.is_missing && count > 0;
             refused.extend((need.is_missing && count < need.count).then_some(need.each));

@@ -311,3 +311,23 @@ async fn a_custom_resource_is_ready_by_its_conditions() {
         assert_eq!(lab.report("shop")["ready"], is_ready, "{kind}={status}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_quota_for_one_claim_goes_to_the_cluster_that_mounts_it() {
+    let mut lab = Lab::new();
+    let storage = json!({"requests": {"storage": "1Gi"}});
+    create(&lab.hub, "ResourceQuota", "all", json!({"hard": {"requests.storage": "1Gi"}}));
+    lab.place("shop", with(divided(1, 9), "quota", json!("Hub"))).await;
+    // A foreign claim keeps the copies from being created, as the members' admission would.
+    for server in [&lab.eu, &lab.us, &lab.hub] {
+        create(server, "PersistentVolumeClaim", "data", json!({ "resources": storage }));
+    }
+    lab.settle().await;
+    let parts = |lab: &Lab| field(lab, "resourcequotas", "all", "/spec/hard/requests.storage");
+    assert_eq!(parts(&lab), [json!("512Mi"), json!("512Mi")]);
+    let mut db = workload("db", 1);
+    db["template"]["spec"]["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+    create(&lab.hub, "Deployment", "db", db);
+    lab.settle().await;
+    assert_eq!(parts(&lab), [json!("0"), json!("1Gi")]);
+}
