@@ -291,7 +291,7 @@ async fn start(
             host.cgroups.use_systemd();
         }
         Footprint::of(&config, &network).save(&config.root_dir).await;
-        let handle = Network::launch(network, settings.dns_standby, &env, &scopes.network, client.clone()).await?;
+        let handle = Network::launch(network, settings.network(), &env, &scopes.network, client.clone()).await?;
         if let Err(error) = handle.loaded().await {
             tracing::debug!(%error, "the network has stopped while it was loading");
         }

@@ -5,6 +5,8 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::containerd::RuntimeHandler;
 use crate::images::VerificationPolicy;
+use crate::network;
+use crate::network::wireguard::{self, DEFAULT_KEY_LIFETIME};
 use crate::runtime::SimulatedRuntime;
 use crate::thresholds::EvictionOptions;
 
@@ -32,6 +34,10 @@ pub struct AgentConfig {
     pub certificate_expiry: Option<tokio::sync::watch::Receiver<jiff::Timestamp>>,
     /// The agent runs inside the cluster's only member, and yields its name to no other agent.
     pub owns_name: bool,
+    /// Pod traffic between all nodes of the cluster goes through WireGuard, or is dropped.
+    pub encrypt_pod_traffic: bool,
+    /// How long the node uses one WireGuard key.
+    pub wireguard_key_lifetime: Duration,
 }
 
 impl AgentConfig {
@@ -47,6 +53,14 @@ impl AgentConfig {
             on_runtime_started: None,
             certificate_expiry: None,
             owns_name: false,
+            encrypt_pod_traffic: false,
+            wireguard_key_lifetime: DEFAULT_KEY_LIFETIME,
         }
+    }
+
+    pub(crate) fn network(&self) -> network::Options {
+        let (encrypt_pod_traffic, key_lifetime) = (self.encrypt_pod_traffic, self.wireguard_key_lifetime);
+        let encryption = wireguard::Settings { encrypt_pod_traffic, key_lifetime };
+        network::Options { dns_standby: self.dns_standby, encryption }
     }
 }

@@ -166,6 +166,17 @@ pub async fn remove_host_address(
     }
 }
 
+/// The IPv4 addresses of an interface.
+pub(crate) async fn addresses_of(handle: &rtnetlink::Handle, index: u32) -> Result<Vec<Ipv4Addr>, NetlinkError> {
+    let request = handle.address().get().set_link_index_filter(index);
+    let found: Vec<_> = request.execute().try_collect().await.doing("list addresses")?;
+    let local = |attribute| match attribute {
+        AddressAttribute::Local(IpAddr::V4(address)) => Some(address),
+        _ => None,
+    };
+    Ok(found.into_iter().flat_map(|address| address.attributes).filter_map(local).collect())
+}
+
 /// Index and MTU of the interface that carries `address`.
 pub async fn interface_of(
     handle: &rtnetlink::Handle,

@@ -6,7 +6,7 @@
 //! Flow: watches of Services, EndpointSlices, Endpoints and Nodes ([`feed`]) → the owner task ([`dataplane`]) → the
 //! `catalog`, which DNS reads → plans of the touched services → one nftables transaction → [`dataplane::Progress`].
 //!
-//! NetworkPolicies have a task and a table of their own (`enforcer`).
+//! NetworkPolicies have a task and a table of their own (`enforcer`), and so has encryption (`wireguard`).
 //!
 //! Everything happens in the network namespace of the calling process (or thread, in tests): a node that lives in a
 //! namespace of its own is started inside it.
@@ -54,6 +54,7 @@ pub mod routes;
 mod tunnel_check;
 mod vxlan;
 mod watch;
+pub(crate) mod wireguard;
 
 pub use crate::compat::network::{catalog, netlink};
 
@@ -75,6 +76,14 @@ pub struct Config {
     pub cni: CniConfig,
     /// Of pod interfaces; that of the node's own interface when absent.
     pub mtu: Option<u32>,
+}
+
+/// The settings for which the released [`Config`] has no field.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Options {
+    /// A process is left that serves DNS after the scope has ended.
+    pub(crate) dns_standby: bool,
+    pub(crate) encryption: wireguard::Settings,
 }
 
 #[derive(Debug, Clone)]
@@ -163,10 +172,9 @@ pub struct Handle {
 impl Network {
     /// Make the node ready for pods, and start the tasks in `scope`. Returns when the CNI plugin is installed and
     /// answered and names are served; rules follow when the watches have delivered ([`Handle::loaded`]).
-    /// With `dns_standby`, a process is left that serves DNS after the scope has ended.
     pub(crate) async fn launch(
         config: Config,
-        dns_standby: bool,
+        Options { dns_standby, encryption }: Options,
         env: &Env,
         scope: &Scope,
         client: Client,
@@ -203,8 +211,13 @@ impl Network {
         let events = Recorder::start(&config.node, client.clone(), env, scope);
         let policy = Enforcer::start(&config, &running, client.clone(), events.clone(), env, scope);
         let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
-        let (dataplane, peers) = dataplane::spawn(parts, updates, Some(events), env, scope);
-        let check = tunnel_check::run(config.node.clone(), kube::Api::all(client), peers, env.clock.clone());
+        let (dataplane, tunnels) =
+            dataplane::spawn(parts, updates, Some(events), encryption.encrypt_pod_traffic, env, scope);
+        let (node, state_dir) = (config.node.clone(), config.state_dir.clone());
+        let device =
+            wireguard::Parts { node, address: main_address, state_dir, settings: encryption, netlink: netlink.clone() };
+        wireguard::start(device, tunnels.wireguard, client.clone(), env, scope);
+        let check = tunnel_check::run(config.node.clone(), kube::Api::all(client), tunnels.vxlan, env.clock.clone());
         scope.spawn_lasting_until_cancelled("tunnel-check", check);
         if let Some(dns) = config.dns.clone() {
             add_host_address(&netlink, lo, dns.address).await?;
@@ -243,7 +256,8 @@ impl Network {
             remove_host_address(&netlink, lo, dns.address).await?;
         }
         delete_link(&netlink, vxlan::DEVICE).await?;
-        let tables = [ruleset::TABLE, source_ranges::TABLE, vxlan::TABLE, policy::TABLE];
+        delete_link(&netlink, wireguard::DEVICE).await?;
+        let tables = [ruleset::TABLE, source_ranges::TABLE, vxlan::TABLE, wireguard::guard::TABLE, policy::TABLE];
         nft::run(&env.clock, &tables.map(nft::removal).concat()).await?;
         // Last, since firewall-cmd can take longer than a shutdown allows.
         host_firewall::remove(&config.state_dir, &env.clock).await;

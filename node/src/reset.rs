@@ -86,7 +86,7 @@ impl Reset {
                     runtime.as_deref().unwrap_or("its own containerd")
                 ),
                 format!("the cgroup {}", footprint.cgroup_root),
-                "the node's nftables tables, iptables rules, routes, VXLAN device, DNS address and DNS standby"
+                "the node's nftables tables, iptables rules, routes, tunnel devices, DNS address and DNS standby"
                     .to_owned(),
             ]);
         }

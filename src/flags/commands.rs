@@ -252,6 +252,12 @@ pub(crate) struct NodeFlags {
     pub eviction_hard: quorate_node::eviction::Thresholds,
     #[command(flatten)]
     pub pods: crate::flags::pod::PodFlags,
+    /// Encrypt pod traffic between nodes with WireGuard (UDP port 51871). It applies to the whole cluster while any node has it.
+    #[arg(long)]
+    pub encrypt_pod_traffic: bool,
+    /// How long the node uses one WireGuard key before it replaces it; at least 10s [default: 24h].
+    #[arg(long, value_name = "DURATION", value_parser = crate::flags::duration)]
+    pub wireguard_key_lifetime: Option<std::time::Duration>,
     /// The cgroup above the node's pods [default: quorate-NAME].
     #[arg(long, value_name = "NAME")]
     pub cgroup_root: Option<String>,

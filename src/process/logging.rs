@@ -13,7 +13,7 @@ use crate::flags::commands::LogFormat;
 pub(crate) type LevelHandle = reload::Handle<EnvFilter, Registry>;
 
 /// Libraries that tell at `info` what only their authors need; a filter that names them wins.
-const QUIET: [(&str, &str); 5] = [
+const QUIET: [(&str, &str); 6] = [
     ("openraft", "error"),
     // Calls an error whatever still comes while a store stops.
     ("openraft::raft::raft_inner", "off"),
@@ -22,6 +22,8 @@ const QUIET: [(&str, &str); 5] = [
     ("kube_client::client::builder", "off"),
     // Each query of each pod.
     ("hickory_server", "warn"),
+    // Each handshake that is repeated or expires, without naming the peer.
+    ("boringtun::noise", "off"),
 ];
 
 /// Targets that are one word. The others have `_` or `::` in them.

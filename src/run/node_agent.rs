@@ -20,6 +20,7 @@ pub(crate) const MAX_PODS: u32 = 110;
 /// A node that is gone is shown as NotReady well within this time after the start of the controllers.
 const NAME_LIMIT: Duration = Duration::from_secs(120);
 const NAME_POLL: Duration = Duration::from_secs(1);
+const MIN_KEY_LIFETIME: Duration = Duration::from_secs(10);
 
 /// What the node is, beside its flags.
 #[derive(Debug)]
@@ -96,6 +97,8 @@ pub(crate) fn check_unused(flags: &NodeFlags) -> anyhow::Result<()> {
         shutdown_grace_period,
         eviction_hard,
         pods,
+        encrypt_pod_traffic,
+        wireguard_key_lifetime,
         cgroup_root,
         labels,
     } = flags;
@@ -107,6 +110,8 @@ pub(crate) fn check_unused(flags: &NodeFlags) -> anyhow::Result<()> {
         ("--shutdown-grace-period", *shutdown_grace_period != SHUTDOWN_GRACE),
         ("--eviction-hard", *eviction_hard != Thresholds::default()),
         ("--cgroup-root", cgroup_root.is_some()),
+        ("--encrypt-pod-traffic", *encrypt_pod_traffic),
+        ("--wireguard-key-lifetime", wireguard_key_lifetime.is_some()),
         ("--labels", !labels.is_empty()),
     ];
     match flags::first_given(given).or_else(|| flags::first_given(pods.given())) {
@@ -127,6 +132,18 @@ fn check_runtime(flags: &NodeFlags, is_root: bool) -> anyhow::Result<()> {
         bail!(
             "--runtime-handlers configures only the node's own containerd; an external one has its handlers in its own \
              configuration, and the simulated runtime accepts any"
+        );
+    }
+    if flags.wireguard_key_lifetime.is_some_and(|lifetime| lifetime < MIN_KEY_LIFETIME) {
+        bail!("--wireguard-key-lifetime: a new key needs time to reach all peers; give at least {MIN_KEY_LIFETIME:?}");
+    }
+    let for_network = [
+        ("--encrypt-pod-traffic", flags.encrypt_pod_traffic),
+        ("--wireguard-key-lifetime", flags.wireguard_key_lifetime.is_some()),
+    ];
+    if let Some(flag) = flags::first_given(for_network).filter(|_| kind == RuntimeKind::Simulated) {
+        bail!(
+            "{flag}: simulated pods have no network; start quorate as root with --runtime containerd, or leave {flag} out"
         );
     }
     let for_containers = [
@@ -203,6 +220,8 @@ pub(crate) fn with_settings(node: Config, flags: &NodeFlags) -> anyhow::Result<A
     config.eviction = flags.pods.eviction()?;
     config.image_verification = flags.pods.image_verification()?;
     config.dns_standby = true;
+    config.encrypt_pod_traffic = flags.encrypt_pod_traffic;
+    config.wireguard_key_lifetime = flags.wireguard_key_lifetime.unwrap_or(config.wireguard_key_lifetime);
     config.drain_delay = flags.pods.drain_delay();
     config.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
     Ok(config)
@@ -314,6 +333,13 @@ mod tests {
     }
 
     #[test]
+    fn encryption_needs_real_pods_and_time_to_distribute_a_key() {
+        let refusal = |more: &[&str]| check_runtime(&parsed(more).unwrap(), true).unwrap_err().to_string();
+        assert!(refusal(&["--runtime=simulated", "--encrypt-pod-traffic"]).contains("simulated pods have no network"));
+        assert!(refusal(&["--wireguard-key-lifetime=9s"]).ends_with("give at least 10s"));
+    }
+
+    #[test]
     fn without_a_node_nothing_can_be_told_to_it() {
         let told = |more: &[&str]| check_unused(&parsed(more).unwrap()).map_err(|error| error.to_string());
         told(&["--runtime", "none"]).unwrap();
@@ -326,6 +352,8 @@ mod tests {
             "--eviction-hard=",
             "--cgroup-root=x",
             "--labels=a=b",
+            "--encrypt-pod-traffic",
+            "--wireguard-key-lifetime=1h",
         ] {
             let refused = told(&[flag]).unwrap_err();
             assert!(flag.starts_with(refused.split(':').next().unwrap()), "{flag}: {refused}");

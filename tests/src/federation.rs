@@ -137,23 +137,25 @@ impl Federation {
     /// Starts one-node clusters side by side and waits until their nodes are Ready. Each node has its cluster's name.
     pub fn clusters(&mut self, names: &[&str], runtime: Runtime, flags: &[&str]) -> Result<()> {
         let indexes = names.iter().map(|name| self.add_machine(name)).collect::<Result<Vec<_>>>()?;
-        for (name, index) in names.iter().zip(&indexes) {
+        for index in &indexes {
             let mut arguments = self.up_arguments(*index)?;
-            arguments.extend(words(&format!(
-                "--runtime {} --node-address {} --shutdown-grace-period 0 --eviction-hard {}",
-                runtime.flag(),
-                self.machines[*index].address,
-                lab::EVICTION_HARD
-            )));
-            if runtime == Runtime::Containerd {
-                let archives = self.tools.images.as_ref().map_err(|reason| anyhow!("no real containers: {reason}"))?;
-                let archives = archives.iter().map(|path| path_text(path)).collect::<Result<Vec<_>>>()?.join(",");
-                arguments.extend(["--cgroup-root".to_owned(), self.lab.cgroup_root(name)]);
-                arguments.extend(["--image-archives".to_owned(), archives]);
-            }
+            arguments.extend(self.node_arguments(*index, runtime)?);
             self.launch(*index, Role::Cluster(runtime), arguments, flags)?;
         }
         indexes.into_iter().try_for_each(|index| self.await_ready(index))
+    }
+
+    /// Adds a node with real containers to a cluster, and waits until it is Ready. `NAME.kc` leads to that cluster.
+    pub fn node(&mut self, name: &str, cluster: &str, flags: &[&str]) -> Result<()> {
+        let (index, kubeconfig) = (self.add_machine(name)?, self.kubeconfig(cluster));
+        symlink(&kubeconfig, self.kubeconfig(name))?;
+        let token = self.quorate(&["token", "create", "--kubeconfig", path_text(&kubeconfig)?])?;
+        let server = self.machine(cluster)?.address;
+        let mut arguments = words(&format!("node --name {name} --join {server}:{API_PORT} --token {token}"));
+        arguments.extend(["--data-dir", path_text(&self.lab.dir.join(name))?].map(str::to_owned));
+        arguments.extend(self.node_arguments(index, Runtime::Containerd)?);
+        self.launch(index, Role::Cluster(Runtime::Containerd), arguments, flags)?;
+        self.await_ready(index)
     }
 
     /// Joins clusters by their kubeconfigs and waits until the hub reports them Ready.
@@ -237,6 +239,22 @@ impl Federation {
         Ok(arguments)
     }
 
+    fn node_arguments(&self, index: usize, runtime: Runtime) -> Result<Vec<String>> {
+        let Machine { name, address, .. } = &self.machines[index];
+        let mut arguments = words(&format!(
+            "--runtime {} --node-address {address} --shutdown-grace-period 0 --eviction-hard {}",
+            runtime.flag(),
+            lab::EVICTION_HARD
+        ));
+        if runtime == Runtime::Containerd {
+            let archives = self.tools.images.as_ref().map_err(|reason| anyhow!("no real containers: {reason}"))?;
+            let archives = archives.iter().map(|path| path_text(path)).collect::<Result<Vec<_>>>()?.join(",");
+            arguments.extend(["--cgroup-root".to_owned(), self.lab.cgroup_root(name)]);
+            arguments.extend(["--image-archives".to_owned(), archives]);
+        }
+        Ok(arguments)
+    }
+
     fn launch(&mut self, index: usize, role: Role, mut arguments: Vec<String>, flags: &[&str]) -> Result<()> {
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         (self.machines[index].role, self.machines[index].arguments) = (role, arguments);
@@ -264,7 +282,8 @@ impl Federation {
             // Without the file, kubectl would try its default server.
             ensure!(kubectl.kubeconfig.is_file(), "no kubeconfig");
             kubectl.run(&["get", "--raw", "/readyz", "--request-timeout=5s"])?;
-            let has_node = *role == Role::Hub || kubectl.items(&["nodes"])?.iter().any(is_ready);
+            let has_node = *role == Role::Hub
+                || kubectl.items(&["nodes"])?.iter().any(|node| node["metadata"]["name"] == **name && is_ready(node));
             Ok(has_node.then_some(Ok(())))
         });
         ready.and_then(|ready| ready).with_context(|| process.log_tail())

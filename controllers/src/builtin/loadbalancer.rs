@@ -26,9 +26,9 @@ const CONDITION: &str = "quorate.io/NodeAddresses";
 const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Addresses of one Service. Every node programs each of them for each port.
 const MAX_ADDRESSES: usize = 100;
-/// Ports of the machines themselves: SSH, the store, the API server, the node's server and VXLAN.
-const RESERVED: [(&str, i32); 6] =
-    [("TCP", 22), ("TCP", 2379), ("TCP", 2380), ("TCP", 6443), ("TCP", 10250), ("UDP", 8472)];
+/// Ports of the machines themselves: SSH, the store, the API server, the node's server, VXLAN and WireGuard.
+const RESERVED: [(&str, i32); 7] =
+    [("TCP", 22), ("TCP", 2379), ("TCP", 2380), ("TCP", 6443), ("TCP", 10250), ("UDP", 8472), ("UDP", 51871)];
 const NODE_PORTS: std::ops::RangeInclusive<i32> = 30_000..=32_767;
 
 pub(crate) fn controller() -> Pure {

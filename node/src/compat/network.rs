@@ -85,7 +85,14 @@ fn released_change(change: current::Change) -> Change {
 }
 
 fn update_of(event: Event) -> Update {
-    let entry = |node| NodeEntry { node, zone: None, forces_vxlan: false, is_leaving: false };
+    let entry = |node| NodeEntry {
+        node,
+        zone: None,
+        forces_vxlan: false,
+        is_leaving: false,
+        keys: Vec::new(),
+        demands_encryption: false,
+    };
     match event {
         Event::Catalog(change) => Update::Catalog(current_change(change)),
         Event::Nodes(all) => Update::Nodes(NodeChange::All(all.into_iter().map(entry).collect())),
@@ -95,25 +102,28 @@ fn update_of(event: Event) -> Update {
     }
 }
 
-fn event_of(update: Update) -> Event {
-    match update {
+fn event_of(update: Update) -> Option<Event> {
+    Some(match update {
         Update::Catalog(change) => Event::Catalog(released_change(change)),
         Update::Nodes(NodeChange::All(all)) => Event::Nodes(all.into_iter().map(|entry| entry.node).collect()),
         Update::Nodes(NodeChange::One(entry)) => Event::Node(entry.node),
         Update::Nodes(NodeChange::Gone(name)) => Event::NodeGone(name),
         Update::Listed(source) => Event::Listed(source),
-    }
+        Update::Tunnels(_) => return None,
+    })
 }
 
 fn converted<A: Send + 'static, B: Send + 'static>(
     mut from: mpsc::Receiver<A>,
-    convert: fn(A) -> B,
+    convert: fn(A) -> Option<B>,
     scope: &Scope,
 ) -> mpsc::Receiver<B> {
     let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
     scope.spawn_until_cancelled("feed", async move {
         while let Some(item) = from.recv().await {
-            if sender.send(convert(item)).await.is_err() {
+            if let Some(item) = convert(item)
+                && sender.send(item).await.is_err()
+            {
                 return;
             }
         }
@@ -136,7 +146,7 @@ pub fn nodes(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event>
 /// Starts the owner task.
 #[deprecated(note = "`run_agent` starts the network")]
 pub fn start_dataplane(parts: Parts, feed: mpsc::Receiver<Event>, env: &Env, scope: &Scope) -> Dataplane {
-    dataplane::spawn(parts, converted(feed, update_of, scope), None, env, scope).0
+    dataplane::spawn(parts, converted(feed, |event| Some(update_of(event)), scope), None, false, env, scope).0
 }
 
 /// Desired state of `service`, given its endpoints.
@@ -158,6 +168,6 @@ impl Network {
     /// ([`Handle::loaded`]).
     #[deprecated(note = "`run_agent` starts the network")]
     pub async fn start(config: Config, env: &Env, scope: &Scope, client: Client) -> Result<Handle, StartError> {
-        Self::launch(config, false, env, scope, client).await
+        Self::launch(config, crate::network::Options::default(), env, scope, client).await
     }
 }

@@ -22,6 +22,9 @@ use super::nodes::Nodes;
 use super::paths::{Paths, Wanted};
 use super::routes::{self, NodeAddress};
 use super::tunnel_check::Peers;
+use super::wireguard::guard::Guard;
+use super::wireguard::record::Record;
+use super::wireguard::{self, plan};
 use crate::catalog::{Change, ServiceKey, SharedCatalog};
 #[expect(deprecated, reason = "released path")]
 pub use crate::compat::network::start_dataplane as start;
@@ -110,16 +113,25 @@ pub struct Parts {
     pub published: Vec<(String, Ipv4Addr, Vec<HostPort>)>,
 }
 
-/// Starts the owner task. `events` receives what is wrong with Services. Also returns the nodes that are reached through
-/// VXLAN.
+/// What the owner task has decided about tunnels.
+pub(crate) struct Tunnels {
+    /// The nodes that are reached through VXLAN.
+    pub(super) vxlan: watch::Receiver<Peers>,
+    /// Each is sent once its guard is in force.
+    pub(super) wireguard: wireguard::Plans,
+}
+
+/// Starts the owner task. `events` receives what is wrong with Services.
 pub(crate) fn spawn(
     parts: Parts,
     feed: mpsc::Receiver<Update>,
     events: Option<Recorder>,
+    demands_encryption: bool,
     env: &Env,
     scope: &Scope,
-) -> (Dataplane, watch::Receiver<Peers>) {
-    let (tunnelled, peers) = watch::channel(Peers::new());
+) -> (Dataplane, Tunnels) {
+    let (tunnelled, vxlan) = watch::channel(Peers::new());
+    let (encrypted, wireguard) = watch::channel(None);
     let (commands, inbox) = mpsc::channel(COMMAND_CAPACITY);
     let (publish, progress) = watch::channel(Progress::default());
     let mut model = Model::default();
@@ -134,6 +146,11 @@ pub(crate) fn spawn(
         paths: Paths::new(&parts, env),
         liveness: Liveness::start(env.clock.clone(), scope),
         tunnelled,
+        demands_encryption,
+        record: None,
+        guard: Guard::default(),
+        guard_dirty: true,
+        encrypted,
         check_at: env.clock.now() + CHECK_EVERY,
         nodes: Nodes::default(),
         loaded: false,
@@ -154,7 +171,7 @@ pub(crate) fn spawn(
     }
     let token = scope.clone();
     scope.spawn_lasting("dataplane", async move { owner.run(feed, inbox, &token).await });
-    (Dataplane { commands, progress }, peers)
+    (Dataplane { commands, progress }, Tunnels { vxlan, wireguard })
 }
 
 struct Owner {
@@ -166,6 +183,11 @@ struct Owner {
     paths: Paths,
     liveness: Liveness,
     tunnelled: watch::Sender<Peers>,
+    demands_encryption: bool,
+    record: Option<Record>,
+    guard: Guard,
+    guard_dirty: bool,
+    encrypted: watch::Sender<Option<plan::Plan>>,
     check_at: Instant,
     nodes: Nodes,
     /// The kernel has what the shadow has, but for the changes since.
@@ -233,13 +255,17 @@ impl Owner {
                     self.dirty.extend(self.parts.catalog.read().hinted_services().cloned());
                 }
             }
+            Update::Tunnels(record) => {
+                self.guard_dirty |= self.record != record;
+                self.record = record;
+            }
             Update::Listed(source) => {
                 if self.missing.remove(&source) && self.missing.is_empty() {
                     self.flush_within(Duration::ZERO);
                 }
             }
         }
-        if self.nodes_dirty || !self.dirty.is_empty() {
+        if self.nodes_dirty || self.guard_dirty || !self.dirty.is_empty() {
             self.flush_within(COALESCE);
         }
     }
@@ -350,6 +376,8 @@ impl Owner {
     }
 
     async fn write(&mut self, delta: &Delta) -> Result<(), nft::NftError> {
+        // First, so that no rule leads to an endpoint whose range is not protected.
+        self.write_guard().await?;
         let ranges_changed = self.source_ranges.take_changed();
         if !self.loaded {
             return self.load().await;
@@ -360,6 +388,24 @@ impl Owner {
         let ranges = if ranges_changed { self.source_ranges.transaction() } else { String::new() };
         nft::run(&self.clock, &(ruleset::update(delta, &self.chains) + &ranges)).await?;
         self.chains.extend(delta.chains());
+        Ok(())
+    }
+
+    async fn write_guard(&mut self) -> Result<(), nft::NftError> {
+        if !self.guard_dirty {
+            return Ok(());
+        }
+        let plan = plan::Plan::of(&plan::Observed {
+            node: &self.parts.viewpoint.node,
+            demands_encryption: self.demands_encryption,
+            nodes: &self.nodes,
+            record: self.record.as_ref(),
+            local_pods: self.parts.viewpoint.local_pods,
+            services: self.parts.constants.services,
+        });
+        self.guard.write(&plan, &self.clock).await?;
+        self.guard_dirty = false;
+        self.encrypted.send_replace(Some(plan));
         Ok(())
     }
 
@@ -380,6 +426,10 @@ impl Owner {
     /// Restores what another program has removed from the kernel.
     async fn check(&mut self) {
         if self.loaded {
+            if self.guard.is_outdated(&self.clock).await {
+                self.guard_dirty = true;
+                self.flush_within(Duration::ZERO);
+            }
             let ranges_lost = !self.source_ranges.is_empty() && presence::is_lost(source_ranges::TABLE, "check").await;
             if ranges_lost || presence::is_lost(ruleset::TABLE, "services").await {
                 tracing::warn!("another program removed the Service rules from nftables; restoring them");
@@ -419,7 +469,7 @@ impl Owner {
         }
         let ranges: BTreeSet<Ipv4Net> = self.nodes.values().filter_map(|node| node.pods).collect();
         self.model.set_pod_ranges(self.parts.viewpoint.local_pods, &ranges);
-        self.routes_dirty = true;
+        (self.routes_dirty, self.guard_dirty) = (true, true);
     }
 
     /// Routes to other nodes' pods. Only with the rules in force: a packet that took a route before its range counted as
@@ -429,8 +479,9 @@ impl Owner {
         let tunnelled = |node: &&NodeAddress| self.nodes.forces_vxlan(own) || self.nodes.forces_vxlan(&node.name);
         let members = self.members_without_node();
         let forced_members = members.iter().copied().filter(|_| self.nodes.forces_vxlan(own));
+        let is_encrypted = self.encrypted.borrow().as_ref().is_some_and(|plan| plan.encrypts_nodes);
         self.paths.set(Wanted {
-            routes: routes::plan(self.nodes.values(), own),
+            routes: routes::plan(self.nodes.values().filter(|_| !is_encrypted), own),
             forced: self
                 .nodes
                 .values()

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::nodes::{NodeChange, NodeEntry};
 use super::watch::{self, Object};
+use super::wireguard::record::Record;
 use crate::catalog::{Change, ServiceEntry, ServiceKey, SliceEntry, SliceSource, slice_from_endpoints};
 #[expect(deprecated, reason = "released path")]
 pub use crate::compat::network::{Event, nodes, start_feed as start};
@@ -25,6 +26,8 @@ pub const FEED_CAPACITY: usize = 1024;
 pub(crate) enum Update {
     Catalog(Change),
     Nodes(NodeChange),
+    /// The tunnels to other clusters, if there are any.
+    Tunnels(Option<Record>),
     /// A watch has delivered its first complete list, before this event.
     Listed(Source),
 }
@@ -62,6 +65,18 @@ pub(crate) fn updates(sources: &[Source], client: &Client, env: &Env, scope: &Sc
     receiver
 }
 
+/// For a member without a node: the Nodes, and the EndpointSlices among which [`Update::Tunnels`] is.
+pub(super) fn member_updates(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Update> {
+    let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices";
+    for (name, source, path) in
+        [("watch-nodes", Source::Nodes, Source::Nodes.path()), ("watch-tunnels", Source::Slices, slices)]
+    {
+        scope.spawn_lasting_until_cancelled(name, forward(source, watch::events(client, path, env), sender.clone()));
+    }
+    receiver
+}
+
 async fn forward(source: Source, mut events: watch::Events, sender: mpsc::Sender<Update>) {
     let mut list = Batch::default();
     while let Some(event) = events.next().await {
@@ -84,7 +99,10 @@ fn translate(source: Source, event: watcher::Event<Object>, list: &mut Batch) ->
             list.add(source, &object);
             Vec::new()
         }
-        watcher::Event::InitDone => vec![std::mem::take(list).into_list(source), Update::Listed(source)],
+        watcher::Event::InitDone => {
+            let tunnels = (source == Source::Slices).then(|| Update::Tunnels(list.tunnels.take()));
+            tunnels.into_iter().chain([std::mem::take(list).into_list(source), Update::Listed(source)]).collect()
+        }
         watcher::Event::Apply(object) => {
             let mut batch = Batch::default();
             if !batch.add(source, &object) {
@@ -102,6 +120,7 @@ struct Batch {
     services: Vec<ServiceEntry>,
     slices: Vec<SliceEntry>,
     nodes: Vec<NodeEntry>,
+    tunnels: Option<Record>,
 }
 
 impl Batch {
@@ -113,6 +132,11 @@ impl Batch {
     fn project(&mut self, source: Source, value: &Value) -> Result<(), serde_json::Error> {
         match source {
             Source::Services => self.services.extend(ServiceEntry::of(&PlainService::deserialize(value)?.0)),
+            Source::Slices if Record::is_in(value) => {
+                // One that does not decode still protects the tunnel addresses.
+                self.tunnels = Some(Record::default());
+                self.tunnels = Some(Record::of(value)?);
+            }
             Source::Slices => self.slices.extend(SliceEntry::of(&EndpointSlice::deserialize(value)?)),
             Source::Endpoints => {
                 self.slices.extend(slice_from_endpoints(&Endpoints::deserialize(value)?).map(SliceEntry::from));
@@ -135,6 +159,7 @@ impl Batch {
     fn into_single(mut self, source: Source) -> Option<Update> {
         Some(match source {
             Source::Services => Update::Catalog(Change::Service(self.services.pop()?)),
+            Source::Slices if self.tunnels.is_some() => Update::Tunnels(self.tunnels),
             Source::Slices => Update::Catalog(Change::Slice(SliceSource::EndpointSlice, self.slices.pop()?)),
             Source::Endpoints => Update::Catalog(Change::Slice(SliceSource::Endpoints, self.slices.pop()?)),
             Source::Nodes => Update::Nodes(NodeChange::One(self.nodes.pop()?)),
@@ -146,6 +171,7 @@ fn gone(source: Source, object: &Object) -> Update {
     let key = ServiceKey::new(object.namespace(), object.name());
     match source {
         Source::Services => Update::Catalog(Change::ServiceGone(key)),
+        Source::Slices if Record::is_in(&object.value) => Update::Tunnels(None),
         Source::Slices => Update::Catalog(Change::SliceGone(SliceSource::EndpointSlice, key)),
         Source::Endpoints => Update::Catalog(Change::SliceGone(SliceSource::Endpoints, key)),
         Source::Nodes => Update::Nodes(NodeChange::Gone(key.name)),

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Node;
 
 use super::routes::{NodeAddress, node_from};
+use super::wireguard::key::{self, PublicKey};
+use super::wireguard::{ENCRYPT_ANNOTATION, KEYS_ANNOTATION};
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// With the value `always`, pod traffic to and from the node is encapsulated even on a shared link.
@@ -17,6 +19,9 @@ pub(crate) struct NodeEntry {
     pub(crate) zone: Option<String>,
     pub(crate) forces_vxlan: bool,
     pub(crate) is_leaving: bool,
+    /// Its WireGuard keys.
+    pub(crate) keys: Vec<PublicKey>,
+    pub(crate) demands_encryption: bool,
 }
 
 impl NodeEntry {
@@ -26,7 +31,15 @@ impl NodeEntry {
         let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         let is_leaving =
             node.metadata.deletion_timestamp.is_some() || taints.any(|taint| taint.key == SCALE_DOWN_TAINT);
-        Some(Self { node: node_from(node)?, zone: label(ZONE_LABEL).cloned(), forces_vxlan, is_leaving })
+        let annotation = |key: &str| node.metadata.annotations.as_ref()?.get(key);
+        Some(Self {
+            node: node_from(node)?,
+            zone: label(ZONE_LABEL).cloned(),
+            forces_vxlan,
+            is_leaving,
+            keys: annotation(KEYS_ANNOTATION).map(|keys| key::parse_list(keys)).unwrap_or_default(),
+            demands_encryption: annotation(ENCRYPT_ANNOTATION).is_some_and(|value| value == "true"),
+        })
     }
 }
 
@@ -38,7 +51,7 @@ pub(crate) enum NodeChange {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Nodes(BTreeMap<String, NodeEntry>);
+pub(crate) struct Nodes(BTreeMap<String, NodeEntry>);
 
 impl Nodes {
     /// Returns whether the change matters: heartbeats change Node objects all the time.
@@ -59,6 +72,10 @@ impl Nodes {
 
     pub(super) fn values(&self) -> impl Iterator<Item = &NodeAddress> {
         self.0.values().map(|entry| &entry.node)
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = &NodeEntry> {
+        self.0.values()
     }
 
     pub(super) fn zone(&self, name: &str) -> Option<&str> {

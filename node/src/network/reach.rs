@@ -13,11 +13,12 @@ use kube::Client;
 use quorate_env::{Clock, Env, Scope};
 use tokio::sync::mpsc;
 
-use super::feed::{self, FEED_CAPACITY, Source, Update};
+use super::feed::{self, FEED_CAPACITY, Update};
 use super::nodes::Nodes;
 use super::paths::PathError;
 use super::routes::{self, Links, NodeAddress, Owner};
 use super::vxlan;
+use super::wireguard::record::Record;
 use crate::netlink::{self, NetlinkError};
 use crate::proxy::nft;
 
@@ -39,7 +40,7 @@ pub struct Config {
 /// Keeps the routes until `scope` is cancelled, and takes them away then.
 pub fn start(config: Config, client: &Client, env: &Env, scope: &Scope) -> Result<(), NetlinkError> {
     let (connection, handle, _) = rtnetlink::new_connection().map_err(NetlinkError::Open)?;
-    let (nodes, env, ending) = (feed::updates(&[Source::Nodes], client, env, scope), env.clone(), scope.token());
+    let (nodes, env, ending) = (feed::member_updates(client, env, scope), env.clone(), scope.token());
     let mut table = Table { handle, address: config.address, clock: env.clock.clone(), failure: None };
     let work = async move {
         ending.run_until_cancelled(follow(config, nodes, &mut table, &env)).await;
@@ -56,12 +57,14 @@ pub fn start(config: Config, client: &Client, env: &Env, scope: &Scope) -> Resul
 }
 
 async fn follow(config: Config, mut feed: mpsc::Receiver<Update>, table: &mut Table, env: &Env) {
-    let (mut nodes, mut updates) = (Nodes::default(), Vec::new());
+    let (mut nodes, mut remote, mut updates) = (Nodes::default(), Vec::new(), Vec::new());
     let (mut set, mut links, mut check_at) = (Plan::default(), Links::default(), env.clock.now());
     while !matches!(env.clock.timeout(CHECK_EVERY, feed.recv_many(&mut updates, FEED_CAPACITY)).await, Ok(0)) {
         for update in updates.drain(..) {
-            if let Update::Nodes(change) = update {
-                nodes.update(change);
+            match update {
+                Update::Nodes(change) => drop(nodes.update(change)),
+                Update::Tunnels(record) => remote = record.iter().flat_map(Record::ranges).collect(),
+                Update::Catalog(_) | Update::Listed(_) => {}
             }
         }
         let is_due = env.clock.now() >= check_at;
@@ -69,7 +72,8 @@ async fn follow(config: Config, mut feed: mpsc::Receiver<Update>, table: &mut Ta
             links = Links::of(&all);
         }
         let is_direct = |node: &str, address| !nodes.forces_vxlan(node) && links.reach(address);
-        let wanted = plan(&config, nodes.values(), is_direct);
+        let mut wanted = plan(&config, nodes.values(), is_direct);
+        wanted.add_beside(config.service_cidr.trunc(), &remote);
         if wanted != set || is_due {
             table.set(&wanted).await;
             (set, check_at) = (wanted, env.clock.now() + CHECK_EVERY);
@@ -83,6 +87,17 @@ async fn follow(config: Config, mut feed: mpsc::Receiver<Update>, table: &mut Ta
 struct Plan {
     direct: Routes,
     tunnelled: Routes,
+}
+
+impl Plan {
+    /// Routes the ranges of federated clusters as `services`. The leader probes endpoints there, and only nodes have tunnels.
+    fn add_beside(&mut self, services: Ipv4Net, remote: &[Ipv4Net]) {
+        for routes in [&mut self.direct, &mut self.tunnelled] {
+            if let Some(node) = routes.get(&services).copied() {
+                routes.extend(remote.iter().map(|range| (*range, node)));
+            }
+        }
+    }
 }
 
 /// Pure. A node tells its address itself, so it gets no traffic but that to the cluster's ranges.

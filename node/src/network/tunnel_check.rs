@@ -16,8 +16,8 @@ use super::liveness::answers;
 use super::vxlan::PORT;
 
 const CONDITION: &str = "VXLANBlocked";
-const PERIOD: Duration = Duration::from_secs(2);
-const WRITE_LIMIT: Duration = Duration::from_secs(5);
+pub(super) const PERIOD: Duration = Duration::from_secs(2);
+pub(super) const WRITE_LIMIT: Duration = Duration::from_secs(5);
 /// A peer that has just started needs a moment for its end of the tunnel.
 const FAILURES_TO_REPORT: u32 = 4;
 /// Each round probes so many peers in turn, and at most so many that have failed.
@@ -26,34 +26,51 @@ const PEERS_PER_ROUND: usize = 8;
 /// The inner address of each peer, by its outer one.
 pub(crate) type Peers = BTreeMap<Ipv4Addr, Ipv4Addr>;
 
-/// Never returns. A node that has had no peer gets no condition.
-pub(super) async fn run(node: String, api: Api<Node>, peers: watch::Receiver<Peers>, clock: Clock) {
-    let (mut failures, mut reported, mut turn) = (BTreeMap::<Ipv4Addr, u32>::new(), None::<BTreeSet<_>>, 0_usize);
-    loop {
-        let (next, peers) = (clock.now() + PERIOD, peers.borrow().clone());
-        failures.retain(|peer, _| peers.contains_key(peer));
-        let in_turn = peers.keys().cycle().skip(turn.checked_rem(peers.len()).unwrap_or(0)).take(PEERS_PER_ROUND);
-        let chosen: BTreeSet<Ipv4Addr> = in_turn.chain(failures.keys().take(PEERS_PER_ROUND)).copied().collect();
-        turn = turn.wrapping_add(PEERS_PER_ROUND);
-        let probes: Vec<_> = chosen.iter().map(|peer| is_blocked(*peer, peers[peer], clock.clone())).collect();
-        for (peer, is_blocked) in chosen.into_iter().zip(join_all(probes).await) {
-            if is_blocked {
-                *failures.entry(peer).or_default() += 1;
+/// Probes a bounded number of peers in each round.
+#[derive(Debug, Default)]
+pub(super) struct Probes {
+    failures: BTreeMap<Ipv4Addr, u32>,
+    turn: usize,
+}
+
+impl Probes {
+    /// Returns some of the peers that have failed several probes in a row.
+    pub(super) async fn round<F: Future<Output = bool>>(
+        &mut self,
+        peers: &BTreeSet<Ipv4Addr>,
+        fails: impl Fn(Ipv4Addr) -> F,
+    ) -> BTreeSet<Ipv4Addr> {
+        self.failures.retain(|peer, _| peers.contains(peer));
+        let in_turn = peers.iter().cycle().skip(self.turn.checked_rem(peers.len()).unwrap_or(0)).take(PEERS_PER_ROUND);
+        let chosen: BTreeSet<Ipv4Addr> = in_turn.chain(self.failures.keys().take(PEERS_PER_ROUND)).copied().collect();
+        self.turn = self.turn.wrapping_add(PEERS_PER_ROUND);
+        let probes: Vec<_> = chosen.iter().map(|peer| fails(*peer)).collect();
+        for (peer, has_failed) in chosen.into_iter().zip(join_all(probes).await) {
+            if has_failed {
+                *self.failures.entry(peer).or_default() += 1;
             } else {
-                failures.remove(&peer);
+                self.failures.remove(&peer);
             }
         }
-        let blocked = failures.iter().filter(|(_, count)| **count >= FAILURES_TO_REPORT).map(|(peer, _)| *peer);
-        let blocked: BTreeSet<Ipv4Addr> = blocked.take(PEERS_PER_ROUND).collect();
-        if reported.as_ref().map_or(!peers.is_empty(), |last| *last != blocked) {
-            let patch = Patch::Strategic(json!({"status": {"conditions": [condition(&blocked, &clock)]}}));
-            let written = clock.timeout(WRITE_LIMIT, api.patch_status(&node, &PatchParams::default(), &patch)).await;
-            if matches!(written, Ok(Ok(_))) {
-                if !blocked.is_empty() {
-                    tracing::warn!(nodes = ?blocked, "VXLAN is blocked; allow UDP port {PORT} between all nodes");
-                }
-                reported = Some(blocked);
+        let failing = self.failures.iter().filter(|(_, count)| **count >= FAILURES_TO_REPORT).map(|(peer, _)| *peer);
+        failing.take(PEERS_PER_ROUND).collect()
+    }
+}
+
+/// Never returns. A node that has had no peer gets no condition.
+pub(super) async fn run(node: String, api: Api<Node>, peers: watch::Receiver<Peers>, clock: Clock) {
+    let (mut probes, mut reported) = (Probes::default(), None::<BTreeSet<_>>);
+    loop {
+        let (next, peers) = (clock.now() + PERIOD, peers.borrow().clone());
+        let outer = peers.keys().copied().collect();
+        let blocked = probes.round(&outer, |peer| is_blocked(peer, peers[&peer], clock.clone())).await;
+        if reported.as_ref().map_or(!peers.is_empty(), |last| *last != blocked)
+            && write(&api, &node, vxlan_condition(&blocked, &clock), &clock).await
+        {
+            if !blocked.is_empty() {
+                tracing::warn!(nodes = ?blocked, "VXLAN is blocked; allow UDP port {PORT} between all nodes");
             }
+            reported = Some(blocked);
         }
         clock.sleep_until(next).await;
     }
@@ -63,20 +80,29 @@ async fn is_blocked(outer: Ipv4Addr, inner: Ipv4Addr, clock: Clock) -> bool {
     !answers(inner, &clock).await && answers(outer, &clock).await
 }
 
-fn condition(blocked: &BTreeSet<Ipv4Addr>, clock: &Clock) -> Value {
-    let (status, reason, message) = if blocked.is_empty() {
-        ("False", "PeersAnswer", "no node that answers directly fails to answer through VXLAN".to_owned())
-    } else {
-        let nodes = blocked.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let message = format!(
-            "the nodes at {nodes} answer directly but not through VXLAN, so their pods cannot be reached; \
-             allow UDP port {PORT} in both directions"
-        );
-        ("True", "UDPBlocked", message)
-    };
+fn vxlan_condition(blocked: &BTreeSet<Ipv4Addr>, clock: &Clock) -> Value {
+    if blocked.is_empty() {
+        let message = "no node that answers directly fails to answer through VXLAN";
+        return condition(CONDITION, false, "PeersAnswer", message, clock);
+    }
+    let nodes = blocked.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let message = format!(
+        "the nodes at {nodes} answer directly but not through VXLAN, so their pods cannot be reached; \
+         allow UDP port {PORT} in both directions"
+    );
+    condition(CONDITION, true, "UDPBlocked", &message, clock)
+}
+
+pub(super) fn condition(kind: &str, status: bool, reason: &str, message: &str, clock: &Clock) -> Value {
     let now = quorate_api::time::Time::from_timestamp(clock.wall());
     json!({
-        "type": CONDITION, "status": status, "reason": reason, "message": message,
+        "type": kind, "status": if status { "True" } else { "False" }, "reason": reason, "message": message,
         "lastHeartbeatTime": now, "lastTransitionTime": now,
     })
+}
+
+/// Patches one condition of a Node, and returns whether that succeeded.
+pub(super) async fn write(api: &Api<Node>, node: &str, condition: Value, clock: &Clock) -> bool {
+    let patch = Patch::Strategic(json!({"status": {"conditions": [condition]}}));
+    matches!(clock.timeout(WRITE_LIMIT, api.patch_status(node, &PatchParams::default(), &patch)).await, Ok(Ok(_)))
 }

@@ -75,8 +75,8 @@ pub(super) struct End {
 
 /// The device's index, if it exists and has this inner address.
 pub(super) async fn find(handle: &Handle, inner: Ipv4Addr) -> Result<Option<u32>, NetlinkError> {
-    let holder = netlink::interface_of(handle, inner).await?.map(|(index, _)| index);
-    Ok(netlink::index_of(handle, DEVICE).await.ok().filter(|index| holder == Some(*index)))
+    let Ok(index) = netlink::index_of(handle, DEVICE).await else { return Ok(None) };
+    Ok(netlink::addresses_of(handle, index).await?.contains(&inner).then_some(index))
 }
 
 /// Creates or updates the device and returns its index.

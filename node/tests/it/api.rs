@@ -1,4 +1,4 @@
-//! An API server that lists and watches the objects that the test sets.
+//! An API server that lists and watches the objects that the test sets, and lets nodes annotate themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -79,9 +79,30 @@ impl FakeApi {
         let api = self.clone();
         let service = tower::service_fn(move |request: Request<Body>| {
             let api = api.clone();
-            async move { Ok::<_, Infallible>(api.answer(&request)) }
+            async move {
+                if request.method() == http::Method::PATCH {
+                    return Ok(api.annotate(request).await);
+                }
+                Ok::<_, Infallible>(api.answer(&request))
+            }
         });
         kube::Client::new(service, "default")
+    }
+
+    pub(crate) fn get(&self, kind: &str, name: &str) -> Option<Value> {
+        self.0.state.lock().unwrap().objects.get(&key(kind, None, Some(name))).cloned()
+    }
+
+    /// Of a patch, only the annotations of a Node are applied.
+    async fn annotate(&self, request: Request<Body>) -> Response<ResponseBody> {
+        let node = request.uri().path().strip_prefix("/api/v1/nodes/").and_then(|name| self.get("nodes", name));
+        let patch: Value = serde_json::from_slice(&request.into_body().collect_bytes().await.unwrap()).unwrap();
+        if let (Some(mut node), Value::Object(mut annotations)) = (node, patch["metadata"]["annotations"].clone()) {
+            annotations.retain(|_, value| !value.is_null());
+            node["metadata"]["annotations"] = json!(annotations);
+            self.put("nodes", node);
+        }
+        Response::new(Full::new(Bytes::from("{}")).boxed_unsync())
     }
 
     fn answer(&self, request: &Request<Body>) -> Response<ResponseBody> {

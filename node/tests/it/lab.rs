@@ -250,7 +250,7 @@ impl Node {
         run(&["ip", "netns", "exec", &self.namespace.name, "nft", command])
     }
 
-    fn config(&self) -> Config {
+    pub(crate) fn config(&self) -> Config {
         node_config(self.number, self.address, self.dir.path())
     }
 

@@ -3,6 +3,7 @@
 
 mod api;
 mod balancer;
+mod encryption;
 mod exposure;
 mod join;
 mod lab;

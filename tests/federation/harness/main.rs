@@ -12,6 +12,7 @@ mod outages;
 mod placement_bench;
 mod services_bench;
 mod simulation;
+mod wireguard_bench;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -52,6 +53,7 @@ const SCENARIOS: &[(&str, &str, Scenario)] = &[
     ("bench", "placement-scale", placement_bench::scale),
     ("bench", "placement-thousand", placement_bench::thousand),
     ("bench", "services", services_bench::figures),
+    ("bench", "wireguard", wireguard_bench::figures),
     ("bench", "at-most-one: 20 partitions", fencing::twenty_partitions),
 ];
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `hub [MEMBERS] [-- FLAGS]` | starts the hub; `$KUBECONFIG` is its `hub.kc` |
 //! | `clusters NAME… [containers] [-- FLAGS]` | starts one-node clusters, with the simulated runtime by default |
+//! | `node NAME CLUSTER [-- FLAGS]` | adds a node with real containers to a cluster |
 //! | `machine NAME` | adds an empty network namespace |
 //! | `join NAME…` | joins clusters by their kubeconfigs |
 //! | `cut A B`, `cut A to B` | drops the packets between two machines, in both directions or in one |
@@ -33,8 +34,9 @@ impl Federation {
             ["hub", members] => self.hub(members.parse()?, flags),
             ["clusters", names @ .., "containers"] => self.clusters(names, Runtime::Containerd, flags),
             ["clusters", names @ ..] => self.clusters(names, Runtime::Simulated, flags),
+            ["node", name, cluster] => self.node(name, cluster, flags),
             ["programs", ..] => Ok(()),
-            _ if split.is_some() => bail!("{directive:?}: only `hub` and `clusters` take flags"),
+            _ if split.is_some() => bail!("{directive:?}: only `hub`, `clusters` and `node` take flags"),
             ["machine", name] => self.add_machine(name).map(drop),
             ["join", names @ ..] => self.join(names),
             ["cut", one, other] => self.cut(one, other),

@@ -1,0 +1,158 @@
+//! The task that owns the keys and the device, and brings them to the latest plan.
+
+use std::time::Duration;
+
+use quorate_env::{Clock, Env, blocking};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::device::{Device, DeviceError};
+use super::key::{PrivateKey, PublicKey};
+use super::keyring::{self, Keyring};
+use super::plan::{Peer, Plan};
+use super::{DEVICE, Parts, Plans, link};
+use crate::netlink;
+
+/// How often the device and its routes are checked, and a failure is retried.
+const PERIOD: Duration = Duration::from_secs(2);
+/// The kernel gives a range to one key at a time, and does not report when a peer has switched. It is asked this often.
+const SWITCH_POLL: Duration = Duration::from_millis(100);
+/// How long watches get to deliver the next key to the peers.
+const DELIVERY: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Status {
+    /// What the Node should publish.
+    pub(super) keys: Vec<PublicKey>,
+    pub(super) is_in_kernel: bool,
+    pub(super) failure: Option<String>,
+}
+
+#[derive(Default)]
+struct State {
+    keyring: Option<Keyring>,
+    /// Since when the API has shown the keyring's keys to all peers.
+    distributed_since: Option<Instant>,
+    device: Option<Device>,
+    configured: Option<(PrivateKey, Vec<Peer>)>,
+    link: Option<link::Settings>,
+}
+
+/// Never returns.
+pub(super) async fn run(parts: Parts, mut plans: Plans, publish: watch::Sender<Option<Status>>, env: Env) {
+    let mut state = State::default();
+    let mut is_removed = false;
+    loop {
+        let plan = plans.borrow_and_update().clone();
+        let mut is_idle = true;
+        if let Some(plan) = plan.as_ref().filter(|plan| plan.is_active() || !is_removed) {
+            let outcome =
+                if plan.is_active() { state.pass(plan, &parts, &env).await } else { state.remove(&parts).await };
+            is_removed = !plan.is_active() && outcome.is_ok();
+            is_idle = is_removed;
+            let status = state.status(outcome.err());
+            let before = publish.borrow().clone().unwrap_or_default();
+            if let Some(error) = status.failure.as_ref().filter(|_| status.failure != before.failure) {
+                tracing::warn!(error, "encrypted traffic is dropped until WireGuard is set up; retrying");
+            }
+            publish.send_if_modified(|last| last.replace(status.clone()) != Some(status));
+        }
+        if is_idle {
+            changed(&mut plans).await;
+        } else {
+            state.wait(&mut plans, env.clock.now() + PERIOD, &env.clock).await;
+        }
+    }
+}
+
+async fn changed(plans: &mut Plans) {
+    if plans.changed().await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
+impl State {
+    async fn pass(&mut self, plan: &Plan, parts: &Parts, env: &Env) -> Result<(), DeviceError> {
+        // A full disk delays a rotation, but must not cut off new peers.
+        let rotated = self.rotate(plan, parts, env).await.map_err(DeviceError::Keys);
+        let Some(key) = self.keyring.as_ref().map(|keyring| keyring.current.clone()) else { return rotated };
+        let mut kept = self.device.take();
+        if let Some(device) = &kept
+            && !device.is_intact(&parts.netlink).await
+        {
+            tracing::warn!("the WireGuard device was removed or has failed; restoring it");
+            kept = None;
+        }
+        let device = self.device.insert(match kept {
+            Some(device) => device,
+            None => {
+                (self.configured, self.link) = (None, None);
+                Device::open(&parts.netlink, &env.random).await?
+            }
+        });
+        let wanted = (key, plan.peers.clone());
+        if self.configured.take().as_ref() != Some(&wanted) {
+            device.configure(&wanted.0, &wanted.1).await?;
+        }
+        self.configured = Some(wanted);
+        self.link = Some(link::converge(&parts.netlink, device.index, parts.address, plan, self.link.take()).await?);
+        rotated
+    }
+
+    /// Loads or creates the keys, and takes the next step of their rotation. A key is on the disk before it is used.
+    async fn rotate(&mut self, plan: &Plan, parts: &Parts, env: &Env) -> std::io::Result<()> {
+        let (directory, now) = (parts.state_dir.clone(), env.clock.now());
+        if self.keyring.is_none() {
+            let directory = directory.clone();
+            self.keyring = blocking(move || Keyring::load(&directory)).await?;
+        }
+        let changed = match &self.keyring {
+            None => Some(Keyring::generate(env.clock.wall(), &env.random)),
+            Some(keyring) => {
+                let keys = keyring.public();
+                let is_distributed = plan.distributed_keys == keys && plan.published_keys == keys;
+                self.distributed_since = is_distributed.then(|| self.distributed_since.unwrap_or(now));
+                let is_delivered = self.distributed_since.is_some_and(|since| now >= since + DELIVERY);
+                keyring.rotated(parts.settings.key_lifetime, is_delivered, env.clock.wall(), &env.random)
+            }
+        };
+        if let Some(keyring) = changed {
+            self.keyring = Some(blocking(move || keyring.save(&directory).map(|()| keyring)).await?);
+            self.distributed_since = None;
+        }
+        Ok(())
+    }
+
+    /// Waits for a new plan, at most until `due`. Meanwhile the kernel follows the peers that switch to their next key.
+    async fn wait(&mut self, plans: &mut Plans, due: Instant, clock: &Clock) {
+        let is_rotating = |peers: &[Peer]| peers.iter().any(|peer| peer.keys.len() > 1);
+        let polled = self.device.as_mut().zip(self.configured.as_ref());
+        let mut polled = polled.filter(|(device, (_, peers))| device.is_in_kernel() && is_rotating(peers));
+        let pause = if polled.is_some() { SWITCH_POLL } else { PERIOD };
+        while clock.timeout(pause, changed(plans)).await.is_err() && clock.now() < due {
+            if let Some((device, (key, peers))) = &mut polled
+                && device.configure(key, peers).await.is_err()
+            {
+                self.configured = None;
+                return;
+            }
+        }
+    }
+
+    async fn remove(&mut self, parts: &Parts) -> Result<(), DeviceError> {
+        *self = Self::default();
+        netlink::delete_link(&parts.netlink, DEVICE).await?;
+        match tokio::fs::remove_file(parts.state_dir.join(keyring::FILE)).await {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DeviceError::Keys(error)),
+            _ => Ok(()),
+        }
+    }
+
+    fn status(&self, failure: Option<DeviceError>) -> Status {
+        Status {
+            keys: self.keyring.as_ref().map(Keyring::public).unwrap_or_default(),
+            is_in_kernel: self.device.as_ref().is_some_and(Device::is_in_kernel),
+            failure: failure.map(|error| error.to_string()),
+        }
+    }
+}
