@@ -22,6 +22,7 @@ spec:
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     - {name: Reason, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].reason'}
     - {name: Taint, type: string, priority: 1, jsonPath: '.spec.taints[*].key'}
+    - {name: Encrypted, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Encrypted")].status'}
     - {name: Credential, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="CredentialValid")].reason'}
     schema:
       openAPIV3Schema:
@@ -69,6 +70,9 @@ spec:
               importOnly:
                 description: Other clusters cannot reach this one's nodes, so it imports services and exports none.
                 type: boolean
+              encrypt:
+                description: Traffic of services between this cluster and any other goes through WireGuard, or is dropped.
+                type: boolean
               egressRanges:
                 description: The source addresses of this cluster's nodes as other clusters see them, if they are behind NAT.
                 type: array
@@ -105,7 +109,7 @@ spec:
             type: object
             properties:
               conditions:
-                description: Ready says whether the hub reaches the cluster. Stable is False while the link flaps. CredentialValid is False if the credential will expire, or cannot be renewed.
+                description: Ready says whether the hub reaches the cluster. Stable is False while the link flaps. CredentialValid is False if the credential will expire, or cannot be renewed. Encrypted is False while tunnels that the cluster needs do not work.
                 type: array
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]

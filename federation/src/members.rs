@@ -20,6 +20,7 @@ pub(crate) mod timers;
 mod withdrawal;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -173,6 +174,11 @@ impl Members {
         self.0.links.lock().get(name).cloned()
     }
 
+    /// Whether a Cluster has `spec.encrypt`; `None` once it is gone. It is at least as new as the last snapshot.
+    pub(crate) fn encrypts(&self, name: &str) -> Option<bool> {
+        self.link(name).map(|link| link.encrypts.load(Ordering::SeqCst))
+    }
+
     pub(crate) fn strain(&self, name: &str) -> Arc<capacity::Strain> {
         self.link(name).map(|link| Arc::clone(&link.strain.lock())).unwrap_or_default()
     }
@@ -225,9 +231,10 @@ impl Members {
     fn insert(&self, object: Value) {
         let recorded = Recorded::of(&object);
         let Ok(cluster) = object::whole::<Cluster>(&object).map(Arc::new) else { return };
-        let name = cluster.name().to_owned();
+        let (name, encrypts) = (cluster.name().to_owned(), object["spec"]["encrypt"] == true);
         match self.link(&name) {
             Some(link) if link.uid == cluster.metadata.uid => {
+                link.encrypts.store(encrypts, Ordering::SeqCst);
                 let mut respecified = false;
                 self.update(&link, |member| {
                     respecified = member.cluster.metadata.generation != cluster.metadata.generation;
@@ -242,6 +249,7 @@ impl Members {
             None => {}
         }
         let link = Link::new(&cluster);
+        link.encrypts.store(encrypts, Ordering::SeqCst);
         let left = self.0.scope.token().child_token();
         let since = self.0.hub.env().clock.now();
         let error = "it has not been probed".to_owned();

@@ -7,7 +7,7 @@
 //!   which any service proxy routes. It reads its own endpoints itself and probes the remote ones.
 //!
 //! Start reading at `model`, then the two pure planners `export_plan` and `import_plan`. `exporter` and `importer` are
-//! their shells. `global` adds names for clients outside the clusters.
+//! their shells. `global` adds names for clients outside the clusters, and `tunnel_plan` encryption between them.
 //!
 //! Invariants:
 //! - what the hub cannot see of a cluster is kept as the importing cluster last received it, also across a restart of
@@ -39,6 +39,9 @@ mod projections;
 mod properties;
 mod settings;
 mod tiers;
+mod tunnel_plan;
+mod tunnel_record;
+mod tunnel_writer;
 mod weights;
 mod worker;
 

@@ -25,6 +25,8 @@ pub(crate) struct Link {
     pub(super) probed: Notify,
     pub(super) marks: Mutex<Marks>,
     pub(super) strain: Mutex<Arc<Strain>>,
+    /// `spec.encrypt` of the Cluster, for which the released type has no field.
+    pub(crate) encrypts: AtomicBool,
     reload: AtomicBool,
     /// A client whose server's identity has been checked, or why there is none.
     state: Mutex<Result<Open, String>>,
@@ -64,6 +66,7 @@ impl Link {
             probed: Notify::new(),
             marks: Mutex::default(),
             strain: Mutex::default(),
+            encrypts: AtomicBool::new(false),
             reload: AtomicBool::new(false),
             state: Mutex::new(Err("it has not been probed".to_owned())),
             last_client: Mutex::default(),

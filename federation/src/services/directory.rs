@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::changes::Condition;
 use super::offer::{Nodes, Offer};
+use super::tunnel_record::TunnelRecord;
 use super::worker::Queue;
 use crate::client::Error;
 use crate::watcher::Key;
@@ -20,6 +21,7 @@ pub(super) struct Settings {
     pub egress_ranges: Vec<String>,
     /// Its service proxy is not Quorate's, and does not restrict the sources of node ports.
     pub upstream: bool,
+    pub encrypt: bool,
 }
 
 #[derive(Debug, Default)]
@@ -28,6 +30,8 @@ pub(super) struct Site {
     /// `None` until this leader of the hub has read them, which is not the same as having none.
     pub nodes: Option<Nodes>,
     pub offers: Option<BTreeMap<Key, Offer>>,
+    /// As the member has stored it.
+    pub tunnels: TunnelRecord,
     /// The services with an object that does not decode.
     pub undecodable: BTreeSet<Key>,
     /// The conditions of its ServiceExports.
@@ -109,8 +113,10 @@ impl Directory {
         self.sites.values().filter_map(|site| site.offers.as_ref()).flat_map(BTreeMap::keys).cloned().collect()
     }
 
-    pub(super) fn has_offers(&self) -> bool {
-        self.sites.values().any(|site| site.offers.as_ref().is_some_and(|offers| !offers.is_empty()))
+    /// Whether any cluster exports something or needs tunnels.
+    pub(super) fn needs_nodes(&self) -> bool {
+        let has_offers = |site: &Site| site.offers.as_ref().is_some_and(|offers| !offers.is_empty());
+        self.sites.values().any(|site| site.settings.encrypt || has_offers(site))
     }
 
     pub(super) fn publish_nodes(&mut self, cluster: &str, nodes: Nodes) {

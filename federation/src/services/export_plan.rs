@@ -12,6 +12,7 @@ use super::global::claims;
 use super::import_plan::MAX_PROBED;
 use super::model::{Endpoint, Export, Group, Record, Route, State, count};
 use super::offer::Offer;
+use super::tunnel_plan::{self, reaches_pods, tunnel};
 use super::weights::Weights;
 use super::{EXPORTS, RECORDS, SERVICES, digest, gateway_name, merge};
 use crate::client::items;
@@ -51,11 +52,11 @@ pub(super) fn plan(observed: &Observed<'_>) -> (Changes, Vec<Condition>) {
     let is_known = previous.is_some() || observed.sites.values().all(|site| site.known_offers(observed.key).is_some());
     let previous = previous.unwrap_or_default();
     let offer = observed.site.offers.as_ref().and_then(|offers| offers.get(observed.key));
-    let needs_node_ports = offer.is_some_and(|it| !it.properties.headless) && !observed.site.settings.import_only;
+    let behind_node_ports = offer.filter(|it| !it.properties.headless && !observed.site.settings.import_only);
     let record = Record {
         region: observed.site.settings.region.clone(),
         exports: exports(observed, &previous),
-        admitted: if needs_node_ports { admitted(observed, &previous) } else { BTreeMap::new() },
+        admitted: behind_node_ports.map(|offer| admitted(observed, offer, &previous)).unwrap_or_default(),
         sources: if offer.is_some_and(|it| it.preserves_source) {
             sources(observed, &previous)
         } else {
@@ -101,11 +102,15 @@ fn exports(observed: &Observed<'_>, previous: &Record) -> Vec<Export> {
         if site.settings.import_only && !is_own {
             continue;
         }
-        exports.extend(match site.known_offers(observed.key) {
+        let mut export = match site.known_offers(observed.key) {
             Some(offers) => offers.get(observed.key).map(|offer| export(observed, cluster, site, offer)),
             // The hub has not read that export. It may well be serving, which the importer's probes will show.
             None => previous.exports.iter().find(|export| export.cluster == *cluster).cloned(),
-        });
+        };
+        if let Some((export, tunnel)) = export.as_mut().zip(tunnel(observed.site, cluster, site).filter(|_| !is_own)) {
+            tunnel.restrict(&mut export.groups);
+        }
+        exports.extend(export);
     }
     exports.sort_by(|a, b| (&a.created, &a.cluster).cmp(&(&b.created, &b.cluster)));
     let share = MAX_REMOTE_PODS / exports.len().max(1);
@@ -136,9 +141,11 @@ fn export(observed: &Observed<'_>, cluster: &str, site: &Site, offer: &Offer) ->
         ..Export::default()
     };
     let gateways = site.nodes.as_ref().map(|nodes| nodes.gateways_of(offer)).unwrap_or_default();
+    let tunnel = tunnel(observed.site, cluster, site);
+    let gateways = tunnel.as_ref().map(|tunnel| tunnel.gateways(&gateways).into()).unwrap_or(gateways);
     if cluster == observed.cluster {
         (export.route, export.falls_back) = (Route::Local, offer.falls_back);
-    } else if is_routable(observed.site, site) {
+    } else if tunnel.map_or_else(|| is_routable(observed.site, site), |tunnel| reaches_pods(&tunnel, site, offer)) {
         (export.route, export.groups) = (Route::Pods, offer.pods.clone());
     } else if !offer.node_ports.is_empty() && !gateways.is_empty() {
         export.route = Route::NodePorts;
@@ -157,14 +164,16 @@ fn export(observed: &Observed<'_>, cluster: &str, site: &Site, offer: &Offer) ->
 }
 
 /// The source ranges of the clusters that reach this one through node ports.
-fn admitted(observed: &Observed<'_>, previous: &Record) -> BTreeMap<String, Vec<String>> {
+fn admitted(observed: &Observed<'_>, offer: &Offer, previous: &Record) -> BTreeMap<String, Vec<String>> {
     let mut admitted = BTreeMap::new();
     for (cluster, site) in observed.sites.iter().filter(|(cluster, _)| *cluster != observed.cluster) {
-        let ranges = match &site.nodes {
-            None => previous.admitted.get(cluster).cloned(),
-            Some(_) if is_routable(observed.site, site) => None,
-            Some(_) if !site.settings.egress_ranges.is_empty() => Some(site.settings.egress_ranges.clone()),
-            Some(nodes) => Some(nodes.sources.iter().map(ToString::to_string).collect()),
+        let ranges = match (tunnel(observed.site, cluster, site), &site.nodes) {
+            (Some(tunnel), _) if tunnel.0.is_empty() || reaches_pods(&tunnel, observed.site, offer) => None,
+            (Some(tunnel), _) => Some(tunnel.sources()),
+            (None, None) => previous.admitted.get(cluster).cloned(),
+            (None, Some(_)) if is_routable(observed.site, site) => None,
+            (None, Some(_)) if !site.settings.egress_ranges.is_empty() => Some(site.settings.egress_ranges.clone()),
+            (None, Some(nodes)) => Some(nodes.sources.iter().map(ToString::to_string).collect()),
         };
         admitted.extend(ranges.map(|ranges| (cluster.clone(), ranges)));
     }
@@ -174,8 +183,11 @@ fn admitted(observed: &Observed<'_>, previous: &Record) -> BTreeMap<String, Vec<
 /// The addresses from which each cluster's connections reach this one's pods, for NetworkPolicies that name a cluster.
 fn sources(observed: &Observed<'_>, previous: &Record) -> BTreeMap<String, Vec<String>> {
     let of = |(cluster, site): (&String, &Site)| {
-        let Some(nodes) = &site.nodes else { return Some((cluster.clone(), previous.sources.get(cluster)?.clone())) };
         let is_own = cluster == observed.cluster;
+        if let Some(tunnel) = tunnel(observed.site, cluster, site).filter(|_| !is_own) {
+            return Some((cluster.clone(), tunnel.sources()));
+        }
+        let Some(nodes) = &site.nodes else { return Some((cluster.clone(), previous.sources.get(cluster)?.clone())) };
         let mut ranges = site.settings.egress_ranges.clone();
         if is_own {
             // Its own nodes also pass on what any client sends to a node port.
@@ -229,8 +241,11 @@ fn gateway(observed: &Observed<'_>, offer: Option<&Offer>, record: &Record, chan
 fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Condition {
     let not_ready = |reason, message: &str| Condition::new("Ready", false, reason, message);
     let others = observed.sites.iter().filter(|(cluster, _)| *cluster != observed.cluster);
-    let unroutable: Vec<&str> =
-        others.filter(|(_, it)| !is_routable(observed.site, it)).map(|it| it.0.as_str()).collect();
+    let is_direct = |cluster: &str, site| match tunnel(observed.site, cluster, site) {
+        Some(tunnel) => reaches_pods(&tunnel, observed.site, offer),
+        None => is_routable(observed.site, site),
+    };
+    let unroutable: Vec<&str> = others.filter(|it| !is_direct(it.0, it.1)).map(|it| it.0.as_str()).collect();
     let unroutable = unroutable.join(", ");
     let weights: Weights = offer.properties.weights.parse().unwrap_or_default();
     let exported =
@@ -244,12 +259,15 @@ fn readiness(observed: &Observed<'_>, offer: &Offer, record: &Record) -> Conditi
     } else if let Some(unknown) = weights.clusters().find(|cluster| !observed.sites.contains_key(*cluster)) {
         let message = format!("The weights name {unknown}, which is not a member. The others apply; correct the name.");
         not_ready("UnknownCluster", &message)
+    } else if let Some(missing) = tunnel_plan::missing(observed.cluster, observed.site, observed.sites) {
+        missing
     } else if unroutable.is_empty() {
         exported("Other clusters reach the pods directly.")
     } else if offer.properties.headless {
         let message = format!(
             "A headless service needs routable pod ranges, so {unroutable} cannot reach these pods. Give the clusters \
-             distinct pod ranges, route them, and set the same spec.network on their Clusters."
+             distinct pod ranges. Then set spec.encrypt on their Clusters, or route the ranges and set the same \
+             spec.network."
         );
         not_ready("NotRoutable", &message)
     } else if observed.site.nodes.as_ref().is_none_or(|nodes| nodes.gateways_of(offer).is_empty()) {

@@ -16,6 +16,8 @@ use super::mirror::{Index, Mirror};
 use super::model::{Record, Route};
 use super::offer::{self, Nodes};
 use super::properties::{self, PROPERTIES};
+use super::tunnel_record;
+use super::tunnel_writer::{self, TunnelWriter};
 use super::worker::{Dirty, Queue, Worker};
 use super::{EXPORTS, RECORDS, SERVICE_LABEL, SERVICES, SLICES, definitions, gateway_name, hub_status, name, outdated};
 use crate::client::{Client, Error, Resource, api_client};
@@ -38,12 +40,12 @@ pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
     let zones = delegation::run(hub.clone(), Arc::clone(&directory), scope.clone());
     scope.spawn_lasting_until_cancelled("global-zones", zones);
 
-    let (mut updates, hub, parent) = (members.subscribe(), hub.clone(), scope.clone());
+    let (mut updates, registry, hub, parent) = (members.subscribe(), members.clone(), hub.clone(), scope.clone());
     scope.spawn_until_cancelled("exporters", async move {
         let mut running = BTreeMap::new();
         loop {
             let members = Arc::clone(&updates.borrow_and_update());
-            follow(&members, &mut running, &directory, &hub, &parent);
+            follow(&members, &registry, &mut running, &directory, &hub, &parent);
             if updates.changed().await.is_err() {
                 return;
             }
@@ -54,6 +56,7 @@ pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
 /// Starts and stops the tasks of members. `running` holds the UID and the scope of each.
 fn follow(
     members: &BTreeMap<String, Member>,
+    registry: &Members,
     running: &mut BTreeMap<String, (String, Scope)>,
     shared: &Shared,
     hub: &Client,
@@ -72,7 +75,7 @@ fn follow(
     });
     for (name, member) in members.iter().filter(|(_, member)| !member.cluster.is_leaving()) {
         let site = directory.sites.entry(name.clone()).or_default();
-        let settings = settings(&member.cluster);
+        let settings = settings(&member.cluster, registry.encrypts(name).unwrap_or(site.settings.encrypt));
         changed |= site.settings != settings;
         site.settings = settings;
         if !running.contains_key(name) {
@@ -97,13 +100,14 @@ fn follow(
     }
 }
 
-fn settings(cluster: &Cluster) -> Settings {
+fn settings(cluster: &Cluster, encrypt: bool) -> Settings {
     Settings {
         region: cluster.spec.region.clone(),
         network: cluster.spec.network.clone(),
         import_only: cluster.spec.import_only,
         egress_ranges: cluster.spec.egress_ranges.clone(),
         upstream: cluster.status.distribution == "Kubernetes",
+        encrypt,
     }
 }
 
@@ -111,18 +115,24 @@ async fn run(cluster: Arc<Cluster>, hub: Client, mut worker: Worker, directory: 
     let metadata = json!({"name": cluster.name(), "uid": cluster.metadata.uid});
     let object = json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": metadata});
     definitions::install(&worker.rest, definitions::MEMBER).await;
+    let mut tunnels = TunnelWriter::new(&cluster, &hub, &scope);
     let mut watches = Watches::new(&worker.rest, &worker.queue, scope);
     loop {
-        let dirty = worker.next().await;
+        let mut dirty = worker.next().await;
+        let tunnels_dirty = dirty.keys.remove(&tunnel_record::key()) || dirty.all;
         if watches.exports.take_not_served() | watches.records.take_not_served() {
             definitions::install(&worker.rest, definitions::MEMBER).await;
             Box::pin(outdated::report(&worker.rest, &hub, &object)).await;
         }
-        let has_offers = directory.lock().has_offers();
+        let needs_nodes = directory.lock().needs_nodes() || tunnels.has_reported();
         // A watch that is still listing queues everything when it is done, so nothing is lost here.
-        if watches.prepare(has_offers) {
+        let is_synced = watches.prepare(needs_nodes);
+        if (watches.topology.is_none() || tunnels.observe(&directory, &worker)) && is_synced {
             let plans = watches.plan(cluster.name(), dirty, &directory, &worker);
             worker.write(plans).await;
+            if tunnels_dirty {
+                tunnels.write(&directory, &mut worker).await;
+            }
         }
     }
 }
@@ -131,7 +141,7 @@ async fn run(cluster: Arc<Cluster>, hub: Client, mut worker: Worker, directory: 
 struct Watches {
     exports: Mirror,
     records: Mirror,
-    /// Nodes, control plane addresses and namespaces, once any cluster exports something.
+    /// Nodes, control plane addresses and namespaces, once any cluster exports something or needs tunnels.
     topology: Option<[Mirror; 3]>,
     /// Services and EndpointSlices, once this cluster exports something.
     backends: Option<[Mirror; 2]>,
@@ -148,14 +158,14 @@ impl Watches {
     }
 
     /// Starts the watches that are needed now, and returns whether all have listed.
-    fn prepare(&mut self, has_offers: bool) -> bool {
+    fn prepare(&mut self, needs_nodes: bool) -> bool {
         if !(self.exports.is_synced() && self.records.is_synced()) {
             return false;
         }
         let all = |resource| Source::new(&self.rest, resource);
         let watch = |source, index| Mirror::start(&self.scope, source, index, &self.queue);
         let exports = !self.exports.is_empty();
-        if self.topology.is_none() && (exports || has_offers || !self.records.is_empty()) {
+        if self.topology.is_none() && (exports || needs_nodes || !self.records.is_empty()) {
             let control_plane = all(SLICES).namespace("default").labels("kubernetes.io/service-name=kubernetes");
             self.topology = Some([
                 watch(all(NODES), Index::All(offer::project_node)),
@@ -258,5 +268,5 @@ async fn withdraw(member: &Client) -> Result<(), Error> {
         }
         changes.run(member).await?;
     }
-    Ok(())
+    tunnel_writer::withdraw(member).await
 }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::changes::{Condition, named};
 use super::model::{Entry, Group, Port, Properties, State, count, groups_of};
 use super::projections::{ExportSpec, NodeSpec, NodeStatus, ServiceSpec, ServiceStatus, Slice};
+use super::tunnel_record::{End, Published};
 use super::{
     HOST_ANNOTATION, PRESERVE_SOURCE_ANNOTATION, PROBE_ANNOTATION, ROUTING_ANNOTATION, SPILL_OVER_ANNOTATION,
     WEIGHTS_ANNOTATION, gateway_name, validate_annotation,
@@ -171,6 +172,8 @@ pub(super) struct Nodes {
     /// Where its requests and probes come from: all nodes, and the control plane.
     pub sources: Vec<Ipv4Net>,
     pub pod_ranges: Vec<Ipv4Net>,
+    /// Each node, for tunnels.
+    pub ends: Vec<End>,
 }
 
 /// The fields of a Node that [`Nodes::of`] reads. Its heartbeats do not change them.
@@ -181,6 +184,7 @@ struct Node {
     addresses: Vec<Ipv4Addr>,
     is_ready: bool,
     pod_ranges: Vec<String>,
+    wireguard: Published,
 }
 
 impl Node {
@@ -194,6 +198,7 @@ impl Node {
             addresses: addresses.filter_map(|address| address.parse().ok()).collect(),
             is_ready: object::has_condition(node, "Ready")?,
             pod_ranges: object::spec::<NodeSpec>(node)?.pod_cidrs,
+            wireguard: Published::of(node),
         })
     }
 }
@@ -206,11 +211,18 @@ pub(super) fn project_node(node: &Value) -> Value {
 impl Nodes {
     /// From projected Nodes, and the EndpointSlices of the `kubernetes` Service. `None` if any does not decode.
     pub(super) fn of(nodes: &[Arc<Value>], control_plane: &[Arc<Value>]) -> Option<Self> {
-        let mut by_name = BTreeMap::new();
+        let (mut by_name, mut ends) = (BTreeMap::new(), Vec::new());
         let (mut gateways, mut sources, mut pod_ranges) = (Vec::new(), Vec::new(), Vec::new());
         for node in nodes {
             let node = Node::deserialize(&**node).ok()?;
             let addresses: Vec<Ipv4Addr> = node.addresses.into_iter().filter(|it| is_usable(*it)).collect();
+            ends.push(End {
+                name: node.name.clone(),
+                endpoint: addresses.first().copied(),
+                pods: node.pod_ranges.iter().find_map(|it| it.parse().ok()),
+                is_ready: node.is_ready,
+                published: node.wireguard,
+            });
             let gateway = addresses.first().copied().filter(|_| node.is_ready);
             gateways.extend(gateway);
             by_name.extend(gateway.map(|address| (node.name, address)));
@@ -223,7 +235,7 @@ impl Nodes {
         gateways.dedup();
         let sources: Vec<Ipv4Net> = sources.into_iter().map(Ipv4Net::from).collect();
         let (sources, pod_ranges) = (Ipv4Net::aggregate(&sources), Ipv4Net::aggregate(&pod_ranges));
-        Some(Self { gateways, by_name, sources, pod_ranges })
+        Some(Self { gateways, by_name, sources, pod_ranges, ends })
     }
 
     /// The gateways that lead to the pods of an offer, sorted. Passing a connection on to another node would hide its

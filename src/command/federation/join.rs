@@ -19,6 +19,8 @@ use crate::flags::commands::{self, Output};
 use crate::{command, flags};
 
 pub(super) const POLL: Duration = Duration::from_millis(100);
+const CLUSTER_DEFINITION: &str =
+    "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/clusters.federation.quorate.io";
 
 /// The hub that a command talks to.
 #[derive(Debug, Args)]
@@ -48,6 +50,9 @@ pub(crate) struct Description {
     /// The source addresses of this cluster's nodes as other clusters see them, if they are behind NAT.
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     egress_range: Vec<ipnet::IpNet>,
+    /// Send the traffic of services between this cluster and any other through WireGuard (UDP port 51871), never in clear text.
+    #[arg(long)]
+    encrypt: bool,
     /// The cluster's share of hashed namespaces, from 1 to 100 [default: 1].
     #[arg(long)]
     weight: Option<u32>,
@@ -99,6 +104,7 @@ impl Description {
             ("network", json!(self.network)),
             ("weight", json!(self.weight)),
             ("importOnly", json!(self.import_only.then_some(true))),
+            ("encrypt", json!(self.encrypt.then_some(true))),
             ("egressRanges", json!(Some(&self.egress_range).filter(|ranges| !ranges.is_empty()))),
         ];
         for (field, value) in given.into_iter().filter(|(_, value)| !value.is_null()) {
@@ -119,6 +125,12 @@ impl Description {
 /// Creates or patches a Cluster. Returns it, and its previous form if it had one.
 pub(super) async fn write(hub: &Client, name: &str, object: &Value) -> anyhow::Result<(Cluster, Option<Value>)> {
     let path = CLUSTERS.path("", name);
+    if object["spec"]["encrypt"] == true {
+        // An older hub would drop the field without a word.
+        let definition = hub.get(CLUSTER_DEFINITION).await?.unwrap_or_default();
+        let is_known = definition.pointer("/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/encrypt");
+        ensure!(is_known.is_some(), "--encrypt: this hub's version cannot encrypt; upgrade all of its members first");
+    }
     let previous = hub.get(&path).await?;
     let written = match &previous {
         None => hub.create(cluster::PATH, object).await?,
