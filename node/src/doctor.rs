@@ -113,8 +113,7 @@ async fn link(module: &'static str, device: rtnetlink::packet_route::link::LinkM
 
 async fn firewall(env: &Env) -> Finding {
     if firewalld::is_running().await {
-        let cure =
-            "firewall-cmd --permanent --add-port={6443,2380,10250}/tcp --add-port=8472/udp && firewall-cmd --reload";
+        let cure = "firewall-cmd --permanent --add-port={6443,2380,10250}/tcp --add-port={8472,51871}/udp && firewall-cmd --reload";
         return Finding::warning(
             "firewall",
             "firewalld may refuse connections from the cluster's other machines",
@@ -122,8 +121,7 @@ async fn firewall(env: &Env) -> Finding {
         );
     }
     if host_firewall::drops_input(&env.clock).await {
-        let cure =
-            "allow TCP 6443, 2380 and 10250 and UDP 8472 from the other machines, as with `ufw allow from ADDRESS`";
+        let cure = "allow TCP 6443, 2380 and 10250 and UDP 8472 and 51871 from the other machines, as with `ufw allow from ADDRESS`";
         return Finding::warning("firewall", "iptables drops incoming connections by default", cure);
     }
     Finding::good("firewall", "none that needs a manual step")

@@ -89,6 +89,9 @@ pub(super) fn plan(observed: &Observed<'_>) -> (Changes, Vec<Condition>) {
     (changes, conditions)
 }
 
+/// Among source ranges, it stands for the cluster's own pods. Nodes know it too.
+const LOCAL_PODS: &str = "local";
+
 /// Whether the pods of two clusters reach each other directly.
 fn is_routable(a: &Site, b: &Site) -> bool {
     let overlap = a.nodes.as_ref().zip(b.nodes.as_ref()).is_some_and(|(a, b)| a.overlap(b));
@@ -109,6 +112,15 @@ fn exports(observed: &Observed<'_>, previous: &Record) -> Vec<Export> {
         };
         if let Some((export, tunnel)) = export.as_mut().zip(tunnel(observed.site, cluster, site).filter(|_| !is_own)) {
             tunnel.restrict(&mut export.groups);
+            // Nodes without a key have no rules either, and would send to these addresses in clear text.
+            if observed
+                .site
+                .nodes
+                .as_ref()
+                .is_some_and(|nodes| nodes.ends.iter().all(|it| it.published.keys.is_empty()))
+            {
+                export.groups.clear();
+            }
         }
         exports.extend(export);
     }
@@ -183,19 +195,19 @@ fn admitted(observed: &Observed<'_>, offer: &Offer, previous: &Record) -> BTreeM
 /// The addresses from which each cluster's connections reach this one's pods, for NetworkPolicies that name a cluster.
 fn sources(observed: &Observed<'_>, previous: &Record) -> BTreeMap<String, Vec<String>> {
     let of = |(cluster, site): (&String, &Site)| {
-        let is_own = cluster == observed.cluster;
-        if let Some(tunnel) = tunnel(observed.site, cluster, site).filter(|_| !is_own) {
+        // Not its pod ranges: from those its nodes also pass on what any client sends to a node port.
+        if cluster == observed.cluster {
+            return Some((cluster.clone(), vec![LOCAL_PODS.to_owned()]));
+        }
+        if let Some(tunnel) = tunnel(observed.site, cluster, site) {
             return Some((cluster.clone(), tunnel.sources()));
         }
         let Some(nodes) = &site.nodes else { return Some((cluster.clone(), previous.sources.get(cluster)?.clone())) };
         let mut ranges = site.settings.egress_ranges.clone();
-        if is_own {
-            // Its own nodes also pass on what any client sends to a node port.
-            ranges.clear();
-        } else if ranges.is_empty() || is_routable(observed.site, site) {
+        if ranges.is_empty() || is_routable(observed.site, site) {
             ranges.extend(nodes.sources.iter().map(ToString::to_string));
         }
-        if is_own || is_routable(observed.site, site) {
+        if is_routable(observed.site, site) {
             ranges.extend(nodes.pod_ranges.iter().map(ToString::to_string));
         }
         Some((cluster.clone(), ranges))

@@ -93,6 +93,7 @@ pub(super) fn plan(cluster: &str, site: &Site, sites: &Sites) -> (Option<TunnelR
             keys: end.published.keys.clone(),
             pods: end.pods.filter(|_| routes_pods),
             ready: end.is_ready,
+            shares_network: !site.settings.network.is_empty() && site.settings.network == other.settings.network,
         }));
     }
     if record.peers.len() > MAX_PEERS {
@@ -131,10 +132,22 @@ fn has_distinct_pods(cluster: &str, sites: &Sites) -> bool {
     let Some(own) = sites.get(cluster).and_then(|site| site.nodes.as_ref()) else { return false };
     let is_private = |range: &Ipv4Net| PRIVATE.iter().any(|block| block.contains(range));
     let holds = |source: &Ipv4Net| own.pod_ranges.iter().any(|pods| pods.contains(source) || source.contains(pods));
-    let collides =
-        |name: &str, other: &Nodes| other.sources.iter().any(holds) || (name != cluster && own.overlap(other));
+    // A cluster that joins with the ranges of a routed one uses node ports, unless its own are routed outside the tunnel.
+    let yields =
+        |name: &str| sites[name].settings.network.is_empty() && !is_routed(name, sites) && is_routed(cluster, sites);
+    let collides = |name: &str, other: &Nodes| {
+        other.sources.iter().any(holds) || (name != cluster && own.overlap(other) && !yields(name))
+    };
     own.pod_ranges.iter().all(is_private)
         && !sites.iter().any(|(name, site)| site.nodes.as_ref().is_some_and(|other| collides(name, other)))
+}
+
+/// Whether the stored records let a cluster's pods and those of another reach each other.
+fn is_routed(cluster: &str, sites: &Sites) -> bool {
+    let routes = |(name, site): (&String, &Site)| {
+        site.tunnels.peers.iter().any(|peer| peer.pods.is_some() && (name == cluster || peer.cluster == cluster))
+    };
+    sites.iter().any(routes)
 }
 
 fn condition(ends: &[End]) -> Condition {

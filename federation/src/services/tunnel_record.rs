@@ -89,6 +89,9 @@ pub(super) struct Peer {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pods: Option<Ipv4Net>,
     pub ready: bool,
+    /// Its pods are meant to be reached outside the tunnel as soon as encryption is turned off.
+    #[serde(default, rename = "sharesNetwork", skip_serializing_if = "std::ops::Not::not")]
+    pub shares_network: bool,
 }
 
 impl TunnelRecord {

@@ -395,15 +395,16 @@ impl Owner {
         if !self.guard_dirty {
             return Ok(());
         }
-        let plan = plan::Plan::of(&plan::Observed {
+        let observed = plan::Observed {
             node: &self.parts.viewpoint.node,
             demands_encryption: self.demands_encryption,
             nodes: &self.nodes,
             record: self.record.as_ref(),
             local_pods: self.parts.viewpoint.local_pods,
             services: self.parts.constants.services,
-        });
-        self.guard.write(&plan, &self.clock).await?;
+        };
+        let plan = plan::Plan::of(&observed);
+        self.guard.write(&plan, &observed, &self.clock).await?;
         self.guard_dirty = false;
         self.encrypted.send_replace(Some(plan));
         Ok(())

@@ -14,6 +14,9 @@ use super::selection::{Labels, items};
 const CLUSTER_LABEL: &str = "federation.quorate.io/source-cluster";
 const SOURCES_ANNOTATION: &str = "quorate.io/source-clusters";
 
+/// In place of a range, it stands for the pods of this cluster.
+const LOCAL_PODS: &str = "local";
+
 const UNSUPPORTED: &str = "a peer that names a source cluster allows nothing in an egress rule or with a podSelector; \
                            use it alone in `from`, or use an ipBlock";
 const UNKNOWN: &str = "a peer that names a source cluster matches no known cluster, and allows nothing; check the \
@@ -60,7 +63,10 @@ pub(super) fn resolve(spec: &mut Value, sources: &Sources) -> Option<&'static st
                     ranges.extend(matching.flat_map(|(_, ranges)| ranges));
                 }
             }
-            peers.extend(ranges.into_iter().map(|range| json!({ "ipBlock": { "cidr": range } })));
+            peers.extend(ranges.into_iter().map(|range| match range.as_str() {
+                LOCAL_PODS => json!({ "namespaceSelector": {} }),
+                range => json!({ "ipBlock": { "cidr": range } }),
+            }));
         }
     }
     problem
@@ -73,7 +79,8 @@ mod tests {
 
     /// The rules for one peer, and the policy's problem.
     fn compiled(peer: &Value) -> (Vec<String>, Option<&'static str>) {
-        let sources = json!({"eu": ["192.0.2.1/32"], "us": ["198.51.100.0/24", "} accept"]}).to_string();
+        let sources =
+            json!({"eu": ["192.0.2.1/32"], "us": ["198.51.100.0/24", "} accept"], "here": ["local"]}).to_string();
         let sources = sources_of(&json!({"metadata": {"annotations": {SOURCES_ANNOTATION: sources}}})).unwrap();
         let mut policy = Policy::of(&json!({"spec": {"ingress": [{"from": [peer]}]}})).unwrap();
         policy.resolve(&sources);
@@ -90,7 +97,8 @@ mod tests {
         some_pods["podSelector"] = json!({"matchLabels": {"app": "web"}});
         assert_eq!(compiled(&some_pods), (vec![], Some(UNSUPPORTED)));
         let any = json!({"namespaceSelector": {"matchExpressions": [{"key": CLUSTER_LABEL, "operator": "Exists"}]}});
-        assert_eq!(compiled(&any).0, ["ip saddr { 192.0.2.1, 198.51.100.0-198.51.100.255 } accept"]);
+        assert!(compiled(&any).0.contains(&"ip saddr { 192.0.2.1, 198.51.100.0-198.51.100.255 } accept".to_owned()));
+        assert_eq!(compiled(&named("here")), compiled(&json!({"namespaceSelector": {}})));
         assert!(compiled(&json!({"namespaceSelector": {}})).0[0].starts_with("ip saddr @pods_"), "local pods only");
     }
 }

@@ -143,3 +143,22 @@ fn a_new_leader_keeps_the_peers_that_it_has_not_read_and_routes_nothing_new() {
     store(&mut sites, "c0");
     assert_eq!(sites["c0"].tunnels, before);
 }
+
+#[test]
+fn a_cluster_that_joins_with_the_same_range_leaves_a_routed_pair_as_it_is() {
+    let mut sites = federation(&["10.0.0.0/24", "10.1.0.0/24"]);
+    sites.insert("c2".to_owned(), Site { nodes: Some(nodes(2, "10.0.0.0/24", "key")), ..Site::default() });
+    for cluster in ["c2", "c1", "c0", "c2", "c1"] {
+        store(&mut sites, cluster);
+    }
+    let routed = |cluster: &str| sites[cluster].tunnels.peers.iter().map(|it| it.pods.is_some()).collect::<Vec<_>>();
+    assert_eq!([routed("c0"), routed("c1"), routed("c2")], [vec![true, false], vec![true], vec![false]]);
+}
+
+#[test]
+fn an_importer_without_keys_gets_no_endpoints() {
+    let mut sites = federation(&["10.0.0.0/24", "10.1.0.0/24"]);
+    export(&mut sites, "c0", "10.0.0.5");
+    site(&mut sites, "c1").nodes = Some(nodes(1, "10.1.0.0/24", ""));
+    assert_eq!(reached(&written(&sites, "c1", None)).1, Vec::<String>::new());
+}

@@ -3,14 +3,15 @@
 //! WireGuard accepts from each peer only the sources in its ranges. So what leaves with another source gets this node's
 //! address in the tunnel. Other clusters reach node ports, and pods if they are routed, but no server of the machine.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use quorate_env::Clock;
 use tokio::time::Instant;
 
-use super::DEVICE;
-use super::plan::Plan;
+use super::plan::{Observed, Plan};
+use super::{DEVICE, PORT};
 use crate::config::SERVER_PORT;
 use crate::proxy::nft::{self, NftError};
 use crate::proxy::presence;
@@ -32,14 +33,24 @@ pub(crate) struct Guard {
     was_federated: bool,
     /// Until when the table stays after the last other cluster has left.
     lingers_until: Option<Instant>,
+    tunnel_only: BTreeSet<Ipv4Net>,
+    /// Until when each range that has left the tunnel stays closed, since clients remember its addresses.
+    retired: BTreeMap<Ipv4Net, Instant>,
 }
 
 impl Guard {
-    pub(crate) async fn write(&mut self, plan: &Plan, clock: &Clock) -> Result<(), NftError> {
+    pub(crate) async fn write(&mut self, plan: &Plan, observed: &Observed<'_>, clock: &Clock) -> Result<(), NftError> {
+        let earlier = std::mem::replace(&mut self.tunnel_only, plan.tunnel_only.iter().copied().collect());
+        self.retired.extend(earlier.difference(&self.tunnel_only).map(|range| (*range, clock.now() + LINGER)));
+        self.retired.retain(|range, _| !observed.own_ranges().any(|own| own.contains(range) || range.contains(&own)));
         if std::mem::replace(&mut self.was_federated, plan.is_federated) && !plan.is_federated {
             self.lingers_until = Some(clock.now() + LINGER);
         }
-        let wanted = if plan.is_active() || self.lingers_until.is_some() { transaction(plan) } else { String::new() };
+        let wanted = if plan.is_active() || self.lingers_until.is_some() {
+            transaction(plan, self.retired.keys().copied().collect())
+        } else {
+            String::new()
+        };
         if self.written.as_ref() == Some(&wanted) {
             return Ok(());
         }
@@ -60,14 +71,15 @@ impl Guard {
             tracing::warn!("another program removed the WireGuard rules from nftables; restoring them");
             self.written = None;
         }
-        self.lingers_until.take_if(|until| *until <= clock.now()).is_some() || is_lost
+        let has_expired = self.retired.extract_if(.., |_, until| *until <= clock.now()).count() > 0;
+        self.lingers_until.take_if(|until| *until <= clock.now()).is_some() || has_expired || is_lost
     }
 }
 
-/// Replaces the table. Pure.
-fn transaction(plan: &Plan) -> String {
+/// Replaces the table. `protected` are the ranges to close beside those of the plan. Pure.
+fn transaction(plan: &Plan, mut protected: Vec<Ipv4Net>) -> String {
     let mut lines = vec![format!("{}add table {TABLE}", nft::removal(TABLE))];
-    let protected = [plan.node_ranges.as_slice(), &plan.remote_ranges].concat();
+    protected.extend(plan.node_ranges.iter().chain(&plan.remote_ranges));
     for (name, ranges) in [("protected", &protected), ("remote", &plan.remote_ranges), ("routed", &plan.routed_sources)]
     {
         lines.push(format!("add set {TABLE} {name} {{ type ipv4_addr; flags interval; }}"));
@@ -82,7 +94,7 @@ fn transaction(plan: &Plan) -> String {
     lines.join("\n") + "\n"
 }
 
-fn chains(plan: &Plan) -> [(&'static str, &'static str, Vec<Option<String>>); 5] {
+fn chains(plan: &Plan) -> [(&'static str, &'static str, Vec<Option<String>>); 7] {
     let rule = |text: &str| Some(text.to_owned());
     let (elsewhere, pods) = (format!("!= {{ \"{DEVICE}\", \"lo\" }}"), plan.local_pods);
     let arriving = vec![
@@ -116,10 +128,18 @@ fn chains(plan: &Plan) -> [(&'static str, &'static str, Vec<Option<String>>); 5]
         leaving.push(Some(format!("ct direction {direction} ct mark & {bit:#x} != 0 oifname {elsewhere} drop")));
         leaving.push(Some(format!("ct direction {direction} ip daddr @remote ct mark set ct mark | {bit:#x}")));
     }
+    // Translating an address to itself keeps a Service's external IP or a host port from taking the tunnel's packets.
+    let own_packets = |which: String| vec![Some(format!("{which} dnat to ip daddr"))];
     let clamp = format!("oifname \"{DEVICE}\" tcp flags syn tcp option maxseg size set rt mtu");
     [
         // After connection tracking, and before the proxy translates the destination.
         ("arriving", "filter hook prerouting priority -150", arriving),
+        (
+            "received",
+            "nat hook prerouting priority -110",
+            own_packets(format!("udp dport {PORT} fib daddr type local")),
+        ),
+        ("sent", "nat hook output priority -110", own_packets(format!("udp sport {PORT}"))),
         ("input", "filter hook input priority -10", input),
         ("forward", "filter hook forward priority -10", vec![Some(clamp)]),
         (LEAVING, "filter hook postrouting priority 0", leaving),

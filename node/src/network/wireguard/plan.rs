@@ -38,6 +38,8 @@ pub(crate) struct Plan {
     pub(super) node_ranges: Vec<Ipv4Net>,
     /// The tunnel addresses, and the pod ranges of other clusters.
     pub(super) remote_ranges: Vec<Ipv4Net>,
+    /// The part of those that has no business outside the tunnel, even once the record has dropped it.
+    pub(super) tunnel_only: Vec<Ipv4Net>,
     /// The part of those that may connect to pods, and not only to node ports.
     pub(super) routed_sources: Vec<Ipv4Net>,
     /// Remote pod ranges that this cluster uses itself.
@@ -57,6 +59,14 @@ pub(crate) struct Observed<'a> {
     pub(crate) record: Option<&'a Record>,
     pub(crate) local_pods: Option<Ipv4Net>,
     pub(crate) services: Option<Ipv4Net>,
+}
+
+impl Observed<'_> {
+    /// The ranges of this cluster's pods, nodes and Services.
+    pub(crate) fn own_ranges(&self) -> impl Iterator<Item = Ipv4Net> {
+        let of_nodes = self.nodes.values().flat_map(|node| node.pods.into_iter().chain(node.address.map(Into::into)));
+        of_nodes.chain(self.services)
+    }
 }
 
 impl Plan {
@@ -94,8 +104,8 @@ impl Plan {
         self.address = own.map(|own| own.address).filter(|address| TUNNEL_ADDRESSES.contains(address));
         self.distributed_keys = own.map(|own| key::parse_list(&own.acknowledged)).unwrap_or_default();
         self.remote_ranges.push(TUNNEL_ADDRESSES);
-        let used = observed.nodes.values().flat_map(|node| node.pods.into_iter().chain(node.address.map(Into::into)));
-        let used = Ipv4Net::aggregate(&used.chain(observed.services).chain([TUNNEL_ADDRESSES]).collect());
+        self.tunnel_only.push(TUNNEL_ADDRESSES);
+        let used = Ipv4Net::aggregate(&observed.own_ranges().chain([TUNNEL_ADDRESSES]).collect());
         for remote in record.peers.iter().filter(|remote| TUNNEL_ADDRESSES.contains(&remote.address)) {
             let mut peer = remote_peer(remote);
             match remote.pods.map(|pods| pods.trunc()) {
@@ -105,6 +115,7 @@ impl Plan {
                 Some(pods) => {
                     peer.ranges.push(pods);
                     self.remote_ranges.push(pods);
+                    self.tunnel_only.extend((!remote.shares_network).then_some(pods));
                     self.routed_sources.extend(&peer.ranges);
                 }
                 None => {}

@@ -46,6 +46,9 @@ pub(super) struct Remote {
     pub(super) pods: Option<Ipv4Net>,
     #[serde(default)]
     pub(super) ready: bool,
+    /// Its pods are meant to be reached outside the tunnel as soon as encryption is turned off.
+    #[serde(default, rename = "sharesNetwork")]
+    pub(super) shares_network: bool,
 }
 
 impl Record {
