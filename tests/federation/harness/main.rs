@@ -50,6 +50,7 @@ const SCENARIOS: &[(&str, &str, Scenario)] = &[
     ("bench", "placement-routing", placement_bench::routing),
     ("bench", "placement-dead-nodes", placement_bench::dead_nodes),
     ("bench", "placement-autoscaled-drain", placement_bench::autoscaled_drain),
+    ("bench", "placement-bad-image", placement_bench::bad_image),
     ("bench", "placement-scale", placement_bench::scale),
     ("bench", "placement-thousand", placement_bench::thousand),
     ("bench", "services", services_bench::figures),

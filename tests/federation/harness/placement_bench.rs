@@ -51,6 +51,14 @@ pub(crate) fn autoscaled_drain(federation: &mut Federation) -> Result<()> {
     measure(federation, "moves.py autoscaled_drain", &[100])
 }
 
+pub(crate) fn bad_image(federation: &mut Federation) -> Result<()> {
+    for directive in ["hub", "clusters a b c containers", "join a b c"] {
+        federation.direct(directive)?;
+    }
+    federation.sh("cp \"$TESTS/federation/web.yaml\" .")?;
+    measure(federation, "rollout.py", &[5])
+}
+
 /// FED-1: the time from the end of a cut until the old cluster has neither the workload nor its pod.
 pub(crate) fn healing(federation: &mut Federation) -> Result<()> {
     for directive in ["hub", "clusters a b", "join a b"] {
