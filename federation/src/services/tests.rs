@@ -270,8 +270,7 @@ fn an_export_that_preserves_sources_lists_them_and_is_served_only_beside_its_pod
     }
     let (writes, _) = world.hub_writes("paris", None);
     assert_eq!(writes[0]["spec"]["externalTrafficPolicy"], "Local");
-    let sources =
-        json!({"paris": ["10.1.0.0/24"], "rome": ["192.0.2.2/32", "10.2.0.0/24"], "ohio": ["198.51.100.0/24"]});
+    let sources = json!({"paris": ["local"], "rome": ["192.0.2.2/32", "10.2.0.0/24"], "ohio": ["198.51.100.0/24"]});
     assert_eq!(writes[1]["spec"]["sources"], sources);
 
     let node = |name, address| {
