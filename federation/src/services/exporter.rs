@@ -37,6 +37,7 @@ pub(crate) fn spawn(hub: &Client, members: &Members, scope: &Scope) {
     scope.spawn_until_cancelled("service-roles", async move { definitions::install(&rest, roles).await });
     let status = hub_status::run(hub.clone(), Arc::clone(&directory), scope.clone());
     scope.spawn_lasting_until_cancelled("export-status", status);
+    scope.spawn_lasting_until_cancelled("profiles", properties::profiles::run(hub.clone(), scope.clone()));
     let zones = delegation::run(hub.clone(), Arc::clone(&directory), scope.clone());
     scope.spawn_lasting_until_cancelled("global-zones", zones);
 
@@ -86,7 +87,7 @@ fn follow(
                 .spawn_until_cancelled("names", publisher::run(name.clone(), names, Arc::clone(shared), scope.clone()));
             scope.spawn_until_cancelled(
                 "properties",
-                properties::publish(name.clone(), worker.rest.clone(), hub.clone()),
+                properties::publish(name.clone(), worker.rest.clone(), hub.clone(), scope.clone()),
             );
             let exporter = run(Arc::clone(&member.cluster), hub.clone(), worker, Arc::clone(shared), scope.clone());
             scope.spawn_until_cancelled("exporter", exporter);

@@ -1,5 +1,4 @@
 //! The status of a ServiceExport on the hub: the conditions of the exports of that name in all members, merged.
-//! Beside it runs the task that shows the members themselves as ClusterProfiles.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +11,6 @@ use super::EXPORTS;
 use super::changes::{Changes, Condition};
 use super::directory::{Directory, Site};
 use super::mirror::{Index, Mirror};
-use super::properties::profiles;
 use super::worker::Worker;
 use crate::client::Client;
 use crate::watcher::{Key, Source};
@@ -21,7 +19,6 @@ use crate::watcher::{Key, Source};
 const MAX_NAMED: usize = 10;
 
 pub(super) async fn run(hub: Client, directory: Arc<Mutex<Directory>>, scope: Scope) {
-    scope.spawn_lasting_until_cancelled("profiles", profiles::run(hub.clone(), scope.clone()));
     let queue = Arc::clone(&directory.lock().hub_queue);
     let exports = Mirror::start(&scope, Source::new(&hub, EXPORTS), Index::Name, &queue);
     let mut worker = Worker::new(hub, queue);

@@ -41,6 +41,9 @@ pub(in crate::services) async fn run(hub: Client, scope: Scope) {
     let profiles = Mirror::start(&scope, Source::new(&hub, PROFILES).namespace(NAMESPACE), Index::Name, &queue);
     loop {
         let mut dirty = worker.next().await;
+        if profiles.take_not_served() {
+            definitions::install(&hub, &[DEFINITION]).await;
+        }
         // The end of the list queues everything.
         if !profiles.is_synced() {
             continue;
