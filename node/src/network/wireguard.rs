@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use self::plan::Plan;
 
+mod delivery;
 mod device;
 pub(super) mod guard;
 mod keeper;

@@ -6,6 +6,7 @@ use quorate_env::{Clock, Env, blocking};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::delivery::Delivery;
 use super::device::{Device, DeviceError};
 use super::key::{PrivateKey, PublicKey};
 use super::keyring::{self, Keyring};
@@ -17,8 +18,6 @@ use crate::netlink;
 const PERIOD: Duration = Duration::from_secs(2);
 /// The kernel gives a range to one key at a time, and does not report when a peer has switched. It is asked this often.
 const SWITCH_POLL: Duration = Duration::from_millis(100);
-/// How long watches get to deliver the next key to the peers.
-const DELIVERY: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Status {
@@ -31,8 +30,7 @@ pub(super) struct Status {
 #[derive(Default)]
 struct State {
     keyring: Option<Keyring>,
-    /// Since when the API has shown the keyring's keys to all peers.
-    distributed_since: Option<Instant>,
+    delivery: Delivery,
     device: Option<Device>,
     configured: Option<(PrivateKey, Vec<Peer>)>,
     link: Option<link::Settings>,
@@ -111,14 +109,15 @@ impl State {
             Some(keyring) => {
                 let keys = keyring.public();
                 let is_distributed = plan.distributed_keys == keys && plan.published_keys == keys;
-                self.distributed_since = is_distributed.then(|| self.distributed_since.unwrap_or(now));
-                let is_delivered = self.distributed_since.is_some_and(|since| now >= since + DELIVERY);
-                keyring.rotated(parts.settings.key_lifetime, is_delivered, env.clock.wall(), &env.random)
+                let (all_listen, lifetime) =
+                    (self.delivery.observe(&plan.peers, is_distributed, now), parts.settings.key_lifetime);
+                let is_delivered = self.delivery.is_complete(lifetime, now);
+                keyring.rotated(lifetime, is_delivered, env.clock.wall(), &env.random).filter(|_| all_listen)
             }
         };
         if let Some(keyring) = changed {
             self.keyring = Some(blocking(move || keyring.save(&directory).map(|()| keyring)).await?);
-            self.distributed_since = None;
+            self.delivery.restart();
         }
         Ok(())
     }
