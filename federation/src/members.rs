@@ -20,7 +20,6 @@ pub(crate) mod timers;
 mod withdrawal;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -174,9 +173,9 @@ impl Members {
         self.0.links.lock().get(name).cloned()
     }
 
-    /// Whether a Cluster has `spec.encrypt`; `None` once it is gone. It is at least as new as the last snapshot.
+    /// `spec.encrypt` of a Cluster, if it is set. It is at least as new as the last snapshot.
     pub(crate) fn encrypts(&self, name: &str) -> Option<bool> {
-        self.link(name).map(|link| link.encrypts.load(Ordering::SeqCst))
+        self.link(name).and_then(|link| *link.encrypts.lock())
     }
 
     pub(crate) fn strain(&self, name: &str) -> Arc<capacity::Strain> {
@@ -231,10 +230,10 @@ impl Members {
     fn insert(&self, object: Value) {
         let recorded = Recorded::of(&object);
         let Ok(cluster) = object::whole::<Cluster>(&object).map(Arc::new) else { return };
-        let (name, encrypts) = (cluster.name().to_owned(), object["spec"]["encrypt"] == true);
+        let (name, encrypts) = (cluster.name().to_owned(), object["spec"]["encrypt"].as_bool());
         match self.link(&name) {
             Some(link) if link.uid == cluster.metadata.uid => {
-                link.encrypts.store(encrypts, Ordering::SeqCst);
+                *link.encrypts.lock() = encrypts;
                 let mut respecified = false;
                 self.update(&link, |member| {
                     respecified = member.cluster.metadata.generation != cluster.metadata.generation;
@@ -249,7 +248,7 @@ impl Members {
             None => {}
         }
         let link = Link::new(&cluster);
-        link.encrypts.store(encrypts, Ordering::SeqCst);
+        *link.encrypts.lock() = encrypts;
         let left = self.0.scope.token().child_token();
         let since = self.0.hub.env().clock.now();
         let error = "it has not been probed".to_owned();

@@ -26,7 +26,7 @@ pub(crate) struct Link {
     pub(super) marks: Mutex<Marks>,
     pub(super) strain: Mutex<Arc<Strain>>,
     /// `spec.encrypt` of the Cluster, for which the released type has no field.
-    pub(crate) encrypts: AtomicBool,
+    pub(crate) encrypts: Mutex<Option<bool>>,
     reload: AtomicBool,
     /// A client whose server's identity has been checked, or why there is none.
     state: Mutex<Result<Open, String>>,
@@ -66,7 +66,7 @@ impl Link {
             probed: Notify::new(),
             marks: Mutex::default(),
             strain: Mutex::default(),
-            encrypts: AtomicBool::new(false),
+            encrypts: Mutex::default(),
             reload: AtomicBool::new(false),
             state: Mutex::new(Err("it has not been probed".to_owned())),
             last_client: Mutex::default(),

@@ -21,7 +21,7 @@ pub(super) struct Settings {
     pub egress_ranges: Vec<String>,
     /// Its service proxy is not Quorate's, and does not restrict the sources of node ports.
     pub upstream: bool,
-    pub encrypt: bool,
+    pub encrypt: Option<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -116,7 +116,7 @@ impl Directory {
     /// Whether any cluster exports something or needs tunnels.
     pub(super) fn needs_nodes(&self) -> bool {
         let has_offers = |site: &Site| site.offers.as_ref().is_some_and(|offers| !offers.is_empty());
-        self.sites.values().any(|site| site.settings.encrypt || has_offers(site))
+        self.sites.values().any(|site| site.settings.encrypt == Some(true) || has_offers(site))
     }
 
     pub(super) fn publish_nodes(&mut self, cluster: &str, nodes: Nodes) {

@@ -76,7 +76,7 @@ fn follow(
     });
     for (name, member) in members.iter().filter(|(_, member)| !member.cluster.is_leaving()) {
         let site = directory.sites.entry(name.clone()).or_default();
-        let settings = settings(&member.cluster, registry.encrypts(name).unwrap_or(site.settings.encrypt));
+        let settings = settings(&member.cluster, registry.encrypts(name));
         changed |= site.settings != settings;
         site.settings = settings;
         if !running.contains_key(name) {
@@ -101,7 +101,7 @@ fn follow(
     }
 }
 
-fn settings(cluster: &Cluster, encrypt: bool) -> Settings {
+fn settings(cluster: &Cluster, encrypt: Option<bool>) -> Settings {
     Settings {
         region: cluster.spec.region.clone(),
         network: cluster.spec.network.clone(),

@@ -30,13 +30,15 @@ const MAX_PEERS: usize = 1000;
 
 type Sites = BTreeMap<String, Site>;
 
-fn is_encrypted(a: &Site, b: &Site) -> bool {
-    a.settings.encrypt || b.settings.encrypt
+/// A stored tunnel ends only by an explicit `false`. A hub that is restored from before `--encrypt` has no value at all.
+fn is_encrypted(from: &Site, cluster: &str, to: &Site) -> bool {
+    let is_stored = || from.tunnels.peers.iter().any(|peer| peer.cluster == cluster);
+    from.settings.encrypt.max(to.settings.encrypt).unwrap_or_else(is_stored)
 }
 
 /// How `from` reaches another cluster, if their traffic must be encrypted.
 pub(super) fn tunnel<'a>(from: &'a Site, cluster: &str, to: &Site) -> Option<Tunnel<'a>> {
-    is_encrypted(from, to).then(|| from.tunnels.tunnel_to(cluster))
+    is_encrypted(from, cluster, to).then(|| from.tunnels.tunnel_to(cluster))
 }
 
 /// Whether an offer is served pod to pod through a tunnel. Endpoints outside of the exporter's pod ranges, such as pods
@@ -50,19 +52,19 @@ pub(super) fn reaches_pods(tunnel: &Tunnel<'_>, exporter: &Site, offer: &Offer) 
 
 /// The clusters whose traffic with this one must be encrypted.
 pub(super) fn partners<'a>(cluster: &str, site: &Site, sites: &'a Sites) -> Vec<(&'a String, &'a Site)> {
-    sites.iter().filter(|(name, other)| *name != cluster && is_encrypted(site, other)).collect()
+    sites.iter().filter(|(name, other)| *name != cluster && is_encrypted(site, name, other)).collect()
 }
 
 /// The record and the condition of a cluster whose nodes are known. It has neither unless it needs tunnels.
 pub(super) fn plan(cluster: &str, site: &Site, sites: &Sites) -> (Option<TunnelRecord>, Option<Condition>) {
     let mut partners = partners(cluster, site, sites);
     let failed = |reason, message: &str| Some(Condition::new(CONDITION, false, reason, message));
-    if partners.is_empty() && !site.settings.encrypt {
+    if partners.is_empty() && site.settings.encrypt != Some(true) {
         return (None, None);
     }
     if site.settings.upstream {
         let message = "only Quorate's nodes set up tunnels, so this cluster shares no service where encryption is \
-                       required; to allow clear text, remove spec.encrypt from both Clusters";
+                       required; to allow clear text, set spec.encrypt to false in both Clusters";
         return (None, failed("Unsupported", message));
     }
     partners.retain(|(_, other)| !other.settings.upstream);

@@ -29,7 +29,7 @@ fn nodes(number: usize, pods: &str, keys: &str) -> Nodes {
 /// Clusters with these pod ranges, all on one network, of which only `c0` has `spec.encrypt`.
 fn federation(pods: &[&str]) -> Sites {
     let site = |(number, pods): (usize, &&str)| {
-        let settings = Settings { encrypt: number == 0, network: "lab".to_owned(), ..Settings::default() };
+        let settings = Settings { encrypt: (number == 0).then_some(true), network: "lab".to_owned(), ..Settings::default() };
         let (nodes, offers) = (Some(nodes(number, pods, "key")), Some(BTreeMap::new()));
         (format!("c{number}"), Site { settings, nodes, offers, ..Site::default() })
     };
@@ -161,4 +161,18 @@ fn an_importer_without_keys_gets_no_endpoints() {
     export(&mut sites, "c0", "10.0.0.5");
     site(&mut sites, "c1").nodes = Some(nodes(1, "10.1.0.0/24", ""));
     assert_eq!(reached(&written(&sites, "c1", None)).1, Vec::<String>::new());
+}
+
+#[test]
+fn a_hub_that_has_forgotten_spec_encrypt_keeps_the_tunnels_until_it_is_false() {
+    let mut sites = federation(&["10.0.0.0/24", "10.1.0.0/24"]);
+    export(&mut sites, "c1", "192.0.2.1");
+    for (encrypt, route) in [(None, Route::NodePorts), (Some(false), Route::Pods)] {
+        site(&mut sites, "c0").settings.encrypt = encrypt;
+        for cluster in ["c0", "c1"] {
+            store(&mut sites, cluster);
+            assert_eq!(sites[cluster].tunnels.peers.len(), usize::from(encrypt.is_none()));
+        }
+        assert_eq!(reached(&written(&sites, "c0", None)).0, route);
+    }
 }
