@@ -170,6 +170,19 @@ pub struct Handle {
 }
 
 impl Network {
+    /// For tests, which cannot wait for the rotation of a key with the usual lifetime.
+    #[doc(hidden)]
+    pub async fn with_key_lifetime(
+        config: Config,
+        key_lifetime: std::time::Duration,
+        env: &Env,
+        scope: &Scope,
+        client: Client,
+    ) -> Result<Handle, StartError> {
+        let encryption = wireguard::Settings { key_lifetime, ..wireguard::Settings::default() };
+        Self::launch(config, Options { encryption, ..Options::default() }, env, scope, client).await
+    }
+
     /// Make the node ready for pods, and start the tasks in `scope`. Returns when the CNI plugin is installed and
     /// answered and names are served; rules follow when the watches have delivered ([`Handle::loaded`]).
     pub(crate) async fn launch(

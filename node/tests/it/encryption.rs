@@ -16,7 +16,7 @@ fn age_key(node: &mut Node, room: &Room) {
     let mut stored: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     stored["since"] = json!(0);
     std::fs::write(path, stored.to_string()).unwrap();
-    node.restart(&room.api);
+    node.restart_with_key_lifetime(&room.api, std::time::Duration::from_secs(10));
 }
 
 #[test]
@@ -38,6 +38,12 @@ fn pods_talk_only_through_the_tunnel_also_across_a_rotation_and_without_the_agen
     assert_eq!(admitted(&n1.namespace, b.address, 8080).1, "10.244.1.1", "the node's address in the tunnel");
     assert!(n1.namespace.ip(&["link", "show", "quorate-wg"]).contains("mtu 1340"));
 
+    // A rotation waits for peers that are not Ready.
+    for name in ["n2", "n3"] {
+        let mut node = room.api.get("nodes", name).unwrap();
+        node["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
+        room.api.put("nodes", node);
+    }
     let (old, client) = (keys(&room, "n1"), udp_client(&a.namespace));
     age_key(&mut n1, &room);
     eventually("the next key replaces the old one", || match keys(&room, "n1") {

@@ -146,7 +146,7 @@ impl Room {
         );
         let dir = tempfile::tempdir().expect("a directory for the node");
         let config = node_config(number, address, dir.path());
-        let agent = Agent::start(&namespace, config, self.api.clone());
+        let agent = Agent::start(&namespace, config, self.api.clone(), None);
         Node { agent: Some(agent), namespace, address, dir, number }
     }
 }
@@ -183,14 +183,18 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    fn start(namespace: &Namespace, config: Config, api: FakeApi) -> Self {
+    fn start(namespace: &Namespace, config: Config, api: FakeApi, key_lifetime: Option<Duration>) -> Self {
         let (started, ready) = std::sync::mpsc::channel();
         let scope = Scope::root("test");
         let agent_scope = scope.clone();
         let thread = namespace.spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async move {
-                let handle = Network::start(config, &Env::real(), &agent_scope, api.client()).await;
+                let (env, client) = (Env::real(), api.client());
+                let handle = match key_lifetime {
+                    Some(lifetime) => Network::with_key_lifetime(config, lifetime, &env, &agent_scope, client).await,
+                    None => Network::start(config, &env, &agent_scope, client).await,
+                };
                 started.send(handle.expect("the network starts")).unwrap();
                 agent_scope.cancelled().await;
                 assert_eq!(agent_scope.close(PATIENCE).await, Vec::<String>::new(), "tasks that did not end");
@@ -222,7 +226,12 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn restart(&mut self, api: &FakeApi) {
         self.stop();
-        self.agent = Some(Agent::start(&self.namespace, self.config(), api.clone()));
+        self.agent = Some(Agent::start(&self.namespace, self.config(), api.clone(), None));
+    }
+
+    pub(crate) fn restart_with_key_lifetime(&mut self, api: &FakeApi, lifetime: Duration) {
+        self.stop();
+        self.agent = Some(Agent::start(&self.namespace, self.config(), api.clone(), Some(lifetime)));
     }
 
     pub(crate) fn stop(&mut self) {

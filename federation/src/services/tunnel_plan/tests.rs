@@ -29,7 +29,8 @@ fn nodes(number: usize, pods: &str, keys: &str) -> Nodes {
 /// Clusters with these pod ranges, all on one network, of which only `c0` has `spec.encrypt`.
 fn federation(pods: &[&str]) -> Sites {
     let site = |(number, pods): (usize, &&str)| {
-        let settings = Settings { encrypt: (number == 0).then_some(true), network: "lab".to_owned(), ..Settings::default() };
+        let settings =
+            Settings { encrypt: (number == 0).then_some(true), network: "lab".to_owned(), ..Settings::default() };
         let (nodes, offers) = (Some(nodes(number, pods, "key")), Some(BTreeMap::new()));
         (format!("c{number}"), Site { settings, nodes, offers, ..Site::default() })
     };
