@@ -40,6 +40,8 @@ struct Manifest {
     /// The objects that are not applied yet, or why the file cannot be read.
     pending: Result<Vec<Value>, String>,
     attempts: u32,
+    /// All objects are applied, and are kept until no other member can overwrite them with an earlier version.
+    awaits_others: bool,
     retry_at: Instant,
     backoff: Backoff,
 }
@@ -100,7 +102,8 @@ impl Applier {
             let Some((digest, pending)) = blocking(move || read(&path, expected)).await else { continue };
             let env = self.api.env();
             let backoff = Backoff::new(SCAN_PERIOD, RETRY_MAX, env.random.clone());
-            let manifest = Manifest { digest, pending, attempts: 0, retry_at: env.clock.now(), backoff };
+            let retry_at = env.clock.now();
+            let manifest = Manifest { digest, pending, attempts: 0, awaits_others: false, retry_at, backoff };
             self.stamps.insert(file.clone(), *stamp);
             self.unfinished.insert(file.clone(), manifest);
         }
@@ -141,10 +144,20 @@ impl Applier {
                 return self.records.conclude(record, file, Some(refusal)).await.map(|()| true);
             }
         };
-        let refusals = apply::all(&self.api, objects).await;
+        let is_contested = verdict == Verdict::Contested;
+        if is_contested && manifest.awaits_others {
+            return Ok(false);
+        }
+        let refusals = if is_contested {
+            apply::all(&self.api, &mut objects.clone()).await
+        } else {
+            apply::all(&self.api, objects).await
+        };
         manifest.attempts = manifest.attempts.saturating_add(1);
         if refusals.is_empty() {
-            return self.records.conclude(record, file, None).await.map(|()| true);
+            self.records.conclude(record, file, None).await?;
+            manifest.awaits_others = is_contested;
+            return Ok(!is_contested);
         }
         // The first attempt may only have come before the file with a namespace or a definition.
         if manifest.attempts > 1 {

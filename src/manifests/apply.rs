@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_reflector::client::{Client, Request, Resource, escape, items, text};
+use quorate_reflector::client::{Client, Error, Request, Resource, escape, items, text};
 use serde_json::Value;
 
 /// One manager for all files, so that an object can move between them.
@@ -45,7 +45,17 @@ async fn one(api: &Client, discovery: &mut Discovery, object: &Value) -> Result<
     let path = Resource::owned(escaped, escape(text(resource, "/name")), kind.to_owned())
         .path(namespace, text(object, "/metadata/name"));
     let request = Request::apply(&path, MANAGER, &without_identity(object)).query("fieldValidation", "Strict");
-    api.request(&request).await.map(drop).map_err(|error| error.to_string())
+    api.request(&request).await.map(drop).map_err(|error| refusal(kind, &error))
+}
+
+/// Many may read Events and ConfigMaps, and the API's message about a field can quote its value.
+fn refusal(kind: &str, error: &Error) -> String {
+    match error.code() {
+        Some(code @ (400 | 422 | 500)) if kind == "Secret" => {
+            format!("refused with status {code}; `kubectl apply --server-side --dry-run=server` on the file shows why")
+        }
+        _ => error.to_string(),
+    }
 }
 
 /// The output of `kubectl get` names one object of one cluster, and would be refused anywhere else.
@@ -55,4 +65,17 @@ fn without_identity(object: &Value) -> Value {
         metadata.retain(|key, _| !matches!(key.as_str(), "uid" | "resourceVersion" | "managedFields"));
     }
     object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_quotes_no_value_of_a_secret() {
+        let invalid = Error::status(500, ".stringData.pin: expected string, got 4711");
+        assert!(!refusal("Secret", &invalid).contains("4711"));
+        assert!(refusal("ConfigMap", &invalid).contains("4711"));
+        assert!(refusal("Secret", &Error::status(404, "namespaces \"shop\" not found")).contains("shop"));
+    }
 }

@@ -11,13 +11,26 @@ const APPLIED_FIRST: [&str; 2] = ["Namespace", "CustomResourceDefinition"];
 pub(super) fn objects(bytes: &[u8]) -> Result<Vec<Value>, String> {
     let content = decode(bytes)?.replace("\r\n", "\n").replace('\r', "\n");
     let mut objects = Vec::new();
+    // A broken document need not show its own kind.
+    let has_secrets = content.contains("Secret");
     for (line, document) in split(&content) {
-        for value in parse(line, &document)? {
+        for value in parse(line, &document).map_err(|why| if has_secrets { without_quotes(line, &why) } else { why })? {
             collect(value, &mut objects).map_err(|why| format!("the document at line {line} {why}"))?;
         }
     }
     objects.sort_by_key(|object| !APPLIED_FIRST.contains(&text(object, "/kind")));
     Ok(objects)
+}
+
+/// Only the place of a syntax error. Its text goes into an Event, and can quote the file.
+fn without_quotes(document_line: usize, why: &str) -> String {
+    let number = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<usize>().ok();
+    let line = why.strip_prefix("yaml: line ").and_then(number).map(|line| format!(" (see line {line})"));
+    format!(
+        "the document at line {document_line} cannot be parsed{}; the file may hold a Secret, so only `kubectl apply \
+         --dry-run=client` on it shows why",
+        line.unwrap_or_default()
+    )
 }
 
 /// UTF-8, or the UTF-16 that PowerShell writes.
@@ -119,10 +132,18 @@ mod tests {
 
     #[test]
     fn errors_name_the_line_of_the_file() {
-        let refusal = |rest: &str| names(format!("{}\n---\n{rest}", json("Secret", "a")).as_bytes()).unwrap_err();
+        let refusal = |rest: &str| names(format!("{}\n---\n{rest}", json("Pod", "a")).as_bytes()).unwrap_err();
         assert!(refusal("a: 1\na: 2\n").contains("line 4"), "{}", refusal("a: 1\na: 2\n"));
         assert_eq!(refusal("apiVersion: v1\nkind: Pod\n"), "the document at line 2 needs a string in metadata.name");
         assert!(refusal("{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: 1}}").ends_with("in quotes"));
-        assert!(refusal(&format!("{}\n{{\"kind\": ", json("Secret", "b"))).starts_with("invalid JSON"));
+        assert!(refusal(&format!("{}\n{{\"kind\": ", json("Pod", "b"))).starts_with("invalid JSON"));
+    }
+
+    #[test]
+    fn errors_quote_nothing_from_a_file_with_a_secret() {
+        for value in ["*hunter2", "!!int hunter2", "{hunter2: 1, hunter2: 2}", "\"hunter2"] {
+            let refusal = names(format!("kind: Secret\nstringData:\n  password: {value}\n").as_bytes()).unwrap_err();
+            assert!(refusal.starts_with("the document at line 1 cannot") && !refusal.contains("hunter2"), "{refusal}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! One ConfigMap in `kube-system` for each file: which version is in force, which each member has, and how applying went.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -27,7 +27,11 @@ pub(super) fn digest(bytes: &[u8]) -> String {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Apply,
-    Outdated { newer_on: String },
+    /// Another member may still be writing an earlier version, so this one must be applied again afterwards.
+    Contested,
+    Outdated {
+        newer_on: String,
+    },
 }
 
 /// The digests of a file's versions.
@@ -40,6 +44,8 @@ struct Versions {
     /// What each member has read last.
     members: BTreeMap<String, String>,
     superseded: Vec<String>,
+    /// The members that have claimed their version and not concluded it.
+    applying: BTreeSet<String>,
 }
 
 impl Versions {
@@ -48,16 +54,23 @@ impl Versions {
     fn note(&mut self, member: &str, digest: &str) -> Verdict {
         let before = self.members.insert(member.to_owned(), digest.to_owned());
         if self.current == digest {
-            return Verdict::Apply;
+            return self.begin(member);
         }
         if before.map_or_else(|| self.superseded.iter().any(|old| old == digest), |before| before == digest) {
+            self.applying.remove(member);
             return Verdict::Outdated { newer_on: self.current_from.clone() };
         }
         let replaced = std::mem::replace(&mut self.current, digest.to_owned());
         self.superseded.splice(..0, Some(replaced).filter(|old| !old.is_empty()));
         self.superseded.truncate(SUPERSEDED_MAX);
         member.clone_into(&mut self.current_from);
-        Verdict::Apply
+        self.begin(member)
+    }
+
+    fn begin(&mut self, member: &str) -> Verdict {
+        self.applying.insert(member.to_owned());
+        let is_contested = self.applying.iter().any(|other| self.members.get(other) != Some(&self.current));
+        if is_contested { Verdict::Contested } else { Verdict::Apply }
     }
 }
 
@@ -103,16 +116,20 @@ impl Records {
         Ok((record, verdict))
     }
 
-    /// Stores the outcome, and reports it if it is new.
+    /// Ends the claim, stores the outcome, and reports it if it is new.
     pub(super) async fn conclude(&self, mut record: Value, file: &Path, refusal: Option<String>) -> Result<(), Error> {
         let (severity, reason, mut status) = match refusal {
             Some(why) => (Severity::Warning, "ManifestRefused", format!("Refused: {why}")),
             None => (Severity::Normal, "ManifestApplied", APPLIED.to_owned()),
         };
         status.truncate(status.floor_char_boundary(MESSAGE_BYTES_MAX));
-        if text(&record, "/data/status") != status {
-            record["data"]["status"] = json!(status);
-            self.api.update(&CONFIG_MAPS.path(NAMESPACE, &name(file)), &record).await?;
+        let is_news = text(&record, "/data/status") != status;
+        let mut versions: Versions = serde_json::from_str(text(&record, "/data/versions")).unwrap_or_default();
+        versions.applying.remove(&self.member);
+        record["data"]["versions"] = json!(json!(versions).to_string());
+        record["data"]["status"] = json!(status);
+        self.api.update(&CONFIG_MAPS.path(NAMESPACE, &name(file)), &record).await?;
+        if is_news {
             self.report(&record, severity, reason, format!("{}: {status}", file.display())).await;
         }
         Ok(())
@@ -165,7 +182,17 @@ mod tests {
             ("a", "2", false, "a restart after the rollback"),
         ] {
             assert_eq!(versions.note(member, digest) == Verdict::Apply, is_applied, "{why}");
+            versions.applying.clear();
         }
+    }
+
+    #[test]
+    fn a_version_is_contested_until_the_member_with_an_earlier_one_has_stopped_writing() {
+        let mut versions = Versions::default();
+        assert_eq!([versions.note("a", "1"), versions.note("b", "1")], [Verdict::Apply, Verdict::Apply]);
+        assert_eq!([versions.note("b", "2"), versions.note("b", "2")], [Verdict::Contested, Verdict::Contested]);
+        assert_eq!(versions.note("a", "1"), Verdict::Outdated { newer_on: "b".to_owned() });
+        assert_eq!(versions.note("b", "2"), Verdict::Apply);
     }
 
     #[test]
