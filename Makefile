@@ -189,9 +189,10 @@ test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw
 	tests/machine/run $(TARGET)/dist/quorate_*.deb $(CASES)
 
 test-network: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
-test-network: root programs ## Nodes in a subnet that checks addresses, a dual-stack cluster, and an IPv6 export (needs kubectl)
+test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, and policies on another plugin (needs kubectl)
 	images/build $(IMAGES)
-	for name in cloud_subnet dual_stack add_ipv6 ipv6_export; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
+	[ -x /usr/lib/cni/bridge ] || apt-get install -y --no-install-recommends containernetworking-plugins
+	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
 
 test-browser: root programs ## The console and a scenario's report in headless Chromium, which it installs; CASES='A B' picks cases of the console
 	tests/browser/run $(QUICK) $(CASES)

@@ -17,6 +17,7 @@ mod node_network;
 mod node_paths;
 pub(crate) mod origins;
 mod pod;
+pub(crate) mod pod_ranges;
 mod raft_timers;
 pub(crate) mod scheduler;
 pub(crate) mod store;
@@ -182,30 +183,6 @@ pub(crate) fn range(flag: &str, text: &str) -> anyhow::Result<Ipv4Net> {
         }
         _ => bail!("{flag} {text:?}: {WANTED}"),
     }
-}
-
-/// `--cluster-cidr`: an IPv4 range, and after a comma an IPv6 one with a /64 for each node's part of the first.
-pub(crate) fn pod_ranges(text: &str, node_prefix: u8) -> anyhow::Result<(Ipv4Net, Option<ipnet::Ipv6Net>)> {
-    const FLAG: &str = "--cluster-cidr";
-    const EXAMPLE: &str = "such as 10.244.0.0/16,fd00:10:244::/56";
-    let (first, second) = text.split_once(',').map_or((text, None), |(first, second)| (first, Some(second)));
-    if first.contains(':') {
-        bail!("{FLAG} {text:?}: pods always have an IPv4 address; put an IPv4 range first, {EXAMPLE}");
-    }
-    let ipv4 = range(FLAG, first)?;
-    let Some(second) = second else { return Ok((ipv4, None)) };
-    let Ok(ipv6) = second.parse::<ipnet::Ipv6Net>().map(|range| range.trunc()) else {
-        bail!("{FLAG} {text:?}: expected one IPv6 range after the comma, {EXAMPLE}");
-    };
-    // Global and unique local addresses.
-    if !matches!(ipv6.network().octets()[0], 0x20..=0x3f | 0xfc | 0xfd) || ipv6.prefix_len() < 7 {
-        bail!("{FLAG} {text:?}: expected a range within fc00::/7 or 2000::/3, {EXAMPLE}");
-    }
-    let longest = 64 - node_prefix.saturating_sub(ipv4.prefix_len());
-    if ipv6.prefix_len() > longest {
-        bail!("{FLAG} {text:?}: each node gets a /64, so the IPv6 range must be a /{longest} or larger");
-    }
-    Ok((ipv4, Some(ipv6)))
 }
 
 /// `--service-cidr`: a range, and after a comma one of the other family.

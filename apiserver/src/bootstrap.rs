@@ -140,6 +140,9 @@ async fn begin(server: &Server, term: u64) -> Result<(Client, Fence), Status> {
 async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Status> {
     let settings = &server.settings().cluster;
     let pki = server.pki().map(AsRef::as_ref);
+    if let Some(pods) = server.settings().ipv6_pod_network.filter(|_| server.settings().ipv6_only) {
+        founding::record_ipv6_only(server.storage(), pods).await?;
+    }
     founding::record(server.storage(), settings, pki, server.settings().replace_authority, fence).await?;
     ensure(client, objects::namespaces()).await?;
     service_cidr::ensure(server, client).await?;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv6Net};
 use quorate_api::status::Status;
 use quorate_apiserver_pki::Pki;
 use quorate_apiserver_registry::pod_cidr::{self, PodNetwork};
@@ -73,6 +73,17 @@ pub async fn cluster_domain(storage: &Storage) -> Result<Option<String>, Foundin
     let is_decided = read(storage, pod_cidr::network_key(), Consistency::Local).await?.is_some();
     let recorded = read(storage, domain_key(), Consistency::Local).await?.map(|record| record.text);
     Ok(recorded.or_else(|| is_decided.then(|| Settings::default().cluster_domain)))
+}
+
+/// The pod range of an IPv6-only cluster, by this member's copy. `None` for other clusters, and before the bootstrap.
+pub async fn ipv6_only(storage: &Storage) -> Result<Option<Ipv6Net>, FoundingError> {
+    Ok(read(storage, ipv6_only_key(), Consistency::Local).await?.as_ref().map(Record::parse).transpose()?)
+}
+
+/// Marks a cluster that was never bootstrapped as IPv6-only. Any other cluster is left as it is.
+pub(crate) async fn record_ipv6_only(storage: &Storage, pods: Ipv6Net) -> Result<(), Status> {
+    let is_new = [ipv6_only_key(), pod_cidr::network_key()].map(|key| Compare::Absent { key });
+    put(storage, ipv6_only_key(), pods.to_string(), is_new.into()).await
 }
 
 /// [`check`] with what the cluster has now, if it answers.
@@ -155,6 +166,10 @@ fn services_key() -> Bytes {
 
 fn domain_key() -> Bytes {
     key::internal("network", "domain")
+}
+
+fn ipv6_only_key() -> Bytes {
+    key::internal("network", "ipv6-only")
 }
 
 fn hub_key() -> Bytes {

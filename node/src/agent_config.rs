@@ -80,7 +80,13 @@ impl AgentConfig {
             std::net::IpAddr::V6(address) => Some(*address),
             std::net::IpAddr::V4(_) => None,
         });
+        let cluster = &self.node.network;
+        let ipv6_only = cluster.pod_cidr.is_some_and(|range| range.addr().is_ipv6());
+        let dns = crate::dns::Settings { address: cluster.dns, domain: cluster.domain.clone(), upstreams: Vec::new() };
         crate::network::Options {
+            ipv6_only,
+            ipv6_dns: (ipv6_only && self.node.run_dns && cluster.dns.is_ipv6()).then_some(dns),
+            sandboxes: Vec::new(),
             dns_standby: self.dns_standby,
             encryption,
             without,

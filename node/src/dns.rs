@@ -17,7 +17,7 @@
 //!
 //! Bounds: [`upstream::MAX_RELAYED`], [`TCP_IDLE`], [`handler::MAX_UDP_PAYLOAD`].
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use hickory_server::Server;
@@ -52,6 +52,20 @@ pub struct Config {
     pub upstreams: Vec<SocketAddr>,
 }
 
+/// A [`Config`] with an address of either family.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    pub(crate) address: IpAddr,
+    pub(crate) domain: String,
+    pub(crate) upstreams: Vec<SocketAddr>,
+}
+
+impl From<&Config> for Settings {
+    fn from(config: &Config) -> Self {
+        Self { address: config.address.into(), domain: config.domain.clone(), upstreams: config.upstreams.clone() }
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum DnsError {
     #[error("the cluster domain {0:?} is not a DNS name")]
@@ -65,22 +79,34 @@ pub enum DnsError {
 
 /// Listen on the address, which must belong to this node, and serve until the scope ends.
 pub async fn start(config: &Config, catalog: SharedCatalog, env: &Env, scope: &Scope) -> Result<SocketAddr, DnsError> {
-    let sockets = Sockets::bind(config.address)?;
-    serve(config, sockets, catalog, env, scope).await
+    listen(&config.into(), catalog, env, scope).await
+}
+
+pub(crate) async fn listen(
+    config: &Settings,
+    catalog: SharedCatalog,
+    env: &Env,
+    scope: &Scope,
+) -> Result<SocketAddr, DnsError> {
+    serve(config, Sockets::bind(config.address)?, catalog, env, scope).await
 }
 
 async fn serve(
-    config: &Config,
+    config: &Settings,
     sockets: Sockets,
     catalog: SharedCatalog,
     env: &Env,
     scope: &Scope,
 ) -> Result<SocketAddr, DnsError> {
-    let zone = Zone::new(&config.domain, config.address).ok_or_else(|| DnsError::Domain(config.domain.clone()))?;
+    let zone =
+        Zone::served_at(&config.domain, config.address).ok_or_else(|| DnsError::Domain(config.domain.clone()))?;
     let address = SocketAddr::from((config.address, PORT));
     let failed = |source| DnsError::Listen { address, source };
-    let upstreams =
-        if config.upstreams.is_empty() { upstream::of_machine(config.address).await } else { config.upstreams.clone() };
+    let upstreams = if config.upstreams.is_empty() {
+        upstream::of_machine_without(config.address).await
+    } else {
+        config.upstreams.clone()
+    };
     tracing::info!(%address, domain = config.domain, ?upstreams, "serving DNS");
     let upstream = Upstream::new(upstreams, env.clone());
     if config.upstreams.is_empty() {

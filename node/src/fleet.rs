@@ -182,6 +182,7 @@ impl Fleet {
                 events,
                 host: None,
                 fencing: Enforcement::Unavailable,
+                foreign_pods: None,
                 node: Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes },
             };
             let scope = self.scope.child(&config.name);

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use futures::TryStreamExt;
 use nix::sched::{CloneFlags, setns};
 use quorate_env::Scope;
-use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressScope};
+use rtnetlink::packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo};
 use rtnetlink::packet_route::link::LinkAttribute;
 use rtnetlink::{AddressMessageBuilder, LinkUnspec, new_connection};
 
@@ -187,6 +187,36 @@ pub(crate) async fn add_labelled_address(
     }
 }
 
+/// The same for IPv6, where an address has no scope of its own: the kernel avoids a deprecated one as a source.
+pub(crate) async fn add_deprecated_address(
+    handle: &rtnetlink::Handle,
+    index: u32,
+    address: Ipv6Addr,
+) -> Result<(), NetlinkError> {
+    let mut lifetimes = CacheInfo::default();
+    (lifetimes.ifa_preferred, lifetimes.ifa_valid) = (0, u32::MAX);
+    let mut request = handle.address().add(index, IpAddr::V6(address), 128);
+    request.message_mut().header.flags = AddressHeaderFlags::Nodad;
+    request.message_mut().attributes.push(AddressAttribute::CacheInfo(lifetimes));
+    match request.execute().await {
+        Err(error) if NetlinkError::errno(&error) == Some(EEXIST) => Ok(()),
+        outcome => outcome.doing("add an IPv6 address"),
+    }
+}
+
+/// Nothing happens when it is not there.
+pub(crate) async fn remove_ipv6_address(
+    handle: &rtnetlink::Handle,
+    index: u32,
+    address: Ipv6Addr,
+) -> Result<(), NetlinkError> {
+    let message = AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build();
+    match handle.address().del(message).execute().await {
+        Err(error) if NetlinkError::errno(&error) == Some(EADDRNOTAVAIL) => Ok(()),
+        outcome => outcome.doing("remove an IPv6 address"),
+    }
+}
+
 /// Adds an address that is usable at once, without duplicate address detection.
 pub(crate) async fn add_ipv6_address(
     handle: &rtnetlink::Handle,
@@ -215,15 +245,24 @@ pub(crate) async fn attributes_of(handle: &rtnetlink::Handle, index: u32) -> Res
     Ok(link.map(|link| link.attributes).unwrap_or_default())
 }
 
-/// The IPv4 addresses of an interface.
-pub(crate) async fn addresses_of(handle: &rtnetlink::Handle, index: u32) -> Result<Vec<Ipv4Addr>, NetlinkError> {
+/// The addresses of an interface.
+pub(crate) async fn addresses_of(handle: &rtnetlink::Handle, index: u32) -> Result<Vec<IpAddr>, NetlinkError> {
     let request = handle.address().get().set_link_index_filter(index);
     let found: Vec<_> = request.execute().try_collect().await.doing("list addresses")?;
-    let local = |attribute| match attribute {
-        AddressAttribute::Local(IpAddr::V4(address)) => Some(address),
-        _ => None,
-    };
-    Ok(found.into_iter().flat_map(|address| address.attributes).filter_map(local).collect())
+    Ok(found.iter().filter_map(local_address).collect())
+}
+
+/// IPv6 has the attribute `Local` only on a point-to-point link, where `Address` is the peer's.
+fn local_address(message: &AddressMessage) -> Option<IpAddr> {
+    let mut found = None;
+    for attribute in &message.attributes {
+        match attribute {
+            AddressAttribute::Local(address) => return Some(*address),
+            AddressAttribute::Address(address) => found = Some(*address),
+            _ => {}
+        }
+    }
+    found
 }
 
 /// Index and MTU of the interface that carries `address`.
@@ -231,10 +270,17 @@ pub async fn interface_of(
     handle: &rtnetlink::Handle,
     address: Ipv4Addr,
 ) -> Result<Option<(u32, Option<u32>)>, NetlinkError> {
+    interface_with(handle, address.into()).await
+}
+
+/// The same for either family.
+pub(crate) async fn interface_with(
+    handle: &rtnetlink::Handle,
+    address: IpAddr,
+) -> Result<Option<(u32, Option<u32>)>, NetlinkError> {
     let mut addresses = std::pin::pin!(handle.address().get().execute());
     while let Some(found) = addresses.try_next().await.doing("list addresses")? {
-        let local = AddressAttribute::Local(IpAddr::V4(address));
-        if !found.attributes.contains(&local) {
+        if local_address(&found) != Some(address) {
             continue;
         }
         let link = handle.link().get().match_index(found.header.index).execute().try_next().await;

@@ -23,26 +23,29 @@ use tokio::sync::Mutex;
 
 use self::dataplane::{Dataplane, Parts, Progress, Stopped};
 use self::enforcer::Enforcer;
+use self::foreign::ForeignPods;
 use self::ipam::{Ipam, IpamError};
 use self::pods::PodNetwork;
 use crate::catalog::SharedCatalog;
 use crate::dns::standby::{self, Standby};
 use crate::dns::{self, DnsError};
 use crate::events::Recorder;
-use crate::netlink::{
-    NetlinkError, add_host_address, delete_link, index_of, interface_of, remove_host_address, set_up,
-};
+use crate::netlink::{NetlinkError, delete_link, index_of, interface_with, set_up};
+use crate::policy::ruleset::Attribution;
+use crate::proxy::family::Family;
 use crate::proxy::nft::{self, NftError};
 use crate::proxy::ruleset::{self, Constants};
 use crate::proxy::{Viewpoint, source_ranges};
-use crate::{cni, policy};
+use crate::{cni, policy, runtime};
 
 pub(crate) mod cni_server;
 pub mod dataplane;
+mod dns_address;
 mod enforcer;
 mod fallback;
 pub mod feed;
 pub(crate) mod firewalld;
+pub(crate) mod foreign;
 pub(crate) mod host_firewall;
 pub mod ipam;
 pub(crate) mod ipv6;
@@ -84,7 +87,7 @@ pub struct Config {
 }
 
 /// The settings for which the released [`Config`] has no field.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Options {
     /// A process is left that serves DNS after the scope has ended.
     pub(crate) dns_standby: bool,
@@ -94,13 +97,29 @@ pub(crate) struct Options {
     pub(crate) mtu: Option<u32>,
     /// Of the node itself.
     pub(crate) ipv6_address: Option<Ipv6Addr>,
+    /// Pods have no IPv4, and nodes reach each other by their IPv6 addresses.
+    pub(crate) ipv6_only: bool,
+    /// Takes the place of [`Config::dns`] on such a node.
+    pub(crate) ipv6_dns: Option<dns::Settings>,
+    /// Those that another plugin has connected before a restart.
+    pub(crate) sandboxes: Vec<runtime::Sandbox>,
+}
+
+impl Options {
+    /// The family of the network between nodes.
+    fn underlay(&self) -> Family {
+        if self.ipv6_only { Family::V6 } else { Family::V4 }
+    }
+
+    fn main_address(&self, ipv4: &[Ipv4Addr]) -> Option<IpAddr> {
+        self.underlay().pick(ipv4.first().copied().map(IpAddr::V4), self.ipv6_address.map(IpAddr::V6))
+    }
 }
 
 /// The parts that are left to other programs. DNS is served in any case.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Without {
-    /// No CNI files, routes, tunnels or probes of peers. Policies are enforced at the interfaces of our own plugin, so
-    /// they are then the other plugin's job too.
+    /// No CNI files, routes, tunnels or probes of peers.
     pub(crate) pod_network: bool,
     pub(crate) proxy: bool,
     pub(crate) policy: bool,
@@ -187,6 +206,8 @@ pub struct Network;
 #[derive(Debug, Clone)]
 pub struct Handle {
     dataplane: Dataplane,
+    /// Where the node enforces policies on another plugin's network.
+    pub(crate) foreign_pods: Option<ForeignPods>,
 }
 
 impl Network {
@@ -212,22 +233,22 @@ impl Network {
         scope: &Scope,
         client: Client,
     ) -> Result<Handle, StartError> {
-        let main_address = *config.addresses.first().ok_or(StartError::NoAddress)?;
+        let main_address = options.main_address(&config.addresses).ok_or(StartError::NoAddress)?;
         config.proxy &= !options.without.proxy;
-        forward_packets()?;
+        forward_packets(options.underlay())?;
         let netlink = crate::netlink::open(scope)?;
-        let lo = index_of(&netlink, "lo").await?;
-        set_up(&netlink, lo).await?;
-        let (directory, range) = (config.state_dir.clone(), config.pod_cidr);
-        let ipam = blocking(move || open_ipam(&directory, range)).await?;
-        let running: Vec<_> = ipam.allocations().map(|found| (found.clone(), ipam.ipv6_of(found))).collect();
-        let ipam = Arc::new(Mutex::new(ipam));
-        let catalog = SharedCatalog::default();
+        set_up(&netlink, index_of(&netlink, "lo").await?).await?;
+        let (directory, range, has_ipv4) = (config.state_dir.clone(), config.pod_cidr, !options.ipv6_only);
+        let ipam = blocking(move || open_ipam(&directory, range, has_ipv4)).await?;
+        let dns = config.dns.as_ref().map(dns::Settings::from).or_else(|| options.ipv6_dns.clone());
+        let own_dns = dns.as_ref().map(|dns| dns.address);
+        let policy = (!options.without.policy).then(|| policy_config(&config, &options, &ipam, own_dns));
+        let (ipam, catalog) = (Arc::new(Mutex::new(ipam)), SharedCatalog::default());
 
-        let own_dns = config.dns.as_ref().map(|dns| dns.address);
+        let ipv4_dns = config.dns.as_ref().map(|dns| dns.address);
         let parts = Parts {
-            constants: Constants { services: config.service_cidr, own_dns },
-            viewpoint: Viewpoint { node: config.node.clone(), local_pods: config.pod_cidr, own_dns },
+            constants: Constants { services: config.service_cidr, own_dns: ipv4_dns },
+            viewpoint: Viewpoint { node: config.node.clone(), local_pods: config.pod_cidr, own_dns: ipv4_dns },
             proxy: config.proxy,
             addresses: config.addresses.clone(),
             catalog: catalog.clone(),
@@ -237,39 +258,31 @@ impl Network {
             published: Vec::new(),
         };
         let events = Recorder::start(&config.node, client.clone(), env, scope);
-        let policy = if options.without.policy || options.without.pod_network {
-            remove_left_out(options.without, &config, &netlink, env).await?;
-            None
-        } else {
-            Some(Enforcer::start(&config, &running, client.clone(), events.clone(), env, scope))
-        };
+        remove_left_out(options.without, &config, &netlink, env).await?;
+        let policy = policy.map(|policy| Enforcer::start(policy, client.clone(), events.clone(), env, scope));
         let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
-        let (dataplane, tunnels) = dataplane::spawn(parts, updates, Some(events), options, env, scope);
-        if let Some(dns) = config.dns.clone() {
-            add_host_address(&netlink, lo, dns.address).await?;
-            if options.dns_standby {
-                let (binary, directory) = (config.cni.binary.clone(), config.state_dir.clone());
-                Standby { config: dns, binary, directory, catalog }.start(dataplane.progress(), env, scope).await?;
-            } else {
-                dns::start(&dns, catalog, env, scope).await?;
-            }
-        } else {
-            standby::dismiss(&config.state_dir).await;
+        let (dataplane, tunnels) = dataplane::spawn(parts, updates, Some(events), &options, env, scope);
+        if let Some(address) = own_dns {
+            dns_address::record(address, &config.state_dir).await;
+            dns_address::add(&netlink, address).await?;
         }
+        start_dns(dns, &config, options.dns_standby.then_some(&dataplane), catalog, env, scope).await?;
         if options.without.pod_network {
-            return Ok(Handle { dataplane });
+            let foreign_pods = policy.map(|policy| ForeignPods::new(policy, &options.sandboxes));
+            return Ok(Handle { dataplane, foreign_pods });
         }
-        let (node, state_dir, settings) = (config.node.clone(), config.state_dir.clone(), options.encryption);
-        let socket = crate::netlink::open(scope)?;
-        let device = wireguard::Parts { node, address: main_address, state_dir, settings, netlink: socket };
-        wireguard::start(device, tunnels.wireguard, client.clone(), env, scope);
-        watch_paths(&config, tunnels.paths, client, env, scope);
         let uplink = uplink(&netlink, main_address).await?;
-        let mtu = options.mtu.or(config.mtu).or(uplink.and_then(|(_, mtu)| mtu));
-        let source = uplink.map(|_| main_address);
-        let pods = Arc::new(PodNetwork { ipam, netlink, dataplane: dataplane.clone(), policy, mtu, source });
-        serve_cni(config.cni, pods, env, scope).await?;
-        Ok(Handle { dataplane })
+        let (mtu, mut source) = (options.mtu.or(config.mtu).or(uplink.and_then(|(_, mtu)| mtu)), None);
+        if let IpAddr::V4(address) = main_address {
+            source = uplink.map(|_| address);
+            let (node, state_dir, settings) = (config.node.clone(), config.state_dir.clone(), options.encryption);
+            let device = wireguard::Parts { node, address, state_dir, settings, netlink: crate::netlink::open(scope)? };
+            wireguard::start(device, tunnels.wireguard, client.clone(), env, scope);
+        }
+        watch_paths(&config, own_dns, tunnels.paths, client, env, scope);
+        let pods = PodNetwork { ipam, netlink, dataplane: dataplane.clone(), policy, mtu, source, has_ipv4 };
+        serve_cni(config.cni, Arc::new(pods), env, scope).await?;
+        Ok(Handle { dataplane, foreign_pods: None })
     }
 }
 
@@ -284,10 +297,7 @@ impl Network {
         for (range, next_hop, error) in routes::sync(&netlink, routes::Owner::Node, &BTreeMap::new()).await? {
             tracing::warn!(%range, %next_hop, %error, "a route stays");
         }
-        if let Some(dns) = &config.dns {
-            let lo = index_of(&netlink, "lo").await?;
-            remove_host_address(&netlink, lo, dns.address).await?;
-        }
+        dns_address::remove(&netlink, config.dns.as_ref().map(|dns| dns.address), &config.state_dir).await?;
         paths::remove_own_address(&netlink).await?;
         delete_link(&netlink, vxlan::DEVICE).await?;
         delete_link(&netlink, wireguard::DEVICE).await?;
@@ -297,6 +307,7 @@ impl Network {
             source_ranges::TABLE,
             source_ranges::TABLE_IPV6,
             vxlan::TABLE,
+            vxlan::TABLE_IPV6,
             wireguard::guard::TABLE,
             policy::TABLE,
         ];
@@ -307,9 +318,39 @@ impl Network {
     }
 }
 
+/// Serves the cluster's names, or ends the standby of an earlier run that did.
+async fn start_dns(
+    dns: Option<dns::Settings>,
+    config: &Config,
+    standby: Option<&Dataplane>,
+    catalog: SharedCatalog,
+    env: &Env,
+    scope: &Scope,
+) -> Result<(), DnsError> {
+    let (binary, directory) = (config.cni.binary.clone(), config.state_dir.clone());
+    match (dns, standby) {
+        (Some(config), Some(dataplane)) => {
+            Standby { config, binary, directory, catalog }.start(dataplane.progress(), env, scope).await?;
+        }
+        (Some(dns), None) => drop(dns::listen(&dns, catalog, env, scope).await?),
+        (None, _) => standby::dismiss(&directory).await,
+    }
+    Ok(())
+}
+
+fn policy_config(config: &Config, options: &Options, ipam: &Ipam, own_dns: Option<IpAddr>) -> enforcer::Config {
+    let (attribution, running) = if options.without.pod_network {
+        (Attribution::Address, options.sandboxes.iter().flat_map(foreign::bindings).collect())
+    } else {
+        (Attribution::Interface, ipam.allocations().map(|found| enforcer::sandbox_of(ipam, found)).collect())
+    };
+    enforcer::Config { node: config.node.clone(), own_dns, attribution, running }
+}
+
 /// Starts the tasks that keep the paths between pods open, and report on them.
 fn watch_paths(
     config: &Config,
+    own_dns: Option<IpAddr>,
     paths: tokio::sync::watch::Receiver<path_check::Targets>,
     client: Client,
     env: &Env,
@@ -320,15 +361,14 @@ fn watch_paths(
     scope.spawn_lasting_until_cancelled("path-check", check);
     let announcement = path_check::announce_ipv6(node.clone(), api, paths.clone(), clock.clone());
     scope.spawn_lasting_until_cancelled("ipv6-annotation", announcement);
-    let own_dns = config.dns.as_ref().map(|dns| dns.address);
     let firewall = host_firewall::keep_open(own_dns, config.state_dir.clone(), paths, clock.clone());
     scope.spawn_lasting_until_cancelled("host-firewall", firewall);
 }
 
 /// Index and MTU of the interface with the node's address.
-async fn uplink(netlink: &rtnetlink::Handle, address: Ipv4Addr) -> Result<Option<(u32, Option<u32>)>, NetlinkError> {
+async fn uplink(netlink: &rtnetlink::Handle, address: IpAddr) -> Result<Option<(u32, Option<u32>)>, NetlinkError> {
     // A veth pair can have neither the MTU nor an address of the loopback interface.
-    let uplink = interface_of(netlink, address).await?.filter(|_| !address.is_loopback());
+    let uplink = interface_with(netlink, address).await?.filter(|_| !address.is_loopback());
     if uplink.is_none() {
         tracing::warn!(%address, "no interface has the node's address; pods see another source address");
     }
@@ -344,8 +384,8 @@ async fn remove_left_out(
 ) -> Result<(), NetlinkError> {
     if without.pod_network {
         paths::remove_own_address(netlink).await?;
-        if !without.policy {
-            tracing::warn!("without its pod network the node enforces no NetworkPolicy; the CNI plugin has to");
+        if !without.policy || !without.proxy {
+            foreign::filter_bridges(&env.clock).await;
         }
         let ours = cni::install::installed(&config.cni.bin_dir, &config.cni.conf_dir);
         for file in ours.iter().filter(|file| file.extension().is_some_and(|ending| ending == "conflist")) {
@@ -354,14 +394,19 @@ async fn remove_left_out(
             }
         }
     }
-    if let Err(error) = nft::run(&env.clock, &nft::removal(policy::TABLE)).await {
+    if without.policy
+        && let Err(error) = nft::run(&env.clock, &nft::removal(policy::TABLE)).await
+    {
         tracing::warn!(%error, "cannot remove the network policy rules of an earlier run");
     }
     Ok(())
 }
 
-fn open_ipam(directory: &Path, range: Option<Ipv4Net>) -> Result<Ipam, IpamError> {
+fn open_ipam(directory: &Path, range: Option<Ipv4Net>, has_ipv4: bool) -> Result<Ipam, IpamError> {
     let mut ipam = Ipam::open(&directory.join("addresses"))?;
+    if !has_ipv4 {
+        ipam.set_ipv6_only();
+    }
     if let Some(range) = range {
         ipam.set_range(range);
     }
@@ -381,7 +426,11 @@ async fn serve_cni(config: CniConfig, pods: Arc<PodNetwork>, env: &Env, scope: &
 }
 
 /// Packets of pods pass through this node.
-fn forward_packets() -> Result<(), StartError> {
+fn forward_packets(family: Family) -> Result<(), StartError> {
+    if family == Family::V6 {
+        let path = "/proc/sys/net/ipv6/conf/all/forwarding";
+        return ipv6::enable().map_err(|source| StartError::Forwarding { path, source });
+    }
     let path = "/proc/sys/net/ipv4/ip_forward";
     let failed = |source| StartError::Forwarding { path, source };
     // Where the file system is read-only, somebody else may have done it.

@@ -4,7 +4,7 @@
 //! needs, and the difference to what the kernel has), then [`ruleset`] (the constant rules and the text of a
 //! transaction). All of that is pure; `network::enforcer` is the task that feeds it and runs the transactions.
 //!
-//! A pod's interface maps to a chain, which jumps to one chain for each policy that selects the pod and then drops.
+//! A pod's interface (on another plugin's network, its address) maps to a chain, which jumps to one chain for each policy that selects the pod and then drops.
 //! The pods that a rule names are a set of addresses. Chains and sets are named by a hash of their content, so equal
 //! ones are shared, and a change of a pod or a namespace changes set elements only.
 //!

@@ -11,6 +11,7 @@ use quorate_env::{Env, Scope};
 use quorate_node::join::{self, JoinError, Joining};
 
 use crate::flags::commands::{Part, RuntimeKind, Up, is_without};
+use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
 use crate::process::{logging, shutdown};
 use crate::run::control_plane::{ControlPlane, Membership, report_unfinished};
@@ -21,6 +22,7 @@ use crate::{command, manifests};
 const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 
 pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
+    let flags = &with_node_address(flags)?;
     let place = Home::new(flags)?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
@@ -46,6 +48,20 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
         control_plane.stop(&env).await;
         outcome
     })
+}
+
+/// The node of an IPv6-only cluster has the machine's IPv6 address by default.
+fn with_node_address(flags: &Up) -> anyhow::Result<Up> {
+    let mut flags = flags.clone();
+    let pods = PodRanges::of(&flags.api)?.first();
+    if has_real_pods(&flags) {
+        let routed = pods.addr().is_ipv6().then(default_paths::routed_ipv6_address).flatten();
+        flags.node.node_address = flags.node.node_address.or(routed);
+        if flags.node.node_address.is_some() || default_paths::routed_address().is_some() {
+            node_agent::check_family(&flags.node, pods)?;
+        }
+    }
+    Ok(flags)
 }
 
 struct Home {
@@ -75,9 +91,9 @@ impl Home {
     /// Pods reach the API at the node's address, so it is served there too when there are real pods.
     fn membership(&self, flags: &Up) -> anyhow::Result<Membership> {
         let mut listen = vec![flags.api.listen];
-        let for_pods = SocketAddr::new(node_agent::address(&flags.node), flags.api.listen.port());
-        let has_pods = has_node(flags) && node_agent::runtime_kind(&flags.node) == RuntimeKind::Containerd;
-        if has_pods && !flags.api.listen.ip().is_unspecified() && !listen.contains(&for_pods) {
+        let (for_pods, has_pods) = (api_for_pods(flags), has_real_pods(flags));
+        let is_covered = flags.api.listen.ip().is_unspecified() && (flags.api.listen.is_ipv6() || for_pods.is_ipv4());
+        if has_pods && !is_covered && !listen.contains(&for_pods) {
             listen.push(for_pods);
         }
         Ok(Membership {
@@ -102,6 +118,20 @@ fn has_node(flags: &Up) -> bool {
         && node_agent::runtime_kind(&flags.node) != RuntimeKind::None
 }
 
+fn has_real_pods(flags: &Up) -> bool {
+    has_node(flags) && node_agent::runtime_kind(&flags.node) == RuntimeKind::Containerd
+}
+
+fn api_for_pods(flags: &Up) -> SocketAddr {
+    SocketAddr::new(node_agent::address(&flags.node), flags.api.listen.port())
+}
+
+/// Where the node joins. The member certifies its own address only for a node that comes from that or from loopback.
+fn api_for_node(flags: &Up) -> SocketAddr {
+    let local = default_paths::from_here(flags.api.listen);
+    if has_real_pods(flags) && !local.ip().is_loopback() { api_for_pods(flags) } else { local }
+}
+
 /// Waits for readiness, starts the node, and ends only when the node fails.
 async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env, scope: &Scope) -> anyhow::Result<()> {
     control_plane.ready().await?;
@@ -114,7 +144,7 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     let mut joining = Joining {
         node: place.name.clone(),
         addresses: vec![node_agent::address(&flags.node)],
-        members: vec![default_paths::from_here(flags.api.listen).to_string()],
+        members: vec![api_for_node(flags).to_string()],
         token: None,
         directory: place.data_dir.join("node"),
     };

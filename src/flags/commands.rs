@@ -117,11 +117,11 @@ pub(crate) struct ApiFlags {
     /// Never detach a disk from a node that is not ready, unless it has the out-of-service taint; the same on all members.
     #[arg(long)]
     pub disable_force_detach_on_timeout: bool,
-    /// The IPv4 range of pod addresses, fixed for the cluster's life. An IPv6 range after a comma makes the nodes that
-    /// register from then on dual-stack; give every member the same value.
+    /// The range of pod addresses, fixed for the cluster's life. An IPv6 range alone makes the cluster IPv6-only; after an
+    /// IPv4 range and a comma, it makes the nodes that register from then on dual-stack. Give every member the same value.
     #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
     pub cluster_cidr: String,
-    /// The prefix length of each node's part of --cluster-cidr, fixed for the cluster's life. The defaults allow 256 nodes.
+    /// The prefix length of each node's part of the IPv4 range of --cluster-cidr, fixed for the cluster's life. The defaults allow 256 nodes.
     #[arg(long, value_name = "BITS", default_value_t = 24, value_parser = clap::value_parser!(u8).range(16..=28))]
     #[arg(help_heading = "Networking")]
     pub node_cidr_mask_size: u8,

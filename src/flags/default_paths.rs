@@ -15,6 +15,7 @@ const PRIVATE: u32 = 0o700;
 const OTHERS: u32 = 0o077;
 /// An address in a range reserved for documentation: nothing is sent there, it only asks the kernel for a route.
 const ROUTE_PROBE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
+const ROUTE_PROBE_IPV6: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 9);
 
 /// `--data-dir`, else /var/lib/quorate as root, else the XDG data directory.
 pub(crate) fn data_dir(flag: Option<&Path>) -> anyhow::Result<PathBuf> {
@@ -80,7 +81,7 @@ pub(crate) fn advertised(listen: SocketAddr) -> anyhow::Result<SocketAddr> {
     if !listen.ip().is_unspecified() {
         return Ok(listen);
     }
-    let routed = routed_address().with_context(|| {
+    let routed = routed_address().filter(|address| address.is_ipv4() || listen.is_ipv6()).with_context(|| {
         format!("--listen {listen}: the machine has no default route; name its address with --advertise")
     })?;
     Ok(SocketAddr::new(routed, listen.port()))
@@ -95,10 +96,19 @@ pub(crate) fn from_here(listen: SocketAddr) -> SocketAddr {
     if listen.ip().is_unspecified() { SocketAddr::new(loopback, listen.port()) } else { listen }
 }
 
-/// The address that the default route would use.
+/// The address that the default route would use: that of IPv4 if the machine has both.
 pub(crate) fn routed_address() -> Option<IpAddr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect(ROUTE_PROBE).ok()?;
+    source_towards(Ipv4Addr::UNSPECIFIED.into(), ROUTE_PROBE).or_else(routed_ipv6_address)
+}
+
+pub(crate) fn routed_ipv6_address() -> Option<IpAddr> {
+    let is_global = |address: &IpAddr| !matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+    source_towards(Ipv6Addr::UNSPECIFIED.into(), ROUTE_PROBE_IPV6).filter(is_global)
+}
+
+fn source_towards(any: IpAddr, target: SocketAddr) -> Option<IpAddr> {
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(target).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
@@ -188,7 +198,7 @@ mod tests {
     fn all_addresses_are_none_to_advertise() {
         let parse = |text: &str| text.parse::<SocketAddr>().unwrap();
         assert_eq!(advertised(parse("10.0.0.1:6443")).unwrap(), parse("10.0.0.1:6443"));
-        match (advertised(parse("0.0.0.0:6443")), routed_address()) {
+        match (advertised(parse("0.0.0.0:6443")), routed_address().filter(IpAddr::is_ipv4)) {
             (Ok(told), Some(routed)) => assert_eq!(told, SocketAddr::new(routed, 6443)),
             (Err(refused), None) => assert!(refused.to_string().contains("--advertise"), "{refused}"),
             (told, routed) => panic!("{told:?} with {routed:?}"),

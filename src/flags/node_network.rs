@@ -6,9 +6,11 @@ use anyhow::{bail, ensure};
 use clap::Args;
 use quorate_node::AgentConfig;
 
+const MIN_MTU_OVER_IPV6: u32 = 1350;
+
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NetworkFlags {
-    /// The MTU of the network between nodes, which new pods get; VXLAN uses 50 bytes less [default: that of the
+    /// The MTU of the network between nodes, which new pods get; VXLAN uses 50 bytes less, or 70 over IPv6 [default: that of the
     /// interface with the node's address].
     // IPv6 needs 1280 bytes inside of VXLAN.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1330..=65_535))]
@@ -25,8 +27,16 @@ impl NetworkFlags {
         vec![("--pod-mtu", self.pod_mtu.is_some()), ("--node-ipv6", self.node_ipv6.is_some())]
     }
 
-    pub(crate) fn check(&self, is_simulated: bool) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, is_simulated: bool, node_address: IpAddr) -> anyhow::Result<()> {
+        ensure!(
+            node_address.is_ipv4() || self.pod_mtu.is_none_or(|mtu| mtu >= MIN_MTU_OVER_IPV6),
+            "--pod-mtu: IPv6 inside of VXLAN over IPv6 needs at least {MIN_MTU_OVER_IPV6} bytes"
+        );
         if let Some(address) = self.node_ipv6 {
+            ensure!(
+                node_address.is_ipv4(),
+                "--node-ipv6: --node-address must be the node's IPv4 address; in an IPv6-only cluster, give --node-address alone"
+            );
             let is_local = address.is_loopback() || address.is_unspecified() || address.is_unicast_link_local();
             ensure!(
                 !is_local && !address.is_multicast() && address.to_ipv4_mapped().is_none(),
@@ -42,22 +52,16 @@ impl NetworkFlags {
         }
     }
 
-    pub(crate) fn apply(&self, config: &mut AgentConfig) -> anyhow::Result<()> {
+    pub(crate) fn check_without(&self, has_own_network: bool) -> anyhow::Result<()> {
         ensure!(
-            !config.fleet.without_pod_network || config.fleet.without_policy,
-            "--without pod-network: the node can enforce NetworkPolicies only on its own pod network; use --without \
-             pod-network,network-policy, and a CNI plugin that enforces them"
-        );
-        ensure!(
-            self.pod_mtu.is_none() || !config.fleet.without_pod_network,
+            self.pod_mtu.is_none() || has_own_network,
             "--pod-mtu: the node runs without its pod network; set the MTU in the configuration of your CNI plugin"
         );
-        ensure!(
-            self.node_ipv6.is_none() || config.node.addresses.iter().all(IpAddr::is_ipv4),
-            "--node-ipv6: --node-address must be the node's IPv4 address"
-        );
+        Ok(())
+    }
+
+    pub(crate) fn apply(&self, config: &mut AgentConfig) {
         config.node.addresses.extend(self.node_ipv6.map(IpAddr::V6));
         config.network.pod_mtu = self.pod_mtu;
-        Ok(())
     }
 }

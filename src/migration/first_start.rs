@@ -1,19 +1,20 @@
 //! Refuses a first start of `quorate server` that does not fit what was imported, before bootstrap makes it permanent.
 
 use anyhow::{bail, ensure};
-use ipnet::{Ipv4Net, Ipv6Net};
-use quorate_apiserver::pod_cidr::PodNetwork;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use quorate_apiserver::storage::{Home, Storage};
 use quorate_apiserver::{founding, pod_cidr};
 use quorate_raft_store::{Consistency, Range};
 use serde_json::Value;
 
+use crate::flags::pod_ranges::PodRanges;
+
 /// kube-apiserver's default namespace, as the etcd API stores it.
 const UNCONVERTED: &str = "etcd//registry/namespaces/default";
 
 /// By this member's copy. What cannot be read here is reported by the checks that follow.
-pub(crate) async fn check(storage: &Storage, pods: PodNetwork, ipv6: Option<Ipv6Net>) -> anyhow::Result<()> {
-    let cluster_cidr = pods.cidr;
+pub(crate) async fn check(storage: &Storage, ranges: PodRanges) -> anyhow::Result<()> {
+    let (pods, ipv6, cluster_cidr) = (ranges.network, ranges.ipv6, ranges.first());
     if !matches!(pod_cidr::recorded(storage).await, Ok(None)) {
         return Ok(());
     }
@@ -32,12 +33,13 @@ pub(crate) async fn check(storage: &Storage, pods: PodNetwork, ipv6: Option<Ipv6
         let Ok(node) = node.object() else { continue };
         let range = node.get("/spec/podCIDR").and_then(Value::as_str).and_then(|range| range.parse::<Ipv4Net>().ok());
         ensure!(
-            range.is_none_or(|range| cluster_cidr.contains(&range)),
+            range.is_none_or(|range| cluster_cidr.contains(&IpNet::V4(range))),
             "--cluster-cidr {cluster_cidr} lacks the pod range {} of node {}: give the old cluster's range",
             range.unwrap_or_default(),
             node.name()
         );
-        let own = node.get("/spec/podCIDRs/1").and_then(Value::as_str).and_then(|range| range.parse::<Ipv6Net>().ok());
+        let mut all = node.get("/spec/podCIDRs").and_then(Value::as_array).into_iter().flatten();
+        let own = all.find_map(|range| range.as_str()?.parse::<Ipv6Net>().ok());
         if let Some((network, own)) = ipv6.zip(own).filter(|(network, own)| network.contains(own)) {
             ensure!(
                 range.and_then(|range| pods.ipv6_range(network, range)) == Some(own),

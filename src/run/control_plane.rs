@@ -22,6 +22,7 @@ use quorate_raft_store::{Config as StoreConfig, Store, Timers};
 use tokio::net::TcpListener;
 
 use crate::flags::commands::{ApiFlags, BindingGuards, Part, is_without};
+use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
 use crate::process::{open_files, shutdown, version};
 use crate::run::etcd_api::EtcdApi;
@@ -67,7 +68,7 @@ pub(crate) struct Membership {
 /// What this member would have made its cluster with.
 struct Founding {
     cluster: Settings,
-    ipv6_pod_network: Option<ipnet::Ipv6Net>,
+    pods: PodRanges,
     pki: Arc<Pki>,
     /// Whether its authority takes the recorded one's place.
     replaces: bool,
@@ -76,9 +77,9 @@ struct Founding {
 
 impl Founding {
     fn new(flags: &ApiFlags, cluster: &Settings, pki: &Arc<Pki>) -> anyhow::Result<Self> {
-        let (_, ipv6_pod_network) = flags::pod_ranges(&flags.cluster_cidr, flags.node_cidr_mask_size)?;
+        let pods = PodRanges::of(flags)?;
         let (cluster, pki) = (cluster.clone(), Arc::clone(pki));
-        Ok(Self { cluster, ipv6_pod_network, pki, replaces: flags.replace_pki, is_hub: flags.hub })
+        Ok(Self { cluster, pods, pki, replaces: flags.replace_pki, is_hub: flags.hub })
     }
 
     fn own_pki(&self) -> Option<&Pki> {
@@ -88,7 +89,8 @@ impl Founding {
     /// At the start. What this member has may be older than the cluster's, so a difference is confirmed; where nobody can
     /// confirm it, [`Founding::settled`] judges later.
     async fn judge(&self, storage: &Storage) -> anyhow::Result<()> {
-        crate::migration::first_start::check(storage, self.cluster.pod_network, self.ipv6_pod_network).await?;
+        crate::migration::first_start::check(storage, self.pods).await?;
+        self.check_ipv6_only(storage).await?;
         let Err(refused) = founding::check(storage, &self.cluster, self.own_pki()).await else {
             self.check_mask_size(storage).await?;
             self.check_domain(storage).await?;
@@ -117,6 +119,18 @@ impl Founding {
         }
     }
 
+    /// Comes before [`founding::check`], whose message would name the network that numbers the IPv6 ranges.
+    async fn check_ipv6_only(&self, storage: &Storage) -> anyhow::Result<()> {
+        // In this order: the IPv6 range is written first, so its absence is final once the other record exists.
+        let Ok(Some(ipv4)) = pod_cidr::recorded(storage).await else { return Ok(()) };
+        let ipv6 = founding::ipv6_only(storage).await?;
+        if ipv6 == self.pods.ipv6_only() {
+            return Ok(());
+        }
+        let (told, recorded) = (self.pods.first(), ipv6.map_or(ipv4.cidr.into(), IpNet::V6));
+        Err(FoundingError::Range { flag: "--cluster-cidr", users: "pods", told, recorded }.into())
+    }
+
     /// Nodes and running pods keep the domain that they were started with.
     async fn check_domain(&self, storage: &Storage) -> anyhow::Result<()> {
         let given = &self.cluster.cluster_domain;
@@ -132,6 +146,7 @@ impl Founding {
     /// Whoever is told that the new authority is in its place may start without `--replace-pki` from then on.
     async fn settled(&self, server: &Server) -> anyhow::Result<()> {
         hub_role::check(server.storage(), self.is_hub).await?;
+        self.check_ipv6_only(server.storage()).await?;
         founding::check(server.storage(), &self.cluster, self.own_pki()).await?;
         self.check_mask_size(server.storage()).await?;
         self.check_domain(server.storage()).await?;
@@ -190,7 +205,7 @@ impl ControlPlane {
         config.pki = Some(Arc::clone(&pki));
         config.served_names = served_names(flags, &membership);
         config.cluster = cluster.clone();
-        config.ipv6_pod_network = founding.ipv6_pod_network;
+        (config.ipv6_pod_network, config.ipv6_only) = (founding.pods.ipv6, founding.pods.ipv6_only().is_some());
         config.metrics = metrics.clone();
         config.audit = audit;
         config.max_connections = open_files::connections(listeners.len())?;
@@ -234,17 +249,27 @@ impl ControlPlane {
 
     /// For a member that is ready and runs no node. One that is reached on loopback has no nodes elsewhere.
     pub(crate) fn route_to_pods(&self, flags: &ApiFlags) -> anyhow::Result<()> {
-        let IpAddr::V4(address) = self.address else { return Ok(()) };
-        if address.is_loopback() || flags.hub || is_without(&flags.without, Part::Routes) {
+        if self.address.is_loopback() || flags.hub || is_without(&flags.without, Part::Routes) {
             return Ok(());
         }
-        let cluster = &self.founding.cluster;
-        let IpNet::V4(service_cidr) = cluster.service_cidr_of_nodes() else { return Ok(()) };
-        let config = reach::Config { address, pod_cidr: cluster.pod_network.cidr, service_cidr };
+        let (Founding { cluster, pods, .. }, env) = (&self.founding, self.server.env());
         let identity = quorate_apiserver::Identity::new(ROUTES_USER, &[]).authenticated();
         let client = kube::Client::new(self.server.in_process(identity, None), "default");
-        reach::start(config, &client, self.server.env(), &self.api)
-            .context("routes to pods (--without routes leaves them out)")
+        let started = match (self.address, pods.first(), cluster.service_cidr_of_nodes()) {
+            (IpAddr::V4(address), IpNet::V4(pod_cidr), IpNet::V4(service_cidr)) => {
+                reach::start(reach::Config { address, pod_cidr, service_cidr }, &client, env, &self.api)
+            }
+            (IpAddr::V6(address), IpNet::V6(pod_cidr), IpNet::V6(service_cidr)) => {
+                reach::ipv6::start(reach::ipv6::Config { address, pod_cidr, service_cidr }, &client, env, &self.api)
+            }
+            _ => {
+                tracing::warn!(
+                    "this member's address, the pods and the Services differ in IP family; it adds no routes to pods"
+                );
+                Ok(())
+            }
+        };
+        started.context("routes to pods (--without routes leaves them out)")
     }
 
     /// Resolves when a task has failed that this member cannot do without: it would look alive, and is better started
@@ -411,10 +436,10 @@ pub(crate) fn open_pki(flags: &ApiFlags, membership: &Membership, env: &Env) -> 
 fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings> {
     flags::scheduler::profiles(flags)?;
     let (service_cidr, secondary_service_cidr) = flags::service_ranges(&flags.service_cidr)?;
-    let (cidr, ipv6) = flags::pod_ranges(&flags.cluster_cidr, flags.node_cidr_mask_size)?;
-    let pod_network = PodNetwork { cidr, node_prefix: flags.node_cidr_mask_size };
+    let ranges = PodRanges::of(flags)?;
+    let PodRanges { network: pod_network, ipv6, .. } = ranges;
     let pods = IpNet::V4(pod_network.cidr);
-    for pods in [pods].into_iter().chain(ipv6.map(IpNet::V6)) {
+    for pods in [ranges.first()].into_iter().chain(ipv6.map(IpNet::V6)) {
         let overlaps = |range: &IpNet| pods.contains(range) || range.contains(&pods);
         if let Some(service_cidr) = [service_cidr].into_iter().chain(secondary_service_cidr).find(overlaps) {
             bail!(
@@ -429,18 +454,7 @@ fn settings(flags: &ApiFlags, advertise: SocketAddr) -> anyhow::Result<Settings>
     if !service_cidr.contains(&dns) {
         bail!("--service-cidr {service_cidr}: too small, it has no tenth address for DNS");
     }
-    if dns.is_ipv6() && ipv6.is_some() {
-        bail!(
-            "--service-cidr {}: nodes serve DNS and the API's Service over IPv4; put the IPv4 range first",
-            flags.service_cidr
-        );
-    }
-    if dns.is_ipv6() {
-        tracing::warn!(
-            "--service-cidr begins with IPv6, so the pods of Quorate's nodes reach neither DNS nor the \
-             API by its Service; put an IPv4 range first unless the nodes are upstream's"
-        );
-    }
+    ranges.check_families(&flags.service_cidr, advertise)?;
     Ok(Settings {
         service_cidr,
         secondary_service_cidr,
@@ -594,12 +608,20 @@ mod tests {
             ("10.0.0.0/8", "10.244.0.0/16", "--cluster-cidr 10.244.0.0/16 overlaps --service-cidr 10.0.0.0/8"),
             ("10.96.0.0/16", "10.244.0.0/30", "--cluster-cidr 10.244.0.0/30: too small, each node gets a /24"),
             ("10.0.0.0/33", "10.244.0.0/16", "--service-cidr \"10.0.0.0/33\": the prefix 33 is not"),
-            ("10.96.0.0/16", "fd00::/56", "--cluster-cidr \"fd00::/56\": pods always have an IPv4 address"),
+            ("10.96.0.0/16", "fd00::/56", "--service-cidr 10.96.0.0/16: the pods have only IPv6"),
+            ("fd01::/112,10.96.0.0/16", "fd00::/56", "--service-cidr fd01::/112,10.96.0.0/16: the pods have only IPv6"),
+            ("fd01::/112", "fd00::/56", "--advertise 10.0.0.1:6443: the pods have only IPv6"),
+            ("fd01::/112", "fd00::/80", "--cluster-cidr \"fd00::/80\": each node gets a /64"),
+            (
+                "fd01::/112",
+                "fd00::/56,10.8.0.0/16",
+                "--cluster-cidr \"fd00::/56,10.8.0.0/16\": in a dual-stack cluster",
+            ),
             ("10.96.0.0/16", "10.8.0.0/16,", "--cluster-cidr \"10.8.0.0/16,\": expected one IPv6 range"),
             ("10.96.0.0/16", "10.8.0.0/16,fd00::/64", "--cluster-cidr \"10.8.0.0/16,fd00::/64\": each node gets a /64"),
             ("10.96.0.0/16", "10.8.0.0/16,fe80::/10", "--cluster-cidr \"10.8.0.0/16,fe80::/10\": expected a range"),
             ("10.96.0.0/16,fd00::/112", "10.8.0.0/16,fd00::/56", "--cluster-cidr fd00::/56 overlaps --service-cidr"),
-            ("fd01::/112,10.96.0.0/16", "10.8.0.0/16,fd00::/56", "--service-cidr fd01::/112,10.96.0.0/16: nodes serve"),
+            ("fd01::/112,10.96.0.0/16", "10.8.0.0/16,fd00::/56", "--service-cidr fd01::/112,10.96.0.0/16: in a dual"),
             ("10.96.0.0/29", "10.244.0.0/16", "--service-cidr 10.96.0.0/29: too small"),
         ] {
             assert!(told(services, pods).starts_with(refusal), "{}", told(services, pods));

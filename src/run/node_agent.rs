@@ -60,6 +60,26 @@ pub(crate) fn address(flags: &NodeFlags) -> IpAddr {
     flags.node_address.or_else(default_paths::routed_address).unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST))
 }
 
+/// Refuses what does not fit the IP family of a pod range of the cluster.
+pub(crate) fn check_family(flags: &NodeFlags, pods: ipnet::IpNet) -> anyhow::Result<()> {
+    let address = address(flags);
+    match (pods.addr().is_ipv6(), address.is_ipv6()) {
+        (true, false) => bail!(
+            "the cluster is IPv6-only, but the node's address is {address}; set --node-address to an IPv6 address"
+        ),
+        (false, true) => bail!(
+            "the cluster's pods have IPv4, but the node's address is {address}; set --node-address to an IPv4 address, or \
+             create the cluster with IPv6 ranges alone in --cluster-cidr and --service-cidr"
+        ),
+        (true, true) if flags.encrypt_pod_traffic || flags.wireguard_key_lifetime.is_some() => {
+            bail!(
+                "--encrypt-pod-traffic: the tunnels need IPv4, and the cluster is IPv6-only; leave the WireGuard flags out"
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
 /// What can be told of the flags before anything is touched.
 pub(crate) fn check(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
     flags::labels(&flags.labels)?;
@@ -72,7 +92,7 @@ pub(crate) fn check(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
     let is_simulated = runtime_kind(flags) != RuntimeKind::Containerd;
     flags.paths.check(is_simulated)?;
     flags.fleet.check(is_simulated)?;
-    flags.network.check(is_simulated)?;
+    flags.network.check(is_simulated, address(flags))?;
     check_without(flags, without)?;
     if is_simulated {
         return Ok(());
@@ -95,6 +115,7 @@ pub(crate) fn check(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
 /// Refuses flags of the pod network that the node does not use.
 fn check_without(flags: &NodeFlags, without: &[Part]) -> anyhow::Result<()> {
     let has_own_network = !is_without(without, Part::PodNetwork);
+    flags.network.check_without(has_own_network)?;
     match flags::first_given(flags.fleet.of_cni()) {
         Some(flag) if has_own_network => bail!("{flag} is for another CNI plugin; add --without pod-network"),
         Some(flag) if flags.containerd_address.is_some() => {
@@ -222,6 +243,9 @@ pub(crate) fn config(flags: &NodeFlags, place: &Place<'_>, membership: &Membersh
         (RuntimeKind::Containerd, None) => RuntimeChoice::Private,
     };
     let simulated = runtime == RuntimeChoice::Simulated;
+    if let Some(pods) = membership.network().pod_cidr.filter(|_| !simulated) {
+        check_family(flags, pods)?;
+    }
     let node_address = address(flags);
     let node = Config {
         name: place.name.to_owned(),
@@ -267,7 +291,7 @@ pub(crate) fn with_settings(node: Config, flags: &NodeFlags, without: &[Part]) -
     config.runtime_handlers.clone_from(&flags.pods.runtime_handlers);
     flags.paths.apply(&mut config)?;
     flags.fleet.apply(&mut config)?;
-    flags.network.apply(&mut config)?;
+    flags.network.apply(&mut config);
     Ok(config)
 }
 
@@ -398,6 +422,7 @@ mod tests {
         let (cni, encrypt) = ("--cni-bin-dir=/usr/lib/cni", "--encrypt-pod-traffic");
         assert_eq!(refusal(&[cni], &[Part::PodNetwork]), "");
         assert_eq!(refusal(&[encrypt], &[Part::Proxy, Part::NetworkPolicy]), "");
+        assert!(refusal(&["--pod-mtu=1400"], &[Part::PodNetwork]).starts_with("--pod-mtu: the node runs without"));
         assert!(refusal(&[cni], &[]).ends_with("add --without pod-network"));
         assert!(
             refusal(&[cni, "--containerd-address=/c"], &[Part::PodNetwork]).contains("only the node's own containerd")

@@ -1,6 +1,6 @@
 """A dual-stack cluster of two nodes: dual_stack.py QUORATE IMAGES [PROGRAM OF A THIRD, OLDER NODE] (as root)
 
-It has the cases of upstream's [Feature:IPv6DualStack] tests but SCTP, and then policies, firewalls and encryption.
+Beyond upstream's [Feature:IPv6DualStack] tests, which `make e2e` runs, it covers policies, firewalls and encryption.
 """
 
 import ipaddress

@@ -146,6 +146,9 @@ class Machine(Host):
             "ip route add default via 172.30.0.1; ip route add default via fd00:30::1"
         )
 
+    def drop_ipv4(self) -> None:
+        self.run(f"ip address delete {self.addresses.pop(0)}/24 dev eth0")
+
     def start(self, *flags: str) -> None:
         if API.startswith(self.addresses[0]):
             self.up(*flags)
@@ -158,21 +161,24 @@ class Machine(Host):
 
     def launch(self, role: list[str], *flags: str) -> None:
         common = (
-            f"--name {self.name} --data-dir {self.name} --node-address {self.addresses[0]} --runtime containerd "
+            f"--name {self.name} --data-dir {self.name} --runtime containerd "
             f"--cgroup-root {os.environ['LAN_CGROUP']}/{self.name} --shutdown-grace-period 1s "
             "--eviction-hard memory.available<10Mi --image-archives"
         )
-        command = [self.program, *role, *common.split(), f"{os.environ['LAN_IMAGES']}/busybox.tar", *flags]
-        with Path(f"{self.name}.log").open("ab") as log:
-            self.process = subprocess.Popen(
-                ["nsenter", f"--net={self.namespace}", *command], stderr=log, stdout=log, env={"PATH": os.environ["PATH"]}
-            )
+        # An IPv6-only machine shows that the default is right.
+        address = [f"--node-address={it}" for it in self.addresses if ":" not in it]
+        self.spawn(*role, *common.split(), f"{os.environ['LAN_IMAGES']}/busybox.tar", *address, *flags)
         if "--listen=[::]:6443" in flags:
             # The kubeconfig names the machine's loopback address.
             path = Path(os.environ["KUBECONFIG"])
             text = eventually("the kubeconfig is written", path.read_text)
             path.write_text(text.replace("[::1]", f"[{self.addresses[1]}]"))
         eventually(f"{self.name} is Ready", lambda: condition(f"node/{self.name}", "Ready")["status"] == "True")
+
+    def spawn(self, *words: str) -> None:
+        command = ["nsenter", f"--net={self.namespace}", self.program, *words]
+        with Path(f"{self.name}.log").open("ab") as log:
+            self.process = subprocess.Popen(command, stderr=log, stdout=log, env={"PATH": os.environ["PATH"]})
 
     def stop(self, how: signal.Signals) -> None:
         assert self.process

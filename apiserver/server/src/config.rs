@@ -41,6 +41,8 @@ pub struct ServerConfig {
     pub cluster: Settings,
     /// Each new Node gets a /64 of it beside its IPv4 range.
     pub ipv6_pod_network: Option<ipnet::Ipv6Net>,
+    /// Nodes get only their IPv6 range. The IPv4 network of `cluster` then just numbers these ranges, and is never shown.
+    pub ipv6_only: bool,
     /// Where the process's metrics are registered; `/metrics` shows all of it.
     pub metrics: prometheus::Registry,
     /// The commit that this binary was built from, for `/version`.
@@ -82,6 +84,7 @@ impl Default for ServerConfig {
             flags: BTreeMap::new(),
             cluster: Settings::default(),
             ipv6_pod_network: None,
+            ipv6_only: false,
             metrics: prometheus::Registry::new(),
             git_commit: String::new(),
             build_date: String::new(),

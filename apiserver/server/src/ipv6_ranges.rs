@@ -1,46 +1,107 @@
-//! Gives a new Node of a dual-stack cluster its IPv6 pod range. The range derives from the node's IPv4 range, which is
-//! reserved in the same transaction, so it needs no record of its own.
+//! Gives a new Node its IPv6 pod range. The range derives from the node's IPv4 range, which is reserved in the same
+//! transaction, so it needs no record of its own. An IPv6-only cluster reserves such a range too, and never shows it.
 
-use ipnet::Ipv6Net;
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_registry::pod_cidr::PodNetwork;
 use serde_json::{Value, json};
 
-/// A Node whose creator chose ranges outside of the cluster's networks keeps them.
-pub(super) fn assign(node: &mut Object, ipv4: PodNetwork, ipv6: Ipv6Net) -> Result<(), Status> {
-    let first = node.get("/spec/podCIDR").and_then(Value::as_str).unwrap_or_default().to_owned();
-    let derived = first.parse().ok().and_then(|range| ipv4.ipv6_range(ipv6, range));
-    let mut given = node.get("/spec/podCIDRs").and_then(Value::as_array).into_iter().flatten();
-    let chosen = given.find_map(|range| range.as_str()?.parse::<Ipv6Net>().ok());
-    match (chosen, derived) {
-        (None, Some(range)) => {
-            node.set("/spec/podCIDRs", json!([first, range.to_string()])).map_err(Status::internal)?;
-            Ok(())
-        }
-        (Some(range), _) if chosen != derived && (ipv6.contains(&range) || range.contains(&ipv6)) => {
-            let why = format!("pod CIDR {range} may belong to another node; leave it out, and the cluster assigns one");
-            Err(Status::forbidden(&GroupResource::new("", "nodes"), node.name(), why))
-        }
-        _ => Ok(()),
+use crate::config::ServerConfig;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Ipv6Ranges {
+    ipv4: PodNetwork,
+    ipv6: Ipv6Net,
+    is_only: bool,
+}
+
+impl Ipv6Ranges {
+    pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
+        Some(Self { ipv4: config.cluster.pod_network, ipv6: config.ipv6_pod_network?, is_only: config.ipv6_only })
     }
+
+    /// The `spec.podCIDR` of the node that has reserved `range`.
+    pub(crate) fn first_of(self, range: Ipv4Net) -> IpNet {
+        self.ipv4.ipv6_range(self.ipv6, range).filter(|_| self.is_only).map_or(range.into(), IpNet::V6)
+    }
+
+    /// The IPv4 range from which `range` derives.
+    fn reserved_for(self, range: Ipv6Net) -> Option<Ipv4Net> {
+        let offset = range.network().to_bits().checked_sub(self.ipv6.network().to_bits())?;
+        let index = u32::try_from(offset.checked_shr(128 - u32::from(range.prefix_len()))?).ok()?;
+        let size = 1_u32.checked_shl(32 - u32::from(self.ipv4.node_prefix))?;
+        let start = self.ipv4.cidr.network().to_bits().checked_add(index.checked_mul(size)?)?;
+        let reserved = Ipv4Net::new(start.into(), self.ipv4.node_prefix).ok()?;
+        (self.ipv4.ipv6_range(self.ipv6, reserved) == Some(range)).then_some(reserved)
+    }
+
+    /// In an IPv6-only cluster, turns the range that a Node asks for into the one that is reserved for it.
+    pub(crate) fn before_reserving(self, node: &mut Object) -> Result<(), Status> {
+        let asked = first(node).parse().ok().filter(|_| self.is_only);
+        match asked.and_then(|range| self.reserved_for(range)) {
+            Some(range) if node.get("/spec/podCIDRs/1").is_none() => set(node, &[range.into()]),
+            _ => Ok(()),
+        }
+    }
+
+    /// Names the ranges in a failed reservation as the cluster's Nodes have them.
+    pub(crate) fn with_own_ranges(self, refusal: Status) -> Status {
+        let shown =
+            |word: &str| word.parse().map_or_else(|_| word.to_owned(), |range| self.first_of(range).to_string());
+        let message = refusal.message.split(' ').map(shown).collect::<Vec<_>>().join(" ");
+        Status { message, ..refusal }
+    }
+
+    /// A Node whose creator chose ranges outside of the cluster's networks keeps them.
+    pub(crate) fn assign(self, node: &mut Object) -> Result<(), Status> {
+        let reserved = first(node).parse::<Ipv4Net>().ok();
+        let derived = reserved.and_then(|range| self.ipv4.ipv6_range(self.ipv6, range));
+        let mut given = node.get("/spec/podCIDRs").and_then(Value::as_array).into_iter().flatten();
+        let chosen = given.find_map(|range| range.as_str()?.parse::<Ipv6Net>().ok());
+        match (chosen, reserved.zip(derived)) {
+            (Some(range), _) if chosen != derived && (self.ipv6.contains(&range) || range.contains(&self.ipv6)) => {
+                let why =
+                    format!("pod CIDR {range} may belong to another node; leave it out, and the cluster assigns one");
+                Err(Status::forbidden(&GroupResource::new("", "nodes"), node.name(), why))
+            }
+            (None, Some((_, ipv6))) if self.is_only => set(node, &[ipv6.into()]),
+            (None, Some((ipv4, ipv6))) => set(node, &[ipv4.into(), ipv6.into()]),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn first(node: &Object) -> &str {
+    node.get("/spec/podCIDR").and_then(Value::as_str).unwrap_or_default()
+}
+
+fn set(node: &mut Object, ranges: &[IpNet]) -> Result<(), Status> {
+    let ranges: Vec<String> = ranges.iter().map(ToString::to_string).collect();
+    node.set("/spec/podCIDR", json!(ranges.first())).map_err(Status::internal)?;
+    node.set("/spec/podCIDRs", json!(ranges)).map_err(Status::internal)?;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn assigned(ranges: &[&str]) -> Result<Value, u16> {
+    /// The range that is reserved, and those that are stored.
+    fn created(ranges: &[&str], is_only: bool) -> Result<(String, Value), u16> {
+        let cluster = Ipv6Ranges { ipv4: PodNetwork::default(), ipv6: "fd00:10:244::/56".parse().unwrap(), is_only };
         let mut node = Object::default();
-        node.set("/spec/podCIDR", ranges[0]).unwrap();
-        node.set("/spec/podCIDRs", json!(ranges)).unwrap();
-        assign(&mut node, PodNetwork::default(), "fd00:10:244::/56".parse().unwrap()).map_err(|status| status.code)?;
-        Ok(node.get("/spec/podCIDRs").unwrap().clone())
+        set(&mut node, &ranges.iter().map(|range| range.parse().unwrap()).collect::<Vec<_>>()).unwrap();
+        cluster.before_reserving(&mut node).unwrap();
+        let reserved = first(&node).to_owned();
+        cluster.assign(&mut node).map_err(|status| status.code)?;
+        Ok((reserved, node.get("/spec/podCIDRs").unwrap().clone()))
     }
 
     #[test]
     fn a_node_gets_the_range_at_the_position_of_its_ipv4_range_and_no_other() {
+        let assigned = |ranges: &[&str]| created(ranges, false).map(|(_, stored)| stored);
         let last = ["10.244.255.0/24", "fd00:10:244:ff::/64"];
         assert_eq!(assigned(&last[..1]), Ok(json!(last)));
         assert_eq!(assigned(&last), Ok(json!(last)));
@@ -50,5 +111,14 @@ mod tests {
         for other in ["fd00:10:244:2::/64", "fd00::/16"] {
             assert_eq!(assigned(&["10.244.1.0/24", other]), Err(403));
         }
+    }
+
+    #[test]
+    fn an_ipv6_only_node_reserves_the_position_of_its_range() {
+        let third = Ok(("10.244.2.0/24".to_owned(), json!(["fd00:10:244:2::/64"])));
+        assert_eq!(created(&["fd00:10:244:2::/64"], true), third);
+        assert_eq!(created(&["10.244.2.0/24"], true), third);
+        assert_eq!(created(&["2001:db8::/64"], true).unwrap().1, json!(["2001:db8::/64"]));
+        assert_eq!(created(&["fd00:10:244:2::/80"], true), Err(403));
     }
 }

@@ -52,6 +52,7 @@ mod discovery;
 mod fairness;
 mod health;
 pub mod inprocess;
+mod ipv6_ranges;
 pub mod join;
 pub mod ledger_check;
 pub mod loopback;

@@ -23,13 +23,14 @@ use crate::footprint::Footprint;
 use crate::images::{Images, Verifier};
 use crate::logs;
 use crate::machine::NodeResources;
+use crate::network::foreign::ForeignPods;
 use crate::network::{self, Network};
 use crate::objects::Objects;
 use crate::pod::fields::Allocatable;
 use crate::pod::run::{HostParts, MEASURES_MAX, PodRunner};
 use crate::pod::shared::Shared;
 use crate::registration::Registration;
-use crate::runtime::{CriRuntime, Runtime, RuntimeHealth, SimulatedRuntime};
+use crate::runtime::{CriRuntime, Runtime, RuntimeHealth, Sandbox, SimulatedRuntime};
 use crate::server;
 use crate::volumes::Volumes;
 use crate::volumes::persistent::Persistent;
@@ -81,13 +82,14 @@ pub(super) async fn start(
     claim.acquire(&scopes.node).await;
     let registered = registration.register().await;
     registration.start(registered.status, &scopes.node);
+    let mut foreign_pods = None;
     if let (Some(host), Runtime::Cri(cri)) = (&host, &runtime) {
         let network = network_config(&settings, &runtime, &health, &env).await?;
         if cri.uses_systemd_cgroups().await? {
             host.cgroups.use_systemd();
         }
         host.cgroups.limit_pods(resources.limits(), &config.root_dir, &config.name, &events, &scopes.node).await;
-        start_network(&settings, network, &env, scopes, &client).await?;
+        foreign_pods = start_network(&settings, network, &runtime, &env, scopes, &client).await?;
         logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     }
     objects.wait_for_services().await;
@@ -97,7 +99,7 @@ pub(super) async fn start(
         .with_credential_files(credential_files(&config))
         .with_providers(&settings.fleet.credential_providers)
         .with_verifier(verifier.await);
-    let runner = PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing };
+    let runner = PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing, foreign_pods };
     held.pods = Some(Box::pin(start_pods(runner, shared, &settings, listener, scopes)).await);
     network_ready_in.send_replace(true);
     // The channel's end lives as long as the node reports.
@@ -108,21 +110,37 @@ pub(super) async fn start(
 async fn start_network(
     settings: &AgentConfig,
     network: network::Config,
+    runtime: &Runtime,
     env: &Env,
     scopes: &Scopes,
     client: &kube::Client,
-) -> Result<(), AgentError> {
+) -> Result<Option<ForeignPods>, AgentError> {
     Footprint::of(&settings.node, &network).save(&settings.node.root_dir).await;
-    let handle = Network::launch(network, settings.network(), env, &scopes.network, client.clone()).await?;
+    let mut options = settings.network();
+    if options.without.pod_network && !options.without.policy {
+        options.sandboxes = running_sandboxes(runtime, env).await;
+    }
+    let handle = Network::launch(network, options, env, &scopes.network, client.clone()).await?;
     if let Err(error) = handle.loaded().await {
         tracing::debug!(%error, "the network has stopped while it was loading");
     }
+    let foreign_pods = handle.foreign_pods.clone();
     // The network stops with its last handle, and without the pod network no CNI server holds one.
     scopes.network.spawn_until_cancelled("handle", async move {
         let _handle = handle;
         std::future::pending::<()>().await;
     });
-    Ok(())
+    Ok(foreign_pods)
+}
+
+async fn running_sandboxes(runtime: &Runtime, env: &Env) -> Vec<Sandbox> {
+    let mut patience = Patience::new("the runtime does not list its pods", env);
+    loop {
+        match runtime.observe().await {
+            Ok(pods) => return pods.into_values().flat_map(|pod| pod.sandboxes).filter(|it| it.ready).collect(),
+            Err(error) => patience.wait(error.to_string()).await,
+        }
+    }
 }
 
 /// The node's own, and the kubelet's place. A simulated runtime asks no registry.

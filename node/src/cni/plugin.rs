@@ -72,7 +72,9 @@ fn call(
     let request = request(command, environment, config)?;
     let call = Call { request, ipv6_host_ports: config.runtime_config.ipv6_host_ports()? };
     match ask_agent(&config.socket, &call)? {
-        Reply::Added { added, ipv6 } => Ok(Some(add_answer(version, &call.request, &added, ipv6))),
+        Reply::Added { added, ipv6, ipv6_only } => {
+            Ok(Some(add_answer(version, &call.request, &added, ipv6, ipv6_only)))
+        }
         Reply::Done => Ok(None),
         Reply::Failed(error) => Err(error),
     }
@@ -82,9 +84,12 @@ fn environment_error(message: impl Into<String>) -> CniError {
     CniError::new(code::INVALID_ENVIRONMENT, message)
 }
 
-fn add_answer(version: &str, request: &Request, added: &Added, ipv6: Option<Ipv6Addr>) -> Value {
+fn add_answer(version: &str, request: &Request, added: &Added, ipv6: Option<Ipv6Addr>, ipv6_only: bool) -> Value {
     let namespace = request.namespace_path.as_deref().unwrap_or(Path::new("")).to_string_lossy();
     let mut result = add_result(version, &request.interface, &namespace, added);
+    if ipv6_only {
+        (result["ips"], result["routes"]) = (Value::Array(Vec::new()), Value::Array(Vec::new()));
+    }
     if let Some(address) = ipv6 {
         add_ipv6(&mut result, version, address);
     }

@@ -87,6 +87,9 @@ pub(crate) enum Reply {
         added: Added,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         ipv6: Option<Ipv6Addr>,
+        /// The pod does not have the IPv4 address of `added`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        ipv6_only: bool,
     },
     Done,
     Failed(CniError),

@@ -84,6 +84,7 @@ fn released_change(change: current::Change) -> Change {
 
 fn update_of(event: Event) -> Update {
     let entry = |node| NodeEntry {
+        ipv6_address: None,
         node,
         zone: None,
         vxlan: VxlanSettings::default(),
@@ -150,7 +151,7 @@ pub fn start_dataplane(parts: Parts, feed: mpsc::Receiver<Event>, env: &Env, sco
         parts,
         converted(feed, |event| Some(update_of(event)), scope),
         None,
-        Options::default(),
+        &Options::default(),
         env,
         scope,
     )

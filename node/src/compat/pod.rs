@@ -68,6 +68,7 @@ impl Runner {
             host,
             node,
             fencing: Enforcement::Unavailable,
+            foreign_pods: None,
         }
     }
 }

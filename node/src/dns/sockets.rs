@@ -1,10 +1,10 @@
 //! The sockets of the DNS address. They can be bound beside those of a standby, and beside a resolver on all addresses.
 
-use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
-use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockType, SockaddrIn, sockopt};
+use nix::sys::socket::{self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, sockopt};
 
 use super::{DnsError, PORT};
 
@@ -16,9 +16,9 @@ pub(super) struct Sockets {
 }
 
 impl Sockets {
-    pub(super) fn bind(address: Ipv4Addr) -> Result<Self, DnsError> {
-        let address = SocketAddrV4::new(address, PORT);
-        let failed = |errno: Errno| DnsError::Listen { address: address.into(), source: errno.into() };
+    pub(super) fn bind(address: IpAddr) -> Result<Self, DnsError> {
+        let address = SocketAddr::new(address, PORT);
+        let failed = |errno: Errno| DnsError::Listen { address, source: errno.into() };
         let udp = bind(address, SockType::Datagram).map_err(failed)?.into();
         let listening =
             bind(address, SockType::Stream).and_then(|tcp| socket::listen(&tcp, Backlog::MAXCONN).map(|()| tcp));
@@ -34,10 +34,11 @@ impl Sockets {
     }
 }
 
-fn bind(address: SocketAddrV4, kind: SockType) -> nix::Result<OwnedFd> {
-    let socket = socket::socket(AddressFamily::Inet, kind, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
+fn bind(address: SocketAddr, kind: SockType) -> nix::Result<OwnedFd> {
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let socket = socket::socket(family, kind, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
     socket::setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     socket::setsockopt(&socket, sockopt::ReusePort, &true)?;
-    socket::bind(socket.as_raw_fd(), &SockaddrIn::from(address))?;
+    socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
     Ok(socket)
 }

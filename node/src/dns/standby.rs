@@ -4,7 +4,7 @@
 //! waits for its input to end. When the agent is gone, the shell becomes [`main`], which answers from that file, so no query
 //! is lost. It serves for as long as the owner file has its process id; the next agent writes another once it knows all names.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use quorate_env::{Env, Scope, blocking};
 use tokio::sync::watch;
 
 use super::sockets::Sockets;
-use super::{Config, DnsError};
+use super::{DnsError, Settings};
 use crate::catalog::{Catalog, SharedCatalog};
 use crate::proxy::progress::Progress;
 
@@ -32,7 +32,7 @@ const WAIT_THEN_SERVE: &str = r#"read -r _; [ -e "$0" ] && exec "$@""#;
 
 /// The agent's side.
 pub(crate) struct Standby {
-    pub(crate) config: Config,
+    pub(crate) config: Settings,
     pub(crate) binary: PathBuf,
     pub(crate) directory: PathBuf,
     pub(crate) catalog: SharedCatalog,
@@ -110,8 +110,8 @@ pub fn main() -> ExitCode {
 async fn stand_by() -> Option<()> {
     let mut arguments = std::env::args_os().skip(2);
     let directory = PathBuf::from(arguments.next()?);
-    let address: Ipv4Addr = arguments.next()?.to_str()?.parse().ok()?;
-    let config = Config { address, domain: arguments.next()?.into_string().ok()?, upstreams: Vec::new() };
+    let address: IpAddr = arguments.next()?.to_str()?.parse().ok()?;
+    let config = Settings { address, domain: arguments.next()?.into_string().ok()?, upstreams: Vec::new() };
     let tcp = std::net::TcpListener::from(std::io::stderr().as_fd().try_clone_to_owned().ok()?);
     let sockets = Sockets {
         udp: std::io::stdout().as_fd().try_clone_to_owned().ok()?.into(),

@@ -50,6 +50,10 @@ pub struct Upstream {
 
 /// The resolvers of the machine, without ourselves.
 pub async fn of_machine(own: Ipv4Addr) -> Vec<SocketAddr> {
+    of_machine_without(own.into()).await
+}
+
+pub(super) async fn of_machine_without(own: IpAddr) -> Vec<SocketAddr> {
     match tokio::fs::read_to_string(MACHINE_CONFIGURATION).await {
         Ok(text) => name_servers(&text, own),
         Err(error) => {
@@ -59,11 +63,11 @@ pub async fn of_machine(own: Ipv4Addr) -> Vec<SocketAddr> {
     }
 }
 
-fn name_servers(text: &str, own: Ipv4Addr) -> Vec<SocketAddr> {
+fn name_servers(text: &str, own: IpAddr) -> Vec<SocketAddr> {
     text.lines()
         .filter_map(|line| line.trim().strip_prefix("nameserver"))
         .filter_map(|rest| rest.split_whitespace().next()?.parse::<IpAddr>().ok())
-        .filter(|address| *address != IpAddr::V4(own))
+        .filter(|address| *address != own)
         .take(MAX_UPSTREAMS)
         .map(|address| SocketAddr::new(address, super::PORT))
         .collect()
@@ -79,7 +83,7 @@ impl Upstream {
     }
 
     /// Follows the machine's resolvers, which DHCP and VPN clients change. Never returns.
-    pub(super) fn follow_machine(&self, own: Ipv4Addr) -> impl Future<Output = ()> + use<> {
+    pub(super) fn follow_machine(&self, own: IpAddr) -> impl Future<Output = ()> + use<> {
         let (resolvers, clock) = (Arc::clone(&self.resolvers), self.env.clock.clone());
         let mut known = resolvers.lock().clone();
         async move {
@@ -214,8 +218,7 @@ mod tests {
     #[test]
     fn resolvers_are_read_without_ourselves() {
         let text = "# made by hand\nsearch example.org\nnameserver 10.96.0.10\n  nameserver 192.0.2.53 # first\nnameserver 2001:db8::53\nnameserver nonsense\n";
-        let found: Vec<String> =
-            name_servers(text, Ipv4Addr::new(10, 96, 0, 10)).iter().map(SocketAddr::to_string).collect();
+        let found: Vec<String> = name_servers(text, [10, 96, 0, 10].into()).iter().map(SocketAddr::to_string).collect();
         assert_eq!(found, ["192.0.2.53:53", "[2001:db8::53]:53"]);
     }
 }

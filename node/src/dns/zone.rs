@@ -25,7 +25,7 @@ const SOA_EXPIRE_SECONDS: i32 = 86_400;
 pub struct Zone {
     domain: Name,
     labels: Vec<String>,
-    server: Ipv4Addr,
+    server: IpAddr,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -56,6 +56,10 @@ impl Answer {
 impl Zone {
     /// `None` when the domain is not a DNS name.
     pub fn new(domain: &str, server: Ipv4Addr) -> Option<Self> {
+        Self::served_at(domain, server.into())
+    }
+
+    pub(super) fn served_at(domain: &str, server: IpAddr) -> Option<Self> {
         let mut name = Name::from_ascii(domain).ok()?.to_lowercase();
         name.set_fqdn(true);
         let labels = labels_of(&name);
@@ -120,7 +124,7 @@ impl Zone {
                 RecordType::TXT => vec![record(name, RData::TXT(TXT::new(vec![SCHEMA_VERSION.into()])))],
                 _ => Vec::new(),
             }),
-            ["ns", "dns"] => Answer::of(addresses(name, kind, [IpAddr::V4(self.server)])),
+            ["ns", "dns"] => Answer::of(addresses(name, kind, [self.server])),
             [namespace, "svc"] if catalog.has_namespace(namespace) => Answer::empty(),
             [service, namespace, "svc"] => self.service(catalog, name, kind, &ServiceKey::new(namespace, service)),
             [host, service, namespace, "svc"] => {

@@ -20,7 +20,7 @@ pub async fn dual_stack(ranges: &[Ipv6Net], env: &Env, scope: &Scope) -> Finding
         let cure = "set net.ipv6.conf.default.disable_ipv6=0, and remove ipv6.disable from the kernel's command line";
         return Finding::bad(SUBJECT, format!("pods would get no IPv6 address: {error}"), cure);
     }
-    let rules = Ruleset::ipv6(Neighbours::default()).full_load(&Delta::default(), Reload::Keep);
+    let rules = Ruleset::ipv6(None, Neighbours::default()).full_load(&Delta::default(), Reload::Keep);
     if let Err(error) = nft::check(&env.clock, &rules.replace(TABLE_IPV6, "ip6 quorate_doctor")).await {
         return Finding::bad(SUBJECT, error, "modprobe -a nft_fib_ipv6 nft_reject_ipv6");
     }

@@ -37,10 +37,15 @@ impl NetworkParts<'_> {
             (true, _) => {
                 Finding::good("policies", "NetworkPolicies have no effect unless another program enforces them")
             }
-            (false, true) => Finding::bad(
+            (false, true) if !crate::network::foreign::can_filter_bridges() => Finding::warning(
                 "policies",
-                "the node enforces NetworkPolicies only on its own pod network",
-                "use a CNI plugin that enforces them, and add network-policy to --without",
+                "the kernel has not loaded br_netfilter, so NetworkPolicies would miss traffic within a bridge",
+                "the node loads the module at its start; make sure that the machine has it",
+            ),
+            (false, true) => Finding::good(
+                "policies",
+                "the node enforces NetworkPolicies by pods' addresses; with a plugin that enforces them or bypasses \
+                 netfilter, add network-policy to --without",
             ),
         };
         vec![pods, Finding::good("services", services), policies]

@@ -105,7 +105,10 @@ async fn read(stream: &mut UnixStream) -> Result<Call, CniError> {
 
 async fn run(Call { request, ipv6_host_ports }: Call, pods: &PodNetwork) -> Result<Reply, CniError> {
     match request.command {
-        Command::Add => pods.connect(request, ipv6_host_ports).await.map(|(added, ipv6)| Reply::Added { added, ipv6 }),
+        Command::Add => {
+            let (added, ipv6) = pods.connect(request, ipv6_host_ports).await?;
+            Ok(Reply::Added { added, ipv6, ipv6_only: !pods.has_ipv4 })
+        }
         Command::Del => pods.delete(&request.sandbox, &request.interface).await.map(|()| Reply::Done),
         Command::Check => pods.check(&request.sandbox, &request.interface).await.map(|()| Reply::Done),
         Command::Status => pods.status().await.map(|()| Reply::Done),

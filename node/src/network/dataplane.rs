@@ -130,7 +130,7 @@ pub(crate) fn spawn(
     parts: Parts,
     feed: mpsc::Receiver<Update>,
     events: Option<Recorder>,
-    options: Options,
+    options: &Options,
     env: &Env,
     scope: &Scope,
 ) -> (Dataplane, Tunnels) {
@@ -146,10 +146,10 @@ pub(crate) fn spawn(
         events,
         health: HealthChecks::new(options.ipv6_address, env, scope),
         timing: Timing::new(&env.clock),
-        paths: Paths::new(&parts, env),
+        paths: Paths::new(&parts, options, env),
         liveness: Liveness::start(env.clock.clone(), scope),
         targets,
-        options,
+        options: options.clone(),
         record: None,
         guard: Guard::default(),
         guard_dirty: true,
@@ -176,7 +176,7 @@ pub(crate) fn spawn(
     (Dataplane { commands, progress }, Tunnels { paths, wireguard })
 }
 
-fn tables(parts: &Parts, options: Options) -> [ServiceTable; 2] {
+fn tables(parts: &Parts, options: &Options) -> [ServiceTable; 2] {
     let others = Neighbours { pod_network: options.without.pod_network, proxy: !parts.proxy };
     let addresses = parts.addresses.iter().copied().map(IpAddr::V4).collect();
     let mut ipv4 =
@@ -184,8 +184,10 @@ fn tables(parts: &Parts, options: Options) -> [ServiceTable; 2] {
     for (sandbox, address, ports) in &parts.published {
         ipv4.set_host_ports(sandbox, &ports.iter().map(|port| port.to((*address).into())).collect::<Vec<_>>());
     }
-    let origin = Origin { family: Family::V6, node: parts.viewpoint.node.clone(), ..Origin::default() };
-    [ipv4, ServiceTable::new(Ruleset::ipv6(others), origin, options.ipv6_address.map(IpAddr::V6).into_iter().collect())]
+    let own_dns = options.ipv6_dns.as_ref().map(|dns| dns.address);
+    let origin = Origin { family: Family::V6, node: parts.viewpoint.node.clone(), own_dns, ..Origin::default() };
+    let addresses = options.ipv6_address.map(IpAddr::V6).into_iter().collect();
+    [ipv4, ServiceTable::new(Ruleset::ipv6(own_dns, others), origin, addresses)]
 }
 
 struct Owner {
@@ -468,7 +470,9 @@ impl Owner {
         let mut names: BTreeSet<&String> =
             groups.flat_map(|group| &group.endpoints).filter_map(|endpoint| endpoint.node.as_ref()).collect();
         names.remove(&self.parts.viewpoint.node);
-        let targets = names.into_iter().filter_map(|name| Some((name.clone(), self.nodes.get(name)?.address?)));
+        let family = self.options.underlay();
+        let targets =
+            names.into_iter().filter_map(|name| Some((name.clone(), self.nodes.entry(name)?.address(family)?)));
         self.liveness.targets.send_replace(targets.collect());
     }
 
@@ -512,10 +516,15 @@ impl Owner {
         let local_pods = self.ipv6_pods?;
         let others = self.nodes.entries().filter(|it| it.routes_ipv6 && it.node.name != self.parts.viewpoint.node);
         let peers = others.filter_map(|entry| {
-            let node = entry.node.address?;
-            let via = if is_encrypted { vxlan::node_address(entry.node.pods?) } else { node };
+            let node = entry.address(self.options.underlay())?;
+            let via = if is_encrypted { vxlan::node_address(entry.node.pods?).into() } else { node };
             Some((entry.ipv6_pods.filter(|range| *range != local_pods)?, ipv6::Peer { node, via }))
         });
+        let members = self.members_without_node().into_iter().filter_map(|member| match member {
+            IpAddr::V6(address) => Some((vxlan::member_range(address), ipv6::Peer::at(member))),
+            IpAddr::V4(_) => None,
+        });
+        let peers = peers.chain(members);
         let catalog = self.parts.catalog.read();
         let addresses = catalog.services().filter(|_| self.parts.proxy).flat_map(|service| &service.cluster_ips);
         let services = addresses.filter_map(|address| match address {
@@ -534,11 +543,16 @@ impl Owner {
         }
         let own = &self.parts.viewpoint.node;
         let tunnelled = |node: &&NodeAddress| self.nodes.forces_vxlan(own) || self.nodes.forces_vxlan(&node.name);
-        let members = self.members_without_node();
+        let members = self.members_without_node().into_iter().filter_map(|member| match member {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        });
+        let (members, family) = (members.collect::<BTreeSet<_>>(), self.options.underlay());
         let forced_members = members.iter().copied().filter(|_| self.nodes.forces_vxlan(own));
         let is_encrypted = self.encrypted.borrow().as_ref().is_some_and(|plan| plan.encrypts_nodes);
         let in_wireguard = self.nodes.values().filter_map(|node| node.pods.filter(|_| is_encrypted));
-        let nodes = self.nodes.values().filter_map(|node| node.address).chain(in_wireguard.map(vxlan::node_address));
+        let in_wireguard = in_wireguard.map(|pods| vxlan::node_address(pods).into());
+        let nodes = self.nodes.entries().filter_map(|entry| entry.address(family)).chain(in_wireguard);
         self.paths.set(Wanted {
             routes: routes::plan(self.nodes.values().filter(|_| !is_encrypted), own),
             forced: self
@@ -550,7 +564,7 @@ impl Owner {
                 .collect(),
             local_pods: self.parts.viewpoint.local_pods,
             members,
-            ready: self.nodes.values().filter(|node| node.ready).filter_map(|node| node.address).collect(),
+            ready: self.nodes.entries().filter(|it| it.node.ready).filter_map(|it| it.address(family)).collect(),
             own: self.nodes.vxlan(own),
             mtu: self.options.mtu,
             ipv6: self.ipv6_tunnel(is_encrypted),
@@ -562,14 +576,11 @@ impl Owner {
         self.targets.send_replace(self.paths.targets());
     }
 
-    fn members_without_node(&self) -> BTreeSet<Ipv4Addr> {
-        let (catalog, key) = (self.parts.catalog.read(), api_service());
-        let addresses =
-            catalog.groups_of(&key).flat_map(|group| &group.endpoints).filter_map(|own| match own.address {
-                IpAddr::V4(address) => Some(address),
-                IpAddr::V6(_) => None,
-            });
-        addresses.filter(|address| !self.nodes.values().any(|node| node.address == Some(*address))).collect()
+    fn members_without_node(&self) -> BTreeSet<IpAddr> {
+        let (catalog, key, family) = (self.parts.catalog.read(), api_service(), self.options.underlay());
+        let addresses = catalog.groups_of(&key).flat_map(|group| &group.endpoints).map(|own| own.address);
+        let is_node = |address: IpAddr| self.nodes.entries().any(|entry| entry.address(family) == Some(address));
+        addresses.filter(|address| family.has(*address) && !is_node(*address)).collect()
     }
 }
 

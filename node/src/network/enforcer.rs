@@ -1,7 +1,7 @@
 //! The task that watches policies, pods and namespaces, and writes the policy table.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -15,14 +15,14 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::dataplane::{CHECK_EVERY, COALESCE, COMMAND_CAPACITY, Stopped};
-use super::ipam::Allocation;
+use super::ipam::{Allocation, Ipam};
 use super::link;
 use super::watch::{self, Object};
 use crate::events::{Level, Recorder};
 use crate::policy::clusters::{Sources, sources_of};
 use crate::policy::compile::{MAX_PORT_LISTS, Policy};
 use crate::policy::engine::{Engine, Sandbox};
-use crate::policy::ruleset::{self, EGRESS_CHAIN, TABLE};
+use crate::policy::ruleset::{self, Attribution, EGRESS_CHAIN, TABLE};
 use crate::policy::selection::{Key, Labels, Pod, items, labels_of};
 use crate::proxy::family::Family;
 use crate::proxy::{nft, presence};
@@ -63,31 +63,33 @@ struct Waiter {
     done: oneshot::Sender<()>,
 }
 
-fn sandbox_of(allocation: &Allocation, ipv6: Option<Ipv6Addr>) -> (String, Sandbox) {
+/// With the node's end of its interface.
+pub(super) fn sandbox_of(ipam: &Ipam, allocation: &Allocation) -> (String, Sandbox) {
     let (namespace, name) = allocation.pod.split_once('/').unwrap_or_default();
-    let sandbox = Sandbox { pod: (namespace.to_owned(), name.to_owned()), address: allocation.address, ipv6 };
+    let sandbox = Sandbox { pod: (namespace.to_owned(), name.to_owned()), addresses: ipam.addresses_of(allocation) };
     (link::host_name(&allocation.sandbox, &allocation.interface), sandbox)
 }
 
+pub(super) struct Config {
+    pub(super) node: String,
+    pub(super) own_dns: Option<IpAddr>,
+    pub(super) attribution: Attribution,
+    /// The sandboxes from before a restart.
+    pub(super) running: Vec<(String, Sandbox)>,
+}
+
 impl Enforcer {
-    /// `running` are the sandboxes from before a restart.
-    pub(super) fn start(
-        config: &super::Config,
-        running: &[(Allocation, Option<Ipv6Addr>)],
-        client: Client,
-        events: Recorder,
-        env: &Env,
-        scope: &Scope,
-    ) -> Self {
-        let own_dns = config.dns.as_ref().map(|dns| dns.address);
+    pub(super) fn start(config: Config, client: Client, events: Recorder, env: &Env, scope: &Scope) -> Self {
+        let Config { node, own_dns, attribution, running } = config;
         let mut engine = Engine::new(own_dns);
-        for (interface, sandbox) in running.iter().map(|(allocation, ipv6)| sandbox_of(allocation, *ipv6)) {
+        for (interface, sandbox) in running {
             engine.set_sandbox(&interface, Some(sandbox));
         }
         let (commands, inbox) = mpsc::channel(COMMAND_CAPACITY);
         let task = Task {
             engine,
-            node: config.node.clone(),
+            node,
+            attribution,
             own_dns,
             policies: Watch::new(&client, POLICIES, env),
             peers: None,
@@ -110,8 +112,7 @@ impl Enforcer {
     ///
     /// Watches of different kinds are not ordered, so a pod can reach this node before a policy that was created ahead
     /// of it. A consistent read tells which revisions the watches must have reached.
-    pub(super) async fn attach(&self, allocation: &Allocation, ipv6: Option<Ipv6Addr>) -> Result<(), Stopped> {
-        let (interface, sandbox) = sandbox_of(allocation, ipv6);
+    pub(super) async fn attach(&self, interface: String, sandbox: Sandbox) -> Result<(), Stopped> {
         let (namespace, name) = &sandbox.pod;
         let policies = self.newest(POLICIES, namespace, ListParams::default()).await;
         let own = ListParams::default().fields(&format!("metadata.name={name}"));
@@ -243,7 +244,8 @@ enum Table {
 struct Task {
     engine: Engine,
     node: String,
-    own_dns: Option<Ipv4Addr>,
+    attribution: Attribution,
+    own_dns: Option<IpAddr>,
     policies: Watch<Key, Policy>,
     peers: Option<Peers>,
     /// Runs only while a policy names a cluster.
@@ -385,7 +387,10 @@ impl Task {
             (true, _) => {
                 self.engine.forget_kernel();
                 operations = self.engine.take_operations();
-                (ruleset::skeleton(self.own_dns) + &ruleset::statements(&operations, families), Table::Loaded)
+                (
+                    ruleset::skeleton(self.attribution, self.own_dns) + &ruleset::statements(&operations, families),
+                    Table::Loaded,
+                )
             }
         };
         nft::run(&self.env.clock, &text).await?;

@@ -4,7 +4,7 @@
 //! dropping what is forwarded. Where an iptables chain drops by default, the exceptions below are added at its end, so
 //! rules that an administrator wrote still come first. NetworkPolicies are in a table of their own and stay in force.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const COMMENT: &str = "-m comment --comment quorate";
 
 /// Chain and rule, spelled as `iptables -S` prints them.
-fn exceptions(own_dns: Option<Ipv4Addr>) -> Vec<(&'static str, String)> {
+fn exceptions(own_dns: Option<IpAddr>) -> Vec<(&'static str, String)> {
     let mut all = vec![
         ("FORWARD", "-i qpod+".to_owned()),
         ("FORWARD", "-o qpod+".to_owned()),
@@ -37,7 +37,9 @@ fn exceptions(own_dns: Option<Ipv4Addr>) -> Vec<(&'static str, String)> {
     ];
     for protocol in ["udp", "tcp"] {
         all.extend(
-            own_dns.map(|dns| ("INPUT", format!("-d {dns}/32 -i qpod+ -p {protocol} -m {protocol} --dport 53"))),
+            own_dns
+                .map(ipnet::IpNet::from)
+                .map(|dns| ("INPUT", format!("-d {dns} -i qpod+ -p {protocol} -m {protocol} --dport 53"))),
         );
     }
     all.into_iter().map(|(chain, matches)| (chain, format!("{matches} {COMMENT} -j ACCEPT"))).collect()
@@ -88,12 +90,12 @@ async fn add_missing(clock: &Clock, family: Family, exceptions: &[(&str, String)
 
 /// Never returns.
 pub(super) async fn keep_open(
-    own_dns: Option<Ipv4Addr>,
+    own_dns: Option<IpAddr>,
     state_dir: PathBuf,
     paths: watch::Receiver<Targets>,
     clock: Clock,
 ) {
-    let (ipv4, ipv6) = (exceptions(own_dns), exceptions(None));
+    let [ipv4, ipv6] = Family::BOTH.map(|family| exceptions(own_dns.filter(|dns| family.has(*dns))));
     let mut is_failing = false;
     loop {
         let mut outcome = add_missing(&clock, Family::V4, &ipv4).await.and(firewalld::open(&state_dir, &clock).await);

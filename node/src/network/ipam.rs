@@ -1,6 +1,7 @@
 //! Addresses of this node's pods: one file an address, so that they survive the agent.
 //!
-//! On a dual-stack node, a pod has the same position in the IPv6 range as in the IPv4 range.
+//! On a dual-stack node, a pod has the same position in the IPv6 range as in the IPv4 range. On an IPv6-only node,
+//! the IPv4 range is `POSITIONS`, whose addresses only name the allocations.
 //!
 //! The files are not synced: they must outlive the agent, not the machine, since no pod outlives the machine either.
 
@@ -17,6 +18,7 @@ use crate::proxy::planner::{HostPort, PublishedPort};
 
 /// Addresses of one node; a wider range is used up to here.
 pub const MAX_ADDRESSES: u32 = 4096;
+const POSITIONS: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(240, 0, 0, 0), 20);
 /// The network address and the first one, which other networks use as gateway.
 const RESERVED_AT_START: u32 = 2;
 /// The broadcast address.
@@ -72,6 +74,7 @@ pub struct Ipam {
     dir: PathBuf,
     range: Option<Ipv4Net>,
     ipv6_range: Option<Ipv6Net>,
+    has_ipv4: bool,
     by_address: BTreeMap<Ipv4Addr, Allocation>,
     ipv6: BTreeMap<Ipv4Addr, Ipv6Allocation>,
     /// Offset after the last address given out: a freed address rests for as long as possible.
@@ -86,6 +89,7 @@ impl Ipam {
             dir: dir.to_owned(),
             range: None,
             ipv6_range: None,
+            has_ipv4: true,
             by_address: BTreeMap::new(),
             ipv6: BTreeMap::new(),
             next: 0,
@@ -118,11 +122,31 @@ impl Ipam {
     }
 
     pub fn set_range(&mut self, range: Ipv4Net) {
-        self.range = Some(range);
+        if self.has_ipv4 {
+            self.range = Some(range);
+        }
     }
 
     pub(super) fn set_ipv6_range(&mut self, range: Ipv6Net) {
         self.ipv6_range = Some(range);
+        if !self.has_ipv4 {
+            self.range = Some(POSITIONS);
+        }
+    }
+
+    /// There is no range until [`Self::set_ipv6_range`].
+    pub(super) fn set_ipv6_only(&mut self) {
+        (self.has_ipv4, self.range) = (false, None);
+    }
+
+    pub(super) fn has_ipv4(&self) -> bool {
+        self.has_ipv4
+    }
+
+    /// Those that the pod has.
+    pub(super) fn addresses_of(&self, allocation: &Allocation) -> Vec<IpAddr> {
+        let ipv4 = self.has_ipv4.then_some(IpAddr::V4(allocation.address));
+        ipv4.into_iter().chain(self.ipv6_of(allocation).map(IpAddr::V6)).collect()
     }
 
     pub(super) fn ipv6_of(&self, allocation: &Allocation) -> Option<Ipv6Addr> {
@@ -131,7 +155,8 @@ impl Ipam {
 
     /// The host ports of an allocation. One without a `hostIP` is published in both families.
     pub(super) fn ports_of(&self, allocation: &Allocation) -> Vec<PublishedPort> {
-        let mut ports: Vec<_> = allocation.host_ports.iter().map(|port| port.to(allocation.address.into())).collect();
+        let ipv4 = allocation.host_ports.iter().filter(|_| self.has_ipv4);
+        let mut ports: Vec<_> = ipv4.map(|port| port.to(allocation.address.into())).collect();
         if let Some(Ipv6Allocation { address, host_ports }) = self.ipv6.get(&allocation.address) {
             let (pod, anywhere) =
                 (IpAddr::V6(*address), allocation.host_ports.iter().filter(|it| it.host_ip.is_none()));

@@ -1,10 +1,11 @@
-//! IPv6 for the pods of a dual-stack node: the machine's settings, each pod's address, and the routes to other nodes.
+//! IPv6 for pods: the machine's settings, each pod's address, and the routes to other nodes.
 //!
-//! Between nodes, IPv6 always travels in VXLAN over IPv4, so the network below needs no IPv6. Next hops are link-local
-//! addresses with permanent neighbour entries, so nothing depends on neighbour discovery, which a policy could drop.
+//! Between nodes, IPv6 always travels in VXLAN: over IPv4 in a dual-stack cluster, so the network below needs no IPv6, and
+//! over IPv6 in an IPv6-only one. Next hops are link-local addresses with permanent neighbour entries, so nothing depends
+//! on neighbour discovery, which a policy could drop.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr};
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
@@ -84,6 +85,7 @@ pub(super) async fn connect_pod(
 
 pub(super) async fn route_to_pod(handle: &Handle, link: &PodLink, address: Ipv6Addr) -> Result<(), NetlinkError> {
     let index = netlink::index_of(handle, &link.host_name).await?;
+    netlink::set_up(handle, index).await?;
     refuse_advertisements(&link.host_name);
     add_neighbour(handle, index, address, pod_mac(link.address)).await?;
     let route = route(address.into(), index).build();
@@ -100,17 +102,25 @@ async fn add_neighbour(handle: &Handle, index: u32, address: Ipv6Addr, mac: [u8;
     entry.replace().execute().await.doing("add an IPv6 neighbour")
 }
 
-/// Another node with IPv6 pods.
+/// Another node with IPv6 pods, or a member of an IPv6-only cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Peer {
-    pub(super) node: Ipv4Addr,
+    pub(super) node: IpAddr,
     /// Where its VXLAN packets go: the node's address, or its address in WireGuard while traffic is encrypted.
-    pub(super) via: Ipv4Addr,
+    pub(super) via: IpAddr,
 }
 
 impl Peer {
+    pub(super) fn at(node: IpAddr) -> Self {
+        Self { node, via: node }
+    }
+
     fn next_hop(self) -> Ipv6Addr {
-        Ipv6Addr::from_bits((0xfe80 << 112) | u128::from(self.node.to_bits()))
+        let host = match self.node {
+            IpAddr::V4(node) => node.to_bits().into(),
+            IpAddr::V6(_) => vxlan::mac(self.node).into_iter().fold(0u128, |bits, byte| bits << 8 | u128::from(byte)),
+        };
+        Ipv6Addr::from_bits((0xfe80 << 112) | host)
     }
 }
 

@@ -50,11 +50,31 @@ pub fn pod_mac(address: Ipv4Addr) -> [u8; 6] {
 
 /// Connect a pod's namespace. What an interrupted attempt left is replaced.
 pub async fn connect(host: &rtnetlink::Handle, namespace: OwnedFd, link: &PodLink) -> Result<(), NetlinkError> {
-    netlink::delete_link(host, &link.host_name).await?;
-    host.link().add(veth(link, &namespace)).execute().await.doing("create a veth pair")?;
+    create(host, &namespace, link).await?;
     let pod = link.clone();
     netlink::inside(namespace, |handle| async move { configure_pod_end(&handle, &pod).await }).await?;
     configure_host_end(host, link).await
+}
+
+/// The same without addresses and routes, for a pod that has no IPv4.
+pub(super) async fn connect_bare(
+    host: &rtnetlink::Handle,
+    namespace: OwnedFd,
+    link: &PodLink,
+) -> Result<(), NetlinkError> {
+    create(host, &namespace, link).await?;
+    let name = link.pod_name.clone();
+    let set_up = |handle: rtnetlink::Handle| async move {
+        netlink::set_up(&handle, netlink::index_of(&handle, "lo").await?).await?;
+        netlink::set_up(&handle, netlink::index_of(&handle, &name).await?).await
+    };
+    netlink::inside(namespace, set_up).await?;
+    netlink::set_up(host, netlink::index_of(host, &link.host_name).await?).await
+}
+
+async fn create(host: &rtnetlink::Handle, namespace: &OwnedFd, link: &PodLink) -> Result<(), NetlinkError> {
+    netlink::delete_link(host, &link.host_name).await?;
+    host.link().add(veth(link, namespace)).execute().await.doing("create a veth pair")
 }
 
 /// Let the node's own packets from loopback addresses out to a pod, and its answers in. Only once the rules are in force.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -25,13 +25,13 @@ const MAX_PROBES_AT_ONCE: usize = 512;
 
 pub(super) struct Liveness {
     /// Addresses by node name.
-    pub(super) targets: watch::Sender<BTreeMap<String, Ipv4Addr>>,
+    pub(super) targets: watch::Sender<BTreeMap<String, IpAddr>>,
     pub(super) dead: watch::Receiver<BTreeSet<String>>,
 }
 
 impl Liveness {
     pub(super) fn start(clock: Clock, scope: &Scope) -> Self {
-        let (targets, wanted) = watch::channel(BTreeMap::<String, Ipv4Addr>::new());
+        let (targets, wanted) = watch::channel(BTreeMap::<String, IpAddr>::new());
         let (found, dead) = watch::channel(BTreeSet::new());
         scope.spawn_until_cancelled("node-probes", async move {
             let mut failures = BTreeMap::new();
@@ -57,12 +57,12 @@ impl Liveness {
     }
 }
 
-async fn probe(name: String, address: Ipv4Addr, clock: Clock) -> (String, bool) {
+async fn probe(name: String, address: IpAddr, clock: Clock) -> (String, bool) {
     (name, answers(address, &clock).await)
 }
 
-pub(super) async fn answers(address: Ipv4Addr, clock: &Clock) -> bool {
-    match clock.timeout(DEADLINE, TcpStream::connect((address, SERVER_PORT))).await {
+pub(super) async fn answers(address: impl Into<IpAddr>, clock: &Clock) -> bool {
+    match clock.timeout(DEADLINE, TcpStream::connect((address.into(), SERVER_PORT))).await {
         Ok(Ok(_)) => true,
         Ok(Err(error)) => !matches!(error.kind(), ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable),
         Err(_elapsed) => false,

@@ -1,6 +1,7 @@
 //! What the network knows of the cluster's nodes.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
 
 use ipnet::Ipv6Net;
 use k8s_openapi::api::core::v1::Node;
@@ -9,6 +10,7 @@ use super::routes::{NodeAddress, node_from};
 use super::vxlan::DEFAULT_PORT;
 use super::wireguard::key::{self, PublicKey};
 use super::wireguard::{ENCRYPT_ANNOTATION, KEYS_ANNOTATION};
+use crate::proxy::family::Family;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// With the value `always`, pod traffic to and from the node is encapsulated even on a shared link.
@@ -78,6 +80,7 @@ pub(crate) struct NodeEntry {
     pub(crate) zone: Option<String>,
     pub(crate) vxlan: VxlanSettings,
     pub(crate) is_leaving: bool,
+    pub(crate) ipv6_address: Option<Ipv6Addr>,
     pub(crate) ipv6_pods: Option<Ipv6Net>,
     /// It has [`IPV6_ANNOTATION`].
     pub(crate) routes_ipv6: bool,
@@ -87,6 +90,10 @@ pub(crate) struct NodeEntry {
 }
 
 impl NodeEntry {
+    pub(super) fn address(&self, family: Family) -> Option<IpAddr> {
+        family.pick(self.node.address.map(IpAddr::V4), self.ipv6_address.map(IpAddr::V6))
+    }
+
     pub(super) fn of(node: &Node) -> Option<Self> {
         let label = |key: &str| node.metadata.labels.as_ref()?.get(key);
         let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
@@ -95,7 +102,10 @@ impl NodeEntry {
         let annotation = |key: &str| node.metadata.annotations.as_ref()?.get(key);
         let mut ranges = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten());
         let ipv6_pods = ranges.find_map(|range| range.parse::<Ipv6Net>().ok());
+        let addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+        let mut internal = addresses.filter(|address| address.type_ == "InternalIP");
         Some(Self {
+            ipv6_address: internal.find_map(|address| address.address.parse().ok()),
             node: node_from(node)?,
             zone: label(ZONE_LABEL).cloned(),
             vxlan: VxlanSettings::of(node),

@@ -2,7 +2,7 @@
 //! VXLAN. The node's conditions name the peers that stay blocked, since nothing else shows why pods cannot reach them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use k8s_openapi::api::core::v1::Node;
@@ -32,10 +32,17 @@ pub(crate) struct Targets {
     pub(super) direct: Peers,
     pub(super) tunnelled: Peers,
     pub(super) ipv6_source: Option<Ipv6Addr>,
-    pub(super) ipv6: BTreeMap<Ipv4Addr, Ipv6Net>,
+    pub(super) ipv6: BTreeMap<IpAddr, Ipv6Net>,
     pub(super) own: VxlanSettings,
     /// The Node has [`IPV6_ANNOTATION`].
     pub(super) announces_ipv6: bool,
+}
+
+impl Targets {
+    /// Whether the node has a pod range and has written its paths.
+    fn is_known(&self) -> bool {
+        self.source.is_some() || self.ipv6_source.is_some()
+    }
 }
 
 struct Check {
@@ -45,7 +52,7 @@ struct Check {
     fallback: Fallback,
     /// The peers that each condition names; `None` before it has been written.
     reported_direct: Option<BTreeSet<Ipv4Addr>>,
-    reported_tunnelled: Option<BTreeSet<Ipv4Addr>>,
+    reported_tunnelled: Option<BTreeSet<IpAddr>>,
 }
 
 /// Never returns.
@@ -57,16 +64,23 @@ pub(super) async fn run(node: String, api: Api<Node>, targets: watch::Receiver<T
     let mut ipv6_probes = Probes::default();
     loop {
         let (next, targets) = (clock.now() + PERIOD, targets.borrow().clone());
-        if let Some(source) = targets.source {
+        if targets.is_known() {
+            let source = targets.source.unwrap_or(Ipv4Addr::UNSPECIFIED);
             let ipv6_source = targets.ipv6_source.unwrap_or(Ipv6Addr::UNSPECIFIED);
-            let (direct, tunnelled, ipv6) = tokio::join!(
+            let ipv6_peers = targets.ipv6.keys().copied().collect();
+            let fails_ipv6 = |peer| {
+                let finding = probe::ipv6(ipv6_source, peer, targets.ipv6[&peer], clock);
+                async move { finding.await == Finding::Blocked }
+            };
+            let (direct, tunnelled, mut blocked) = tokio::join!(
                 round(&mut direct_probes, &targets.direct, |peer, pods| probe::direct(source, peer, pods, clock)),
                 round(&mut tunnel_probes, &targets.tunnelled, |peer, pods| probe::tunnelled(source, peer, pods, clock)),
-                round(&mut ipv6_probes, &targets.ipv6, |peer, pods| probe::ipv6(ipv6_source, peer, pods, clock)),
+                ipv6_probes.round(&ipv6_peers, fails_ipv6),
             );
             check.fall_back(&direct, &tunnelled, &targets).await;
             check.report_direct(direct.blocked, &targets).await;
-            check.report_tunnelled(&tunnelled.blocked | &ipv6.blocked, &targets).await;
+            blocked.extend(tunnelled.blocked.into_iter().map(IpAddr::V4));
+            check.report_tunnelled(blocked, &targets).await;
         }
         clock.sleep_until(next).await;
     }
@@ -74,7 +88,7 @@ pub(super) async fn run(node: String, api: Api<Node>, targets: watch::Receiver<T
 
 /// Keeps [`IPV6_ANNOTATION`] on the Node while its tunnel carries IPv6. Never returns.
 pub(super) async fn announce_ipv6(node: String, api: Api<Node>, mut targets: watch::Receiver<Targets>, clock: Clock) {
-    let is_outdated = |it: &Targets| it.source.is_some() && it.announces_ipv6 != it.ipv6_source.is_some();
+    let is_outdated = |it: &Targets| it.is_known() && it.announces_ipv6 != it.ipv6_source.is_some();
     while let Ok(has_ipv6) = targets.wait_for(is_outdated).await.map(|it| it.ipv6_source.is_some()) {
         let annotations = json!({"annotations": {IPV6_ANNOTATION: has_ipv6.then_some("true")}});
         patch(&api, &node, annotations, &clock).await;
@@ -89,10 +103,10 @@ async fn patch(api: &Api<Node>, node: &str, metadata: Value, clock: &Clock) -> b
     matches!(clock.timeout(WRITE_LIMIT, api.patch(node, &PatchParams::default(), &patch)).await, Ok(Ok(_)))
 }
 
-async fn round<R: Copy, F: Future<Output = Finding>>(
-    probes: &mut Probes,
-    peers: &BTreeMap<Ipv4Addr, R>,
-    probe: impl Fn(Ipv4Addr, R) -> F,
+async fn round<F: Future<Output = Finding>>(
+    probes: &mut Probes<Ipv4Addr>,
+    peers: &Peers,
+    probe: impl Fn(Ipv4Addr, Ipv4Net) -> F,
 ) -> Round {
     let working = Mutex::new(BTreeSet::new());
     let is_blocked = |peer: Ipv4Addr| {
@@ -138,7 +152,7 @@ impl Check {
     }
 
     /// A node that has had no tunnel gets no condition.
-    async fn report_tunnelled(&mut self, blocked: BTreeSet<Ipv4Addr>, targets: &Targets) {
+    async fn report_tunnelled(&mut self, blocked: BTreeSet<IpAddr>, targets: &Targets) {
         let has_tunnel = !targets.tunnelled.is_empty() || !targets.ipv6.is_empty();
         if !self.reported_tunnelled.as_ref().map_or(has_tunnel, |last| *last != blocked) {
             return;

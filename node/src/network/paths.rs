@@ -3,7 +3,7 @@
 //! has removed, and follows a link that appears or disappears.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use ipnet::{Ipv4Net, Ipv6Net};
@@ -18,7 +18,7 @@ use super::link::{self, PodLink};
 use super::nodes::VxlanSettings;
 use super::path_check::{Peers, Targets};
 use super::routes::{self, Links};
-use super::vxlan;
+use super::{Options, dns_address, vxlan};
 use crate::netlink::{self, NetlinkError};
 use crate::proxy::nft::{self, NftError};
 use crate::proxy::presence;
@@ -47,14 +47,14 @@ pub(super) struct Wanted {
     pub(super) local_pods: Option<Ipv4Net>,
     /// The API servers on machines that are no nodes.
     pub(super) members: BTreeSet<Ipv4Addr>,
-    pub(super) ready: BTreeSet<Ipv4Addr>,
+    pub(super) ready: BTreeSet<IpAddr>,
     pub(super) own: VxlanSettings,
     pub(super) mtu: Option<u32>,
     pub(super) ipv6: Option<ipv6::Tunnel>,
     pub(super) announces_ipv6: bool,
     pub(super) is_encrypted: bool,
     /// The addresses of all nodes, also those in WireGuard.
-    pub(super) nodes: BTreeSet<Ipv4Addr>,
+    pub(super) nodes: BTreeSet<IpAddr>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,8 +71,9 @@ struct Plan {
 pub(super) struct Paths {
     netlink: rtnetlink::Handle,
     ipam: Arc<Mutex<Ipam>>,
-    own: Option<Ipv4Addr>,
-    own_dns: Option<Ipv4Addr>,
+    /// The address from which the tunnel runs.
+    own: Option<IpAddr>,
+    own_dns: Option<IpAddr>,
     clock: Clock,
     wanted: Wanted,
     /// What the last pass wrote; `None` at the start and after a failure.
@@ -86,12 +87,12 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    pub(super) fn new(parts: &Parts, env: &Env) -> Self {
+    pub(super) fn new(parts: &Parts, options: &Options, env: &Env) -> Self {
         Self {
             netlink: parts.netlink.clone(),
             ipam: parts.ipam.clone(),
-            own: parts.addresses.first().copied(),
-            own_dns: parts.constants.own_dns,
+            own: options.main_address(&parts.addresses),
+            own_dns: parts.constants.own_dns.map(IpAddr::V4).or(options.ipv6_dns.as_ref().map(|dns| dns.address)),
             clock: env.clock.clone(),
             wanted: Wanted::default(),
             written: None,
@@ -129,12 +130,14 @@ impl Paths {
             let lost =
                 plan.direct.iter().chain(&plan.tunnelled).any(|(range, hop)| present.get(range) != Some(&Some(*hop)));
             let lost = lost || plan.ipv6.as_ref().is_some_and(|tunnel| !tunnel.is_intact(&present_ipv6));
-            let rules_lost = !self.rules.is_empty() && presence::is_lost(vxlan::TABLE, "input").await;
-            let device_changed = match plan.end {
-                Some(end) => !vxlan::is_intact(&self.netlink, end).await?,
+            let tunnel_changed = match plan.end {
+                Some(end) => {
+                    presence::is_lost(vxlan::table(end.family()), "input").await
+                        || !vxlan::is_intact(&self.netlink, end).await?
+                }
                 None => false,
             };
-            if !lost && !rules_lost && !device_changed {
+            if !lost && !tunnel_changed {
                 return Ok(());
             }
             tracing::warn!(
@@ -162,7 +165,7 @@ impl Paths {
     async fn write_tunnel(&mut self, plan: &Plan, table: Vec<RouteMessage>) -> Result<(), PathError> {
         let Some(end) = plan.end else {
             if netlink::delete_link(&self.netlink, vxlan::DEVICE).await? {
-                nft::run(&self.clock, &nft::removal(vxlan::TABLE)).await?;
+                nft::run(&self.clock, &vxlan::removal()).await?;
             }
             self.rules.clear();
             return Ok(());
@@ -180,12 +183,12 @@ impl Paths {
         let peers = |routes: &Routes, is_probed: &dyn Fn(&Ipv4Addr) -> bool| -> Peers {
             routes.iter().filter(|(_, peer)| is_probed(peer)).map(|(range, peer)| (*peer, *range)).collect()
         };
-        let is_elsewhere = |peer: &Ipv4Addr| !peer.is_loopback() && Some(*peer) != self.own;
+        let is_elsewhere = |peer: &Ipv4Addr| !peer.is_loopback() && Some(IpAddr::V4(*peer)) != self.own;
         let ipv6_peers = plan.ipv6.iter().flat_map(|tunnel| &tunnel.peers);
         let ipv6_peers = ipv6_peers.filter(|(_, peer)| self.wanted.ready.contains(&peer.node));
         Targets {
             source: self.wanted.local_pods.map(vxlan::node_address),
-            direct: peers(&plan.direct, &|peer| self.wanted.ready.contains(peer) && is_elsewhere(peer)),
+            direct: peers(&plan.direct, &|peer| self.wanted.ready.contains(&(*peer).into()) && is_elsewhere(peer)),
             tunnelled: peers(&plan.tunnelled, &|peer| !self.wanted.members.contains(peer)),
             ipv6_source: plan.ipv6.as_ref().map(|tunnel| ipv6::node_address(tunnel.local_pods)),
             ipv6: ipv6_peers.map(|(range, peer)| (peer.node, *range)).collect(),
@@ -202,34 +205,40 @@ impl Paths {
     ) -> Result<(), NetlinkError> {
         let lo = netlink::index_of(&self.netlink, "lo").await?;
         if let Some(dns) = self.own_dns {
-            netlink::add_host_address(&self.netlink, lo, dns).await?;
+            dns_address::add(&self.netlink, dns).await?;
         }
         if let Some(own) = self.wanted.local_pods.map(vxlan::node_address) {
             netlink::add_labelled_address(&self.netlink, lo, own, OWN_ADDRESS_LABEL).await?;
         }
         let mut unrouted: Vec<(PodLink, Option<Ipv6Addr>)> = Vec::new();
         let ipam = self.ipam.lock().await;
+        let has_ipv4 = ipam.has_ipv4();
+        let source = match self.own {
+            Some(IpAddr::V4(own)) => Some(own),
+            Some(IpAddr::V6(_)) | None => None,
+        };
         for found in ipam.allocations() {
             let ipv6 = ipam.ipv6_of(found).filter(|_| self.wanted.ipv6.is_some());
-            if !present.contains_key(&found.address.into()) || ipv6.is_some_and(|it| !present_ipv6.contains(&it.into()))
-            {
+            let lacks_ipv4 = has_ipv4 && !present.contains_key(&found.address.into());
+            if lacks_ipv4 || ipv6.is_some_and(|it| !present_ipv6.contains(&it.into())) {
                 let (host_name, pod_name) =
                     (link::host_name(&found.sandbox, &found.interface), found.interface.clone());
-                unrouted
-                    .push((PodLink { host_name, pod_name, address: found.address, mtu: None, source: self.own }, ipv6));
+                unrouted.push((PodLink { host_name, pod_name, address: found.address, mtu: None, source }, ipv6));
             }
         }
         drop(ipam);
         // A pod that is being connected or disconnected has no route either, but not in two passes in a row.
         let before = std::mem::replace(&mut self.unrouted, unrouted.iter().map(|(pod, _)| pod.address).collect());
         for (pod, ipv6) in unrouted.iter().filter(|(pod, _)| before.contains(&pod.address)) {
-            let mut outcome = link::configure_host_end(&self.netlink, pod).await;
+            let mut outcome = if has_ipv4 { link::configure_host_end(&self.netlink, pod).await } else { Ok(()) };
             if let Some(address) = ipv6 {
                 outcome = outcome.and(ipv6::route_to_pod(&self.netlink, pod, *address).await);
             }
             match outcome {
-                Ok(()) => tracing::warn!(pod = %pod.address, "another program removed the route to a pod; restored it"),
-                Err(error) => tracing::debug!(pod = %pod.address, %error, "cannot restore the route to a pod"),
+                Ok(()) => {
+                    tracing::warn!(link = pod.host_name, "another program removed the route to a pod; restored it");
+                }
+                Err(error) => tracing::debug!(link = pod.host_name, %error, "cannot restore the route to a pod"),
             }
         }
         Ok(())
@@ -241,23 +250,25 @@ pub(super) async fn remove_own_address(netlink: &rtnetlink::Handle) -> Result<()
 }
 
 /// Splits the other nodes by whether one of this machine's `links` reaches them without a router. Pure.
-fn plan(wanted: &Wanted, own: Option<Ipv4Addr>, links: &Links, present_ipv6: &BTreeSet<Ipv6Net>) -> Plan {
+fn plan(wanted: &Wanted, own: Option<IpAddr>, links: &Links, present_ipv6: &BTreeSet<Ipv6Net>) -> Plan {
     let is_direct = |peer: &Ipv4Addr| !wanted.forced.contains(peer) && links.reach(*peer);
     let (direct, mut tunnelled): (Routes, Routes) =
         wanted.routes.clone().into_iter().partition(|(_, node)| is_direct(node));
     let distant = wanted.members.iter().filter(|member| !is_direct(member));
     tunnelled.extend(distant.map(|member| (Ipv4Net::from(vxlan::member_address(*member)), *member)));
+    let inner = match own {
+        Some(IpAddr::V6(_)) => wanted.ipv6.as_ref().map(|tunnel| ipv6::node_address(tunnel.local_pods).into()),
+        Some(IpAddr::V4(_)) | None => wanted.local_pods.map(|pods| vxlan::node_address(pods).into()),
+    };
     let end =
-        own.zip(wanted.local_pods).filter(|_| !tunnelled.is_empty() || wanted.ipv6.is_some()).map(|(outer, pods)| {
-            vxlan::End {
-                outer,
-                inner: vxlan::node_address(pods),
-                metric: 0,
-                port: wanted.own.port,
-                mtu: wanted.mtu,
-                carries_ipv6: wanted.ipv6.is_some(),
-                is_encrypted: wanted.is_encrypted && wanted.ipv6.is_some(),
-            }
+        own.zip(inner).filter(|_| !tunnelled.is_empty() || wanted.ipv6.is_some()).map(|(outer, inner)| vxlan::End {
+            outer,
+            inner,
+            metric: 0,
+            port: wanted.own.port,
+            mtu: wanted.mtu,
+            carries_ipv6: wanted.ipv6.is_some(),
+            is_encrypted: wanted.is_encrypted && wanted.ipv6.is_some(),
         });
     let rules = end.map(|end| rules(wanted, &tunnelled, end)).unwrap_or_default();
     let ipv6 = wanted.ipv6.clone().filter(|_| end.is_some()).map(|tunnel| tunnel.needed_beside(present_ipv6));
@@ -269,8 +280,8 @@ fn rules(wanted: &Wanted, tunnelled: &Routes, end: vxlan::End) -> String {
     let mut senders = BTreeSet::from([end.outer]);
     if !tunnelled.is_empty() {
         // A node that this one reaches directly may still answer through the tunnel.
-        senders.extend(wanted.routes.values().chain(tunnelled.values()));
+        senders.extend(wanted.routes.values().chain(tunnelled.values()).copied().map(IpAddr::V4));
     }
     senders.extend(wanted.ipv6.iter().flat_map(|tunnel| tunnel.peers.values()).map(|peer| peer.via));
-    vxlan::rules(&senders, &(&senders | &wanted.nodes), end.port)
+    vxlan::rules(end.family(), &senders, &(&senders | &wanted.nodes), end.port)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 
 use super::dataplane::Dataplane;
-use super::enforcer::Enforcer;
+use super::enforcer::{self, Enforcer};
 use super::ipam::{Allocation, Ipam, IpamError};
 use super::ipv6;
 use super::link::{self, HOST_MAC, PodLink};
@@ -24,6 +24,7 @@ pub struct PodNetwork {
     pub(super) policy: Option<Enforcer>,
     pub(super) mtu: Option<u32>,
     pub(super) source: Option<Ipv4Addr>,
+    pub(super) has_ipv4: bool,
 }
 
 impl PodNetwork {
@@ -51,9 +52,14 @@ impl PodNetwork {
         };
         let allocate = move |ipam: &mut Ipam| {
             let allocation = ipam.allocate_with(wanted, ipv6_ports)?;
-            Ok((ipam.ipv6_of(&allocation), ipam.ports_of(&allocation), allocation))
+            Ok((
+                ipam.ipv6_of(&allocation),
+                ipam.ports_of(&allocation),
+                enforcer::sandbox_of(ipam, &allocation),
+                allocation,
+            ))
         };
-        let (ipv6, ports, allocation) = self.with_ipam(allocate).await?;
+        let (ipv6, ports, (interface, sandbox), allocation) = self.with_ipam(allocate).await?;
         let link = PodLink {
             host_name: link::host_name(&allocation.sandbox, &allocation.interface),
             pod_name: allocation.interface.clone(),
@@ -63,16 +69,22 @@ impl PodNetwork {
         };
         // Before the link exists, so that not even the first packet escapes the policies.
         if let Some(policy) = &self.policy {
-            policy.attach(&allocation, ipv6).await.map_err(again)?;
+            policy.attach(interface, sandbox).await.map_err(again)?;
         }
         // On failure the address stays allocated: the runtime calls DEL, or ADD again and gets the same.
-        link::connect(&self.netlink, namespace.into(), &link).await.map_err(|error| failed(chain(&error)))?;
+        let connected = if self.has_ipv4 {
+            link::connect(&self.netlink, namespace.into(), &link).await
+        } else {
+            link::connect_bare(&self.netlink, namespace.into(), &link).await
+        };
+        connected.map_err(|error| failed(chain(&error)))?;
         if let Some(address) = ipv6 {
             let namespace = open(&allocation.namespace_path)?.into();
             ipv6::connect_pod(&self.netlink, namespace, &link, address).await.map_err(|error| failed(chain(&error)))?;
         }
         self.publish(&allocation.sandbox, ports).await?;
-        if !allocation.host_ports.is_empty()
+        if self.has_ipv4
+            && !allocation.host_ports.is_empty()
             && let Err(error) = link::pass_loopback(&link.host_name)
         {
             tracing::warn!(pod = %allocation.pod, %error, "host ports cannot be reached on loopback");

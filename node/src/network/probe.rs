@@ -61,7 +61,7 @@ pub(super) async fn tunnelled(source: Ipv4Addr, peer: Ipv4Addr, pods: Ipv4Net, c
 }
 
 /// The same for IPv6, which is always tunnelled.
-pub(super) async fn ipv6(source: Ipv6Addr, peer: Ipv4Addr, pods: Ipv6Net, clock: &Clock) -> Finding {
+pub(super) async fn ipv6(source: Ipv6Addr, peer: IpAddr, pods: Ipv6Net, clock: &Clock) -> Finding {
     match is_answered(source, pods.broadcast(), Some(1), clock).await {
         Ok(true) => Finding::Works,
         Ok(false) if answers(peer, clock).await => Finding::Blocked,

@@ -5,7 +5,7 @@
 //! the same range, so a node or another network plugin on the same machine is not disturbed.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
@@ -20,7 +20,10 @@ use super::routes::{self, Links, NodeAddress, Owner};
 use super::vxlan;
 use super::wireguard::record::Record;
 use crate::netlink::{self, NetlinkError};
+use crate::proxy::family::Family;
 use crate::proxy::nft;
+
+pub mod ipv6;
 
 type Routes = BTreeMap<Ipv4Net, Ipv4Addr>;
 
@@ -166,7 +169,7 @@ impl Table {
     }
 
     async fn write_tunnel(&self, wanted: &Routes, port: u16) -> Result<(), PathError> {
-        let (inner, metric) = (vxlan::member_address(self.address), Owner::Member(self.address).metric());
+        let (inner, metric) = (vxlan::member_address(self.address).into(), Owner::Member(self.address).metric());
         let is_ours = vxlan::find(&self.handle, inner).await?.is_some();
         // The device of a node or of another member on this machine serves this member too.
         if !is_ours && (wanted.is_empty() || netlink::index_of(&self.handle, vxlan::DEVICE).await.is_ok()) {
@@ -174,12 +177,12 @@ impl Table {
         }
         if wanted.is_empty() {
             netlink::delete_link(&self.handle, vxlan::DEVICE).await?;
-            return Ok(nft::run(&self.clock, &nft::removal(vxlan::TABLE)).await?);
+            return Ok(nft::run(&self.clock, &vxlan::removal()).await?);
         }
-        let nodes = wanted.values().copied().collect();
-        nft::run(&self.clock, &vxlan::rules(&nodes, &nodes, port)).await?;
+        let nodes = wanted.values().copied().map(IpAddr::V4).collect();
+        nft::run(&self.clock, &vxlan::rules(Family::V4, &nodes, &nodes, port)).await?;
         let end = vxlan::End {
-            outer: self.address,
+            outer: self.address.into(),
             inner,
             metric,
             port,

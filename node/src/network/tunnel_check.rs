@@ -1,7 +1,6 @@
 //! What the checks of direct routes, VXLAN and WireGuard share: rounds of probes, and the conditions of the Node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -18,22 +17,29 @@ const FAILURES_TO_REPORT: u32 = 4;
 const PEERS_PER_ROUND: usize = 8;
 
 /// Probes a bounded number of peers in each round.
-#[derive(Debug, Default)]
-pub(super) struct Probes {
-    failures: BTreeMap<Ipv4Addr, u32>,
+#[derive(Debug)]
+pub(super) struct Probes<A> {
+    /// By the peer's address.
+    failures: BTreeMap<A, u32>,
     turn: usize,
 }
 
-impl Probes {
+impl<A> Default for Probes<A> {
+    fn default() -> Self {
+        Self { failures: BTreeMap::new(), turn: 0 }
+    }
+}
+
+impl<A: Copy + Ord> Probes<A> {
     /// Returns some of the peers that have failed several probes in a row.
     pub(super) async fn round<F: Future<Output = bool>>(
         &mut self,
-        peers: &BTreeSet<Ipv4Addr>,
-        fails: impl Fn(Ipv4Addr) -> F,
-    ) -> BTreeSet<Ipv4Addr> {
+        peers: &BTreeSet<A>,
+        fails: impl Fn(A) -> F,
+    ) -> BTreeSet<A> {
         self.failures.retain(|peer, _| peers.contains(peer));
         let in_turn = peers.iter().cycle().skip(self.turn.checked_rem(peers.len()).unwrap_or(0)).take(PEERS_PER_ROUND);
-        let chosen: BTreeSet<Ipv4Addr> = in_turn.chain(self.failures.keys().take(PEERS_PER_ROUND)).copied().collect();
+        let chosen: BTreeSet<A> = in_turn.chain(self.failures.keys().take(PEERS_PER_ROUND)).copied().collect();
         self.turn = self.turn.wrapping_add(PEERS_PER_ROUND);
         let probes: Vec<_> = chosen.iter().map(|peer| fails(*peer)).collect();
         for (peer, has_failed) in chosen.into_iter().zip(join_all(probes).await) {

@@ -8,20 +8,24 @@
 //! clamped, and other protocols learn the path MTU from their own node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use ipnet::Ipv4Net;
+use ipnet::{Ipv4Net, Ipv6Net};
 use rtnetlink::packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkInfo};
 use rtnetlink::packet_route::neighbour::NeighbourFlags;
 use rtnetlink::packet_route::route::{RouteMessage, RouteProtocol};
 use rtnetlink::{Handle, LinkUnspec, LinkVxlan, NeighbourAddRequest, RouteMessageBuilder};
+use sha2::{Digest, Sha256};
 
 use super::routes;
 use crate::netlink::{self, Doing, NetlinkError};
+use crate::proxy::family::Family;
 use crate::proxy::nft;
 
 pub(super) const DEVICE: &str = "quorate-vxlan";
 pub(super) const TABLE: &str = "ip quorate_vxlan";
+/// Of an IPv6-only cluster, whose tunnel runs over IPv6.
+pub(super) const TABLE_IPV6: &str = "ip6 quorate_vxlan";
 /// Marks routes through the device, as opposed to direct ones.
 pub(super) const PROTOCOL: RouteProtocol = RouteProtocol::Other(82);
 /// Linux's default for VXLAN, which firewalls of other Kubernetes distributions already allow.
@@ -29,32 +33,55 @@ pub(super) const DEFAULT_PORT: u16 = 8472;
 const NETWORK_ID: u32 = 81;
 /// Outer IPv4, UDP and VXLAN headers, and the inner Ethernet header.
 const OVERHEAD: u32 = 50;
+const OVERHEAD_IPV6: u32 = 70;
 const WIREGUARD_OVERHEAD: u32 = 60;
 /// Below this the kernel turns IPv6 off on the device. The outer packets are then fragmented.
 const IPV6_MIN_MTU: u32 = 1280;
 const ETHERNET_MTU: u32 = 1500;
 const MEMBER_BLOCK: u8 = 241;
+/// A unique local /64.
+const MEMBER_BLOCK_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd51, 0x756f, 0x7261, 0x7465, 0, 0, 0, 0);
 
 /// The rules that go with the device. VXLAN has no authentication, so only nodes and members may send it: anything else could
 /// claim a pod's address and bypass network policies. Pods are refused at their own node, which would masquerade them.
-pub(super) fn rules(senders: &BTreeSet<Ipv4Addr>, nodes: &BTreeSet<Ipv4Addr>, port: u16) -> String {
+pub(super) fn rules(family: Family, senders: &BTreeSet<IpAddr>, nodes: &BTreeSet<IpAddr>, port: u16) -> String {
+    let (table, ip, address) = (table(family), family.keyword(), family.address_type());
+    let list = |addresses: &BTreeSet<IpAddr>| nft::list(addresses.iter().filter(|it| family.has(**it)));
     [
-        format!("{}add table {TABLE}", nft::removal(TABLE)),
-        format!("add set {TABLE} nodes {{ type ipv4_addr; elements = {{ {} }}; }}", nft::list(nodes)),
-        format!("add set {TABLE} senders {{ type ipv4_addr; elements = {{ {} }}; }}", nft::list(senders)),
-        format!("add chain {TABLE} input {{ type filter hook input priority -10; }}"),
-        format!("add rule {TABLE} input udp dport {port} ip saddr != @senders drop"),
-        format!("add rule {TABLE} input udp dport {port} iifname \"qpod*\" drop"),
-        format!("add chain {TABLE} forward {{ type filter hook forward priority -10; }}"),
-        format!("add rule {TABLE} forward udp dport {port} ip daddr @nodes drop"),
-        format!("add rule {TABLE} forward oifname \"{DEVICE}\" tcp flags syn tcp option maxseg size set rt mtu\n"),
+        format!("{}add table {table}", nft::removal(table)),
+        format!("add set {table} nodes {{ type {address}; elements = {{ {} }}; }}", list(nodes)),
+        format!("add set {table} senders {{ type {address}; elements = {{ {} }}; }}", list(senders)),
+        format!("add chain {table} input {{ type filter hook input priority -10; }}"),
+        format!("add rule {table} input udp dport {port} {ip} saddr != @senders drop"),
+        format!("add rule {table} input udp dport {port} iifname \"qpod*\" drop"),
+        format!("add chain {table} forward {{ type filter hook forward priority -10; }}"),
+        format!("add rule {table} forward udp dport {port} {ip} daddr @nodes drop"),
+        format!("add rule {table} forward oifname \"{DEVICE}\" tcp flags syn tcp option maxseg size set rt mtu\n"),
     ]
     .join("\n")
 }
 
-pub(super) fn mac(node: Ipv4Addr) -> [u8; 6] {
-    let [a, b, c, d] = node.octets();
-    [0x0a, 0x51, a, b, c, d]
+pub(super) fn table(family: Family) -> &'static str {
+    family.pick(TABLE, TABLE_IPV6)
+}
+
+/// A transaction that removes the rules.
+pub(super) fn removal() -> String {
+    [TABLE, TABLE_IPV6].map(nft::removal).concat()
+}
+
+/// Locally administered. Nodes of all versions must agree on it.
+pub(super) fn mac(node: IpAddr) -> [u8; 6] {
+    match node {
+        IpAddr::V4(node) => {
+            let [a, b, c, d] = node.octets();
+            [0x0a, 0x51, a, b, c, d]
+        }
+        IpAddr::V6(node) => {
+            let hash = Sha256::digest(node.octets());
+            [hash[0] & 0xfc | 0x02, hash[1], hash[2], hash[3], hash[4], hash[5]]
+        }
+    }
 }
 
 /// A node's traffic to remote pods comes from an address in its pod range, so that replies take the tunnel too. IPAM never
@@ -69,11 +96,17 @@ pub(super) fn member_address(member: Ipv4Addr) -> Ipv4Addr {
     Ipv4Addr::new(MEMBER_BLOCK, b, c, d)
 }
 
+/// The same in an IPv6-only cluster. The member has the first address of this range.
+pub(super) fn member_range(member: Ipv6Addr) -> Ipv6Net {
+    let number = mac(member.into()).into_iter().fold(0u128, |number, byte| number << 8 | u128::from(byte));
+    Ipv6Net::new_assert(Ipv6Addr::from_bits(MEMBER_BLOCK_IPV6.to_bits() | number << 16), 112)
+}
+
 /// This machine's end of the tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct End {
-    pub(super) outer: Ipv4Addr,
-    pub(super) inner: Ipv4Addr,
+    pub(super) outer: IpAddr,
+    pub(super) inner: IpAddr,
     /// Of its routes.
     pub(super) metric: u32,
     pub(super) port: u16,
@@ -82,6 +115,13 @@ pub(super) struct End {
     pub(super) carries_ipv6: bool,
     /// Its packets travel inside of WireGuard.
     pub(super) is_encrypted: bool,
+}
+
+impl End {
+    /// Of the network below.
+    pub(super) fn family(self) -> Family {
+        if self.outer.is_ipv4() { Family::V4 } else { Family::V6 }
+    }
 }
 
 /// The properties of the device that decide whether peers reach it.
@@ -130,14 +170,14 @@ pub(super) async fn is_intact(handle: &Handle, end: End) -> Result<bool, Netlink
 }
 
 /// The device's index, if it exists and has this inner address.
-pub(super) async fn find(handle: &Handle, inner: Ipv4Addr) -> Result<Option<u32>, NetlinkError> {
+pub(super) async fn find(handle: &Handle, inner: IpAddr) -> Result<Option<u32>, NetlinkError> {
     let Ok(index) = netlink::index_of(handle, DEVICE).await else { return Ok(None) };
     Ok(netlink::addresses_of(handle, index).await?.contains(&inner).then_some(index))
 }
 
 /// Creates or updates the device and returns its index.
 async fn set_up(handle: &Handle, end: End) -> Result<u32, NetlinkError> {
-    let uplink = netlink::interface_of(handle, end.outer).await?;
+    let uplink = netlink::interface_with(handle, end.outer).await?;
     let existing = match find(handle, end.inner).await? {
         Some(index) => Some((index, inspect(handle, index).await?)),
         None => None,
@@ -154,30 +194,41 @@ async fn set_up(handle: &Handle, end: End) -> Result<u32, NetlinkError> {
         // udev leaves a hardware address alone only if the device was created with it.
         let device = LinkVxlan::new(DEVICE, NETWORK_ID).port(end.port).learning(false).address(mac(end.outer).to_vec());
         // Peers admit only this source. Behind NAT no interface has it.
-        let device = if uplink.is_some() { device.local(end.outer) } else { device };
+        let device = match (end.outer, uplink) {
+            (IpAddr::V4(outer), Some(_)) => device.local(outer),
+            (IpAddr::V4(_), None) => device,
+            (IpAddr::V6(outer), _) => device.local6(uplink.map_or(Ipv6Addr::UNSPECIFIED, |_| outer)),
+        };
         // WireGuard's rules translate the source address, which corrupts the checksum of an offloaded VXLAN packet.
         let device = if end.is_encrypted { device.udp_csum(false) } else { device };
         handle.link().add(device.build()).execute().await.doing("create the VXLAN device")?;
         netlink::index_of(handle, DEVICE).await?
     };
-    let mtu = end.mtu.or(uplink.and_then(|(_, mtu)| mtu)).unwrap_or(ETHERNET_MTU).saturating_sub(OVERHEAD);
+    let overhead = if end.outer.is_ipv4() { OVERHEAD } else { OVERHEAD_IPV6 };
+    let mtu = end.mtu.or(uplink.and_then(|(_, mtu)| mtu)).unwrap_or(ETHERNET_MTU).saturating_sub(overhead);
     let mtu = if end.is_encrypted { mtu.saturating_sub(WIREGUARD_OVERHEAD) } else { mtu };
     let mtu = if end.carries_ipv6 { mtu.max(IPV6_MIN_MTU) } else { mtu };
     let settings = LinkUnspec::new_with_index(index).mtu(mtu);
     handle.link().set(settings.up().build()).execute().await.doing("configure the VXLAN device")?;
-    let request = handle.address().add(index, IpAddr::V4(end.inner), 32).replace();
-    request.execute().await.doing("give the VXLAN device its address")?;
+    match end.inner {
+        IpAddr::V4(_) => {
+            let request = handle.address().add(index, end.inner, 32).replace();
+            request.execute().await.doing("give the VXLAN device its address")?;
+        }
+        IpAddr::V6(inner) => netlink::add_ipv6_address(handle, index, inner).await?,
+    }
     Ok(index)
 }
 
 fn entries(handle: &Handle, index: u32, peer: Ipv4Addr) -> [NeighbourAddRequest; 2] {
-    let neighbour = handle.neighbours().add(index, IpAddr::V4(peer)).link_layer_address(&mac(peer));
+    let peer = IpAddr::V4(peer);
+    let neighbour = handle.neighbours().add(index, peer).link_layer_address(&mac(peer));
     [neighbour, forwarding_entry(handle, index, peer, peer)]
 }
 
 /// Sends the frames for `peer` to the address `via`.
-pub(super) fn forwarding_entry(handle: &Handle, index: u32, peer: Ipv4Addr, via: Ipv4Addr) -> NeighbourAddRequest {
-    handle.neighbours().add_bridge(index, &mac(peer)).destination(IpAddr::V4(via)).flags(NeighbourFlags::Own)
+pub(super) fn forwarding_entry(handle: &Handle, index: u32, peer: IpAddr, via: IpAddr) -> NeighbourAddRequest {
+    handle.neighbours().add_bridge(index, &mac(peer)).destination(via).flags(NeighbourFlags::Own)
 }
 
 /// Routes each range to its peer through the device, and removes the other routes of `end` that `table` has.

@@ -68,6 +68,7 @@ pub(crate) struct PodRunner {
     pub host: Option<HostParts>,
     pub node: Allocatable,
     pub fencing: Enforcement,
+    pub foreign_pods: Option<crate::network::foreign::ForeignPods>,
 }
 
 /// What touches the machine itself.
@@ -169,7 +170,12 @@ impl PodRunner {
             Action::UnmountVolumes => self.unmount_volumes(&at).await,
             Action::CreateSandbox { attempt } => self.create_sandbox(&at, attempt).await,
             Action::StopSandbox { id } => match self.runtime.stop_sandbox(&id).await {
-                Ok(()) => Outcome::SandboxStopped { id },
+                Ok(()) => {
+                    if let Some(pods) = &self.foreign_pods {
+                        pods.release(&id).await;
+                    }
+                    Outcome::SandboxStopped { id }
+                }
                 Err(error) => Outcome::Failed { message: error.to_string() },
             },
             Action::RemoveSandbox { id } => done(self.runtime.remove_sandbox(&id).await),
@@ -364,6 +370,9 @@ impl PodRunner {
             Ok(prepared) => prepared,
             Err(message) => return failed(Cause::CreateContainerConfigError, message),
         };
+        if !Box::pin(self.await_policies(at, start.sandbox_id)).await {
+            return Outcome::StartAbandoned;
+        }
         let Some(lease) = self.fencing.admit(&at.pod, &at.ending, &self.events).await else {
             return Outcome::StartAbandoned;
         };
@@ -389,6 +398,13 @@ impl PodRunner {
         self.events.container(&at.pod, &field, Level::Normal, "Started", "Container started");
         self.link_log(at, start, &id, &field).await;
         self.after_start(at, &spec, &id, &field).await
+    }
+
+    /// On our own network, the CNI plugin has waited already. False if the pod or the agent ends first.
+    async fn await_policies(&self, at: &Situation, sandbox_id: &str) -> bool {
+        let sandbox = at.observed.sandboxes.iter().find(|sandbox| sandbox.id == sandbox_id);
+        let Some((pods, sandbox)) = self.foreign_pods.as_ref().zip(sandbox) else { return true };
+        matches!(at.ending.run_until_cancelled(pods.isolate(sandbox)).await, Some(Ok(())))
     }
 
     async fn link_log(&self, at: &Situation, start: &Start<'_>, id: &str, field: &str) {

@@ -4,7 +4,7 @@
 //! in use; a changed policy costs a pass over the local pods of its namespace and the filling of its new sets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::clusters::Sources;
@@ -16,8 +16,7 @@ use crate::catalog::Protocol;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Sandbox {
     pub(crate) pod: Key,
-    pub(crate) address: Ipv4Addr,
-    pub(crate) ipv6: Option<Ipv6Addr>,
+    pub(crate) addresses: Vec<IpAddr>,
 }
 
 /// One step of a transaction.
@@ -100,7 +99,7 @@ pub(crate) struct Engine {
     policies: BTreeMap<Key, Policy>,
     /// The source ranges of clusters, by the Service that notes them.
     sources: BTreeMap<Key, Sources>,
-    /// By the node's end of their interface.
+    /// By the node's end of their interface, or on another plugin's network by each of their addresses.
     sandboxes: BTreeMap<String, Sandbox>,
     /// Interfaces whose chains may have changed.
     dirty: BTreeSet<String>,
@@ -118,11 +117,11 @@ fn dns_key() -> Key {
 impl Engine {
     /// Where the node answers DNS itself, its address counts as that of a kube-dns pod, so that the rules which people
     /// write for that pod keep working.
-    pub(crate) fn new(own_dns: Option<Ipv4Addr>) -> Self {
+    pub(crate) fn new(own_dns: Option<IpAddr>) -> Self {
         let mut engine = Self::default();
         let dns = own_dns.map(|address| Pod {
             labels: Labels::from([("k8s-app".into(), "kube-dns".into())]),
-            addresses: vec![address.into()],
+            addresses: vec![address],
             ports: vec![((Protocol::Udp, "dns".into()), 53), ((Protocol::Tcp, "dns-tcp".into()), 53)],
         });
         engine.set_pod(dns_key(), dns);
@@ -134,7 +133,7 @@ impl Engine {
     }
 
     pub(crate) fn has_ipv6(&self) -> bool {
-        self.sandboxes.values().any(|sandbox| sandbox.ipv6.is_some())
+        self.sandboxes.values().flat_map(|sandbox| &sandbox.addresses).any(IpAddr::is_ipv6)
     }
 
     /// Whether a pod of this node is isolated, as of the last [`Engine::take_operations`].
@@ -207,7 +206,7 @@ impl Engine {
         }
         if let Some(new) = sandbox {
             self.recount(std::slice::from_ref(&new.pod), |cluster| {
-                let addresses = [IpAddr::V4(new.address)].into_iter().chain(new.ipv6.map(IpAddr::V6)).collect();
+                let addresses = new.addresses.clone();
                 cluster.local.entry(new.pod.clone()).or_default().insert(interface.to_owned(), addresses);
             });
             self.sandboxes.insert(interface.to_owned(), new);

@@ -245,7 +245,7 @@ fn change_pod(number: u8, exists: bool, generator: &mut Generator, engine: &mut 
         "status": {"podIP": address},
     });
     engine.set_pod(key(namespace, number), Pod::of(&pod, "own").filter(|_| exists));
-    let sandbox = Sandbox { pod: key(namespace, number), address, ipv6: None };
+    let sandbox = Sandbox { pod: key(namespace, number), addresses: vec![address.into()] };
     engine.set_sandbox(&address.to_string(), (exists && number < 4).then_some(sandbox));
     reference.pods.remove(&address);
     reference.pods.extend(exists.then_some((address, pod)));
@@ -319,7 +319,7 @@ fn the_compiled_rules_admit_what_the_policies_say_after_every_change() {
 fn with_one_local_pod(spec: Value) -> Engine {
     let mut engine = Engine::new(None);
     engine.set_pod(key("x", "db"), Some(Pod::default()));
-    engine.set_sandbox("qpod1", Some(Sandbox { pod: key("x", "db"), address: Ipv4Addr::new(10, 0, 0, 1), ipv6: None }));
+    engine.set_sandbox("qpod1", Some(Sandbox { pod: key("x", "db"), addresses: vec![[10, 0, 0, 1].into()] }));
     engine.set_policy(key("x", "p"), Some(Policy::of(&json!({"metadata": {"namespace": "x"}, "spec": spec})).unwrap()));
     engine
 }

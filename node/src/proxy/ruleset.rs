@@ -1,7 +1,7 @@
 //! The constant rules, and the text of transactions. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ipnet::Ipv4Net;
 
@@ -71,16 +71,16 @@ pub(crate) struct Ruleset {
     pub(crate) family: Family,
     pub(crate) others: Neighbours,
     services: Option<Ipv4Net>,
-    own_dns: Option<Ipv4Addr>,
+    own_dns: Option<IpAddr>,
 }
 
 impl Ruleset {
     pub(crate) fn ipv4(constants: &Constants, others: Neighbours) -> Self {
-        Self { family: Family::V4, others, services: constants.services, own_dns: constants.own_dns }
+        Self { family: Family::V4, others, services: constants.services, own_dns: constants.own_dns.map(IpAddr::V4) }
     }
 
-    pub(crate) fn ipv6(others: Neighbours) -> Self {
-        Self { family: Family::V6, others, services: None, own_dns: None }
+    pub(crate) fn ipv6(own_dns: Option<IpAddr>, others: Neighbours) -> Self {
+        Self { family: Family::V6, others, services: None, own_dns }
     }
 
     pub(crate) fn table(&self) -> &'static str {
@@ -173,7 +173,7 @@ impl Ruleset {
         if let Some(dns) = self.own_dns.filter(|_| self.others.proxy) {
             // Another proxy would refuse new connections to a Service without endpoints; it ignores untracked packets.
             let [query, answer] = [("daddr", "dport"), ("saddr", "sport")]
-                .map(|(address, port)| format!("ip {address} {dns} {HAS_PORTS} th {port} 53 notrack"));
+                .map(|(address, port)| format!("{ip} {address} {dns} {HAS_PORTS} th {port} 53 notrack"));
             chains.push(("dns_prerouting", RAW_PREROUTING, vec![query.clone()]));
             chains.push(("dns_output", "type filter hook output priority -300;", vec![query, answer]));
         }

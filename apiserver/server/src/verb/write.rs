@@ -9,7 +9,6 @@ mod commit;
 mod conflict_retry;
 pub(crate) mod conversion_replay;
 pub(crate) mod custom_validation;
-mod ipv6_range;
 mod metadata;
 pub(crate) mod owners;
 mod size;
@@ -36,6 +35,7 @@ use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
 
 use crate::call::Call;
 use crate::chain::stages::Stage;
+use crate::ipv6_ranges::Ipv6Ranges;
 use crate::memory::weight;
 use crate::subresource::strategy::Door;
 use commit::Race;
@@ -524,13 +524,14 @@ impl<'a> Writer<'a> {
             return Ok(guards);
         }
         let Some(guards) = self.row.strategy.guards else { return Ok(Guards::default()) };
-        let guards = guards(self.guard_request(new.as_deref_mut(), old)).await?;
-        let settings = self.call.server.settings();
-        if let (Some(node), None, Some(network)) = (new, old, settings.ipv6_pod_network)
-            && self.row.is("", "nodes")
-        {
-            ipv6_range::assign(node, settings.cluster.pod_network, network)?;
+        let ranges = Ipv6Ranges::of(self.call.server.settings()).filter(|_| old.is_none() && self.row.is("", "nodes"));
+        if let Some((node, ranges)) = new.as_deref_mut().zip(ranges) {
+            ranges.before_reserving(node)?;
         }
+        let guards = guards(self.guard_request(new.as_deref_mut(), old)).await;
+        let Some((node, ranges)) = new.zip(ranges) else { return guards };
+        let guards = guards.map_err(|refusal| ranges.with_own_ranges(refusal))?;
+        ranges.assign(node)?;
         Ok(guards)
     }
 

@@ -88,7 +88,9 @@ async fn configure(handle: &Handle, settings: Settings) -> Result<(), NetlinkErr
     let link = LinkUnspec::new_with_index(index).mtu(mtu).up().build();
     handle.link().set(link).execute().await.doing("configure the WireGuard device")?;
     for address in netlink::addresses_of(handle, index).await? {
-        if ![node_address, tunnel_address].contains(&Some(address)) {
+        if let IpAddr::V4(address) = address
+            && ![node_address, tunnel_address].contains(&Some(address))
+        {
             netlink::remove_host_address(handle, index, address).await?;
         }
     }

@@ -101,7 +101,7 @@ impl Reporter {
             let wanted = match self.current().filter(|(plan, _)| plan.is_active()) {
                 Some((plan, status)) => {
                     let targets = plan.peers.iter().filter(|peer| is_probed(peer)).map(|peer| peer.address).collect();
-                    let fails = |address| {
+                    let fails = |address: Ipv4Addr| {
                         let clock = self.clock.clone();
                         async move { !answers(address, &clock).await }
                     };

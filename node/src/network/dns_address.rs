@@ -1,0 +1,39 @@
+//! The cluster's DNS address on the node's loopback interface.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+
+use rtnetlink::Handle;
+
+use crate::netlink::{self, NetlinkError};
+
+/// Holds an IPv6 address, for which the released configuration of a removal has no place.
+const IPV6_FILE: &str = "dns-ipv6";
+
+/// Lets [`remove`] find the address.
+pub(super) async fn record(address: IpAddr, state_dir: &Path) {
+    if address.is_ipv6()
+        && let Err(error) = tokio::fs::write(state_dir.join(IPV6_FILE), address.to_string()).await
+    {
+        tracing::warn!(%error, %address, "cannot record the DNS address; it will stay on the loopback interface");
+    }
+}
+
+pub(super) async fn add(handle: &Handle, address: IpAddr) -> Result<(), NetlinkError> {
+    let lo = netlink::index_of(handle, "lo").await?;
+    match address {
+        IpAddr::V4(address) => netlink::add_host_address(handle, lo, address).await,
+        IpAddr::V6(address) => netlink::add_deprecated_address(handle, lo, address).await,
+    }
+}
+
+pub(super) async fn remove(handle: &Handle, ipv4: Option<Ipv4Addr>, state_dir: &Path) -> Result<(), NetlinkError> {
+    let lo = netlink::index_of(handle, "lo").await?;
+    if let Some(address) = ipv4 {
+        netlink::remove_host_address(handle, lo, address).await?;
+    }
+    match tokio::fs::read_to_string(state_dir.join(IPV6_FILE)).await.ok().and_then(|text| text.parse().ok()) {
+        Some(address) => netlink::remove_ipv6_address(handle, lo, address).await,
+        None => Ok(()),
+    }
+}
