@@ -147,7 +147,11 @@ func startCluster(share share, nodes int) error {
 	command := exec.Command("bash", "-c", isolate, "isolate", filepath.Join(*built, "quorate-cluster"),
 		"--members", strconv.Itoa(*members), "--nodes", strconv.Itoa(nodes),
 		"--member-flags", "--legacy-apis=false "+*memberFlags,
-		"--node-flags", "--runtime-handlers=test-handler=io.containerd.runc.v2", "--", os.Args[0], besideCluster)
+		"--node-flags", "--runtime-handlers=test-handler=io.containerd.runc.v2")
+	if share.Tests[0].isDualStack() {
+		command.Args = append(command.Args, "--dual-stack")
+	}
+	command.Args = append(command.Args, "--", os.Args[0], besideCluster)
 	command.Stdin, command.Stdout, command.Stderr = bytes.NewReader(told), os.Stdout, os.Stderr
 	return command.Run()
 }

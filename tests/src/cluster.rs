@@ -230,6 +230,7 @@ impl Cluster {
         words.extend(["--join".to_owned(), members.join(",")]);
         words.extend(["--data-dir".to_owned(), path_text(&self.lab.dir.join(&name))?.to_owned()]);
         words.extend(["--runtime", self.runtime.flag(), "--node-address", &address.to_string()].map(str::to_owned));
+        words.extend(self.lab.node_ipv6(index).map(|ipv6| format!("--node-ipv6={ipv6}")));
         if !self.lab.has_namespaces() {
             // Any free port: nodes share the address.
             words.extend(["--balancer-listen", "127.0.0.1:0"].map(str::to_owned));

@@ -9,6 +9,9 @@ use quorate_tests::lab::Lab;
 use quorate_tests::tools::Tools;
 use quorate_tests::{answer, interrupt};
 
+const DUAL_STACK: [&str; 2] =
+    ["--cluster-cidr=10.244.0.0/16,fd00:10:244::/56", "--service-cidr=10.96.0.0/16,fd00:10:96::/112"];
+
 /// Start members and real nodes in network namespaces, run a command where the members are, and end all of it.
 ///
 /// The command finds the cluster by KUBECONFIG; logs and data directories lie beside that file.
@@ -21,6 +24,9 @@ struct Options {
     /// Spread members and nodes over three routed subnets with this round trip; `ip link set zone0 down` silences the first.
     #[arg(long, value_name = "MILLISECONDS")]
     zones_apart: Option<u64>,
+    /// Give nodes, pods and Services IPv6 too.
+    #[arg(long, conflicts_with = "zones_apart")]
+    dual_stack: bool,
     /// Further flags for every member, with spaces between them.
     #[arg(long, value_name = "FLAGS", default_value = "", allow_hyphen_values = true)]
     member_flags: String,
@@ -49,7 +55,11 @@ fn run(flags: Options) -> Result<()> {
     if let Some(round_trip) = flags.zones_apart {
         lab.spread_over_zones(flags.members, std::time::Duration::from_millis(round_trip))?;
     }
-    let member_flags: Vec<&'static str> = flags.member_flags.leak().split_whitespace().collect();
+    let mut member_flags: Vec<&'static str> = flags.member_flags.leak().split_whitespace().collect();
+    if flags.dual_stack {
+        lab.add_ipv6()?;
+        member_flags.extend(DUAL_STACK);
+    }
     let mut cluster = Cluster::start_with(tools, lab, Runtime::Containerd, flags.members, member_flags.leak())?;
     cluster.node_flags = flags.node_flags.split_whitespace().map(str::to_owned).collect();
     cluster.add_nodes(flags.nodes)?;

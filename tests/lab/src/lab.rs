@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -29,6 +29,7 @@ const DIRECTORY_PREFIX: &str = "quorate-lab-";
 pub const FABRIC: &str = "fabric0";
 /// What tests show does not depend on how full the disk of the machine is.
 pub const EVICTION_HARD: &str = "memory.available<10Mi";
+const FABRIC_IPV6: Ipv6Addr = Ipv6Addr::new(0xfd00, 0x31, 0, 0, 0, 0, 0, 1);
 const ZONES: usize = 3;
 /// For killed processes to leave their cgroups.
 const SWEEP_DEADLINE: Duration = Duration::from_secs(5);
@@ -41,6 +42,7 @@ pub struct Lab {
     node_namespaces: Vec<String>,
     /// With zones: the namespace of each member, by its address.
     member_namespaces: Option<BTreeMap<Ipv4Addr, String>>,
+    has_ipv6: bool,
     keep: bool,
     in_order: bool,
 }
@@ -65,7 +67,15 @@ impl Lab {
         } else {
             Kind::Loopback { net: u8::try_from(id % 250)? + 2 }
         };
-        Ok(Self { dir, kind, node_namespaces: Vec::new(), member_namespaces: None, keep, in_order: false })
+        Ok(Self {
+            dir,
+            kind,
+            node_namespaces: Vec::new(),
+            member_namespaces: None,
+            has_ipv6: false,
+            keep,
+            in_order: false,
+        })
     }
 
     /// All that was started has ended by itself; without this word what may be left is swept up, and the files are kept.
@@ -101,6 +111,18 @@ impl Lab {
             self.member_namespaces.get_or_insert_default().insert(address, namespace);
         }
         Ok(())
+    }
+
+    /// Gives the fabric, and the nodes that are added later, IPv6 addresses too.
+    pub fn add_ipv6(&mut self) -> Result<()> {
+        anyhow::ensure!(self.has_namespaces(), "IPv6 needs network namespaces: run this as root");
+        run_words(&["ip", "address", "add", &format!("{FABRIC_IPV6}/64"), "dev", FABRIC, "nodad"])?;
+        self.has_ipv6 = true;
+        Ok(())
+    }
+
+    pub fn node_ipv6(&self, index: usize) -> Option<Ipv6Addr> {
+        self.has_ipv6.then(|| Ipv6Addr::from_bits(FABRIC_IPV6.to_bits() + 0x100 + index as u128))
     }
 
     /// The words that go before a command that runs where this member's address is.
@@ -171,6 +193,20 @@ impl Lab {
                 let namespace = namespace_name(index);
                 self.node_namespaces.push(namespace.clone());
                 join(&namespace, &Self::port(index), &bridge, address)?;
+                if let Some(ipv6) = self.node_ipv6(index) {
+                    run_words(&[
+                        "ip",
+                        "-n",
+                        &namespace,
+                        "address",
+                        "add",
+                        &format!("{ipv6}/64"),
+                        "dev",
+                        "eth0",
+                        "nodad",
+                    ])?;
+                    run_words(&["ip", "-n", &namespace, "route", "add", "default", "via", &FABRIC_IPV6.to_string()])?;
+                }
                 Ok((address, enter(&namespace)))
             }
         }
