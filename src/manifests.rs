@@ -31,6 +31,8 @@ const ADMINISTRATORS: &str = "system:masters";
 /// A file is read once it has not changed for this long, so that half of a slow write is not applied.
 const SCAN_PERIOD: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
+/// A member that is still applying renews or ends its claim many times within this.
+const CLAIM_LIFETIME: Duration = Duration::from_mins(5);
 /// Refusals that one message lists.
 const LISTED_MAX: usize = 5;
 
@@ -42,6 +44,7 @@ struct Manifest {
     attempts: u32,
     /// All objects are applied, and are kept until no other member can overwrite them with an earlier version.
     awaits_others: bool,
+    read_at: Instant,
     retry_at: Instant,
     backoff: Backoff,
 }
@@ -103,7 +106,8 @@ impl Applier {
             let env = self.api.env();
             let backoff = Backoff::new(SCAN_PERIOD, RETRY_MAX, env.random.clone());
             let retry_at = env.clock.now();
-            let manifest = Manifest { digest, pending, attempts: 0, awaits_others: false, retry_at, backoff };
+            let manifest =
+                Manifest { digest, pending, attempts: 0, awaits_others: false, read_at: retry_at, retry_at, backoff };
             self.stamps.insert(file.clone(), *stamp);
             self.unfinished.insert(file.clone(), manifest);
         }
@@ -128,7 +132,8 @@ impl Applier {
 
     /// Returns whether this version needs no further attempt.
     async fn attempt(&self, file: &Path, manifest: &mut Manifest) -> Result<bool, Error> {
-        let (record, verdict) = self.records.claim(file, &manifest.digest).await?;
+        let others_expired = self.api.env().clock.now() >= manifest.read_at + CLAIM_LIFETIME;
+        let (record, verdict) = self.records.claim(file, &manifest.digest, others_expired).await?;
         if let Verdict::Outdated { newer_on } = verdict {
             let message = format!(
                 "{} is not applied, because member {newer_on} has applied a newer version; copy that one here, or edit this one",

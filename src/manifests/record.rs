@@ -90,8 +90,14 @@ impl Records {
         Self { api, events, member }
     }
 
-    /// Records that this member has this version of the file, before anything of it is applied.
-    pub(super) async fn claim(&self, file: &Path, digest: &str) -> Result<(Value, Verdict), Error> {
+    /// Records that this member has this version of the file, before anything of it is applied. With `others_expired`, the
+    /// claims of earlier versions are taken for those of members that are gone.
+    pub(super) async fn claim(
+        &self,
+        file: &Path,
+        digest: &str,
+        others_expired: bool,
+    ) -> Result<(Value, Verdict), Error> {
         let path = CONFIG_MAPS.path(NAMESPACE, &name(file));
         let stored = self.api.get(&path).await?;
         let mut record = stored.clone().unwrap_or_else(|| {
@@ -101,6 +107,9 @@ impl Records {
         let mut versions: Versions = serde_json::from_str(text(&record, "/data/versions")).unwrap_or_default();
         if versions.current != digest {
             record["data"]["status"] = json!("Pending");
+        }
+        if others_expired && versions.current == digest {
+            versions.applying.retain(|member| versions.members.get(member).is_some_and(|own| own == digest));
         }
         let verdict = versions.note(&self.member, digest);
         if let (Verdict::Outdated { .. }, Some(stored)) = (&verdict, &stored) {
