@@ -124,8 +124,14 @@ fn exports(observed: &Observed<'_>, previous: &Record) -> Vec<Export> {
         }
         exports.extend(export);
     }
-    // IPv4 first: every member has it, and an IPv6 export that an earlier version ignored must not end a working import.
-    exports.sort_by_cached_key(|it| (!it.properties.family.is_ipv4(), it.created.clone(), it.cluster.clone()));
+    // The importer's own family first, so that an export of the other one does not end a working import.
+    let wants_ipv4 = match (&observed.site.nodes, previous.exports.first()) {
+        (Some(nodes), _) => !nodes.is_ipv6_only(),
+        (None, imported) => imported.is_none_or(|export| export.properties.family.is_ipv4()),
+    };
+    exports.sort_by_cached_key(|it| {
+        (it.properties.family.is_ipv4() != wants_ipv4, it.created.clone(), it.cluster.clone())
+    });
     // An importer of an earlier version could not decode a record with IPv6 endpoints.
     let family = exports.first().map(|oldest| oldest.properties.family);
     for export in exports.iter_mut().filter(|export| Some(export.properties.family) != family) {

@@ -252,6 +252,11 @@ impl Nodes {
         Some(Self { gateways, sources, ipv6_sources, pod_ranges: Ipv4Net::aggregate(&pod_ranges), ends })
     }
 
+    /// Whether the cluster can have no IPv4 Services: its nodes and members have only IPv6, and so have its pods.
+    pub(super) fn is_ipv6_only(&self) -> bool {
+        self.pod_ranges.is_empty() && self.sources.is_empty() && !self.ipv6_sources.is_empty()
+    }
+
     /// The addresses of all ready nodes, sorted.
     pub(super) fn gateways(&self, family: Family) -> Vec<IpAddr> {
         sorted(self.gateways.values(), family)

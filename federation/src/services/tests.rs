@@ -32,6 +32,7 @@ struct Member {
     reached: bool,
     /// A second node, 192.0.2.1N, without pods.
     has_spare_node: bool,
+    has_ipv4: bool,
 }
 
 impl Member {
@@ -57,14 +58,15 @@ impl Member {
     }
 
     fn site(&self) -> Site {
+        let addresses = [format!("192.0.2.{}", self.number), format!("2001:db8::{}", self.number)];
+        let addresses = addresses.map(|address| json!({ "type": "InternalIP", "address": address }));
+        let pods =
+            if self.has_ipv4 { format!("10.{}.0.0/24", self.number) } else { format!("fd00:{}::/64", self.number) };
         let node = offer::project_node(&json!({
             "metadata": { "name": "a" },
-            "spec": { "podCIDRs": [format!("10.{}.0.0/24", self.number)] },
+            "spec": { "podCIDRs": [pods] },
             "status": {
-                "addresses": [
-                    { "type": "InternalIP", "address": format!("192.0.2.{}", self.number) },
-                    { "type": "InternalIP", "address": format!("2001:db8::{}", self.number) },
-                ],
+                "addresses": addresses[usize::from(!self.has_ipv4)..],
                 "conditions": [{ "type": "Ready", "status": "True" }],
             },
         }));
@@ -102,6 +104,7 @@ impl World {
             unready: 0,
             reached: true,
             has_spare_node: false,
+            has_ipv4: true,
         };
         Self([("paris", member(1, "europe")), ("rome", member(2, "europe")), ("ohio", member(3, "america"))].into())
     }
@@ -308,6 +311,14 @@ fn an_ipv6_export_beside_ipv4_ones_conflicts_and_gets_no_traffic() {
         world.at(oldest_or_not).spec["ipFamilies"] = json!(["IPv6"]);
         assert_eq!(world.rotation("rome", &[]), ["http 10.2.0.1:8080", "http 10.2.0.2:8080"]);
     }
+}
+
+#[test]
+fn an_ipv6_only_cluster_keeps_its_import_beside_ipv4_exports() {
+    let mut world = World::new();
+    let rome = world.at("rome");
+    (rome.spec["ipFamilies"], rome.has_ipv4) = (json!(["IPv6"]), false);
+    assert_eq!(world.rotation("rome", &[]), ["http fd00:2::1:8080", "http fd00:2::2:8080"]);
 }
 
 #[test]
