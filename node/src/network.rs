@@ -261,13 +261,16 @@ impl Network {
         remove_left_out(options.without, &config, &netlink, env).await?;
         let policy = policy.map(|policy| Enforcer::start(policy, client.clone(), events.clone(), env, scope));
         let updates = feed::updates(&feed::Source::ALL, &client, env, scope);
-        let (dataplane, tunnels) = dataplane::spawn(parts, updates, Some(events), &options, env, scope);
+        let (dataplane, tunnels) = dataplane::spawn(parts, updates, Some(events.clone()), &options, env, scope);
         if let Some(address) = own_dns {
             dns_address::record(address, &config.state_dir).await;
             dns_address::add(&netlink, address).await?;
         }
         start_dns(dns, &config, options.dns_standby.then_some(&dataplane), catalog, env, scope).await?;
         if options.without.pod_network {
+            if policy.is_some() || config.proxy {
+                foreign::filter_bridges(&config.node, &events, &env.clock).await;
+            }
             let foreign_pods = policy.map(|policy| ForeignPods::new(policy, &options.sandboxes));
             return Ok(Handle { dataplane, foreign_pods });
         }
@@ -384,9 +387,6 @@ async fn remove_left_out(
 ) -> Result<(), NetlinkError> {
     if without.pod_network {
         paths::remove_own_address(netlink).await?;
-        if !without.policy || !without.proxy {
-            foreign::filter_bridges(&env.clock).await;
-        }
         let ours = cni::install::installed(&config.cni.bin_dir, &config.cni.conf_dir);
         for file in ours.iter().filter(|file| file.extension().is_some_and(|ending| ending == "conflist")) {
             if let Err(error) = tokio::fs::remove_file(file).await {

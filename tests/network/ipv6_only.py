@@ -55,7 +55,7 @@ def services(outside: Host, one: Machine, client: Host) -> None:
         reaches(outside, one.addresses[0], port["nodePort"], {"a", "b"}, protocol)
     assert "nameserver fd00:10:96::a" in kubectl("exec", "client", "--", "cat", "/etc/resolv.conf")
     eventually("DNS answers over IPv6", lambda: resolves("AAAA", "web.default.svc.cluster.local", spec["clusterIP"]))
-    assert kubectl("exec", "client", "--", "printenv", "KUBERNETES_SERVICE_HOST").strip() == "fd00:10:96::1"
+    assert kubectl("exec", "client", "--", "sh", "-c", "echo $KUBERNETES_SERVICE_HOST").strip() == "fd00:10:96::1"
     assert client.run("curl -sf --noproxy '*' --cacert pki/ca.crt 'https://[fd00:10:96::1]/readyz'") == "ok"
 
 

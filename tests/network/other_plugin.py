@@ -31,6 +31,9 @@ def ingress(near: Host, far: Host, target: Host, node: Machine) -> None:
         for address in target.addresses:
             dropped(other, address)
             reaches(allowed, address, 8080, {"target"})
+    link_local = target.run("ip -6 -brief address show dev eth0 scope link").split()[2].split("/")[0]
+    fetch = f"curl -s --noproxy '*' -m 2 'http://[{link_local}%25eth0]:8000/hostname' || echo $?"
+    assert near.run(fetch).strip() == "28", "a link-local address is no way round the policy"
     reaches(node, target.addresses[0], 8080, {"target"})
     cluster_ip = service("web")["clusterIP"]
     reaches(far, cluster_ip, 80, {"target"})

@@ -89,7 +89,7 @@ pub(super) async fn start(
             host.cgroups.use_systemd();
         }
         host.cgroups.limit_pods(resources.limits(), &config.root_dir, &config.name, &events, &scopes.node).await;
-        foreign_pods = start_network(&settings, network, &runtime, &env, scopes, &client).await?;
+        foreign_pods = start_network(&settings, network, cri, &env, scopes, &client).await?;
         logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     }
     objects.wait_for_services().await;
@@ -110,7 +110,7 @@ pub(super) async fn start(
 async fn start_network(
     settings: &AgentConfig,
     network: network::Config,
-    runtime: &Runtime,
+    runtime: &CriRuntime,
     env: &Env,
     scopes: &Scopes,
     client: &kube::Client,
@@ -133,11 +133,11 @@ async fn start_network(
     Ok(foreign_pods)
 }
 
-async fn running_sandboxes(runtime: &Runtime, env: &Env) -> Vec<Sandbox> {
+async fn running_sandboxes(runtime: &CriRuntime, env: &Env) -> Vec<Sandbox> {
     let mut patience = Patience::new("the runtime does not list its pods", env);
     loop {
-        match runtime.observe().await {
-            Ok(pods) => return pods.into_values().flat_map(|pod| pod.sandboxes).filter(|it| it.ready).collect(),
+        match runtime.ready_sandboxes().await {
+            Ok(sandboxes) => return sandboxes,
             Err(error) => patience.wait(error.to_string()).await,
         }
     }

@@ -56,10 +56,15 @@ enum Command {
     Detach(String),
 }
 
-/// A sandbox that waits until the rules reflect these revisions.
-struct Waiter {
+#[derive(Clone, Copy)]
+pub(super) struct Revisions {
     policies: u64,
     pods: u64,
+}
+
+/// A sandbox that waits until the rules reflect these revisions.
+struct Waiter {
+    revisions: Revisions,
     done: oneshot::Sender<()>,
 }
 
@@ -109,18 +114,31 @@ impl Enforcer {
     }
 
     /// Returns when the policies of the sandbox's pod are in force.
-    ///
+    pub(super) async fn attach(&self, interface: String, sandbox: Sandbox) -> Result<(), Stopped> {
+        let revisions = self.revisions(&sandbox.pod).await;
+        self.begin_attach(interface, sandbox, revisions).await?.await.map_err(|_closed| Stopped)
+    }
+
     /// Watches of different kinds are not ordered, so a pod can reach this node before a policy that was created ahead
     /// of it. A consistent read tells which revisions the watches must have reached.
-    pub(super) async fn attach(&self, interface: String, sandbox: Sandbox) -> Result<(), Stopped> {
-        let (namespace, name) = &sandbox.pod;
+    pub(super) async fn revisions(&self, (namespace, name): &Key) -> Revisions {
         let policies = self.newest(POLICIES, namespace, ListParams::default()).await;
         let own = ListParams::default().fields(&format!("metadata.name={name}"));
         let pods = if policies > 0 { self.newest(PEERS, namespace, own).await } else { 0 };
+        Revisions { policies, pods }
+    }
+
+    /// The receiver resolves when the policies are in force.
+    pub(super) async fn begin_attach(
+        &self,
+        interface: String,
+        sandbox: Sandbox,
+        revisions: Revisions,
+    ) -> Result<oneshot::Receiver<()>, Stopped> {
         let (done, in_force) = oneshot::channel();
-        let command = Command::Attach(interface, sandbox, Waiter { policies, pods, done });
+        let command = Command::Attach(interface, sandbox, Waiter { revisions, done });
         self.commands.send(command).await.map_err(|_closed| Stopped)?;
-        in_force.await.map_err(|_closed| Stopped)
+        Ok(in_force)
     }
 
     /// Returns at once: removing a sandbox must not depend on the API server.
@@ -365,7 +383,7 @@ impl Task {
         self.report_truncated();
         let (policies, pods) = (self.policies.revision, self.peers.as_ref().map(|peers| peers.pods.revision));
         let is_served = |waiter: &mut Waiter| {
-            policies >= Some(waiter.policies) && pods.is_none_or(|pods| pods >= Some(waiter.pods))
+            policies >= Some(waiter.revisions.policies) && pods.is_none_or(|pods| pods >= Some(waiter.revisions.pods))
         };
         for waiter in self.waiters.extract_if(.., is_served) {
             // The runtime may have given up.

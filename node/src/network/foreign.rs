@@ -3,7 +3,7 @@
 //! No call of that plugin passes the agent, so a pod's worker reports the sandbox's addresses before it starts a container,
 //! and takes them back once the sandbox has stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,16 +13,28 @@ use tokio::sync::Mutex;
 use super::dataplane::Stopped;
 use super::enforcer::Enforcer;
 use super::host_firewall;
+use crate::events::{Level, Recorder, node_reference};
 use crate::policy::engine::Sandbox;
 use crate::runtime;
 
 const BRIDGE_SETTINGS: &str = "/proc/sys/net/bridge";
 
+/// Far more than stop while one container's start is under way.
+const RELEASED_MAX: usize = 1024;
+
 #[derive(Debug, Clone)]
 pub(crate) struct ForeignPods {
     enforcer: Enforcer,
+    /// Held while a command is sent, so that the enforcer sees the changes of an address in this order.
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
     /// The id of the sandbox that has each address. The plugin may give an address out again before its release here.
-    owners: Arc<Mutex<BTreeMap<String, String>>>,
+    owners: BTreeMap<String, String>,
+    /// A container's start can outlast its sandbox, and must not take the address from the next owner.
+    released: VecDeque<String>,
 }
 
 /// One for each address of the sandbox.
@@ -34,22 +46,30 @@ pub(super) fn bindings(sandbox: &runtime::Sandbox) -> impl Iterator<Item = (Stri
 impl ForeignPods {
     pub(super) fn new(enforcer: Enforcer, running: &[runtime::Sandbox]) -> Self {
         let owners = running.iter().flat_map(|it| it.ips.iter().map(|ip| (ip.to_string(), it.id.clone())));
-        Self { enforcer, owners: Arc::new(Mutex::new(owners.collect())) }
+        Self { enforcer, state: Arc::new(Mutex::new(State { owners: owners.collect(), ..State::default() })) }
     }
 
-    /// Returns when the policies of the sandbox's pod are in force.
+    /// Returns when the policies of the sandbox's pod are in force, or the sandbox has stopped.
     pub(crate) async fn isolate(&self, sandbox: &runtime::Sandbox) -> Result<(), Stopped> {
         for (address, binding) in bindings(sandbox).collect::<Vec<_>>() {
-            self.owners.lock().await.insert(address.clone(), sandbox.id.clone());
-            self.enforcer.attach(address, binding).await?;
+            let revisions = self.enforcer.revisions(&binding.pod).await;
+            let mut state = self.state.lock().await;
+            if state.released.contains(&sandbox.id) {
+                break;
+            }
+            state.owners.insert(address.clone(), sandbox.id.clone());
+            let in_force = self.enforcer.begin_attach(address, binding, revisions).await?;
+            drop(state);
+            in_force.await.map_err(|_closed| Stopped)?;
         }
         Ok(())
     }
 
     pub(crate) async fn release(&self, sandbox_id: &str) {
-        // Held throughout, so that the next owner's attachment comes after this.
-        let mut owners = self.owners.lock().await;
-        let released: Vec<_> = owners.extract_if(.., |_, owner| owner == sandbox_id).collect();
+        let mut state = self.state.lock().await;
+        state.released.push_front(sandbox_id.to_owned());
+        state.released.truncate(RELEASED_MAX);
+        let released: Vec<_> = state.owners.extract_if(.., |_, owner| owner == sandbox_id).collect();
         for (address, _) in released {
             // It fails only while the agent stops.
             let _stopped = self.enforcer.detach(address).await;
@@ -62,7 +82,7 @@ pub(crate) fn can_filter_bridges() -> bool {
 }
 
 /// Sends the traffic within a bridge through the hooks of the IP tables. Many plugins connect a node's pods by one.
-pub(super) async fn filter_bridges(clock: &Clock) {
+pub(super) async fn filter_bridges(node: &str, events: &Recorder, clock: &Clock) {
     let enable = async {
         if !can_filter_bridges() {
             host_firewall::run(clock, "modprobe", "br_netfilter").await?;
@@ -73,10 +93,11 @@ pub(super) async fn filter_bridges(clock: &Clock) {
         Ok::<(), std::io::Error>(())
     };
     if let Err(error) = enable.await {
-        tracing::warn!(
-            %error,
-            "cannot turn br_netfilter on; if the CNI plugin uses a bridge, NetworkPolicies and Services do not work \
-             between the pods of this node"
+        let message = format!(
+            "cannot turn br_netfilter on ({error}); if the CNI plugin uses a bridge, NetworkPolicies and Services do \
+             not work between the pods of this node; load the module and restart the agent"
         );
+        tracing::warn!("{message}");
+        events.record(node_reference(node), Level::Warning, "BridgeNotFiltered", message);
     }
 }

@@ -98,12 +98,15 @@ fn by_address(dns_only: Option<String>) -> (Vec<String>, Chains) {
     }
     // These plugins find their neighbours by asking.
     let always = owned(&[ESTABLISHED, "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept"]);
+    // Every pod on a bridge has a link-local address too, which is in no map. Port 546 is that of DHCPv6 clients.
+    let link_local = ["ip6 saddr fe80::/10 ip6 daddr != ff00::/8", "ip6 daddr fe80::/10"]
+        .map(|which| format!("{which} meta l4proto {{ tcp, udp, sctp }} th dport != 546 drop"));
     let from_pod = owned(&["goto from_pod"]);
     let input = [owned(&["iifname \"lo\" accept"]), always.clone(), Vec::from_iter(dns_only), from_pod.clone()];
     let chains = vec![
         (EGRESS_CHAIN, "", egress),
         ("to_node", TO_NODE, input.concat()),
-        ("forward_egress", FORWARD_EGRESS, [always.clone(), hairpin.clone(), from_pod].concat()),
+        ("forward_egress", FORWARD_EGRESS, [always.clone(), link_local.into(), hairpin.clone(), from_pod].concat()),
         ("forward_ingress", FORWARD_INGRESS, [always, hairpin, ingress].concat()),
     ];
     (containers, chains)

@@ -200,6 +200,16 @@ impl CriRuntime {
         Ok(pods)
     }
 
+    /// Unlike [`Self::observe`], fails rather than leave one out.
+    pub(crate) async fn ready_sandboxes(&self) -> Result<Vec<Sandbox>, RuntimeError> {
+        let (mut client, mut ready) = (self.runtime.clone(), Vec::new());
+        let listed = self.call(CALL_LIMIT, client.list_pod_sandbox(proto::ListPodSandboxRequest::default())).await?;
+        for item in listed.items.into_iter().filter(|item| item.state() == proto::PodSandboxState::SandboxReady) {
+            ready.extend(self.sandbox(item).await?);
+        }
+        Ok(ready)
+    }
+
     fn forget_missing(&self, sandboxes: &[proto::PodSandbox], containers: &[proto::Container]) {
         let mut ips = self.shared.sandbox_ips.lock();
         if ips.len() > sandboxes.len() {
