@@ -65,7 +65,7 @@ pub(crate) fn run(flags: &Doctor) -> anyhow::Result<()> {
     ensure!(nix::unistd::geteuid().is_root(), "the checks need root, as real containers do: run `sudo quorate doctor`");
     let findings = command::block_on(async {
         let (env, scope) = (Env::real(), Scope::root("doctor"));
-        let mut findings = vec![programs(flags.containerd_address.is_none()), address()];
+        let mut findings = vec![programs(flags.containerd_address.is_none()), address(flags)];
         findings.extend(doctor::fatal(&env).await);
         let parts = network_parts(flags);
         // Another plugin has links of its own in the range of pods.
@@ -142,16 +142,21 @@ fn programs(with_containerd: bool) -> Finding {
     }
 }
 
-fn address() -> Finding {
-    match default_paths::routed_address() {
+fn address(flags: &Doctor) -> Finding {
+    let is_ipv6_only = flags.cluster_cidr.iter().all(|range| range.addr().is_ipv6());
+    match if is_ipv6_only { default_paths::routed_ipv6_address() } else { default_paths::routed_address() } {
         Some(address) => Finding::good("address", address),
         None => Finding::warning("address", "there is no default route", "start with --node-address"),
     }
 }
 
 fn ports() -> Finding {
-    let taken: Vec<_> =
-        PORTS.into_iter().filter(|(port, _)| TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_err()).collect();
+    let is_taken = |port: u16| {
+        let ipv6 = TcpListener::bind((std::net::Ipv6Addr::UNSPECIFIED, port)).map(drop);
+        ipv6.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse)
+            || TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_err()
+    };
+    let taken: Vec<_> = PORTS.into_iter().filter(|(port, _)| is_taken(*port)).collect();
     if taken.is_empty() {
         return Finding::good("ports", "6443, 2380 and 10250 are free");
     }

@@ -85,7 +85,8 @@ async fn renew(client: &Client, name: &str) -> anyhow::Result<String> {
 fn how_to_start(name: &str, address: &str, members: &[Member]) -> String {
     // Whoever listens needs an address, and a name may be another machine's by the time it is looked up.
     let port = address.rsplit_once(':').map_or(address, |(_host, port)| port);
-    let listen = if address.parse::<SocketAddr>().is_ok() { address.to_owned() } else { format!("0.0.0.0:{port}") };
+    let any = if members.iter().any(|member| member.peer_address.starts_with('[')) { "[::]" } else { "0.0.0.0" };
+    let listen = if address.parse::<SocketAddr>().is_ok() { address.to_owned() } else { format!("{any}:{port}") };
     let all: Vec<String> = members.iter().map(|member| format!("{}={}", member.name, member.peer_address)).collect();
     format!(
         "give its machine a copy of the cluster's pki directory, and start it there with the flags of the others and\n  \

@@ -102,7 +102,7 @@ fn membership(flags: &Server) -> anyhow::Result<Membership> {
         witness: flags.witness,
         replace_dead_after: flags.replace_dead_after,
         timers: flags.pace.timers()?,
-        advertise: flags.advertise.map_or_else(|| default_paths::advertised(flags.api.listen), Ok)?,
+        advertise: flags.advertise.map_or_else(|| flags::pod_ranges::advertised(&flags.api), Ok)?,
         listen: vec![flags.api.listen],
         name,
     })

@@ -106,7 +106,7 @@ impl Home {
             witness: false,
             replace_dead_after: None,
             timers: quorate_raft_store::Timers::default(),
-            advertise: if has_pods { for_pods } else { default_paths::advertised(flags.api.listen)? },
+            advertise: if has_pods { for_pods } else { flags::pod_ranges::advertised(&flags.api)? },
             listen,
         })
     }

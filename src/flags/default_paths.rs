@@ -77,11 +77,12 @@ pub(crate) fn kubeconfig(flag: Option<&Path>) -> anyhow::Result<PathBuf> {
 }
 
 /// Where others reach what listens on `listen`: for all addresses of the machine, the one that its default route uses.
-pub(crate) fn advertised(listen: SocketAddr) -> anyhow::Result<SocketAddr> {
+pub(crate) fn advertised(listen: SocketAddr, is_ipv6_only: bool) -> anyhow::Result<SocketAddr> {
     if !listen.ip().is_unspecified() {
         return Ok(listen);
     }
-    let routed = routed_address().filter(|address| address.is_ipv4() || listen.is_ipv6()).with_context(|| {
+    let routed = if is_ipv6_only && listen.is_ipv6() { routed_ipv6_address() } else { routed_ipv4_address() };
+    let routed = routed.with_context(|| {
         format!("--listen {listen}: the machine has no default route; name its address with --advertise")
     })?;
     Ok(SocketAddr::new(routed, listen.port()))
@@ -98,12 +99,33 @@ pub(crate) fn from_here(listen: SocketAddr) -> SocketAddr {
 
 /// The address that the default route would use: that of IPv4 if the machine has both.
 pub(crate) fn routed_address() -> Option<IpAddr> {
-    source_towards(Ipv4Addr::UNSPECIFIED.into(), ROUTE_PROBE).or_else(routed_ipv6_address)
+    routed_ipv4_address().or_else(routed_ipv6_address)
+}
+
+fn routed_ipv4_address() -> Option<IpAddr> {
+    source_towards(Ipv4Addr::UNSPECIFIED.into(), ROUTE_PROBE)
 }
 
 pub(crate) fn routed_ipv6_address() -> Option<IpAddr> {
-    let is_global = |address: &IpAddr| !matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
-    source_towards(Ipv6Addr::UNSPECIFIED.into(), ROUTE_PROBE_IPV6).filter(is_global)
+    let IpAddr::V6(source) = source_towards(Ipv6Addr::UNSPECIFIED.into(), ROUTE_PROBE_IPV6)? else { return None };
+    let all = std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default();
+    lasting(source, &all).filter(|address| !address.is_unicast_link_local()).map(IpAddr::V6)
+}
+
+/// `source`, or for a privacy address, which expires, the one in the same /64 that does not. `all` is the kernel's list.
+fn lasting(source: Ipv6Addr, all: &str) -> Option<Ipv6Addr> {
+    const TEMPORARY: u32 = 1;
+    let read = |line: &str| {
+        let mut words = line.split_whitespace();
+        let address = u128::from_str_radix(words.next()?, 16).ok()?;
+        Some((address, u32::from_str_radix(words.nth(3)?, 16).ok()? & TEMPORARY != 0))
+    };
+    let mut all = all.lines().filter_map(read);
+    if !all.clone().any(|entry| entry == (source.to_bits(), true)) {
+        return Some(source);
+    }
+    let found = all.find(|(address, is_temporary)| !is_temporary && address >> 64 == source.to_bits() >> 64);
+    found.map(|(address, _)| Ipv6Addr::from_bits(address))
 }
 
 fn source_towards(any: IpAddr, target: SocketAddr) -> Option<IpAddr> {
@@ -152,6 +174,15 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn a_privacy_address_is_never_the_default() {
+        let all = "20010db8000000000000000000000007 02 40 00 01     eth0\n\
+                   20010db8000100000000000000000001 03 40 00 80     eth1\n\
+                   20010db8000000000000000000000001 02 40 00 00     eth0\n";
+        let chosen = |source: &str| lasting(source.parse().unwrap(), all).unwrap().to_string();
+        assert_eq!(["2001:db8::7", "2001:db8:1::1"].map(chosen), ["2001:db8::1", "2001:db8:1::1"]);
+    }
+
     fn mode(dir: &Path) -> u32 {
         std::fs::metadata(dir).unwrap().permissions().mode() & 0o777
     }
@@ -197,8 +228,8 @@ mod tests {
     #[test]
     fn all_addresses_are_none_to_advertise() {
         let parse = |text: &str| text.parse::<SocketAddr>().unwrap();
-        assert_eq!(advertised(parse("10.0.0.1:6443")).unwrap(), parse("10.0.0.1:6443"));
-        match (advertised(parse("0.0.0.0:6443")), routed_address().filter(IpAddr::is_ipv4)) {
+        assert_eq!(advertised(parse("10.0.0.1:6443"), false).unwrap(), parse("10.0.0.1:6443"));
+        match (advertised(parse("0.0.0.0:6443"), false), routed_ipv4_address()) {
             (Ok(told), Some(routed)) => assert_eq!(told, SocketAddr::new(routed, 6443)),
             (Err(refused), None) => assert!(refused.to_string().contains("--advertise"), "{refused}"),
             (told, routed) => panic!("{told:?} with {routed:?}"),

@@ -84,6 +84,11 @@ impl PodRanges {
     }
 }
 
+/// The default of `--advertise`. The API's Service needs endpoints of the pods' family.
+pub(crate) fn advertised(flags: &ApiFlags) -> anyhow::Result<SocketAddr> {
+    super::default_paths::advertised(flags.listen, PodRanges::of(flags)?.ipv6_only().is_some())
+}
+
 /// `part` of the flag's `text`, with a prefix of at most `longest` bits.
 fn ipv6_range(text: &str, part: &str, longest: u8) -> anyhow::Result<Ipv6Net> {
     let Ok(range) = part.parse::<Ipv6Net>().map(|range| range.trunc()) else {

@@ -66,11 +66,19 @@ pub(super) async fn of_machine_without(own: IpAddr) -> Vec<SocketAddr> {
 fn name_servers(text: &str, own: IpAddr) -> Vec<SocketAddr> {
     text.lines()
         .filter_map(|line| line.trim().strip_prefix("nameserver"))
-        .filter_map(|rest| rest.split_whitespace().next()?.parse::<IpAddr>().ok())
-        .filter(|address| *address != own)
+        .filter_map(|rest| name_server(rest.split_whitespace().next()?))
+        .filter(|address| address.ip() != own)
         .take(MAX_UPSTREAMS)
-        .map(|address| SocketAddr::new(address, super::PORT))
         .collect()
+}
+
+/// A link-local address, as routers advertise them, is followed by `%` and its interface.
+fn name_server(word: &str) -> Option<SocketAddr> {
+    let Some((address, zone)) = word.split_once('%') else {
+        return Some(SocketAddr::new(word.parse().ok()?, super::PORT));
+    };
+    let index = zone.parse().ok().or_else(|| nix::net::if_::if_nametoindex(zone).ok())?;
+    Some(std::net::SocketAddrV6::new(address.parse().ok()?, super::PORT, 0, index).into())
 }
 
 impl Upstream {
@@ -181,6 +189,11 @@ async fn over_tcp(resolver: SocketAddr, question: &[u8]) -> std::io::Result<Mess
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_link_local_resolver_keeps_its_interface() {
+        assert_eq!(["fe80::1%lo", "fe80::1%1"].map(name_server), ["[fe80::1%1]:53".parse().ok(); 2]);
+    }
 
     /// Answers every question with `code`.
     async fn resolver(code: ResponseCode, scope: &quorate_env::Scope) -> SocketAddr {

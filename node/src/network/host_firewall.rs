@@ -112,7 +112,9 @@ pub(super) async fn keep_open(
 }
 
 pub(crate) async fn drops_input(clock: &Clock) -> bool {
-    iptables(clock, Family::V4, "-S INPUT").await.is_ok_and(|listing| listing.starts_with("-P INPUT DROP"))
+    let drops =
+        async |family| iptables(clock, family, "-S INPUT").await.is_ok_and(|it| it.starts_with("-P INPUT DROP"));
+    drops(Family::V4).await || drops(Family::V6).await
 }
 
 /// Deletes the rules that were added.
