@@ -22,6 +22,7 @@ mod handler;
 mod import;
 mod pause;
 mod registries;
+pub(crate) mod state;
 
 pub(crate) use archive::archive_image_names;
 pub use handler::RuntimeHandler;
@@ -290,6 +291,9 @@ impl Containerd {
                 tracing::debug!(%error, "file of containerd not removed");
             }
         }
+        if let Err(error) = blocking(move || state::release(&self.directory)).await {
+            tracing::warn!(%error, "the state directory of containerd stays mounted below /run");
+        }
     }
 
     async fn end_process(&self) {
@@ -336,7 +340,7 @@ fn write_files(config: &Config, cni: &CniPlaces, handlers: &str) -> Result<(&'st
         .map_err(|source| file(&registries, source))?;
     let path = directory.join("config.toml");
     let snapshotter = snapshotter(&directory);
-    let text = configuration(config, cni, snapshotter) + handlers;
+    let text = configuration(config, cni, snapshotter, state::prepare(&directory)) + handlers;
     let is_changed = std::fs::read_to_string(&path).is_ok_and(|before| before != text);
     std::fs::write(&path, text).map_err(|source| file(&path, source))?;
     Ok((snapshotter, is_changed))
@@ -376,7 +380,7 @@ fn may_lower_oom_score() -> bool {
     is_initial && effective.is_some_and(|set| set & CAP_SYS_RESOURCE != 0)
 }
 
-fn configuration(config: &Config, cni: &CniPlaces, snapshotter: &str) -> String {
+fn configuration(config: &Config, cni: &CniPlaces, snapshotter: &str, state: PathBuf) -> String {
     let directory = config.containerd_dir();
     let below = |name: &str| format!("{:?}", directory.join(name).display().to_string());
     let quoted = |path: PathBuf| format!("{:?}", path.display().to_string());
@@ -416,7 +420,7 @@ disabled_plugins = ["io.containerd.snapshotter.v1.aufs", "io.containerd.snapshot
 "#,
         restrict_oom = !may_lower_oom_score(),
         root = below("root"),
-        state = below("state"),
+        state = quoted(state),
         address = quoted(socket(config)),
         opt = below("opt"),
         bin_dir = quoted(cni.bin_dir.clone()),

@@ -5,7 +5,7 @@
 //! the agent as long as its pods do.
 
 mod driver;
-mod mounts;
+pub(crate) mod mounts;
 
 use std::fs::{File, Permissions, TryLockError};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};

@@ -16,6 +16,7 @@ from rig import ADDRESS, CONTAINERD, SOCKET, WORK, Rig, sh, succeeds, until
 DATA = "/var/lib/node"
 DOMAIN = "corp.example"
 MIB = 1 << 20
+SHOWN = Path("/run/quorate-containerd")
 NETWORK = {
     "cniVersion": "1.0.0",
     "name": "pods",
@@ -360,7 +361,6 @@ def check_user_namespaces(machine, flags):
     machine.node(**flags)
     assert 65536 <= before != first_host_id("after")
     assert field("pod/before", ".status.containerStatuses[0].restartCount") == "0"
-    sh("kubectl", "delete", "pods", "--all", "--timeout=60s")
 
 
 def containerd_2(machine):
@@ -368,13 +368,54 @@ def containerd_2(machine):
     path = f"PATH={os.environ['CONTAINERD_2']}:{os.environ['PATH']}"
     machine.start("containerd", "env", path, "containerd", "--config", WORK / "containerd.toml")
     check_user_namespaces(machine, check_groups(machine, containerd_address=str(SOCKET)))
+    sh("kubectl", "delete", "pods", "--all", "--timeout=60s")
 
 
 def own_containerd_2(machine):
-    check_groups(machine)
-    assert set(field("node/one", ".status.runtimeHandlers[*].features.userNamespaces").split()) == {"false"}
-    pod("users", hostUsers=False)
-    await_event("pod/users", "use --containerd-address")
+    """User namespaces work after an upgrade from containerd 1 under a running pod, and open no pod's files to other users."""
+    def identity():
+        return field("pod/early", ".status.containerStatuses[0].containerID")
+
+    def mounts():
+        return [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
+
+    def readable(user, files):
+        become = ("setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups")
+        return [file for file in files if succeeds(*become, "test", "-r", file)]
+
+    machine.node()
+    pod("early")
+    await_running("early")
+    container = identity()
+    check_user_namespaces(machine, check_groups(machine))
+    assert set(field("node/one", ".status.runtimeHandlers[*].features.userNamespaces").split()) == {"true"}
+    assert identity() == container
+
+    pod("later")
+    await_running("later")
+    names = ("early", "later", "before", "after")
+    for name in names:
+        run_in(name, f"umask 0; echo | tee /dev/shm/marker-{name} /tmp/marker-{name}")
+    files = sh("find", SHOWN, DATA, "/var/lib/kubelet", "-name", "proc", "-prune", "-o", "(", "-type", "f", "-o", "-type", "p", ")",
+               "(", "-name", "marker-*", "-o", "-name", "token", "-o", "-name", "*.key", "-o", "-name", "config.json",
+               "-o", "-type", "p", ")", "-print").split()
+    assert sum(file.startswith(f"{SHOWN}/") and "marker-" in file for file in files) == 2 * len(names), files
+    assert not readable(1000, files)
+    own_root = run_in("before", "cat /proc/self/uid_map").split()[1]
+    assert {Path(file).name for file in readable(own_root, files) if "marker-" in file or "token" in file} == {"marker-before"}
+
+    sh("kubectl", "delete", "pods", "--all", "--timeout=60s")
+    until("the pods' mounts are gone", lambda: not [path for path in mounts() if "/io.containerd." in path])
+    machine.agent.terminate()
+    assert machine.agent.wait(60) == 0
+    assert not list(SHOWN.iterdir())
+
+    machine.node()
+    pod("last", hostUsers=False)
+    await_running("last")
+    machine.crash()
+    sh(machine.quorate, "reset", "--yes", "--data-dir", DATA)
+    assert not list(SHOWN.iterdir()) and not [path for path in mounts() if path.startswith(DATA)]
 
 
 CASES = {case.__name__: case for case in (reserved, runtime_handlers, cluster_domain, other_network, other_pod_network_alone,

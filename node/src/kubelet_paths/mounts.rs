@@ -20,7 +20,7 @@ pub(super) fn share_containing(path: &Path) -> io::Result<()> {
 }
 
 /// Shows `source` and the mounts below it at `target`. Later mounts and unmounts at either path appear at the other.
-pub(super) fn bind(source: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
+pub(crate) fn bind(source: &Path, target: &Path, is_read_only: bool) -> io::Result<()> {
     if origin(target)?.is_some_and(|origin| is_deleted(&origin)) {
         detach(target)?;
     }
@@ -34,7 +34,7 @@ pub(super) fn bind(source: &Path, target: &Path, is_read_only: bool) -> io::Resu
 }
 
 /// Private first: otherwise the unmount would propagate to the volumes below the source.
-pub(super) fn detach(target: &Path) -> io::Result<()> {
+pub(crate) fn detach(target: &Path) -> io::Result<()> {
     set(target, MsFlags::MS_PRIVATE | MsFlags::MS_REC)?;
     Ok(umount2(target, MntFlags::MNT_DETACH)?)
 }

@@ -3,14 +3,14 @@
 use k8s_openapi::api::core::v1::{NodeFeatures, NodeRuntimeHandler, NodeRuntimeHandlerFeatures, NodeStatus};
 
 use super::or_last;
-use crate::config::{Config, RuntimeChoice};
+use crate::config::Config;
+use crate::containerd::state;
 use crate::runtime::Runtime;
 
 /// Every field is set, so that a patch also withdraws a feature after a downgrade of the runtime.
 pub(super) async fn status(runtime: &Runtime, config: &Config, last: Option<&NodeStatus>) -> NodeStatus {
     let Runtime::Cri(runtime) = runtime else { return NodeStatus::default() };
-    // A private containerd keeps root file systems in the data directory, which only the host's root may enter.
-    let is_reachable = config.runtime != RuntimeChoice::Private;
+    let is_reachable = state::is_reachable(config).await;
     let handler = |(name, user_namespaces): (String, bool)| NodeRuntimeHandler {
         name: Some(name),
         features: Some(NodeRuntimeHandlerFeatures {

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_env::blocking;
 
 use super::{PodRunner, Situation};
-use crate::config::RuntimeChoice;
+use crate::containerd::state;
 use crate::events::Level;
 use crate::pod::config::{ConfigError, user_namespace, wants_strict_groups};
 use crate::pod::{PodKey, host_network};
@@ -42,9 +42,9 @@ impl PodRunner {
                 let needs = "it needs containerd 2.0 or later, and a handler with runc 1.2 or later";
                 return Err(format!("{}; {needs}", ConfigError::NoUserNamespace));
             }
-            if self.config.runtime == RuntimeChoice::Private {
-                let needs = "such a pod cannot reach its files in the node's data directory; use --containerd-address";
-                return Err(format!("the node's own containerd runs no pod with hostUsers: false: {needs}"));
+            if !state::is_reachable(&self.config).await {
+                let cause = "the node could not mount containerd's state below /run; see the node's log";
+                return Err(format!("a pod with hostUsers: false cannot reach its root file system: {cause}"));
             }
             let (pods, own) = (self.config.pods_dir(), self.config.pod_dir(&at.key().uid));
             let allocated = blocking(move || user_namespace::allocate(&pods, &own)).await;
