@@ -24,6 +24,7 @@ use self::proto::registration::{self, RegistrationStatus, registration_client::R
 use self::proto::{Empty, Feature, NodeInfo};
 use crate::kubelet_paths::DriverPaths;
 
+pub(crate) mod limits;
 pub(crate) mod proto;
 
 const SCAN_PERIOD: Duration = Duration::from_secs(1);

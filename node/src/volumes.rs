@@ -336,6 +336,11 @@ impl Volumes {
         self.persistent.as_ref().map(|own| own.built_in(uid)).unwrap_or_default()
     }
 
+    /// A volume for which the pod must fail, so that its controller replaces it on a node with a free attachment.
+    pub(crate) fn over_attach_limit(&self, uid: &str) -> Option<String> {
+        self.persistent.as_ref()?.over_attach_limit(uid)
+    }
+
     /// The last measurements of the pod's claims, inline CSI volumes and NFS volumes. It makes no file-system call.
     pub(crate) fn usage(&self, uid: &str) -> Vec<VolumeUsage> {
         self.persistent.as_ref().map(|own| own.usage(uid)).unwrap_or_default()

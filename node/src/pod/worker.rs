@@ -449,7 +449,7 @@ impl Worker {
                 self.memory.stopped_sandboxes.insert(id);
             }
             Outcome::VolumesMounted => self.memory.volumes = VolumeState::Mounted,
-            Outcome::VolumesFailed { message } => self.memory.volumes = VolumeState::Failed { message, at: now },
+            Outcome::VolumesFailed { message } => self.volumes_failed(message, now),
             Outcome::Exceeded { message } => {
                 // Time may have decided over the pod meanwhile.
                 self.memory.verdict.get_or_insert_with(|| Verdict::evicted(message));
@@ -463,6 +463,15 @@ impl Worker {
             Outcome::StartAbandoned | Outcome::Failed { .. } | Outcome::Deleted => {}
         }
         false
+    }
+
+    fn volumes_failed(&mut self, message: String, now: Timestamp) {
+        self.memory.volumes = VolumeState::Failed { message, at: now };
+        if let Some(volume) = self.runner.host.as_ref().and_then(|host| host.volumes.over_attach_limit(&self.key.uid)) {
+            let message = format!("Node has reached its volume attachment limit, and cannot attach volume {volume:?}");
+            let refusal = Refusal { reason: "VolumeAttachmentLimitExceeded".into(), message };
+            self.memory.verdict.get_or_insert_with(|| Verdict::refused(refusal));
+        }
     }
 
     fn sandbox_failed(&mut self, message: String, reserved: bool, now: Timestamp) {

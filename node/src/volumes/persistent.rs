@@ -83,6 +83,11 @@ impl Use<'_> {
     fn key(&self) -> Key {
         (self.uid.to_owned(), self.volume.name.clone())
     }
+
+    fn has_run(&self) -> bool {
+        let lists = self.pod.status.iter().flat_map(|own| [&own.init_container_statuses, &own.container_statuses]);
+        lists.flatten().flatten().any(|own| own.container_id.is_some())
+    }
 }
 
 pub(crate) fn is_persistent(volume: &Volume) -> bool {
@@ -163,6 +168,8 @@ impl Persistent {
         let (follower, drivers, registrations) = (Arc::clone(&this), Arc::clone(&this.drivers), scope.clone());
         scope.spawn_lasting_until_cancelled("volumes", async move { follower.follow_node().await });
         if !is_simulated {
+            let (limited, updates) = (Arc::clone(&drivers), scope.clone());
+            scope.spawn_lasting_until_cancelled("csi-limits", async move { limited.follow_limits(&updates).await });
             scope.spawn_lasting_until_cancelled("csi-registry", async move { drivers.run(&registrations).await });
         }
         for key in released {
@@ -242,6 +249,12 @@ impl Persistent {
         own.collect()
     }
 
+    /// A volume of the pod for which the node has no attachment left.
+    pub(super) fn over_attach_limit(&self, uid: &str) -> Option<String> {
+        let records = self.records.lock();
+        records.iter().find(|((pod, _), own)| pod == uid && own.is_over_limit).map(|((_, name), _)| name.clone())
+    }
+
     /// Whether another pod of this node has the volume.
     fn is_shared(&self, uid: &str, id: &str) -> bool {
         self.records.lock().iter().any(|((pod, _), record)| pod != uid && record.id == id && !record.is_released)
@@ -288,8 +301,7 @@ impl Persistent {
     async fn mount(&self, at: Use<'_>) -> Result<Option<Bound>, PersistentError> {
         let key = at.key();
         // A node that shuts down forgets the disks of pods that have run.
-        let statuses = at.pod.status.as_ref().and_then(|own| own.container_statuses.as_deref()).unwrap_or_default();
-        let is_in_use = self.record(&key).is_some() || statuses.iter().any(|own| own.container_id.is_some());
+        let is_in_use = self.record(&key).is_some() || at.has_run();
         let bound = claim::resolve(&self.api, &self.node, (at.pod, at.volume), is_in_use).await?;
         let id = csi::id(at, bound.as_ref()).unwrap_or_else(|| {
             bound.as_ref().map_or_else(|| format!("{}/{}", key.0, key.1), |own| own.volume_name().to_owned())

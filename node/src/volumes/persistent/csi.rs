@@ -16,6 +16,7 @@ use super::error::AttachmentError;
 use super::paths::{self, digest};
 use super::record::{Publication, Record};
 use super::{Persistent, PersistentError, Use, checked};
+use crate::csi::limits::update_period;
 use crate::csi::proto::{
     AccessMode, CapacityRange, Empty, ExpandRequest, Feature, Mode, MountVolume, PublishRequest, StageRequest,
     VolumeCapability,
@@ -30,7 +31,7 @@ const ATTACHMENTS: Resource = Resource::new("storage.k8s.io/v1", "volumeattachme
 /// One attempt waits this long for a driver or an attachment.
 const REGISTRATION_LIMIT: Duration = Duration::from_secs(2);
 const ATTACH_LIMIT: Duration = Duration::from_secs(120);
-/// On a CSIDriver whose volumes are plain directories on the node's disk by design.
+/// On a CSIDriver or a PersistentVolume, for volumes that are plain directories on the node's disk by design.
 const ALLOW_UNMOUNTED: &str = "quorate.io/allow-unmounted-volumes";
 const TOKEN_SECONDS: i64 = 3600;
 
@@ -161,7 +162,7 @@ impl Persistent {
         let mut request = PublishRequest {
             volume_id: publication.handle.clone(),
             publish_context: if publication.is_attached {
-                self.attachment(&publication).await?
+                Box::pin(self.attachment(at, &publication, settings)).await?
             } else {
                 Strings::new()
             },
@@ -189,7 +190,8 @@ impl Persistent {
         let (target, is_inline) = (record.path.clone(), bound.is_none());
         // Release f5889dea asked for no mount, and its pods keep running.
         let is_inherited = record.is_ready && record.directory.is_empty() && !record.is_mount;
-        let allows_unmounted = is_inherited || object["metadata"]["annotations"][ALLOW_UNMOUNTED] == "true";
+        let allows = |object: &Value| object["metadata"]["annotations"][ALLOW_UNMOUNTED] == "true";
+        let allows_unmounted = is_inherited || allows(&object) || bound.is_some_and(|own| allows(&own.volume));
         let key = format!("check {}", target.display());
         let check =
             isolated::within((clock, ANSWER_LIMIT), &key, move || check_target(&target, is_inline, allows_unmounted));
@@ -306,21 +308,56 @@ impl Persistent {
     }
 
     /// The volume is reported as in use first, so that it cannot be detached between this check and the mount.
-    async fn attachment(&self, publication: &Publication) -> Result<Strings, PersistentError> {
+    async fn attachment(
+        &self,
+        at: Use<'_>,
+        publication: &Publication,
+        settings: &Value,
+    ) -> Result<Strings, PersistentError> {
         self.report_in_use().await?;
         let name = self.attachment_name(publication);
-        let request = Request::get(&ATTACHMENTS.path("", &name));
-        let attached = || async {
-            let found = self.api.request(&request).await.map_err(AttachmentError::Missing)?;
-            let status = &found["status"];
-            match (status["attachError"]["message"].as_str(), found["metadata"].get("deletionTimestamp")) {
-                (_, Some(_)) => Err(AttachmentError::Detaching),
-                _ if status["attached"] == true => Ok(strings(&status["attachmentMetadata"])),
-                (Some(message), _) => Err(AttachmentError::Failed(message.to_owned())),
-                (None, _) => Err(AttachmentError::Pending),
+        // Without a limit that follows, the scheduler would send the pod's replacement here again.
+        let may_fail_pod = update_period(settings).is_some() && !at.has_run();
+        // The outer error is worth waiting out, and the inner one is not.
+        let look = || async {
+            match self.attached(&name).await {
+                Ok(context) => Ok(Ok(context)),
+                Err(error @ AttachmentError::Exhausted(_)) if may_fail_pod => Ok(Err(error)),
+                Err(AttachmentError::Missing(_) | AttachmentError::Detaching)
+                    if self.needs_no_attachment(&publication.driver).await =>
+                {
+                    Ok(Err(AttachmentError::NotRequired))
+                }
+                Err(error) => Err(error),
             }
         };
-        retry(&self.env, ATTACH_LIMIT, attached).await.map_err(|source| PersistentError::Attachment { name, source })
+        let outcome = retry(&self.env, ATTACH_LIMIT, look).await.flatten();
+        if may_fail_pod && matches!(outcome, Err(AttachmentError::Exhausted(_))) {
+            self.drivers.update_limit(&publication.driver).await;
+            self.update(&at.key(), |own| own.is_over_limit = true);
+        }
+        outcome.map_err(|source| PersistentError::Attachment { name, source })
+    }
+
+    async fn attached(&self, name: &str) -> Result<Strings, AttachmentError> {
+        let request = Request::get(&ATTACHMENTS.path("", name));
+        let found = self.api.request(&request).await.map_err(AttachmentError::Missing)?;
+        let (status, error) = (&found["status"], &found["status"]["attachError"]);
+        match (error["message"].as_str().map(str::to_owned), found["metadata"].get("deletionTimestamp")) {
+            (_, Some(_)) => Err(AttachmentError::Detaching),
+            _ if status["attached"] == true => Ok(strings(&status["attachmentMetadata"])),
+            (message, _) if error["errorCode"] == i32::from(tonic::Code::ResourceExhausted) => {
+                Err(AttachmentError::Exhausted(message.unwrap_or_default()))
+            }
+            (Some(message), _) => Err(AttachmentError::Failed(message)),
+            (None, _) => Err(AttachmentError::Pending),
+        }
+    }
+
+    /// The CSIDriver may be created or replaced while a pod waits.
+    async fn needs_no_attachment(&self, driver: &str) -> bool {
+        let object = self.api.get(&DRIVERS.path("", driver)).await;
+        object.is_ok_and(|object| object.is_some_and(|object| object["spec"]["attachRequired"] == false))
     }
 
     async fn secrets(&self, reference: &Value) -> Result<Strings, PersistentError> {

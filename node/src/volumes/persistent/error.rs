@@ -102,6 +102,10 @@ pub(crate) enum AttachmentError {
     Missing(#[source] client::Error),
     #[error("it is being detached")]
     Detaching,
+    #[error("the node has reached its attach limit: {0}")]
+    Exhausted(String),
+    #[error("the CSIDriver no longer requires it")]
+    NotRequired,
     /// The attacher's message.
     #[error("{0}")]
     Failed(String),

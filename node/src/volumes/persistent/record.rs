@@ -49,6 +49,9 @@ pub(super) struct Record {
     /// The driver cannot expand it while it is published.
     #[serde(skip)]
     pub(super) refuses_expansion: bool,
+    /// The attacher has found the node's attach limit reached, so the pod is to fail.
+    #[serde(skip)]
+    pub(super) is_over_limit: bool,
     /// When the pod stops waiting for NodeUnpublishVolume.
     #[serde(skip)]
     pub(super) unpublish_until: Option<Instant>,
@@ -144,6 +147,8 @@ fn load_from(pods_dir: &Path) -> BTreeMap<Key, Record> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     /// `node/tests/golden` has the records that an agent of each format wrote, in `/var/lib/quorate/node`.
@@ -166,6 +171,39 @@ mod tests {
             assert_eq!(local.path, Path::new("/var/lib/quorate/node/volumes").join(&local.id));
             assert_eq!((local.is_ready, local.built_in), (true, Some(("default/own".to_owned(), 1 << 30))));
         }
+    }
+
+    /// Every stored field is read, and written back under its name.
+    #[test]
+    fn every_record_opens_whole() {
+        fn is_within(stored: &Value, written: &Value) -> bool {
+            stored.as_object().map_or(stored == written, |fields| {
+                fields.iter().all(|(name, value)| written.get(name).is_some_and(|own| is_within(value, own)))
+            })
+        }
+        let list = |directory: PathBuf| std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+        let (old, new) = (golden("volumes-f5889dea", "disk").0, golden("volumes-kubelet-layout", "disk").0);
+        let pods = [old.join("pods"), new.join("pods"), released_dir(&new)].into_iter().flat_map(list);
+        let files: Vec<PathBuf> = pods.flat_map(|pod| list(pod.join(RECORDS))).collect();
+        assert_eq!(files.len(), 6);
+        for file in files {
+            let stored: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+            let written = serde_json::to_value(Record::deserialize(&stored).unwrap()).unwrap();
+            assert!(is_within(&stored, &written), "{}: {written}", file.display());
+            assert!(file.starts_with(&old) || stored == written, "a new field needs a new golden directory: {written}");
+        }
+    }
+
+    #[test]
+    fn the_fields_that_release_f5889dea_lacks_are_read_or_have_safe_defaults() {
+        let fields = |format| {
+            let (_, _, record) = golden(format, "disk");
+            (record.directory, record.is_mount, record.bytes)
+        };
+        assert_eq!(fields("volumes-f5889dea"), (String::new(), false, None));
+        assert_eq!(fields("volumes-kubelet-layout"), ("disk".to_owned(), true, Some(1 << 30)));
+        let (root, _, block) = golden("volumes-kubelet-layout", "r");
+        assert_eq!((block.is_block, block.csi.unwrap().block_data), (true, Some(paths::block_data(&root, "raw"))));
     }
 
     #[test]
