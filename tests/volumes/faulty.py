@@ -22,7 +22,7 @@ FAILURES = {
     ("offline", "NodeExpandVolume"): grpc.StatusCode.FAILED_PRECONDITION,
     ("huge", "NodeExpandVolume"): grpc.StatusCode.OUT_OF_RANGE,
 }
-HANGS = {("hung", "NodePublishVolume"), ("stuck", "NodeUnpublishVolume")}
+HANGS = {("hung", "NodePublishVolume"), ("stuck", "NodeUnpublishVolume"), ("plain", "NodeUnpublishVolume")}
 PATH_FIELDS = {"NodeStageVolume": 3, "NodePublishVolume": 4}
 
 
@@ -34,7 +34,7 @@ def publish(handle: str, request: Message) -> None:
     else:
         target.mkdir(exist_ok=True)
         source = ["--bind", request.text(3)] if handle == "unstaged" else ["-t", "tmpfs", "-o", "mode=755", "faulty"]
-    if handle != "unmounted" and not is_mounted(target):
+    if handle not in ("unmounted", "plain") and not is_mounted(target):
         subprocess.run(["mount", *source, target], check=True)
     if handle not in ("raw", "unstaged"):
         (target / "new").write_text("content\n")
