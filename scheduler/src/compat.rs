@@ -70,5 +70,5 @@ pub fn schedule(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
 /// The victims for a pod. None if no set of lower-priority pods makes room, or if the pod may not preempt.
 #[deprecated(note = "internal to the scheduler; `explain::explain` names the victims")]
 pub fn plan(view: &View, pod: &PodInfo, sequence: u64) -> Option<Plan> {
-    preemption::select_victims(view, pod, sequence, &|_| Vec::new())
+    preemption::select_victims(view, pod, sequence)
 }

@@ -1,5 +1,7 @@
 //! Why a pod is pending or was placed where it is, in words: the scheduler's own filters and scores, run once more.
 
+pub(crate) mod recorded;
+
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -87,7 +89,7 @@ fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Ve
     }
     // Rules run in order, so a node that fails a later one has passed more.
     let mut remedies: Vec<String> = closest.into_values().rev().map(|(state, rule)| remedy(pod, state, rule)).collect();
-    if let Some(plan) = preemption::select_victims(view, pod, 0, &|_| Vec::new()).filter(|_| !pod.is_in_group()) {
+    if let Some(plan) = preemption::select_victims(view, pod, 0).filter(|_| !pod.is_in_group()) {
         let victims: Vec<String> = plan.victims.iter().map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         remedies.insert(0, format!("wait: the scheduler preempts {} on node {}", victims.join(", "), plan.node));
     }

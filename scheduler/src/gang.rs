@@ -1,121 +1,182 @@
-//! The pure decision for a gang: a node for each of enough members, or for none.
-//!
-//! Members are placed one after the other on the view itself, with the scheduler's own filters, and taken off again. The
-//! search is greedy, as upstream's: it can miss a placement of members that differ, or that depend on each other.
+//! What a PodGroup asks of its pods, as the scheduler and the quota pools both count it.
 
-use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
-use crate::filter::RuleSet;
+use quorate_reflector::client::{items, text};
+use serde_json::Value;
+
 use crate::pod::PodInfo;
-use crate::preemption::{self, Companions};
-use crate::schedule::{Decision, Diagnosis};
-use crate::view::View;
 
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Plan {
-    /// Members with their nodes, in an order in which each binding is valid.
-    pub(crate) placements: Vec<PodInfo>,
-    /// What must leave first.
-    pub(crate) victims: Vec<PodInfo>,
+/// On a pod.
+const ROLE: &str = "scheduling.quorate.io/role";
+/// On a PodGroup, as in `driver=1,executor=2`. The API server validates it.
+const ROLE_MIN_COUNTS: &str = "scheduling.quorate.io/role-min-counts";
+const TEMPLATE_HASH: &str = "pod-template-hash";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Rules {
+    /// Zero for the policy `basic`.
+    pub(crate) min_count: usize,
+    pub(crate) roles: BTreeMap<String, usize>,
+    /// The node label in one value of which all pods must run.
+    pub(crate) topology: Option<String>,
+    /// `disruptionMode: all`.
+    pub(crate) leaves_together: bool,
 }
 
-/// Why too few members have a node.
-#[derive(Clone, Debug)]
-pub(crate) struct Shortfall {
-    pub(crate) placed: usize,
-    /// Of the first member that found none, with the rules against all of them.
-    pub(crate) diagnosis: Option<Diagnosis>,
+/// A pod's place in its group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Member {
+    /// Its label, or else its owner.
+    pub(crate) role: String,
+    /// The name of its controller, or of the Deployment above that; empty for a pod without one.
+    owner: String,
 }
 
-/// Places `needed` of `members`; with `preempting`, also in the place of pods of lower priority. Leaves the view as it was.
-pub(crate) fn plan(
-    view: &mut View,
-    members: &[PodInfo],
-    needed: usize,
-    mut choose: impl FnMut(&View, &PodInfo) -> Decision,
-    preempting: Option<Companions<'_>>,
-) -> Result<Plan, Shortfall> {
-    let mut order: Vec<&PodInfo> = members.iter().collect();
-    // Nominated members have their room already. Of the others the large ones go first, while there is most choice.
-    order.sort_by_key(|pod| {
-        (view.preemption.nomination(&pod.key).is_none(), Reverse((pod.requests.get("cpu"), pod.requests.get("memory"))))
-    });
-    let budgets = preempting.map(|_| (view.preemption.budgets.clone(), view.preemption.victims.clone()));
-    let (mut plan, mut nominations) = (Plan::default(), Vec::new());
-    let (mut failed, mut diagnosis): (Option<&PodInfo>, Option<Diagnosis>) = (None, None);
-    for (index, pod) in order.into_iter().enumerate() {
-        if plan.placements.len() == needed || plan.placements.len() + members.len() - index < needed {
-            break;
+/// The pods that must be bound at once.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Need {
+    pub(crate) count: usize,
+    /// So many of them must have each role.
+    pub(crate) roles: BTreeMap<String, usize>,
+}
+
+/// What is known of when a pod ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Lifetime {
+    /// `activeDeadlineSeconds`.
+    deadline: Option<i64>,
+    grace: i64,
+}
+
+impl Rules {
+    pub(crate) fn from_json(annotations: &Value, spec: &Value) -> Self {
+        let min_count = spec["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(0);
+        let pairs = annotations[ROLE_MIN_COUNTS].as_str().unwrap_or_default().split(',');
+        let pairs = pairs.filter_map(|pair| pair.split_once('='));
+        Self {
+            min_count: usize::try_from(min_count).unwrap_or(usize::MAX),
+            roles: pairs
+                .filter_map(|(role, count)| Some((role.trim().to_owned(), count.trim().parse().ok()?)))
+                .collect(),
+            topology: spec["schedulingConstraints"]["topology"][0]["key"].as_str().map(str::to_owned),
+            leaves_together: spec["disruptionMode"]["all"].is_object(),
         }
-        if failed.is_some_and(|failed| asks_the_same(failed, pod)) {
-            continue;
-        }
-        let node = match choose(view, pod) {
-            Decision::Bind { node } => Some(node),
-            Decision::Unschedulable(found) => {
-                // Members that differ may be kept out by different rules.
-                let rules = found.rules;
-                let first = diagnosis.get_or_insert(found);
-                if first.rules != rules {
-                    first.rules = RuleSet::ALL;
-                }
-                preempting.and_then(|companions| make_room(view, pod, companions, &mut plan.victims))
+    }
+
+    /// Members that have succeeded count like bound ones, unless they are left from another Job's use of the group.
+    pub(crate) fn need(&self, bound: &[&Member], succeeded: &[&Member], waiting: &[&Member]) -> Need {
+        let counts = |done: &&&Member| !bound.is_empty() || waiting.iter().any(|own| own.owner == done.owner);
+        let started: Vec<&&Member> = bound.iter().chain(succeeded.iter().filter(counts)).collect();
+        let mut roles = self.roles.clone();
+        // Unless it names its roles, a gang starts with a pod of each role that it has.
+        if roles.is_empty() && started.is_empty() {
+            roles.extend(waiting.iter().map(|member| (member.role.clone(), 1)));
+            if roles.len() > self.min_count || roles.len() == 1 {
+                roles.clear();
             }
-        };
-        let Some(node_name) = node else {
-            failed = Some(pod);
-            continue;
-        };
-        failed = None;
-        // It would be counted twice.
-        if let Some(nominated) = view.preemption.nomination(&pod.key).map(str::to_owned) {
-            view.preemption.withdraw(&pod.key);
-            nominations.push((pod, nominated));
         }
-        plan.placements.push(PodInfo { node_name, ..pod.clone() });
-        view.put_pod(plan.placements[plan.placements.len() - 1].clone());
+        for member in &started {
+            if let Some(count) = roles.get_mut(&member.role) {
+                *count = count.saturating_sub(1);
+            }
+        }
+        roles.retain(|_, count| *count > 0);
+        Need { count: self.min_count.saturating_sub(started.len()).max(roles.values().sum()), roles }
     }
-    for placed in &plan.placements {
-        view.remove_pod(&placed.key);
-    }
-    for victim in &plan.victims {
-        view.put_pod(victim.clone());
-    }
-    for (pod, node) in nominations {
-        view.preemption.nominate(pod, &node);
-    }
-    if let Some(before) = budgets {
-        (view.preemption.budgets, view.preemption.victims) = before;
-    }
-    if plan.placements.len() == needed { Ok(plan) } else { Err(Shortfall { placed: plan.placements.len(), diagnosis }) }
 }
 
-/// Takes the victims for one member off the view, and spends their budgets so that the next member's choice sees that.
-fn make_room(view: &mut View, pod: &PodInfo, companions: Companions<'_>, victims: &mut Vec<PodInfo>) -> Option<String> {
-    let found = preemption::select_victims(view, pod, victims.len() as u64, companions)?;
-    for key in found.victims.iter().flat_map(|key| companions(key).into_iter().chain([key.clone()])) {
-        if view.placed(&key).is_some_and(|other| other.priority < pod.priority)
-            && let Some(victim) = view.remove_pod(&key)
-        {
-            view.preemption.mark_victim(&victim);
-            victims.push(victim);
+impl Need {
+    pub(crate) fn of(count: usize) -> Self {
+        Self { count, roles: BTreeMap::new() }
+    }
+
+    /// Whether a pod of this role is one of those needed.
+    pub(crate) fn wants(&self, role: &str) -> bool {
+        self.roles.get(role).is_some_and(|count| *count > 0) || self.count > self.roles.values().sum()
+    }
+
+    pub(crate) fn take(&mut self, role: &str) {
+        self.count = self.count.saturating_sub(1);
+        if let Some(count) = self.roles.get_mut(role) {
+            *count = count.saturating_sub(1);
         }
     }
-    Some(found.node)
+
+    /// A role of which `members` has too few.
+    pub(crate) fn lacking_role(&self, members: &[&Member]) -> Option<(&str, usize)> {
+        let has = |role: &str| members.iter().filter(|member| member.role == role).count();
+        self.roles.iter().map(|(role, count)| (role.as_str(), *count)).find(|(role, count)| has(role) < *count)
+    }
 }
 
-/// Whether `pod` fits nowhere if `failed` does not. Labels are left out, since members often differ in an index.
-fn asks_the_same(failed: &PodInfo, pod: &PodInfo) -> bool {
-    failed.requests == pod.requests
-        && failed.spec == pod.spec
-        && failed.spread == pod.spread
-        && failed.host_ports == pod.host_ports
-        && failed.claims == pod.claims
+impl Member {
+    fn new(role: Option<&str>, controller: &str, hash: Option<&str>) -> Self {
+        let owner = hash.and_then(|hash| controller.strip_suffix(hash)?.strip_suffix('-')).unwrap_or(controller);
+        Self { role: role.unwrap_or(owner).to_owned(), owner: owner.to_owned() }
+    }
+
+    pub(crate) fn of(pod: &PodInfo) -> Self {
+        let label = |name: &str| pod.labels.get(name).map(String::as_str);
+        Self::new(label(ROLE), pod.controller.as_ref().map_or("", |owner| &owner.name), label(TEMPLATE_HASH))
+    }
+
+    pub(crate) fn from_json(pod: &Value) -> Self {
+        let label = |name: &str| pod["metadata"]["labels"][name].as_str();
+        let owner = items(pod, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
+        Self::new(label(ROLE), owner.map_or("", |owner| text(owner, "/name")), label(TEMPLATE_HASH))
+    }
 }
 
-impl Shortfall {
-    /// The rules whose change is worth another try.
-    pub(crate) fn rules(&self) -> RuleSet {
-        self.diagnosis.as_ref().map_or(RuleSet::ALL, |diagnosis| diagnosis.rules)
+impl Lifetime {
+    /// None for a pod that is restarted for ever.
+    pub(crate) fn from_json(pod: &Value) -> Option<Self> {
+        let (spec, policy) = (&pod["spec"], text(pod, "/spec/restartPolicy"));
+        let deadline = spec["activeDeadlineSeconds"].as_i64();
+        let grace = spec["terminationGracePeriodSeconds"].as_i64().unwrap_or(0);
+        (deadline.is_some() || matches!(policy, "Never" | "OnFailure")).then_some(Self { deadline, grace })
+    }
+
+    /// The Unix second at which a pod that started at `start` is stopped.
+    pub(crate) fn stopped_at(self, start: i64) -> Option<i64> {
+        Some(start.saturating_add(self.deadline?))
+    }
+
+    /// Whether a pod that starts `now` is gone by `limit`, both in Unix seconds.
+    pub(crate) fn ends_by(self, now: i64, limit: Option<i64>) -> bool {
+        self.stopped_at(now).zip(limit).is_some_and(|(end, limit)| end.saturating_add(self.grace) <= limit)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Each letter is a pod of the controller with that name.
+    fn need(min_count: usize, roles: &str, pods: [&str; 3]) -> (usize, String) {
+        let spec = json!({"schedulingPolicy": {"gang": {"minCount": min_count}}});
+        let rules = Rules::from_json(&json!({ROLE_MIN_COUNTS: roles}), &spec);
+        let members = pods.map(|all| all.chars().map(|c| Member::new(None, &c.to_string(), None)).collect::<Vec<_>>());
+        let [bound, succeeded, waiting] = members.each_ref().map(|all| all.iter().collect::<Vec<_>>());
+        let need = rules.need(&bound, &succeeded, &waiting);
+        (need.count, need.roles.iter().map(|(role, count)| role.repeat(*count)).collect())
+    }
+
+    #[test]
+    fn members_that_succeeded_count_unless_they_are_another_jobs() {
+        assert_eq!(need(4, "", ["", "aaaa", "aa"]).0, 0);
+        assert_eq!(need(4, "", ["bb", "a", "b"]).0, 1);
+        assert_eq!(need(4, "", ["", "aaaa", "bbbb"]).0, 4);
+    }
+
+    #[test]
+    fn each_role_has_its_minimum() {
+        assert_eq!(need(3, "", ["", "", "deeee"]), (3, "de".to_owned()));
+        assert_eq!(need(2, "", ["", "", "abc"]), (2, String::new()));
+        assert_eq!(need(4, "d=1, e=2", ["", "", "eeee"]), (4, "dee".to_owned()));
+        assert_eq!(need(3, "d=1,e=2", ["eeee", "", "de"]), (1, "d".to_owned()));
+        assert_eq!(Member::new(None, "web-5d8f", Some("5d8f")).role, "web");
     }
 }

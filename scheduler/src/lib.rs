@@ -15,6 +15,7 @@
 //! - a decision depends on view, pod and sequence number only (`schedule::tests::same_input_same_decision`);
 //! - a chosen node passes every filter (`schedule::tests::a_chosen_node_passes_every_filter`);
 //! - incremental counts give the decisions of a fresh view, and sampling misses no feasible node (`schedule::scale_tests`);
+//! - a victim is evicted only if its claimant then fits, and would not fit beside it (`planner::tests`);
 //! - a pod waits in at most one place of the queue (`queue::tests`);
 //! - an assumed placement stands until the watch shows the binding or the API denies it (`run::tests`);
 //! - no event or condition holds up a decision (`run::tests::notes_that_hang_hold_nothing_up`).
@@ -26,19 +27,21 @@
 //! A module imports only from the lines above its own.
 //! 1. `constraint`, `metrics`, `resources`
 //! 2. `pod`
-//! 3. `api`, `node`, `preemption_state`
-//! 4. `mirror`, `reservation`, `storage`
+//! 3. `api`, `gang`, `node`
+//! 4. `mirror`, `preemption_state`, `reservation`, `storage`
 //! 5. `link`, `view`
 //! 6. `filter`, `score`
 //! 7. `profile`, `queue`
 //! 8. `sample`
-//! 9. `preemption`
-//! 10. `explain`, `schedule`
-//! 11. `gang`
-//! 12. `quota`
-//! 13. `run`
-//! 14. `reschedule`
-//! 15. `tenancy`
+//! 9. `victims`
+//! 10. `preemption`
+//! 11. `explain`, `schedule`
+//! 12. `planner`
+//! 13. `reclaim`
+//! 14. `quota`
+//! 15. `run`
+//! 16. `reschedule`
+//! 17. `tenancy`
 
 mod api;
 mod compat;
@@ -50,12 +53,14 @@ mod link;
 pub mod metrics;
 mod mirror;
 pub mod node;
+mod planner;
 pub mod pod;
 pub mod preemption;
 mod preemption_state;
 pub mod profile;
 pub mod queue;
 mod quota;
+mod reclaim;
 pub mod reschedule;
 mod reservation;
 pub mod resources;
@@ -65,6 +70,7 @@ pub mod schedule;
 pub mod score;
 mod storage;
 pub mod tenancy;
+mod victims;
 pub mod view;
 
 #[expect(deprecated, reason = "a released path")]

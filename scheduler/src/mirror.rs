@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -25,7 +24,6 @@ type Objects<T> = BTreeMap<PodKey, Arc<T>>;
 /// The watch ends when this is dropped.
 pub(crate) struct Mirror<T> {
     objects: Arc<Mutex<Option<Objects<T>>>>,
-    version: Arc<AtomicU64>,
     scope: Scope,
 }
 
@@ -44,7 +42,7 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
         project: fn(&Value) -> Option<T>,
         wake: &Arc<Notify>,
     ) -> Self {
-        let mirror = Self { objects: Arc::default(), version: Arc::default(), scope: scope.child(&resource.plural) };
+        let mirror = Self { objects: Arc::default(), scope: scope.child(&resource.plural) };
         let version = resource.api_version.rsplit('/').next().unwrap_or_default();
         let kind = GroupVersionKind::gvk(resource.group(), version, &resource.kind);
         let erased = ApiResource::from_gvk_with_plural(&kind, &resource.plural);
@@ -52,7 +50,6 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
         let config = Config { label_selector: label.map(str::to_owned), ..Config::default() };
         let mut events = quorate_reflector::watcher(api, config);
         let (objects, wake, env) = (Arc::clone(&mirror.objects), Arc::clone(wake), client.env().clone());
-        let version = Arc::clone(&mirror.version);
         mirror.scope.spawn_until_cancelled("watch", async move {
             let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
             let mut listed = Objects::new();
@@ -62,7 +59,6 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
                     Ok(event) => {
                         backoff.reset();
                         if take_in(event, project, &mut listed, &objects) {
-                            version.fetch_add(1, Ordering::Release);
                             wake.notify_one();
                         }
                     }
@@ -74,11 +70,6 @@ impl<T: PartialEq + Send + Sync + 'static> Mirror<T> {
             }
         });
         mirror
-    }
-
-    /// Rises after each change.
-    pub(crate) fn version(&self) -> u64 {
-        self.version.load(Ordering::Acquire)
     }
 
     /// None until the first list is complete.

@@ -102,7 +102,13 @@ pub fn run<'a>(
     Box::pin(async move {
         let client = api::client(client, env);
         if apply {
-            apply::prepare(&client, request, report).await?;
+            apply::check_installed(&client).await?;
+            // The plan that counts is made after the cordon, so that no pod arrives that it does not know.
+            if !request.goals.empty_nodes.is_empty() {
+                let draft = make_plan(&client, request, &mut |_| {}).await?;
+                let empties = |node: &&String| draft.waves.iter().flatten().any(|own| own.pod.node_name == **node);
+                apply::cordon(&client, request.goals.empty_nodes.iter().filter(empties).collect(), report).await?;
+            }
         }
         let plan = make_plan(&client, request, report).await?;
         if apply {

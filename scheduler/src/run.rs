@@ -297,7 +297,7 @@ impl Scheduler {
                 let listed: BTreeSet<PodKey> = keys.into_iter().collect();
                 let mut known = self.view.keys(source);
                 if source == Source::Pods {
-                    known.extend(self.pending.keys().cloned());
+                    known.extend(self.pending.keys().chain(self.gangs.pods()).cloned());
                 }
                 for key in known.iter().filter(|key| !listed.contains(*key)) {
                     self.forget(source, key);
@@ -341,7 +341,10 @@ impl Scheduler {
             return;
         }
         if !ours {
-            self.withdraw_nomination(&pod.key);
+            // A pool also holds room for the pods of other schedulers.
+            if !self.tenancy.is_promised(&pod.key) {
+                self.withdraw_nomination(&pod.key);
+            }
             self.pending.remove(&pod.key);
             self.queue.forget(&pod.key);
             self.timing.forget(&pod.key);
@@ -388,7 +391,8 @@ impl Scheduler {
         self.gangs.forget(key);
         self.withdraw_nomination(key);
         self.view.preemption.started.remove(key);
-        self.view.preemption.victims.remove(key);
+        self.view.preemption.lifetimes.remove(key);
+        self.view.preemption.spare(key);
         if let Some(pod) = self.view.remove_pod(key) {
             self.wake_for_claims_of(&pod);
             self.wake(RuleSet::FREED);
@@ -403,9 +407,10 @@ impl Scheduler {
         if self.waits_for_quota(&pod) {
             return None;
         }
-        if let ControlFlow::Break(work) = self.decide_gang(&pod, attempts) {
-            return work;
-        }
+        let pod = match self.decide_gang(pod, attempts) {
+            ControlFlow::Break(work) => return work,
+            ControlFlow::Continue(pod) => pod,
+        };
         if let ControlFlow::Break(work) = self.decide_reserved(&pod, attempts) {
             return work;
         }
@@ -416,7 +421,7 @@ impl Scheduler {
         match decision {
             Decision::Bind { node } => self.assume(pod, attempts, node),
             Decision::Unschedulable(diagnosis) => {
-                let preemption = self.preempt(&pod, attempts, diagnosis.preemption.is_none());
+                let preemption = self.preempt(&pod, attempts, &diagnosis);
                 self.refuse(pod, attempts, &diagnosis);
                 preemption
             }
@@ -451,7 +456,7 @@ impl Scheduler {
     fn refuse(&mut self, pod: PodInfo, attempts: u32, diagnosis: &Diagnosis) {
         self.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         self.timing.unschedulable(&pod);
-        self.reporter.unschedulable(&pod, &diagnosis.to_string());
+        self.reporter.unschedulable(&pod, &format!("{diagnosis}{}", self.collection_note(None)));
         // A pod is often seen a moment before its claims, and a preemptor waits only for its victims: neither's first
         // attempt costs a back-off.
         let now = self.env.clock.now();
@@ -492,6 +497,7 @@ impl Scheduler {
         }
         self.assumed.remove(&pod.key);
         self.view.remove_pod(&pod.key);
+        self.keep_promise(pod);
         self.wake_for_claims_of(pod);
         self.wake(RuleSet::FREED);
         true

@@ -19,8 +19,10 @@ pub use crate::api::ApiError;
 use crate::api::{self, POLICIES, POOLS, RESERVATIONS, condition};
 pub use crate::link::Link;
 use crate::link::{Admission, Reservations};
+use crate::metrics::Metrics;
 use crate::mirror::Mirror;
 use crate::reschedule::policy::{self, Schedulers};
+use crate::run::{Settings, serve};
 
 const DEFINITIONS: Resource =
     Resource::new("apiextensions.k8s.io/v1", "customresourcedefinitions", "CustomResourceDefinition");
@@ -88,6 +90,9 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                 } else if !running.contains_key(plural) {
                     let (client, part, names) = (client.clone(), scope.child(plural), config.scheduler_names.clone());
                     let controller: BoxFuture<'static, ()> = if resource == POOLS {
+                        if names.is_empty() {
+                            plan_without_scheduler(&config, client.env(), &part);
+                        }
                         Box::pin(crate::quota::run(client, link, part.clone()))
                     } else if resource == RESERVATIONS {
                         Box::pin(reservations::run(client, link, names, part.clone()))
@@ -101,6 +106,14 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
             }
         }
     })
+}
+
+/// A reclaim is planned on the scheduling loop's view. Beside another scheduler, that loop runs with no pods of its own.
+fn plan_without_scheduler(config: &Config, env: &Env, scope: &Scope) {
+    let Ok(metrics) = Metrics::register(&prometheus::Registry::new()) else { return };
+    let (scheduler_name, link) = (String::new(), Some(config.link.clone()));
+    let settings = Settings { scheduler_name, link, ..Settings::new(config.client.clone(), metrics) };
+    scope.spawn("planner", serve(settings, env.clone(), scope.child("planner")));
 }
 
 fn is_established(definition: &Value) -> bool {

@@ -24,7 +24,7 @@ pub(crate) struct Reschedule {
     /// Bring each node's requested CPU and memory within so many points of the mean [default: 10].
     #[arg(long, group = "goal", value_name = "PERCENT", num_args = 0..=1, default_missing_value = "10", value_parser = value_parser!(u8).range(1..=100))]
     balance: Option<u8>,
-    /// Move the pods off these nodes; --apply also cordons them.
+    /// Move the pods off these nodes; --apply also cordons those that it moves pods from.
     #[arg(long, group = "goal", value_name = "NODE", value_delimiter = ',')]
     empty_nodes: Vec<String>,
     /// Make room for these pending pods.

@@ -1,4 +1,4 @@
-//! What keeps a reclaim from evicting in vain: a claimant that no node could hold, or victims that a budget allows only in part.
+//! Disruption budgets, so that a reclaim does not begin with victims that a budget allows only in part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,11 +8,8 @@ use serde_json::Value;
 
 use super::model::Pod;
 use crate::api::key;
-use crate::constraint::{PodAffinity, selector};
-use crate::pod::{PodInfo, PodKey};
-use crate::profile;
-use crate::schedule::schedule_with;
-use crate::view::View;
+use crate::constraint::selector;
+use crate::pod::PodKey;
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Budget {
@@ -51,17 +48,4 @@ pub(super) fn over_budget(
         }
     }
     protected
-}
-
-/// Whether the nodes of `empty` could hold these pending pods at once. Rules about other pods and volumes are left out.
-pub(super) fn could_fit(empty: &mut View, pods: &[Arc<Pod>]) -> bool {
-    let alone = |pod: &PodInfo| PodInfo {
-        affinity: PodAffinity::default(),
-        spread: Vec::new(),
-        claims: BTreeMap::new(),
-        ..pod.clone()
-    };
-    let members: Vec<PodInfo> = pods.iter().filter_map(|pod| pod.placement.as_deref()).map(alone).collect();
-    let choose = |view: &View, pod: &PodInfo| schedule_with(&profile::DEFAULT, view, pod, 0);
-    crate::gang::plan(empty, &members, members.len(), choose, None).is_ok()
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use quorate_api::requests::{self, CPU, MEMORY, Resources, pod_requests};
 use quorate_reflector::client::{items, text};
 use serde_json::{Value, json};
@@ -10,7 +11,13 @@ use serde_json::{Value, json};
 use super::WAITING;
 use super::status::quantity;
 use crate::api::{condition, key};
+use crate::gang::{Lifetime, Member, Rules};
 use crate::pod::{PodInfo, PodKey};
+
+/// The type of a condition on one pod of a gang that is being evicted whole.
+pub(super) const DOOMED: &str = "scheduling.quorate.io/GangReclaimed";
+/// So long is the rest of such a gang pursued, in seconds. By then it may have been restarted.
+const DOOMED_FOR: i64 = 300;
 
 /// One amount for each resource of a pool, in the order of [`Spec::resources`].
 pub(super) type Amounts = Vec<i64>;
@@ -57,7 +64,28 @@ pub(crate) fn is_resource_name(name: &str) -> bool {
     [CPU, MEMORY, "ephemeral-storage"].contains(&name) || name.starts_with("hugepages-") || name.contains('/')
 }
 
+pub(super) fn add(total: &mut [i64], amounts: &[i64], times: i64) {
+    for (own, amount) in total.iter_mut().zip(amounts) {
+        *own = own.saturating_add(amount * times);
+    }
+}
+
+/// The first resource of which `amounts` needs more than is `free`.
+pub(super) fn lacking(amounts: &[i64], free: &[i64]) -> Option<usize> {
+    amounts.iter().zip(free).position(|(amount, free)| *amount > 0 && amount > free)
+}
+
 impl Spec {
+    pub(super) fn sum<'a>(&self, pods: impl Iterator<Item = &'a Arc<Pod>>) -> Amounts {
+        let mut total = vec![0_i64; self.resources.len()];
+        for pod in pods {
+            for (own, name) in total.iter_mut().zip(&self.resources) {
+                *own = own.saturating_add(pod.requests.get(name));
+            }
+        }
+        total
+    }
+
     pub(super) fn from_json(spec: &Value) -> Result<Self, Invalid> {
         let read = |map| Resources::from_json(map).map_err(|error| Invalid("InvalidQuantity", error.to_string()));
         let capacity = read(spec.get("capacity"))?;
@@ -119,22 +147,31 @@ pub(super) fn in_force(pools: &[Arc<Pool>]) -> Vec<(&Pool, Result<&Spec, Invalid
     judged
 }
 
-/// A pod that takes resources, or asks to.
+/// A pod that takes resources, asks to, or has succeeded in a group. Times are Unix seconds.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Pod {
     pub(super) key: PodKey,
     pub(super) uid: String,
     pub(super) requests: Resources,
-    /// The lowest of all for a pending pod that never preempts.
     pub(super) priority: i64,
+    pub(super) never_preempts: bool,
     pub(super) created: String,
     pub(super) bound: bool,
     pub(super) deleting: bool,
-    pub(super) group: Option<String>,
+    pub(super) succeeded: bool,
+    /// After this a terminating pod is on a lost node, and counts no more: as for a ResourceQuota and the binding's guard.
+    pub(super) overdue_at: Option<i64>,
+    pub(super) doomed_until: Option<i64>,
+    pub(super) lifetime: Option<Lifetime>,
+    pub(super) stops_at: Option<i64>,
+    /// The name of its PodGroup.
+    pub(super) group: Option<(String, Member)>,
     /// Of a ready pod, whose eviction spends a budget.
     pub(super) labels: Option<BTreeMap<String, String>>,
     /// Of a pending pod.
     pub(super) placement: Option<Box<PodInfo>>,
+    pub(super) nominated: bool,
+    pub(super) unschedulable: bool,
     /// Of a pending pod: its resourceVersion, and the message of its condition if that says that it waits for quota.
     pub(super) version: String,
     pub(super) reported: String,
@@ -143,42 +180,50 @@ pub(super) struct Pod {
 impl Pod {
     pub(super) fn from_json(pod: &Value) -> Option<Self> {
         let (spec, bound) = (&pod["spec"], !text(pod, "/spec/nodeName").is_empty());
-        let deleting = pod.pointer("/metadata/deletionTimestamp").is_some();
+        let group =
+            spec["schedulingGroup"]["podGroupName"].as_str().map(|name| (name.to_owned(), Member::from_json(pod)));
+        let (phase, deleting) = (text(pod, "/status/phase"), pod.pointer("/metadata/deletionTimestamp").is_some());
+        if phase == "Succeeded" && group.is_some() {
+            return Some(Self { key: key(pod), succeeded: true, group, ..Self::default() });
+        }
         let is_held = deleting || !items(spec, "/schedulingGates").is_empty();
-        if matches!(text(pod, "/status/phase"), "Succeeded" | "Failed") || (!bound && is_held) {
+        if matches!(phase, "Succeeded" | "Failed") || (!bound && is_held) {
             return None;
         }
         let mut requests = pod_requests(pod.as_object()?).ok()?;
         requests.set(requests::PODS, 1);
-        let (scheduled, yields) = (condition(pod, "PodScheduled"), !bound && spec["preemptionPolicy"] == "Never");
+        let (scheduled, lifetime) = (condition(pod, "PodScheduled"), Lifetime::from_json(pod));
+        let second = |of: &Value, at: &str| text(of, at).parse().ok().map(Timestamp::as_second);
+        let grace = pod["metadata"]["deletionGracePeriodSeconds"].as_i64();
         Some(Self {
             key: key(pod),
             uid: text(pod, "/metadata/uid").to_owned(),
             requests,
-            priority: if yields { i64::MIN } else { spec["priority"].as_i64().unwrap_or(0) },
+            priority: spec["priority"].as_i64().unwrap_or(0),
+            never_preempts: spec["preemptionPolicy"] == "Never",
             created: text(pod, "/metadata/creationTimestamp").to_owned(),
             bound,
             deleting,
-            group: spec["schedulingGroup"]["podGroupName"].as_str().map(str::to_owned),
+            succeeded: false,
+            overdue_at: second(pod, "/metadata/deletionTimestamp")
+                .zip(grace)
+                .map(|(due, grace)| due.saturating_add(grace)),
+            doomed_until: second(condition(pod, DOOMED), "/lastTransitionTime").map(|since| since + DOOMED_FOR),
+            lifetime,
+            stops_at: lifetime.and_then(|own| own.stopped_at(second(pod, "/status/startTime")?)),
+            group,
             labels: (condition(pod, "Ready")["status"] == "True")
                 .then(|| serde_json::from_value(pod["metadata"]["labels"].clone()).unwrap_or_default()),
             placement: if bound { None } else { PodInfo::from_json(pod).ok().map(Box::new) },
+            nominated: !bound && !text(pod, "/status/nominatedNodeName").is_empty(),
+            unschedulable: !bound && scheduled["reason"] == "Unschedulable",
             version: if bound { "" } else { text(pod, "/metadata/resourceVersion") }.to_owned(),
             reported: if scheduled["reason"] == WAITING { text(scheduled, "/message") } else { "" }.to_owned(),
         })
     }
 }
 
-/// A PodGroup.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Group {
-    /// How many of its pods bind together.
-    pub(super) min_count: usize,
-    pub(super) leaves_together: bool,
-}
-
-pub(super) fn group(group: &Value) -> Option<(String, Group)> {
-    let min_count =
-        usize::try_from(group["spec"]["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(1)).ok()?.max(1);
-    Some((key(group).1, Group { min_count, leaves_together: group["spec"]["disruptionMode"]["all"].is_object() }))
+/// A PodGroup, with its name.
+pub(super) fn group(group: &Value) -> (String, Rules) {
+    (key(group).1, Rules::from_json(&group["metadata"]["annotations"], &group["spec"]))
 }

@@ -4,8 +4,8 @@ use quorate_api::quantity::{Format, Quantity};
 use quorate_api::requests::CPU;
 use serde_json::{Value, json};
 
-use super::model::{Invalid, Pool, Spec};
-use super::plan::{Plan, add};
+use super::model::{Invalid, Pool, Spec, add};
+use super::plan::Plan;
 use crate::api::next_condition;
 
 /// An amount as users write it.

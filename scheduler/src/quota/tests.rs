@@ -5,33 +5,63 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
-use super::limits::{Budget, could_fit, over_budget};
-use super::model::{Group, Pod, Pool, Spec, in_force};
-use super::plan::{Observed, Plan, plan};
+use super::limits::{Budget, over_budget};
+use super::model::{Pod, Pool, Spec, in_force};
+use super::plan::{Plan, plan};
+use super::units::{Observed, Outlook, Pods, Unit};
+use crate::gang::{Lifetime, Member, Rules};
+use crate::link::{Admission, Standing, Verdict};
+use crate::node::NodeInfo;
+use crate::planner::{self, Claim};
+use crate::pod::PodInfo;
+use crate::schedule::schedule_with;
+use crate::view::View;
+use crate::{profile, reclaim};
 
-/// A pool of whole CPUs whose evicted pods are replaced, as a controller would.
+/// A pool of whole CPUs whose evicted pods go at once and are replaced, as a controller would.
 struct World {
     spec: Spec,
-    pods: Vec<Vec<Arc<Pod>>>,
-    groups: Vec<BTreeMap<String, Group>>,
+    view: View,
+    pods: Vec<Pods>,
+    groups: Vec<BTreeMap<String, Rules>>,
     protected: BTreeSet<String>,
-    unfit: BTreeSet<String>,
+    outlooks: BTreeMap<String, Outlook>,
     created: usize,
     /// Bindings and evictions, in order.
     log: Vec<String>,
 }
 
+fn choose(view: &View, pod: &PodInfo) -> crate::Decision {
+    schedule_with(&profile::DEFAULT, view, pod, 0)
+}
+
+/// Without the number that makes it unique.
+fn name(pod: &Pod) -> &str {
+    pod.key.1.split('.').next().unwrap()
+}
+
 impl World {
-    /// Weight and guarantee of each tenant.
+    /// Weight and guarantee of each tenant. One node is large enough for all.
     fn new(capacity: i64, tenants: &[(i64, i64)]) -> Self {
+        Self::on(&[1000], capacity, tenants)
+    }
+
+    fn on(nodes: &[i64], capacity: i64, tenants: &[(i64, i64)]) -> Self {
         let tenant = |(at, (weight, cpu)): (usize, &(i64, i64))| json!({"namespace": format!("t{at}"), "weight": weight, "guarantee": {"cpu": cpu}});
         let specs: Vec<Value> = tenants.iter().enumerate().map(tenant).collect();
+        let mut view = View::default();
+        for (at, cpus) in nodes.iter().enumerate() {
+            let node =
+                json!({"metadata": {"name": format!("n{at}")}, "status": {"allocatable": {"cpu": cpus, "pods": 999}}});
+            view.put_node(NodeInfo::from_json(&node).unwrap());
+        }
         Self {
             spec: Spec::from_json(&json!({"capacity": {"cpu": capacity}, "tenants": specs})).unwrap(),
+            view,
             pods: vec![Vec::new(); tenants.len()],
             groups: vec![BTreeMap::new(); tenants.len()],
             protected: BTreeSet::new(),
-            unfit: BTreeSet::new(),
+            outlooks: BTreeMap::new(),
             created: 0,
             log: Vec::new(),
         }
@@ -40,51 +70,81 @@ impl World {
     fn create(&mut self, tenant: usize, pod: Pod) {
         self.created += 1;
         let id = format!("{:06}", self.created);
-        self.pods[tenant].push(Arc::new(Pod { uid: id.clone(), created: id, bound: false, ..pod }));
+        let key = (format!("t{tenant}"), format!("{}.{id}", name(&pod)));
+        let placement =
+            pod.placement.clone().map(|own| Box::new(PodInfo { key: key.clone(), uid: id.clone(), ..*own }));
+        self.pods[tenant].push(Arc::new(Pod { key, uid: id.clone(), created: id, bound: false, placement, ..pod }));
     }
 
     fn submit(&mut self, tenant: usize, name: &str, count: usize, cpus: i64, priority: i64) {
-        let requests = [("cpu".to_owned(), cpus * 1000)].into_iter().collect();
-        let group = self.groups[tenant].contains_key(name).then(|| name.to_owned());
-        let pod = Pod { key: (format!("t{tenant}"), name.to_owned()), requests, priority, group, ..Pod::default() };
+        self.submit_with(tenant, name, count, cpus, json!({"priority": priority}));
+    }
+
+    fn submit_with(&mut self, tenant: usize, name: &str, count: usize, cpus: i64, mut spec: Value) {
+        spec["containers"] = json!([{"resources": {"requests": {"cpu": cpus}}}]);
+        let group = self.groups[tenant].contains_key(name).then(|| (name.to_owned(), Member::default()));
+        let pod = Pod::from_json(&json!({"metadata": {"name": name}, "spec": spec})).unwrap();
         for _ in 0..count {
-            self.create(tenant, pod.clone());
+            self.create(tenant, Pod { group: group.clone(), ..pod.clone() });
+        }
+    }
+
+    fn end(&mut self, tenant: usize, prefix: &str) {
+        for pod in self.pods[tenant].extract_if(.., |pod| pod.key.1.starts_with(prefix)) {
+            self.view.remove_pod(&pod.key);
         }
     }
 
     fn plan(&self) -> Plan {
-        let (evicted, unfit) = (&BTreeSet::new(), &self.unfit);
-        plan(
-            "p",
-            &self.spec,
-            &Observed { pods: &self.pods, groups: &self.groups, evicted, protected: &self.protected, unfit },
-        )
+        let (Self { pods, groups, protected, outlooks, .. }, evicted) = (self, &BTreeSet::new());
+        plan("p", &self.spec, &Observed { pods, groups, evicted, protected, outlooks, now: 0 })
+    }
+
+    fn prove(&mut self, plan: &Plan, claimant: &Unit) -> Result<planner::Plan, Verdict> {
+        let request = plan.reclaim(&self.spec, claimant);
+        reclaim::prove(&mut self.view, &request, &Claim::all_of(&request.members), &mut choose)
+    }
+
+    /// Serves the first claimant that can be served; false if there is none.
+    fn step(&mut self) -> bool {
+        self.outlooks.clear();
+        let proof = loop {
+            let plan = self.plan();
+            let Some(claimant) = plan.claimants().find(|unit| unit.outlook == Outlook::Open) else { return false };
+            match self.prove(&plan, claimant) {
+                Ok(proof) => break proof,
+                Err(Verdict::Unfit) => self.outlooks.insert(claimant.pods[0].uid.clone(), Outlook::Unfit),
+                Err(_) => self.outlooks.insert(claimant.pods[0].uid.clone(), Outlook::Blocked),
+            };
+        };
+        for (tenant, pod) in
+            (0..).zip(self.pods.clone()).flat_map(|(at, pods)| pods.into_iter().map(move |pod| (at, pod)))
+        {
+            if proof.victims.iter().any(|victim| victim.key == pod.key) {
+                self.log.push(format!("evict {}", name(&pod)));
+                self.end(tenant, &pod.key.1);
+                self.create(tenant, Pod::clone(&pod));
+            }
+        }
+        self.outlooks.extend(proof.placements.iter().map(|pod| (pod.uid.clone(), Outlook::Promised)));
+        let admitted = self.plan().admitted;
+        for placed in proof.placements {
+            assert!(admitted.iter().any(|pod| pod.uid == placed.uid), "{:?} is not admitted", placed.key);
+            let pod = self.pods.iter_mut().flatten().find(|pod| pod.uid == placed.uid).unwrap();
+            Arc::make_mut(pod).bound = true;
+            self.log.push(format!("bind {}", name(pod)));
+            self.view.put_pod(placed);
+        }
+        true
     }
 
     /// Runs to a fixed point; gives the CPUs that each tenant uses.
     fn settle(&mut self) -> Vec<i64> {
-        for _ in 0..20 {
-            let plan = self.plan();
-            let used: Vec<i64> = plan.accounts.iter().map(|account| account.used[0] / 1000).collect();
-            assert!(used.iter().sum::<i64>() * 1000 <= self.spec.capacity[0]);
-            if plan.admitted.is_empty() && plan.victims.is_empty() {
-                return used;
-            }
-            for tenant in 0..self.pods.len() {
-                for pod in std::mem::take(&mut self.pods[tenant]) {
-                    if plan.victims.contains(&pod) {
-                        self.log.push(format!("evict {}", pod.key.1));
-                        self.create(tenant, Pod::clone(&pod));
-                    } else if plan.admitted.contains(&pod) {
-                        self.log.push(format!("bind {}", pod.key.1));
-                        self.pods[tenant].push(Arc::new(Pod { bound: true, ..Pod::clone(&pod) }));
-                    } else {
-                        self.pods[tenant].push(pod);
-                    }
-                }
-            }
-        }
-        panic!("no fixed point: {:?}", self.log);
+        assert!((0..200).any(|_| !self.step()), "no fixed point: {:?}", self.log);
+        let used: Vec<i64> = self.plan().accounts.iter().map(|account| account.used[0] / 1000).collect();
+        assert!(used.iter().sum::<i64>() * 1000 <= self.spec.capacity[0]);
+        assert!(self.view.nodes().all(|node| node.free("cpu") >= 0));
+        used
     }
 
     fn evictions(&self) -> Vec<&str> {
@@ -124,7 +184,7 @@ fn pre_3_a_borrower_is_preempted_once_and_does_not_return_before_its_preemptor()
     assert_eq!(world.settle(), [3, 7]);
     world.submit(0, "high", 1, 4, 9);
     assert_eq!(world.settle(), [7, 0]);
-    world.pods[0].retain(|pod| pod.key.1 != "high");
+    world.end(0, "high");
     assert_eq!(world.settle(), [3, 7]);
     assert_eq!(world.log, ["bind base", "bind low", "evict low", "bind high", "bind low"]);
 }
@@ -137,7 +197,7 @@ fn gangs_are_admitted_whole_and_one_that_exceeds_the_pool_evicts_nothing() {
     world.submit(1, "b", 4, 1, 0);
     world.submit(0, "huge", 6, 1, 9);
     assert_eq!(world.settle(), [3, 0]);
-    world.pods[0].retain(|pod| pod.key.1 != "a");
+    world.end(0, "a");
     assert_eq!(world.settle(), [0, 4]);
     assert!(world.evictions().is_empty());
     assert_eq!(world.plan().waiting[0].1, "it needs more cpu than QuotaPool p has in all");
@@ -154,8 +214,8 @@ fn nothing_is_evicted_for_room_that_a_protected_pod_keeps_incomplete() {
     assert!(world.plan().is_blocked && world.evictions().is_empty());
 }
 
-fn gang(name: &str, min_count: usize, leaves_together: bool) -> (String, Group) {
-    (name.to_owned(), Group { min_count, leaves_together })
+fn gang(name: &str, min_count: usize, leaves_together: bool) -> (String, Rules) {
+    (name.to_owned(), Rules { min_count, leaves_together, ..Rules::default() })
 }
 
 #[test]
@@ -166,7 +226,8 @@ fn a_group_that_leaves_together_is_reclaimed_whole() {
         world.submit(1, "b", 8, 1, 0);
         assert_eq!(world.settle(), [0, 8]);
         world.submit(0, "a", 1, 2, 0);
-        assert_eq!(world.plan().victims.len(), victims);
+        world.step();
+        assert_eq!(world.evictions().len(), victims);
     }
 }
 
@@ -183,21 +244,100 @@ fn a_small_pod_of_low_priority_does_not_displace_its_tenants_large_one() {
 }
 
 #[test]
-fn a_pod_that_no_node_could_hold_claims_nothing() {
-    let mut empty = crate::view::View::default();
-    let node = json!({"metadata": {"name": "n"}, "status": {"allocatable": {"cpu": 3, "pods": 9}}});
-    empty.put_node(crate::node::NodeInfo::from_json(&node).unwrap());
-    let pod = |name: usize| {
-        let spec = json!({"containers": [{"resources": {"requests": {"cpu": 2}}}]});
-        Arc::new(Pod::from_json(&json!({"metadata": {"name": name.to_string()}, "spec": spec})).unwrap())
-    };
-    assert_eq!([vec![pod(0)], vec![pod(0), pod(1)]].map(|unit| could_fit(&mut empty, &unit)), [true, false]);
-    let mut world = World::new(4, &[(1, 4), (1, 0)]);
-    world.submit(1, "b", 4, 1, 0);
+fn a_pod_that_no_eviction_could_help_claims_nothing() {
+    let typo = json!({"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "absent"}}]});
+    for (cpus, spec) in [(5, json!({})), (4, typo)] {
+        let mut world = World::on(&[4, 4], 8, &[(1, 0), (1, 8)]);
+        world.submit(0, "small", 8, 1, 0);
+        world.settle();
+        world.submit_with(1, "unfit", 1, cpus, spec);
+        assert_eq!((world.settle(), world.evictions().len()), (vec![8, 0], 0));
+        assert_eq!(world.plan().accounts[1].demand, [0]);
+    }
+}
+
+#[test]
+fn the_victims_are_on_one_node_although_older_pods_are_among_them() {
+    let mut world = World::on(&[64, 64], 128, &[(1, 64), (1, 64)]);
+    world.submit(0, "small", 8, 16, 0);
     world.settle();
-    world.submit(0, "a", 1, 4, 0);
-    world.unfit.insert(world.pods[0][0].uid.clone());
-    assert!(world.plan().victims.is_empty());
+    world.submit(1, "big", 1, 64, 0);
+    assert_eq!((world.settle(), world.evictions().len()), (vec![64, 64], 4));
+}
+
+#[test]
+fn a_guarantee_is_delivered_on_full_nodes_and_a_mere_share_is_not() {
+    for (guarantee, used) in [(64, [96, 16]), (0, [112, 0])] {
+        let mut world = World::on(&[64, 48], 128, &[(1, 64), (1, guarantee)]);
+        world.submit(0, "small", 7, 16, 9);
+        world.settle();
+        world.submit(1, "owner", 1, 16, 0);
+        assert_eq!(world.settle(), used);
+    }
+}
+
+#[test]
+fn a_borrowers_replacement_cannot_preempt_the_pod_that_it_was_evicted_for() {
+    let pod = |namespace: &str, uid: &str| {
+        PodInfo::from_json(&json!({"metadata": {"namespace": namespace, "name": "p", "uid": uid}, "spec": {}})).unwrap()
+    };
+    let standing = [("borrowed", Standing::Borrowed), ("share", Standing::Share), ("guarantee", Standing::Guarantee)];
+    let admission = Admission {
+        namespaces: ["a", "b"].map(|name| (name.to_owned(), "p".to_owned())).into(),
+        standing: standing.map(|(uid, own)| (uid.to_owned(), own)).into(),
+        ..Admission::default()
+    };
+    let shields = |victim: &str, namespace: &str, uid: &str| admission.shields(&pod("a", victim), &pod(namespace, uid));
+    assert!(shields("share", "b", "borrowed") && shields("guarantee", "b", "guarantee"));
+    assert!(
+        !shields("share", "b", "share")
+            && !shields("guarantee", "a", "borrowed")
+            && !shields("guarantee", "outside", "")
+    );
+}
+
+#[test]
+fn a_pod_that_never_preempts_comes_first_by_its_priority_and_displaces_nothing() {
+    let mut world = World::new(2, &[(1, 0)]);
+    world.submit(0, "running", 1, 1, 0);
+    world.settle();
+    world.submit(0, "older", 1, 1, 0);
+    world.submit_with(0, "patient", 2, 1, json!({"priority": 9, "preemptionPolicy": "Never"}));
+    world.settle();
+    assert_eq!(world.log, ["bind running", "bind patient"]);
+}
+
+#[test]
+fn a_gang_collects_its_tenants_share_and_only_short_pods_pass_it() {
+    let mut world = World::new(4, &[(1, 0)]);
+    let lasting = |seconds: i64| json!({"restartPolicy": "Never", "activeDeadlineSeconds": seconds});
+    world.groups[0] = [gang("gang", 4, false)].into();
+    world.submit_with(0, "running", 2, 1, lasting(100));
+    world.settle();
+    world.pods[0]
+        .iter_mut()
+        .for_each(|pod| Arc::make_mut(pod).stops_at = pod.lifetime.and_then(|own: Lifetime| own.stopped_at(0)));
+    world.submit_with(0, "gang", 4, 1, lasting(100));
+    world.submit_with(0, "long", 1, 1, lasting(101));
+    world.submit_with(0, "short", 1, 1, lasting(100));
+    assert_eq!(world.settle(), [3]);
+    assert!(world.plan().waiting.iter().any(|(pod, why)| name(pod) == "long" && why.ends_with("older PodGroup gang")));
+    world.end(0, "running");
+    world.end(0, "short");
+    world.settle();
+    assert_eq!(world.log[2..], ["bind short", "bind gang", "bind gang", "bind gang", "bind gang"]);
+}
+
+#[test]
+fn the_rest_of_a_gang_whose_eviction_has_begun_is_found_by_its_mark() {
+    let mut world = World::new(8, &[(1, 0)]);
+    world.groups[0] = [gang("gang", 4, true)].into();
+    world.submit(0, "gang", 4, 1, 0);
+    world.settle();
+    for (until, doomed) in [(1, 4), (0, 0)] {
+        Arc::make_mut(&mut world.pods[0][3]).doomed_until = Some(until);
+        assert_eq!(world.plan().doomed.len(), doomed);
+    }
 }
 
 #[test]
@@ -210,8 +350,9 @@ fn nothing_is_evicted_if_a_budget_allows_only_some_of_the_victims() {
         world.submit(0, "a", 1, 4, 0);
         let budget = json!({"metadata": {"namespace": "t1"}, "spec": {"selector": {}}, "status": {"disruptionsAllowed": allowed}});
         let budgets = [Arc::new(Budget::from_json(&budget).unwrap())];
-        world.protected = over_budget(&world.plan().victims, &world.pods, &budgets).into_keys().collect();
-        assert_eq!((world.plan().victims.len(), world.plan().is_blocked), (victims, victims == 0));
+        world.protected = over_budget(&world.pods[1][4..], &world.pods, &budgets).into_keys().collect();
+        world.settle();
+        assert_eq!((world.evictions().len(), world.plan().is_blocked), (victims, victims == 0));
     }
 }
 
@@ -254,6 +395,23 @@ proptest! {
             let evictions = world.evictions();
             prop_assert_eq!(evictions.iter().collect::<BTreeSet<_>>().len(), evictions.len());
             prop_assert!(world.plan().waiting.iter().all(|(pod, _)| pod.requests.get("cpu") > idle * 1000));
+        }
+    }
+
+    /// `step` asserts that each claimant is admitted, and fits, once its victims have gone.
+    #[test]
+    fn on_small_nodes_any_arrivals_settle_and_no_tenant_is_evicted_below_its_guarantee_for_another(
+        guarantees in prop::collection::vec(0..5_i64, 3),
+        jobs in prop::collection::vec((0..3_usize, 1..5_usize, 1..4_i64), 1..12),
+    ) {
+        let mut world = World::on(&[4, 4, 3], 12, &guarantees.iter().map(|cpus| (1, *cpus)).collect::<Vec<_>>());
+        let mut before = vec![0; 3];
+        for (at, (tenant, count, cpus)) in jobs.into_iter().enumerate() {
+            world.submit(tenant, &format!("job{at}"), count, cpus, 0);
+            let used = world.settle();
+            // The pod that crosses the guarantee is a borrowed one.
+            prop_assert!((0..3).all(|at| used[at] >= before[at].min(guarantees[at] - 2)), "{before:?} {used:?}");
+            before = used;
         }
     }
 }

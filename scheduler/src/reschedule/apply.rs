@@ -27,13 +27,13 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(30);
 /// Of a pod's grace period, a wave waits so much at most.
 const MAX_GRACE_SECONDS: u64 = 86_400;
 
-/// Cordons before the cluster is read, so that no pod arrives that the plan does not know.
-pub(super) async fn prepare(client: &Client, request: &Request, report: Report<'_>) -> Result<(), Error> {
-    if !api::each(client, &RESERVATIONS, "", &mut |_| {}).await? {
-        return Err(Error::NotInstalled);
-    }
+pub(super) async fn check_installed(client: &Client) -> Result<(), Error> {
+    if api::each(client, &RESERVATIONS, "", &mut |_| {}).await? { Ok(()) } else { Err(Error::NotInstalled) }
+}
+
+pub(super) async fn cordon(client: &Client, nodes: Vec<&String>, report: Report<'_>) -> Result<(), Error> {
     let cordon = json!({"spec": {"unschedulable": true}});
-    for node in &request.goals.empty_nodes {
+    for node in nodes {
         match client.request(&client::Request::strategic_patch(&NODES.path("", node), &cordon)).await {
             Ok(_) => report(Progress::Cordoned(node)),
             Err(error) if error.is_not_found() => {}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_api::requests::{Resources, pod_requests};
 use quorate_api::selector::LabelSelector;
 use quorate_reflector::client::{Client, Resource, items, text};
 use serde_json::{Value, json};
@@ -49,6 +50,7 @@ pub(super) struct Facts {
     pub(super) recent_moves: usize,
     /// What of each owner's template bears on placement.
     templates: BTreeMap<OwnerKey, Value>,
+    template_requests: BTreeMap<OwnerKey, Resources>,
     local_claims: BTreeSet<PodKey>,
 }
 
@@ -63,6 +65,7 @@ pub(super) struct Pod {
     pub(super) ready: bool,
     pub(super) restarts: i64,
     pub(super) grace_seconds: u64,
+    may_be_resized: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -118,7 +121,21 @@ impl Cluster {
         {
             view.put_pod(placeholder.clone());
         }
-        Ok(Self { view, facts: reserved.facts })
+        let mut cluster = Self { view, facts: reserved.facts };
+        cluster.allow_for_resizes();
+        Ok(cluster)
+    }
+
+    /// The replacement of a resized pod requests what the template says, until an autoscaler resizes it in turn. So the pod
+    /// counts with the larger of both.
+    pub(super) fn allow_for_resizes(&mut self) {
+        for (key, _) in self.facts.pods.iter().filter(|(_, pod)| pod.may_be_resized && pod.pinned.is_none()) {
+            let Some(mut pod) = self.view.placed(key).cloned() else { continue };
+            if let Some(requests) = owner_of(&pod).and_then(|owner| self.facts.template_requests.get(&owner)) {
+                pod.requests.raise_to(requests);
+                self.view.put_pod(pod);
+            }
+        }
     }
 
     /// Pods come last: they are judged by their owners and volumes.
@@ -153,6 +170,8 @@ impl Cluster {
                         format!("its controller cannot create pods: {}", text(failure, "/message")),
                     );
                 }
+                let requests = spec["template"].as_object().and_then(|template| pod_requests(template).ok());
+                facts.template_requests.extend(requests.map(|requests| (owner.clone(), requests)));
                 facts.templates.insert(owner, placement(&spec["template"]["spec"]));
             }
             _ => {}
@@ -179,6 +198,7 @@ impl Facts {
             ready: is_ready(pod),
             restarts: statuses.filter_map(|own| own["restartCount"].as_i64()).max().unwrap_or(0),
             grace_seconds: spec["terminationGracePeriodSeconds"].as_u64().unwrap_or(0),
+            may_be_resized: may_be_resized(pod),
         };
         self.pods.insert(key, facts);
     }
@@ -205,10 +225,27 @@ impl Facts {
         match self.templates.get(&(namespace.to_owned(), known.kind.to_string(), text(owner, "/name").to_owned())) {
             None => Some("its controller is gone"),
             Some(template) if template["nodeName"].is_string() => Some("its controller's template names its node"),
-            Some(template) if !is_within(template, &placement(spec)) => Some("its controller's template has changed"),
+            Some(template) if !follows(template, pod) => Some("its controller's template has changed"),
             Some(_) => None,
         }
     }
+}
+
+/// A resize is among the few changes that raise a pod's generation.
+fn may_be_resized(pod: &Value) -> bool {
+    pod["metadata"]["generation"].as_i64() > Some(1)
+}
+
+/// Whether the pod was made from a template like this one.
+fn follows(template: &Value, pod: &Value) -> bool {
+    let mut template = template.clone();
+    if may_be_resized(pod) {
+        template["resources"] = Value::Null;
+        for container in template["containers"].as_array_mut().into_iter().flatten() {
+            container["resources"] = Value::Null;
+        }
+    }
+    is_within(&template, &placement(&pod["spec"]))
 }
 
 /// The fields of a pod's spec by which its replacement could fit elsewhere than it does.

@@ -12,6 +12,7 @@ use crate::filter::{CycleState, Status};
 use crate::pod::{PodInfo, PodKey};
 use crate::profile;
 use crate::score::PLUGINS;
+use crate::victims::{self, Policy};
 use crate::view::{NodeRef, NodeState, View};
 
 /// Feasible nodes compared for one move.
@@ -326,35 +327,26 @@ impl<'a> Planner<'a> {
         is_clear
     }
 
-    /// A minimal set of movable pods without which `pod` fits on the node, largest first.
+    /// The fewest movable pods without which `pod` fits on the node, largest first.
     fn in_the_way(&mut self, pod: &PodInfo, node: usize, depth: u32) -> Option<Vec<PodKey>> {
-        let (mut lifted, mut fits) = (Vec::new(), false);
+        let mut movable = Vec::new();
+        // Finding a target is the costly part, so the largest pods are tried before all are known.
         for key in self.pods_on(node) {
             let Some(other) = self.lift(&key) else { continue };
-            if self.permission(&other).is_err()
-                || (depth == 0 && self.targets(&unbound(&other), 1, &|_| true).is_empty())
-            {
-                self.place(other);
+            let can_move = self.permission(&other).is_ok()
+                && (depth > 0 || !self.targets(&unbound(&other), 1, &|_| true).is_empty());
+            self.place(other);
+            if !can_move {
                 continue;
             }
-            lifted.push(other);
-            fits = self.filter(pod, node).is_none();
-            if fits {
-                break;
+            movable.push(key);
+            self.probes += 1;
+            let rank = |other: &PodInfo| movable.contains(&other.key).then_some(0);
+            let cycle = CycleState::new(self.view, pod);
+            if let Some(victims) = victims::on_node(&cycle, self.node_ref(node)?, &Policy::ranking(&rank)) {
+                return Some(movable.iter().filter(|key| victims.contains(key)).cloned().collect());
             }
         }
-        let mut needed: Vec<PodInfo> = Vec::new();
-        for other in lifted {
-            let key = other.key.clone();
-            self.place(other);
-            if fits && self.filter(pod, node).is_some() {
-                needed.extend(self.lift(&key));
-            }
-        }
-        let keys = needed.iter().map(|other| other.key.clone()).collect();
-        for other in needed {
-            self.place(other);
-        }
-        fits.then_some(keys)
+        None
     }
 }

@@ -250,6 +250,23 @@ fn broken_rules_and_uneven_load_are_fixed_once() {
     );
 }
 
+#[test]
+fn a_resized_pod_is_moved_to_where_its_templates_requests_fit() {
+    for (generation, target) in [(1, None), (2, Some("n2"))] {
+        let mut world = World::new(&[4, 2, 4]);
+        world.pod("web-0", "n0", 1)["metadata"]["generation"] = generation.into();
+        let mut cluster = world.cluster();
+        let template = json!({"spec": {"containers": [{"resources": {"requests": {"cpu": 3}}}]}});
+        cluster
+            .put("ReplicaSet", &json!({"metadata": {"namespace": "a", "name": "web"}, "spec": {"template": template}}));
+        cluster.put("Pod", &world.pods[0]);
+        cluster.allow_for_resizes();
+        let request = Request::from_json(&json!({"goals": {"emptyNodes": ["n0"]}}), vec!["own".to_owned()]).unwrap();
+        let plan = goals::plan(&mut cluster, &request);
+        assert_eq!(plan.waves.first().map(|wave| wave[0].to.as_str()), target, "{plan}");
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, rng_seed: RngSeed::Fixed(16), ..ProptestConfig::default() })]
 

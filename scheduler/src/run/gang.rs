@@ -1,10 +1,13 @@
 //! Gangs in the loop: `minCount` pods of a PodGroup are placed together and bound by one request, or not at all.
 //!
-//! A gang that does not fit holds nothing, so two gangs cannot wait for each other. Once enough members are bound, further
-//! ones are ordinary pods.
+//! Only one waiting gang holds room ([`collect`]), so two gangs cannot wait for each other. Once enough members are bound,
+//! further ones are ordinary pods, but for their domain.
 
 mod api;
+mod collect;
 mod groups;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -14,14 +17,17 @@ use futures::future::BoxFuture;
 use super::bind::Outcome;
 use super::{Bound, Done, Scheduler};
 use crate::filter::RuleSet;
-use crate::gang::{self, Plan, Shortfall};
+use crate::gang::{Member, Need};
+use crate::planner::{self, Claim, Shortfall, Topology};
 use crate::pod::{PodInfo, PodKey};
-use crate::schedule::schedule_with;
+use crate::preemption;
+use crate::profile::{self, Profile};
+use crate::schedule::{Decision, schedule_with};
+use crate::victims::Policy;
 use crate::view::View;
-use crate::{preemption, profile};
 pub(super) use api::watch;
 pub(super) use groups::Update;
-use groups::{Condition, Groups};
+use groups::{Condition, Groups, Phase};
 
 /// What the loop knows of gangs.
 #[derive(Default)]
@@ -29,6 +35,7 @@ pub(super) struct Gangs {
     groups: Groups,
     /// By group. The members are assumed on their nodes.
     attempts: BTreeMap<PodKey, Attempt>,
+    collector: Option<collect::Collector>,
     /// Requests that the loop has yet to start.
     work: Vec<BoxFuture<'static, Done>>,
 }
@@ -54,14 +61,43 @@ impl Gangs {
         self.groups.forget(pod);
     }
 
-    pub(super) fn companions(&self, victim: &PodKey) -> Vec<PodKey> {
+    pub(super) fn is_listed(&self) -> bool {
+        self.groups.is_listed()
+    }
+
+    pub(super) fn pods(&self) -> impl Iterator<Item = &PodKey> {
+        self.groups.pods()
+    }
+
+    pub(super) fn companions(&self, victim: &PodKey) -> Option<&BTreeSet<PodKey>> {
         self.groups.companions(victim)
+    }
+
+    pub(super) fn report_disruption(&mut self, victim: &PodKey) {
+        self.groups.report_disruption(victim);
+    }
+
+    /// Whether the binding of the pod's gang was denied, so that room would not help it.
+    pub(super) fn is_denied(&self, pod: &PodKey) -> bool {
+        self.groups.of(pod).and_then(|group| self.groups.members(group)).is_some_and(|members| members.is_denied)
     }
 
     /// Whether the pod is bound with its gang, and not by itself.
     pub(super) fn binds(&self, pod: &PodKey) -> bool {
         let attempt = self.groups.of(pod).and_then(|group| self.attempts.get(group));
         attempt.is_some_and(|attempt| attempt.placements.iter().any(|member| member.key == *pod))
+    }
+}
+
+/// Decides for each pod as its profile does.
+pub(super) fn by_profile<'a>(
+    profiles: &'a [Profile],
+    sequence: &'a mut u64,
+) -> impl FnMut(&View, &PodInfo) -> Decision + 'a {
+    move |view, pod| {
+        *sequence += 1;
+        let profile = profiles.iter().find(|profile| profile.name == pod.scheduler_name);
+        schedule_with(profile.unwrap_or(&profile::DEFAULT), view, pod, *sequence)
     }
 }
 
@@ -74,17 +110,19 @@ impl Scheduler {
     }
 
     /// After the pod itself has been taken in.
-    pub(super) fn observe_member(&mut self, pod: &PodKey, name: String) {
-        let placed = self.view.placed(pod).filter(|_| !self.assumed.contains_key(pod));
-        let is_bound = placed.is_some_and(|placed| !placed.deleting);
-        if placed.is_none() && !self.pending.contains_key(pod) {
-            return self.gangs.groups.forget(pod);
-        }
+    pub(super) fn observe_member(&mut self, pod: &PodKey, name: String, member: Member, has_succeeded: bool) {
+        let phase = match self.view.placed(pod).filter(|_| !self.assumed.contains_key(pod)) {
+            _ if has_succeeded => Phase::Succeeded,
+            Some(placed) if !placed.deleting => Phase::Bound,
+            None if !self.pending.contains_key(pod) => return self.gangs.groups.forget(pod),
+            _ => Phase::Unbound,
+        };
         let group = (pod.0.clone(), name);
-        let is_new = self.gangs.groups.put_member(pod, &group, is_bound);
-        if is_bound {
+        let is_new = self.gangs.groups.put_member(pod, &group, member, phase);
+        if phase != Phase::Unbound {
             self.report_if_scheduled(&group);
-            if is_new {
+            // A gang that has its minimum gains nothing by one more.
+            if is_new && (phase == Phase::Bound || !self.gangs.groups.has_spare_successes(&group)) {
                 self.wake_members(&group);
             }
         }
@@ -94,7 +132,7 @@ impl Scheduler {
         let groups = &self.gangs.groups;
         let (Some(group), Some(members)) = (groups.get(key), groups.members(key)) else { return };
         let first = members.bound.first().and_then(|pod| self.view.placed(pod));
-        if members.bound.len() >= group.min_count && first.is_some_and(|pod| self.is_ours(pod)) {
+        if members.bound.len() >= group.rules.min_count && first.is_some_and(|pod| self.is_ours(pod)) {
             self.gangs.groups.report(key, Condition::scheduled());
         }
     }
@@ -117,101 +155,123 @@ impl Scheduler {
         self.queue.put_unschedulable(pod.key.clone(), pod.priority, attempts, rules, self.env.clock.now());
     }
 
-    /// Continues for a pod that is scheduled by itself. Otherwise its gang has been dealt with.
+    /// Continues for a pod that is scheduled by itself, confined to its group's domain. Otherwise its gang has been dealt with.
     pub(super) fn decide_gang(
         &mut self,
-        pod: &PodInfo,
+        pod: PodInfo,
         attempts: u32,
-    ) -> ControlFlow<Option<BoxFuture<'static, Done>>> {
-        let Some(key) = self.gangs.groups.of(&pod.key).cloned() else { return ControlFlow::Continue(()) };
-        let group = self.gangs.groups.get(&key).map(|group| (group.min_count, group.priority));
-        match group {
+    ) -> ControlFlow<Option<BoxFuture<'static, Done>>, PodInfo> {
+        let Some(key) = self.gangs.groups.of(&pod.key).cloned() else { return ControlFlow::Continue(self.single(pod)) };
+        match self.gangs.groups.get(&key).map(|group| group.priority) {
             _ if !self.gangs.groups.is_listed() || self.gangs.attempts.contains_key(&key) => {}
-            None => self.reporter.unschedulable(pod, &format!("PodGroup {:?} does not exist; create it", key.1)),
-            Some((_, priority)) if priority != pod.priority => {
+            None => self.reporter.unschedulable(&pod, &format!("PodGroup {:?} does not exist; create it", key.1)),
+            Some(priority) if priority != pod.priority => {
                 let why = format!(
                     "pod {} has priority {} and PodGroup {:?} has {priority}; give both the same priorityClassName",
                     pod.key.1, pod.priority, key.1
                 );
-                self.reporter.unschedulable(pod, &why);
+                self.reporter.unschedulable(&pod, &why);
                 self.gangs.groups.report(&key, Condition::unschedulable("SchedulerError", why));
             }
-            Some((min_count, _)) => {
-                let (needed, unbound) = self.needed(&key, min_count);
-                if needed == 0 {
-                    return ControlFlow::Continue(());
+            Some(_) if !self.gangs.groups.is_complete(&key) => self.report_missing(&key, &pod, None),
+            Some(_) => {
+                let mut need = self.gangs.groups.need(&key, |pod| self.assumed.contains_key(pod));
+                match self.topology(&key) {
+                    _ if need.count > 0 => {}
+                    // Its first pod chooses the domain for all.
+                    Some(Topology { domain: None, .. }) => need = Need::of(1),
+                    Some(Topology { key, domain: Some(domain), .. }) => {
+                        return ControlFlow::Continue(self.single(planner::confine(&pod, &key, &domain)));
+                    }
+                    None => return ControlFlow::Continue(self.single(pod)),
                 }
-                let mut members: Vec<PodInfo> = Vec::new();
-                if unbound >= needed {
-                    let is_ready = |other: &&PodInfo| other.priority == pod.priority && !self.tenancy.holds_back(other);
-                    members.extend(self.waiting_members(&key).filter(is_ready).cloned());
-                }
-                if members.len() >= needed {
-                    self.try_gang(&key, &members, needed, attempts);
+                let is_ready = |other: &&PodInfo| other.priority == pod.priority && !self.tenancy.holds_back(other);
+                let ready: Vec<&PodInfo> = self.waiting_members(&key).filter(is_ready).collect();
+                let role = need.lacking_role(&self.gangs.groups.roles(ready.iter().map(|pod| &pod.key)));
+                if ready.len() >= need.count && role.is_none() {
+                    let members: Vec<PodInfo> = ready.into_iter().cloned().collect();
+                    self.try_gang(&key, &self.claim(&members, need), attempts);
                     // The loop starts the rest of the work when this has ended.
                     return ControlFlow::Break(self.gangs.work.pop());
                 }
-                let why = format!(
-                    "waiting for {min_count} pods (minCount) of one scheduler, within quota and without scheduling gates"
-                );
-                // The group's condition is final once the gang has run.
-                if self.gangs.groups.was_scheduled(&key) {
-                    self.reporter.unschedulable(pod, &format!("PodGroup {:?} is {why}", key.1));
-                }
-                self.gangs.groups.report(&key, Condition::unschedulable("Unschedulable", why));
+                self.report_missing(&key, &pod, role);
             }
         }
-        self.park(pod, 0, RuleSet::default());
+        if !self.gangs.attempts.contains_key(&key) {
+            self.stop_collecting_for(&pod.key);
+        }
+        self.park(&pod, 0, RuleSet::default());
         self.start_reports();
         ControlFlow::Break(self.gangs.work.pop())
     }
 
-    /// How many more members must be bound at once, and how many are not known to be bound.
-    fn needed(&self, key: &PodKey, min_count: usize) -> (usize, usize) {
-        let Some(members) = self.gangs.groups.members(key) else { return (min_count, 0) };
-        let lacking = min_count.saturating_sub(members.bound.len());
-        if members.unbound.len() < lacking {
-            return (lacking, members.unbound.len());
-        }
-        // Their binding has succeeded, and the watch has yet to show it.
-        let assumed = members.unbound.iter().filter(|pod| self.assumed.contains_key(*pod)).take(lacking).count();
-        (lacking - assumed, members.unbound.len())
-    }
-
-    fn plan_gang(&mut self, members: &[PodInfo], needed: usize, preempts: bool) -> Result<Plan, Shortfall> {
-        let Self { view, sequence, gangs, profiles, .. } = self;
-        let choose = |view: &View, pod: &PodInfo| {
-            *sequence += 1;
-            let profile = profiles.iter().find(|profile| profile.name == pod.scheduler_name);
-            schedule_with(profile.unwrap_or(&profile::DEFAULT), view, pod, *sequence)
+    fn report_missing(&mut self, key: &PodKey, pod: &PodInfo, role: Option<(&str, usize)>) {
+        let min_count = self.gangs.groups.get(key).map_or(0, |group| group.rules.min_count);
+        let pods = match role {
+            Some((role, count)) => format!("{count} pods of the role {role:?} and"),
+            None => format!("{min_count} pods (minCount)"),
         };
-        let companions = |victim: &PodKey| gangs.groups.companions(victim);
-        gang::plan(view, members, needed, choose, preempts.then_some(&companions as preemption::Companions<'_>))
+        let why = format!("waiting for {pods} of one scheduler, within quota and without scheduling gates");
+        // The group's condition is final once the gang has run.
+        if self.gangs.groups.was_scheduled(key) {
+            self.reporter.unschedulable(pod, &format!("PodGroup {:?} is {why}", key.1));
+        }
+        self.gangs.groups.report(key, Condition::unschedulable("Unschedulable", why));
     }
 
-    fn try_gang(&mut self, key: &PodKey, members: &[PodInfo], needed: usize, attempts: u32) {
-        let shortfall = match self.plan_gang(members, needed, false) {
+    /// The members that have a node and stay there.
+    fn placed_members(&self, key: &PodKey) -> impl Iterator<Item = &PodInfo> {
+        let members = self.gangs.groups.members(key).into_iter();
+        members
+            .flat_map(|own| own.bound.iter().chain(&own.unbound))
+            .filter_map(|pod| self.view.placed(pod))
+            .filter(|pod| !pod.deleting)
+    }
+
+    /// What the group itself requires.
+    fn topology(&self, group: &PodKey) -> Option<Topology> {
+        let key = self.gangs.groups.get(group)?.rules.topology.clone()?;
+        let domain = self.placed_members(group).find_map(|pod| self.view.node(&pod.node_name)?.node.labels.get(&key));
+        Some(Topology { domain: domain.cloned(), key, is_required: true })
+    }
+
+    /// `members` are one pod, or pods of one group.
+    pub(super) fn claim<'a>(&self, members: &'a [PodInfo], need: Need) -> Claim<'a> {
+        let topology = members.first().and_then(|pod| self.gangs.groups.of(&pod.key)).and_then(|group| {
+            let is_fresh = || self.placed_members(group).next().is_none();
+            self.topology(group).or_else(|| Topology::implied_by(&self.view, members).filter(|_| is_fresh()))
+        });
+        Claim { members, need, topology }
+    }
+
+    fn try_gang(&mut self, key: &PodKey, claim: &Claim<'_>, attempts: u32) {
+        let members = claim.members;
+        self.open_collected(members, false);
+        let planned = planner::plan(&mut self.view, claim, &mut by_profile(&self.profiles, &mut self.sequence), None);
+        let shortfall = match planned.or_else(|shortfall| self.collected_plan(key, claim).ok_or(shortfall)) {
             Ok(plan) => return self.assume_gang(key, members, plan.placements, attempts),
             Err(shortfall) => shortfall,
         };
         // While earlier victims are terminating, the gang waits instead of preempting more.
-        let is_denied = self.gangs.groups.members(key).is_some_and(|members| members.is_denied);
-        if !is_denied && !members.iter().any(|pod| preemption::is_waiting(&self.view, pod)) {
-            let nominated: Vec<&PodInfo> =
-                members.iter().filter(|pod| self.view.preemption.nomination(&pod.key).is_some()).collect();
-            for pod in &nominated {
-                self.withdraw_nomination(&pod.key);
+        let waits = |pod: &PodInfo| {
+            self.gangs.is_denied(&pod.key)
+                || self.tenancy.is_promised(&pod.key)
+                || preemption::is_waiting(&self.view, pod)
+        };
+        if !members.iter().any(waits) {
+            let plan = self.plan_preemption(claim, None).unwrap_or_default();
+            // Its own nominations may have been all that stood in its way.
+            if plan.victims.is_empty() && !plan.placements.is_empty() && self.fits_now(&plan.placements) {
+                return self.assume_gang(key, members, plan.placements, attempts);
             }
-            let plan = match self.plan_gang(members, needed, true) {
-                Ok(plan) if plan.victims.is_empty() => {
-                    return self.assume_gang(key, members, plan.placements, attempts);
-                }
-                planned => planned.unwrap_or_default(),
-            };
-            self.preempt_for_gang(plan, &nominated, attempts);
+            let is_hopeless = plan.placements.is_empty();
+            let work = self.carry_out(members, plan, attempts);
+            self.gangs.work.extend(work);
+            if is_hopeless {
+                self.collect(key, claim);
+            }
         }
-        let cause = shortfall.diagnosis.as_ref().map(|diagnosis| format!(": {diagnosis}")).unwrap_or_default();
-        let why = format!("PodGroup {:?} needs {needed} pods at once, and only {} fit{cause}", key.1, shortfall.placed);
+        let why = self.describe(key, claim, &shortfall);
         self.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         if let Some(pod) = members.first() {
             self.timing.unschedulable(pod);
@@ -224,38 +284,30 @@ impl Scheduler {
         self.start_reports();
     }
 
-    /// Evicts the plan's victims and nominates its nodes. `nominated` are the members that had a nomination before.
-    fn preempt_for_gang(&mut self, plan: Plan, nominated: &[&PodInfo], attempts: u32) {
-        let Plan { placements, mut victims } = plan;
-        let is_placed = |pod: &PodInfo| placements.iter().any(|placed| placed.key == pod.key);
-        let dropped: Vec<PodInfo> = nominated.iter().copied().filter(|pod| !is_placed(pod)).cloned().collect();
-        if placements.is_empty() && dropped.is_empty() {
-            return;
-        }
-        victims.retain(|victim| !self.view.preemption.is_leaving(victim));
-        for victim in &victims {
-            self.view.preemption.mark_victim(victim);
-            self.gangs.groups.report_disruption(&victim.key);
-        }
-        for placed in &placements {
-            let pending = PodInfo { node_name: String::new(), ..placed.clone() };
-            self.view.preemption.nominate(&pending, &placed.node_name);
-        }
-        let work = self.evict_for_gang(victims, placements, dropped, attempts);
-        self.gangs.work.push(work);
+    fn fits_now(&mut self, placements: &[PodInfo]) -> bool {
+        planner::confirm(&mut self.view, placements, &Policy::ranking(&|_| None)).is_some()
     }
 
-    /// The victims of one pod, with the rest of each group whose `disruptionMode` is `all`.
-    pub(super) fn with_companions(&mut self, victims: Vec<PodKey>, priority: i64) -> Vec<PodKey> {
-        let mut all = victims.clone();
-        let mut seen: BTreeSet<PodKey> = victims.iter().cloned().collect();
-        for victim in &victims {
-            self.gangs.groups.report_disruption(victim);
-            let companions = self.gangs.groups.companions(victim).into_iter();
-            let lower = companions.filter(|key| self.view.placed(key).is_some_and(|other| other.priority < priority));
-            all.extend(lower.filter(|key| seen.insert(key.clone())));
+    fn describe(&self, key: &PodKey, claim: &Claim<'_>, shortfall: &Shortfall) -> String {
+        let mut why = format!("PodGroup {:?} needs {} pods at once", key.1, claim.need.count);
+        if !claim.need.roles.is_empty() {
+            let role = |(role, count): (&String, &usize)| match role.as_str() {
+                "" => format!("{count} without a controller"),
+                _ => format!("{count} of the role {role:?}"),
+            };
+            why = format!("{why} (at least {})", claim.need.roles.iter().map(role).collect::<Vec<_>>().join(", "));
         }
-        all
+        let why = match (&claim.topology, &shortfall.domain) {
+            (Some(Topology { key, .. }), Some(domain)) => {
+                format!("{why} in one {key}, and only {} fit in {domain:?}", shortfall.placed)
+            }
+            (Some(Topology { key, is_required: true, .. }), None) => {
+                format!("{why} in one {key}, and no node has that label")
+            }
+            _ => format!("{why}, and only {} fit", shortfall.placed),
+        };
+        let cause = shortfall.diagnosis.as_ref().map(|diagnosis| format!(": {diagnosis}")).unwrap_or_default();
+        format!("{why}{cause}{}", self.collection_note(Some(key)))
     }
 
     fn assume_gang(&mut self, key: &PodKey, members: &[PodInfo], placements: Vec<PodInfo>, count: u32) {

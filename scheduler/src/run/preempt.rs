@@ -1,11 +1,12 @@
-//! Carries out a preemption: mark and delete the victims, then nominate the node.
+//! Carries out a preemption: nominate the nodes, then mark and delete the victims.
 //!
 //! The nomination keeps the freed room from pods of equal or lower priority, and survives a change of leader in the pod's status.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use jiff::Timestamp;
 use quorate_reflector::client::{Client, Error, Request};
 use serde_json::{Value, json};
@@ -14,14 +15,18 @@ use super::report::Reporter;
 use super::{Done, Scheduler};
 use crate::api::{self, PODS};
 use crate::filter::RuleSet;
+use crate::gang::{Lifetime, Member};
+use crate::planner::{self, Choose, Claim, Plan};
 use crate::pod::{PodInfo, PodKey};
-use crate::preemption::{self, Plan};
+use crate::preemption;
 use crate::preemption_state::Budget;
+use crate::schedule::{Decision, Diagnosis};
+use crate::victims::Policy;
 
 /// For all requests of one preemption together.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Requests of one gang's preemption that are in flight at once.
-const GANG_REQUESTS: usize = 32;
+/// Requests of one preemption that are in flight at once.
+const REQUESTS: usize = 32;
 
 /// What the watches report beside the public [`super::Cause`].
 #[derive(Debug)]
@@ -30,7 +35,10 @@ pub(super) enum Observed {
         key: PodKey,
         started: Option<Timestamp>,
         nominated: Option<String>,
-        group: Option<String>,
+        lifetime: Option<Lifetime>,
+        /// The name of its PodGroup.
+        group: Option<(String, Member)>,
+        has_succeeded: bool,
     },
     Groups(super::gang::Update),
     /// A node's images and their sizes, which [`crate::node::NodeInfo`] has no field for.
@@ -52,8 +60,15 @@ impl Observed {
     pub(super) fn pod(key: PodKey, pod: &Value) -> Self {
         let text = |field: &str| pod["status"][field].as_str().filter(|text| !text.is_empty());
         let started = text("startTime").and_then(|time| time.parse().ok());
-        let group = pod["spec"]["schedulingGroup"]["podGroupName"].as_str().map(str::to_owned);
-        Self::Pod { key, started, nominated: text("nominatedNodeName").map(str::to_owned), group }
+        let group = pod["spec"]["schedulingGroup"]["podGroupName"].as_str();
+        Self::Pod {
+            key,
+            started,
+            nominated: text("nominatedNodeName").map(str::to_owned),
+            lifetime: Lifetime::from_json(pod).filter(|_| !matches!(text("phase"), Some("Succeeded" | "Failed"))),
+            group: group.map(|name| (name.to_owned(), Member::from_json(pod))),
+            has_succeeded: text("phase") == Some("Succeeded"),
+        }
     }
 }
 
@@ -68,14 +83,18 @@ impl Scheduler {
     pub(super) fn observe_for_preemption(&mut self, observed: Observed) {
         let state = &mut self.view.preemption;
         match observed {
-            Observed::Pod { key, started, nominated, group } => {
+            Observed::Pod { key, started, nominated, lifetime, group, has_succeeded } => {
                 // After the first decision, changes of the field are this scheduler's own writes, and may be older than its memory.
                 if let (Some(node), Some(pod), 0) = (nominated, self.pending.get(&key), self.sequence) {
                     state.nominate(pod, &node);
                 }
                 state.started.extend(started.map(|time| (key.clone(), time)));
-                if let Some(group) = group {
-                    self.observe_member(&key, group);
+                match lifetime {
+                    Some(lifetime) => state.lifetimes.insert(key.clone(), lifetime),
+                    None => state.lifetimes.remove(&key),
+                };
+                if let Some((group, member)) = group {
+                    self.observe_member(&key, group, member, has_succeeded);
                 }
             }
             Observed::Images(sizes) => {
@@ -94,83 +113,96 @@ impl Scheduler {
         if self.view.preemption.withdraw(key) {
             self.wake(RuleSet::FREED);
         }
+        self.stop_collecting_for(key);
     }
 
-    /// For a pod that fits nowhere. `would_help` is false where the diagnosis has ruled preemption out.
+    /// For a pod that fits nowhere.
     pub(super) fn preempt(
         &mut self,
         pod: &PodInfo,
         attempts: u32,
-        would_help: bool,
+        diagnosis: &Diagnosis,
     ) -> Option<BoxFuture<'static, Done>> {
-        if preemption::is_waiting(&self.view, pod) {
+        if preemption::is_waiting(&self.view, pod) || self.tenancy.is_promised(&pod.key) {
             return None;
         }
-        let client = self.client.clone();
-        let companions = |victim: &PodKey| self.gangs.companions(victim);
+        let members = std::slice::from_ref(pod);
+        // The diagnosis has a word on preemption only where that would not help.
+        let mut choose = |_: &_, _: &_| Decision::Unschedulable(diagnosis.clone());
         let plan =
-            would_help.then(|| preemption::select_victims(&self.view, pod, self.sequence, &companions)).flatten();
-        let Some(Plan { node, victims: keys, .. }) = plan else {
-            self.view.preemption.nomination(&pod.key)?;
-            self.withdraw_nomination(&pod.key);
-            let pod = pod.clone();
-            return Some(self.limited(async move { nominate(&client, &pod, None).await }, None));
+            diagnosis.preemption.is_none().then(|| self.plan_preemption(&Claim::all_of(members), Some(&mut choose)));
+        self.carry_out(members, plan.flatten().unwrap_or_default(), attempts)
+    }
+
+    /// Members are placed by their profile, unless `choose` is given.
+    pub(super) fn plan_preemption(&mut self, claim: &Claim<'_>, choose: Option<Choose<'_>>) -> Option<Plan> {
+        let Self { view, sequence, gangs, profiles, tenancy, .. } = self;
+        let pod = claim.members.iter().find(|pod| !pod.never_preempts).filter(|pod| tenancy.may_displace(pod))?;
+        let earlier = Arc::clone(&view.preemption.victims);
+        let rank = |other: &PodInfo| {
+            preemption::rank(pod, other, other.deleting || earlier.contains(&other.key))
+                .filter(|_| !tenancy.shields(other, pod))
         };
-        let keys = self.with_companions(keys, pod.priority);
-        let victims = keys.iter().filter_map(|key| self.view.placed(key));
-        let victims: Vec<PodInfo> =
-            victims.filter(|victim| !self.view.preemption.is_leaving(victim)).cloned().collect();
-        let displaced = self.view.preemption.nominees(&node).filter(|nominee| nominee.priority < pod.priority);
-        let displaced: Vec<PodInfo> = displaced.cloned().collect();
-        for nominee in &displaced {
-            self.withdraw_nomination(&nominee.key);
+        let gangs = &*gangs;
+        let companions = |victim: &PodKey| gangs.companions(victim);
+        let policy = Policy { rank: &rank, companions: &companions, spends_budgets: true, quota: None };
+        match choose {
+            Some(choose) => planner::plan(view, claim, choose, Some(&policy)).ok(),
+            None => planner::plan(view, claim, &mut super::gang::by_profile(profiles, sequence), Some(&policy)).ok(),
+        }
+    }
+
+    /// Nominates the plan's nodes and evicts its victims. The members that it does not place lose their nominations.
+    pub(super) fn carry_out(
+        &mut self,
+        members: &[PodInfo],
+        plan: Plan,
+        attempts: u32,
+    ) -> Option<BoxFuture<'static, Done>> {
+        let (Plan { placements, victims }, state) = (plan, &self.view.preemption);
+        let is_dropped = |pod: &&PodInfo| {
+            state.nomination(&pod.key).is_some() && !placements.iter().any(|placed| placed.key == pod.key)
+        };
+        let mut dropped: Vec<PodInfo> = members.iter().filter(is_dropped).cloned().collect();
+        for placed in &placements {
+            dropped
+                .extend(state.nominated(&placed.node_name).filter(|other| other.priority < placed.priority).cloned());
+        }
+        if placements.is_empty() && dropped.is_empty() {
+            return None;
+        }
+        for pod in &dropped {
+            self.withdraw_nomination(&pod.key);
         }
         for victim in &victims {
             self.view.preemption.mark_victim(victim);
+            self.gangs.report_disruption(&victim.key);
         }
-        self.view.preemption.nominate(pod, &node);
-        tracing::info!(pod = %pod.key.1, namespace = %pod.key.0, node, victims = victims.len(), "preempting");
-        let failed =
-            Failed { pod: pod.clone(), attempts, victims: victims.iter().map(|victim| victim.key.clone()).collect() };
-        let (pod, reporter, now) = (pod.clone(), self.reporter.clone(), self.env.clock.wall());
-        let work = async move {
-            let evictions = victims.iter().map(|victim| evict(&client, &reporter, victim, &pod, now));
-            futures::future::try_join_all(evictions).await?;
-            nominate(&client, &pod, Some(&node)).await?;
-            for nominee in &displaced {
-                nominate(&client, nominee, None).await?;
+        for placed in &placements {
+            if self.view.preemption.nomination(&placed.key) != Some(&placed.node_name) {
+                self.withdraw_nomination(&placed.key);
             }
-            Ok(())
-        };
-        Some(self.limited(work, Some(failed)))
-    }
-
-    /// `placements` are the members with their nominated nodes; `dropped` have lost their nominations.
-    pub(super) fn evict_for_gang(
-        &self,
-        victims: Vec<PodInfo>,
-        placements: Vec<PodInfo>,
-        dropped: Vec<PodInfo>,
-        attempts: u32,
-    ) -> BoxFuture<'static, Done> {
+            self.view.preemption.nominate(&PodInfo { node_name: String::new(), ..placed.clone() }, &placed.node_name);
+        }
         let keys = victims.iter().map(|victim| victim.key.clone()).collect();
         let failed = placements.first().map(|pod| Failed { pod: pod.clone(), attempts, victims: keys });
+        if let Some(PodInfo { key: (namespace, pod), node_name: node, .. }) = placements.first() {
+            tracing::info!(pod, namespace, node, victims = victims.len(), "preempting");
+        }
         let (client, reporter, now) = (self.client.clone(), self.reporter.clone(), self.env.clock.wall());
         let work = async move {
-            for some in victims.chunks(GANG_REQUESTS) {
-                let evictions = some.iter().map(|victim| evict(&client, &reporter, victim, &placements[0], now));
-                futures::future::try_join_all(evictions).await?;
+            for some in placements.chunks(REQUESTS) {
+                try_join_all(some.iter().map(|pod| nominate(&client, pod, Some(&pod.node_name)))).await?;
             }
-            for some in placements.chunks(GANG_REQUESTS) {
-                futures::future::try_join_all(some.iter().map(|pod| nominate(&client, pod, Some(&pod.node_name))))
-                    .await?;
+            for some in victims.chunks(REQUESTS) {
+                try_join_all(some.iter().map(|victim| evict(&client, &reporter, victim, &placements[0], now))).await?;
             }
             for pod in &dropped {
                 nominate(&client, pod, None).await?;
             }
             Ok(())
         };
-        self.limited(work, failed)
+        Some(self.limited(work, failed))
     }
 
     fn limited(
@@ -192,7 +224,7 @@ impl Scheduler {
 
     pub(super) fn settle_preemption(&mut self, Failed { pod, attempts, victims }: Failed) {
         for victim in &victims {
-            self.view.preemption.victims.remove(victim);
+            self.view.preemption.spare(victim);
         }
         if self.pending.get(&pod.key).is_some_and(|known| known.uid == pod.uid) && !self.assumed.contains_key(&pod.key)
         {

@@ -1,7 +1,8 @@
 //! The loop's side of quota pools and reservations.
 //!
 //! A pod that its pool has not admitted is parked, so it neither takes a node nor preempts. A reservation is a nominee of its
-//! node: it holds the room against pods of equal or lower priority until the pod that it is for takes its place.
+//! node: it holds the room against pods of equal or lower priority until the pod that it is for takes its place. So is the
+//! claimant of a reclaim, which holds its room against every priority that users can give.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -12,8 +13,13 @@ use tokio::sync::watch;
 
 use super::{Done, Scheduler};
 use crate::filter::{CycleState, RuleSet};
-use crate::link::{Link, Reservations, State};
+use crate::gang::Need;
+use crate::link::{Link, Reclaim, Reservations, Standing, State, Verdict};
 use crate::pod::{PodInfo, PodKey};
+use crate::reclaim;
+
+/// The highest priority of a user's PriorityClass. A borrower's replacement may outrank the pod that it was evicted for.
+const PROMISED_PRIORITY: i64 = 1_000_000_000;
 
 #[derive(Default)]
 pub(super) struct Tenancy {
@@ -23,6 +29,8 @@ pub(super) struct Tenancy {
     parked: BTreeSet<PodKey>,
     /// For each reservation, the pod that was assumed in its place.
     claims: BTreeMap<PodKey, PodKey>,
+    /// The claimants of reclaims, each on its node.
+    promised: BTreeMap<PodKey, PodInfo>,
 }
 
 impl Tenancy {
@@ -48,7 +56,21 @@ impl Tenancy {
 
     pub(super) fn holds_back(&self, pod: &PodInfo) -> bool {
         let admission = self.state.admission.as_ref();
-        admission.is_some_and(|own| own.namespaces.contains(pod.namespace()) && !own.pods.contains(&pod.uid))
+        admission.is_some_and(|own| own.namespaces.contains_key(pod.namespace()) && !own.pods.contains(&pod.uid))
+    }
+
+    pub(super) fn is_promised(&self, pod: &PodKey) -> bool {
+        self.promised.contains_key(pod)
+    }
+
+    /// False for a pod that its pool passes on only for a diagnosis: its binding could be refused.
+    pub(super) fn may_displace(&self, pod: &PodInfo) -> bool {
+        let admission = self.state.admission.as_ref();
+        admission.is_none_or(|own| !own.namespaces.contains_key(pod.namespace()) || own.standing.contains_key(&pod.uid))
+    }
+
+    pub(super) fn shields(&self, victim: &PodInfo, pod: &PodInfo) -> bool {
+        self.state.admission.as_ref().is_some_and(|admission| admission.shields(victim, pod))
     }
 }
 
@@ -56,10 +78,82 @@ impl Scheduler {
     pub(super) fn sync_tenancy(&mut self) {
         let Some(link) = &mut self.tenancy.link else { return };
         let state = link.borrow_and_update().clone();
-        let old = std::mem::replace(&mut self.tenancy.state, state).reservations.unwrap_or_default();
+        let State { reservations, admission: earlier, .. } = std::mem::replace(&mut self.tenancy.state, state);
+        let old = reservations.unwrap_or_default();
         if let Some(new) = self.tenancy.state.reservations.clone().filter(|new| !Arc::ptr_eq(new, &old)) {
             self.sync_reservations(&old, &new);
         }
+        let is_new = |new: &Arc<_>| earlier.is_none_or(|earlier| !Arc::ptr_eq(new, &earlier));
+        if let Some(admission) = self.tenancy.state.admission.clone().filter(is_new) {
+            let ended = self.tenancy.promised.values().filter(|pod| !admission.promised.contains(&pod.uid));
+            for key in ended.map(|pod| pod.key.clone()).collect::<Vec<_>>() {
+                self.end_promise(&key);
+            }
+            self.release_admitted();
+        }
+        let question = self.tenancy.state.question.lock().take();
+        if let Some((request, reply)) = question
+            && self.is_listed()
+            && (self.gangs.is_listed() || !request.members.iter().any(PodInfo::is_in_group))
+        {
+            let _the_pool_may_be_gone = reply.send(self.reserve(&request));
+        }
+    }
+
+    /// Proves a reclaim, and holds the claimant's nodes.
+    fn reserve(&mut self, request: &Reclaim) -> Verdict {
+        // The pool has yet to see their binding.
+        if request.members.iter().any(|pod| self.view.placed(&pod.key).is_some()) {
+            return Verdict::Fits;
+        }
+        let claim = self.claim(&request.members, Need::of(request.members.len()));
+        let overrides = request.standing == Standing::Guarantee && self.gangs.collects_for_another(&request.members);
+        self.open_collected(&request.members, overrides);
+        let is_denied = request.members.iter().any(|pod| self.gangs.is_denied(&pod.key));
+        let proof = if is_denied {
+            Err(Verdict::Unfit)
+        } else {
+            let mut choose = super::gang::by_profile(&self.profiles, &mut self.sequence);
+            reclaim::prove(&mut self.view, request, &claim, &mut choose)
+        };
+        let plan = match proof {
+            Ok(plan) if plan.victims.is_empty() && !request.is_promised && !overrides => return Verdict::Fits,
+            Ok(plan) => plan,
+            Err(verdict) => {
+                request.members.iter().for_each(|pod| self.end_promise(&pod.key));
+                return verdict;
+            }
+        };
+        let nodes = plan.placements.iter().map(|pod| (pod.key.clone(), pod.node_name.clone())).collect();
+        for pod in plan.placements {
+            if self.view.preemption.nomination(&pod.key) != Some(&pod.node_name) {
+                self.withdraw_nomination(&pod.key);
+                self.wake(RuleSet::FREED);
+            }
+            self.tenancy.promised.insert(pod.key.clone(), pod.clone());
+            self.keep_promise(&pod);
+        }
+        Verdict::Reserved { nodes, victims: plan.victims.into_iter().map(|pod| pod.key).collect() }
+    }
+
+    /// Nominates the pod if a reclaim has made room for it.
+    pub(super) fn keep_promise(&mut self, pod: &PodInfo) {
+        if let Some(placed) = self.tenancy.promised.get(&pod.key).filter(|placed| placed.uid == pod.uid) {
+            let priority = placed.priority.max(PROMISED_PRIORITY);
+            self.view
+                .preemption
+                .nominate(&PodInfo { node_name: String::new(), priority, ..placed.clone() }, &placed.node_name);
+        }
+    }
+
+    fn end_promise(&mut self, key: &PodKey) {
+        if self.tenancy.promised.remove(key).is_some() && self.view.placed(key).is_none() {
+            self.withdraw_nomination(key);
+            self.wake(RuleSet::FREED);
+        }
+    }
+
+    fn release_admitted(&mut self) {
         for key in std::mem::take(&mut self.tenancy.parked) {
             match self.pending.get(&key) {
                 Some(pod) if self.tenancy.holds_back(pod) => drop(self.tenancy.parked.insert(key)),
@@ -91,7 +185,11 @@ impl Scheduler {
         if !self.tenancy.holds_back(pod) {
             return false;
         }
-        self.withdraw_nomination(&pod.key);
+        if !self.tenancy.is_promised(&pod.key) {
+            self.withdraw_nomination(&pod.key);
+        }
+        // The pool overwrites the pod's condition.
+        self.reporter.forget(&pod.key);
         self.tenancy.parked.insert(pod.key.clone());
         true
     }

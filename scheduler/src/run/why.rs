@@ -1,16 +1,20 @@
 //! Reads a cluster once, as the scheduler does, to explain one pod. Writes nothing.
+//!
+//! A client with only a namespace's rights gets what the scheduler has recorded on the pod and its PodGroup.
 
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use kube::api::{Api, ApiResource, DynamicObject};
 use quorate_env::{Env, Scope};
+use quorate_reflector::client::{Client, Request};
 use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::{CAUSES, Scheduler, Settings, observe};
-use crate::api::{self, RESERVATIONS, condition};
+use crate::api::{self, NODES, POD_GROUPS, PODS, RESERVATIONS, VOLUMES, condition};
 use crate::explain::explain;
+use crate::explain::recorded::{self, Wait};
 use crate::filter::CycleState;
 use crate::metrics::Metrics;
 use crate::pod::{PodInfo, PodKey, Unreadable};
@@ -39,18 +43,25 @@ pub enum WhyError {
 /// The text of `quorate why` for the pod with this namespace and name.
 pub fn why(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Result<String, WhyError>> {
     Box::pin(async move {
-        let (view, pod, object) = read(client, key, env).await?;
-        let (text, scheduled) = (explain(&view, &pod), condition(&object, "PodScheduled"));
-        let why = scheduled["message"].as_str();
-        let note = match object["spec"]["schedulingGroup"]["podGroupName"].as_str() {
-            _ if scheduled["reason"] == quota::WAITING => format!("It waits for quota: {}.", why.unwrap_or_default()),
-            Some(group) if pod.node_name.is_empty() => {
-                let why = why.map_or_else(|| format!("see `kubectl describe podgroup {group}`"), str::to_owned);
-                format!("It is bound with its PodGroup: {why}.\nWhat follows holds for this pod alone.")
-            }
-            _ => return Ok(text),
+        let (pod, object) = read_pod(&client, &key).await?;
+        let (own, scheduled) = (api::client(client.clone(), env.clone()), condition(&object, "PodScheduled"));
+        let name = object["spec"]["schedulingGroup"]["podGroupName"].as_str().filter(|_| pod.node_name.is_empty());
+        let group = match name {
+            Some(name) => own.get(&POD_GROUPS.path(&key.0, name)).await.ok().flatten().unwrap_or_default(),
+            None => Value::Null,
         };
-        Ok(text.replacen('\n', &format!("\n{note}\n"), 1))
+        let of_group = Some(condition(&group, "PodGroupInitiallyScheduled")).filter(|own| own["status"] == "False");
+        let message = scheduled["message"].as_str().or_else(|| of_group?["message"].as_str());
+        let wait = match name {
+            _ if scheduled["reason"] == quota::WAITING => Wait::Quota(message.unwrap_or_default()),
+            Some(name) => Wait::Gang(name, message),
+            None => Wait::Node(message),
+        };
+        if !may_read_cluster(&own).await {
+            return Ok(recorded::alone(&pod, object["status"]["nominatedNodeName"].as_str(), wait));
+        }
+        let text = explain(&read_cluster(client, &pod, env).await?, &pod);
+        Ok(recorded::note(wait).map_or(text.clone(), |note| text.replacen('\n', &format!("\n{note}\n"), 1)))
     })
 }
 
@@ -61,7 +72,11 @@ pub fn feasible_nodes(
     env: Env,
 ) -> BoxFuture<'static, Result<Vec<String>, WhyError>> {
     Box::pin(async move {
-        let (view, pod, _) = read(client, key, env).await?;
+        let (pod, _) = read_pod(&client, &key).await?;
+        if !may_read_cluster(&api::client(client.clone(), env.clone())).await {
+            return Err(WhyError::NotListed);
+        }
+        let view = read_cluster(client, &pod, env).await?;
         let unbound = PodInfo { node_name: String::new(), ..pod };
         let cycle = CycleState::new(&view, &unbound);
         let is_open = cycle.pre_filter().is_none();
@@ -70,25 +85,39 @@ pub fn feasible_nodes(
     })
 }
 
-/// The cluster without the pod, and the pod: parsed, and as the API returned it.
-fn read(client: kube::Client, key: PodKey, env: Env) -> BoxFuture<'static, Result<(View, PodInfo, Value), WhyError>> {
+/// The pod: parsed, and as the API returned it.
+async fn read_pod(client: &kube::Client, key: &PodKey) -> Result<(PodInfo, Value), WhyError> {
+    let pods = ApiResource::erase::<k8s_openapi::api::core::v1::Pod>(&());
+    let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &key.0, &pods);
+    let pod = api.get(&key.1).await.map_err(|error| WhyError::Api(Box::new(error)))?;
+    let object = serde_json::to_value(pod).map_err(Unreadable::from)?;
+    Ok((PodInfo::from_json(&object)?, object))
+}
+
+/// A watch that is forbidden is retried for ever, so the rights are tried first.
+async fn may_read_cluster(client: &Client) -> bool {
+    for resource in [NODES, PODS, VOLUMES] {
+        let answer = client.request(&Request::get(&format!("{}?limit=1", resource.collection("")))).await;
+        if answer.is_err_and(|error| error.code() == Some(403)) {
+            return false;
+        }
+    }
+    true
+}
+
+/// The cluster without the pod.
+fn read_cluster(client: kube::Client, pod: &PodInfo, env: Env) -> BoxFuture<'_, Result<View, WhyError>> {
     Box::pin(async move {
-        let pods = ApiResource::erase::<k8s_openapi::api::core::v1::Pod>(&());
-        let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &key.0, &pods);
-        let pod = api.get(&key.1).await.map_err(|error| WhyError::Api(Box::new(error)))?;
-        let object = serde_json::to_value(pod).map_err(Unreadable::from)?;
-        let pod = PodInfo::from_json(&object)?;
         let mut view = snapshot(client.clone(), &pod.scheduler_name, &env, LIST_TIMEOUT).await?;
-        view.remove_pod(&key);
+        view.remove_pod(&pod.key);
         let mut reserve = |object: &Value| {
-            if let Some(Reservation { placeholder, .. }) =
-                Reservation::from_json(object).filter(|own| !own.is_for(&pod))
+            if let Some(Reservation { placeholder, .. }) = Reservation::from_json(object).filter(|own| !own.is_for(pod))
             {
                 view.preemption.nominate(&placeholder, &placeholder.node_name);
             }
         };
         let _explained_without_them = api::each(&api::client(client, env), &RESERVATIONS, "", &mut reserve).await;
-        Ok((view, pod, object))
+        Ok(view)
     })
 }
 

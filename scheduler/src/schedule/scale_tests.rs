@@ -99,7 +99,7 @@ fn ranked(name: &str, node: &str, cpu: u32, priority: i64) -> PodInfo {
 }
 
 fn victims(view: &View, pod: &PodInfo) -> Option<String> {
-    let plan = select_victims(view, pod, 0, &|_| Vec::new())?;
+    let plan = select_victims(view, pod, 0)?;
     Some(format!("{}: {}", plan.node, plan.victims.into_iter().map(|key| key.1).collect::<Vec<_>>().join(" ")))
 }
 
@@ -125,7 +125,7 @@ fn a_budget_is_kept_where_there_is_a_choice() {
     view.preemption.budgets.insert(("a".to_owned(), "pdb".to_owned()), Budget::from_json(&budget));
     assert_eq!(victims(&view, &high).unwrap(), "n1: free");
     view.remove_node("n1");
-    assert_eq!(select_victims(&view, &high, 0, &|_| Vec::new()).unwrap().violations, 1);
+    assert_eq!(select_victims(&view, &high, 0).unwrap().violations, 1);
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(in crate::run) async fn watch(client: kube::Client, inputs: mpsc::Sender<Inp
     let key = |object: &DynamicObject| {
         (object.metadata.namespace.clone().unwrap_or_default(), object.metadata.name.clone().unwrap_or_default())
     };
-    let group = |object: &DynamicObject| Group::from_json(object.metadata.uid.as_deref(), &object.data);
+    let group = |object: &DynamicObject| Group::from_json(&object.metadata, &object.data);
     while let Some(event) = events.next().await {
         let update = match event {
             Ok(Event::Init) => {

@@ -1,9 +1,13 @@
 //! The PodGroups, their members, and the conditions that are still to be written.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use jiff::Timestamp;
+use kube::api::ObjectMeta;
+use serde_json::{Value, json};
 
+use crate::gang::{Member, Need, Rules};
 use crate::pod::PodKey;
 
 const SCHEDULED: &str = "PodGroupInitiallyScheduled";
@@ -11,25 +15,22 @@ const SCHEDULED: &str = "PodGroupInitiallyScheduled";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::run) struct Group {
     uid: String,
-    /// Zero for the policy `basic`.
-    pub(super) min_count: usize,
+    pub(super) rules: Rules,
     pub(super) priority: i64,
-    /// `disruptionMode: all`.
-    leaves_together: bool,
+    created: Option<Timestamp>,
     /// Once true, the condition stays so.
     is_scheduled: bool,
 }
 
 impl Group {
-    pub(super) fn from_json(uid: Option<&str>, group: &Value) -> Self {
+    pub(super) fn from_json(metadata: &ObjectMeta, group: &Value) -> Self {
         let spec = &group["spec"];
-        let min_count = spec["schedulingPolicy"]["gang"]["minCount"].as_u64().unwrap_or(0);
         let mut conditions = group["status"]["conditions"].as_array().into_iter().flatten();
         Self {
-            uid: uid.unwrap_or_default().to_owned(),
-            min_count: usize::try_from(min_count).unwrap_or(usize::MAX),
+            uid: metadata.uid.clone().unwrap_or_default(),
+            rules: Rules::from_json(&json!(metadata.annotations), spec),
             priority: spec["priority"].as_i64().unwrap_or(0),
-            leaves_together: spec["disruptionMode"]["all"].is_object(),
+            created: metadata.creation_timestamp.as_ref().map(|time| time.0),
             is_scheduled: conditions.any(|own| own["type"] == SCHEDULED && own["status"] == "True"),
         }
     }
@@ -60,11 +61,24 @@ impl Condition {
     }
 }
 
+/// Less is more deserving: the highest priority, then the oldest.
+pub(super) type Seniority = (Reverse<i64>, Option<Timestamp>, PodKey);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Unbound,
+    /// As the watch shows it, and not terminating.
+    Bound,
+    Succeeded,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Members {
-    /// As the watch shows them, and not terminating.
     pub(super) bound: BTreeSet<PodKey>,
     pub(super) unbound: BTreeSet<PodKey>,
+    /// Both of those.
+    live: BTreeSet<PodKey>,
+    succeeded: BTreeSet<PodKey>,
     /// Their binding was denied, so they preempt no more until a pod joins or the group changes.
     pub(super) is_denied: bool,
 }
@@ -75,7 +89,7 @@ pub(super) struct Groups {
     is_listed: bool,
     /// Also of groups that do not exist.
     members: BTreeMap<PodKey, Members>,
-    group_of: BTreeMap<PodKey, PodKey>,
+    group_of: BTreeMap<PodKey, (PodKey, Member)>,
     /// By group and type: what this scheduler last had to say.
     conditions: BTreeMap<PodKey, BTreeMap<&'static str, Condition>>,
     unwritten: BTreeSet<PodKey>,
@@ -111,7 +125,7 @@ impl Groups {
         if old.as_ref().map(|old| &old.uid) != group.as_ref().map(|new| &new.uid) {
             self.conditions.remove(key);
         }
-        let spec = |group: &Group| (group.uid.clone(), group.min_count);
+        let spec = |group: &Group| (group.uid.clone(), group.rules.clone());
         let has_changed = old.as_ref().map(spec) != group.as_ref().map(spec);
         if let Some(members) = self.members.get_mut(key).filter(|_| has_changed) {
             members.is_denied = false;
@@ -129,23 +143,63 @@ impl Groups {
     }
 
     pub(super) fn of(&self, pod: &PodKey) -> Option<&PodKey> {
-        self.group_of.get(pod)
+        self.group_of.get(pod).map(|(group, _)| group)
+    }
+
+    pub(super) fn pods(&self) -> impl Iterator<Item = &PodKey> {
+        self.group_of.keys()
+    }
+
+    pub(super) fn seniority(&self, key: &PodKey) -> Option<Seniority> {
+        self.get(key).map(|group| (Reverse(group.priority), group.created, key.clone()))
+    }
+
+    pub(super) fn roles<'a>(&self, pods: impl Iterator<Item = &'a PodKey>) -> Vec<&Member> {
+        pods.filter_map(|pod| Some(&self.group_of.get(pod)?.1)).collect()
+    }
+
+    /// `is_assumed` names the members whose binding has succeeded, and which the watch has yet to show.
+    pub(super) fn need(&self, key: &PodKey, is_assumed: impl Fn(&PodKey) -> bool) -> Need {
+        let (Some(group), Some(members)) = (self.get(key), self.members(key)) else { return Need::default() };
+        if group.rules.roles.is_empty() && members.bound.len() >= group.rules.min_count {
+            return Need::default();
+        }
+        let (assumed, waiting): (Vec<&PodKey>, Vec<&PodKey>) = members.unbound.iter().partition(|pod| is_assumed(pod));
+        let bound = self.roles(members.bound.iter().chain(assumed));
+        group.rules.need(&bound, &self.roles(members.succeeded.iter()), &self.roles(waiting.into_iter()))
+    }
+
+    /// Whether more than `minCount` members have succeeded.
+    pub(super) fn has_spare_successes(&self, key: &PodKey) -> bool {
+        self.get(key).zip(self.members(key)).is_some_and(|(group, own)| own.succeeded.len() > group.rules.min_count)
+    }
+
+    /// Whether so many members exist that the gang could have started.
+    pub(super) fn is_complete(&self, key: &PodKey) -> bool {
+        let count = self.members(key).map_or(0, |members| members.live.len() + members.succeeded.len());
+        self.get(key).is_some_and(|group| count >= group.rules.min_count)
     }
 
     pub(super) fn members(&self, group: &PodKey) -> Option<&Members> {
         self.members.get(group)
     }
 
-    /// Returns whether the pod was not known as a member.
-    pub(super) fn put_member(&mut self, pod: &PodKey, group: &PodKey, is_bound: bool) -> bool {
-        let is_new = !self.group_of.contains_key(pod);
-        let is_denied = !is_new && !is_bound && self.members(group).is_some_and(|members| members.is_denied);
+    /// Returns whether the pod was not known as a member, or has succeeded since.
+    pub(super) fn put_member(&mut self, pod: &PodKey, group: &PodKey, member: Member, phase: Phase) -> bool {
+        let known = self.members(group);
+        let has_ended = phase == Phase::Succeeded && known.is_some_and(|members| members.live.contains(pod));
+        let is_new = has_ended || !self.group_of.contains_key(pod);
+        let is_denied = !is_new && phase == Phase::Unbound && known.is_some_and(|members| members.is_denied);
         self.forget(pod);
-        self.group_of.insert(pod.clone(), group.clone());
+        self.group_of.insert(pod.clone(), (group.clone(), member));
         let members = self.members.entry(group.clone()).or_default();
         members.is_denied = is_denied;
-        let set = if is_bound { &mut members.bound } else { &mut members.unbound };
-        set.insert(pod.clone());
+        members.live.extend((phase != Phase::Succeeded).then(|| pod.clone()));
+        match phase {
+            Phase::Unbound => members.unbound.insert(pod.clone()),
+            Phase::Bound => members.bound.insert(pod.clone()),
+            Phase::Succeeded => members.succeeded.insert(pod.clone()),
+        };
         is_new
     }
 
@@ -158,23 +212,23 @@ impl Groups {
     }
 
     pub(super) fn forget(&mut self, pod: &PodKey) {
-        let Some(group) = self.group_of.remove(pod) else { return };
+        let Some((group, _)) = self.group_of.remove(pod) else { return };
         let Some(members) = self.members.get_mut(&group) else { return };
-        members.bound.remove(pod);
-        members.unbound.remove(pod);
-        if members.bound.is_empty() && members.unbound.is_empty() {
+        for set in [&mut members.bound, &mut members.unbound, &mut members.live, &mut members.succeeded] {
+            set.remove(pod);
+        }
+        if members.live.is_empty() && members.succeeded.is_empty() {
             self.members.remove(&group);
         }
     }
 
     fn leaving_with(&self, victim: &PodKey) -> Option<&PodKey> {
-        self.of(victim).filter(|group| self.get(group).is_some_and(|group| group.leaves_together))
+        self.of(victim).filter(|group| self.get(group).is_some_and(|group| group.rules.leaves_together))
     }
 
     /// The members that are preempted whenever this one is.
-    pub(super) fn companions(&self, victim: &PodKey) -> Vec<PodKey> {
-        let members = self.leaving_with(victim).and_then(|group| self.members(group));
-        members.into_iter().flat_map(|members| members.bound.iter().chain(&members.unbound)).cloned().collect()
+    pub(super) fn companions(&self, victim: &PodKey) -> Option<&BTreeSet<PodKey>> {
+        Some(&self.members(self.leaving_with(victim)?)?.live)
     }
 
     pub(super) fn report_disruption(&mut self, victim: &PodKey) {
