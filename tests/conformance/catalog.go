@@ -153,19 +153,21 @@ func annotate(all []test, table string, set func(*test, string) error) error {
 }
 
 // divide makes one share of the tests that can run side by side or must follow those, and up to `spare` of about equal length of the others.
-// Those that burn CPU get a share of their own, and so do those that need a dual-stack cluster.
+// Those that burn CPU get a share of their own, and so do those that need a dual-stack cluster or the CSI mock driver.
 // The longest come first; the rest are mixed, since neighbours in the list are all busy or all idle.
 func divide(tests []test, spare int) [][]test {
 	tests = slices.SortedFunc(slices.Values(tests), func(a, b test) int {
 		return cmp.Or(cmp.Compare(b.Waits, a.Waits), cmp.Compare(digest([]byte(a.Name)), digest([]byte(b.Name))))
 	})
-	shares, lengths := make([][]test, spare+3), make([]time.Duration, spare)
+	shares, lengths := make([][]test, spare+4), make([]time.Duration, spare)
 	for _, test := range tests {
 		index := spare
 		if test.Burns > 0 {
 			index = spare + 1
 		} else if test.isDualStack() {
 			index = spare + 2
+		} else if test.isCSIMock() {
+			index = spare + 3
 		} else if test.isSerial() && !test.Crowds && spare > 0 {
 			index = slices.Index(lengths, slices.Min(lengths))
 			lengths[index] += test.Waits + usualTime

@@ -41,6 +41,11 @@ func runShare(ctx context.Context) error {
 	if err := serveImages(lab); err != nil {
 		return fmt.Errorf("the registry: %w", err)
 	}
+	if share.Tests[0].isCSIMock() {
+		if err := allowPlainVolumes(); err != nil {
+			return fmt.Errorf("plain-volumes.yaml: %w", err)
+		}
+	}
 	return errors.Join(share.runEach(ctx, false, share.Workers), share.runEach(ctx, true, 1))
 }
 

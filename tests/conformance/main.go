@@ -103,6 +103,8 @@ func runAll(ctx context.Context) error {
 		share, nodes := share{tests, kept, *limit, *workers, *millicores, strings.TrimSpace(binary + " " + *label)}, list.nodes
 		if tests[0].Burns > 0 {
 			nodes = burningNodes
+		} else if tests[0].isCSIMock() {
+			nodes = csiMockNodes
 		}
 		clusters.Go(func() { failures[index] = startCluster(share, nodes) })
 	}
