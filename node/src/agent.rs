@@ -1,6 +1,7 @@
 //! The agent's life: its locks, its start, and what ends it.
 
 mod paths;
+mod plugins;
 mod pods;
 mod retry;
 mod start;
@@ -150,7 +151,7 @@ pub fn run_agent(
         let claim = Claim::new(&settings, &keeping_retry_after(client), &env).await;
         let paths = Box::pin(paths::serve(&settings, claim.gate(), &env, &scopes.node)).await;
         let life = async {
-            Box::pin(start(settings, env, &scopes, &claim, &mut held)).await?;
+            Box::pin(start(settings, env, &scopes, &claim, paths.is_some(), &mut held)).await?;
             std::future::pending().await
         };
         let mut has_yielded = false;

@@ -16,6 +16,7 @@ use crate::pod_spec::{ContainerKind, PodKey, Qos, containers, qos};
 
 mod allocatable;
 mod fencing;
+mod huge_pages;
 mod sample;
 mod systemd;
 mod usage;
@@ -133,7 +134,7 @@ impl Cgroups {
             made.await?;
         }
         self.weigh(qos(pod)).await;
-        Ok(())
+        self.limit_huge_pages(pod).await
     }
 
     pub async fn remove(&self, pod: &Pod) {

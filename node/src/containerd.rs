@@ -407,6 +407,7 @@ disabled_plugins = ["io.containerd.snapshotter.v1.aufs", "io.containerd.snapshot
   restrict_oom_score_adj = {restrict_oom}
   stream_server_address = "127.0.0.1"
   max_container_log_line_size = 16384
+  enable_cdi = true
 
   [plugins."io.containerd.grpc.v1.cri".containerd]
     snapshotter = "{snapshotter}"

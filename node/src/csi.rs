@@ -1,40 +1,32 @@
-//! CSI drivers of this node: found by their sockets in `plugins_registry`, and published in the CSINode object.
-//!
-//! Each socket is registered by a task of its own, so a driver that hangs delays no other.
+//! The CSI drivers that have registered with this node, and their entries in the CSINode object.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use quorate_env::{Clock, Scope, blocking};
+use quorate_env::{Clock, blocking};
 use quorate_reflector::client::{self, Client, Request, Resource, items};
 use serde_json::{Value, json};
-use tokio::net::UnixStream;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::Channel;
 
 use self::proto::node_client::NodeClient;
-use self::proto::registration::{self, RegistrationStatus, registration_client::RegistrationClient};
 use self::proto::{Empty, Feature, NodeInfo};
 use crate::kubelet_paths::DriverPaths;
+use crate::plugins::registry::{self, Plugin};
+use crate::plugins::{self, CallError};
 
 pub(crate) mod limits;
 pub(crate) mod proto;
 
-const SCAN_PERIOD: Duration = Duration::from_secs(1);
-/// Between two attempts to register the same socket, or to write the CSINode.
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
+/// Between two attempts to write the CSINode.
 const RETRY: Duration = Duration::from_secs(5);
-const REGISTER_LIMIT: Duration = Duration::from_secs(10);
 /// Upstream's limit for one call; staging may have to format a disk.
 pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(120);
-/// Levels of directories below the registry in which sockets are found.
-const DEPTH_MAX: usize = 8;
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
 const CSI_NODES: Resource = Resource::new("storage.k8s.io/v1", "csinodes", "CSINode");
 
@@ -50,8 +42,6 @@ pub(crate) enum CsiError {
          {registry}"
     )]
     NotRegistered { name: String, registry: PathBuf },
-    #[error("plugins of type {0:?} are not supported, only CSIPlugin")]
-    PluginType(String),
     #[error("driver {name:?} supports CSI {versions:?}, but version 1 is required")]
     Version { name: String, versions: Vec<String> },
     #[error("the driver name {0:?} is not a DNS subdomain")]
@@ -77,7 +67,7 @@ pub(crate) struct Driver {
     pub(crate) paths: DriverPaths,
     features: BTreeSet<i32>,
     info: NodeInfo,
-    socket: PathBuf,
+    gone: CancellationToken,
 }
 
 impl Driver {
@@ -103,50 +93,17 @@ pub(crate) struct Drivers {
     publishing: tokio::sync::Mutex<()>,
 }
 
-/// Tells a socket from an earlier one at the same path: inode and time of creation.
-type Identity = (u64, i64, i64);
-
-/// The outcome of a gRPC call, with its name in the error. The driver gets `limit` as the call's deadline.
+/// [`plugins::call`], for a CSI driver.
 pub(crate) async fn call<M, T, F: Future<Output = Result<tonic::Response<T>, tonic::Status>>>(
     clock: &Clock,
-    (method, limit): (&'static str, Duration),
+    method: (&'static str, Duration),
     message: M,
     send: impl FnOnce(tonic::Request<M>) -> F,
 ) -> Result<T, CsiError> {
-    let (mut request, deadline) = (tonic::Request::new(message), clock.now() + limit);
-    request.set_timeout(limit);
-    match clock.timeout(limit, send(request)).await {
-        Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) if clock.now() < deadline => {
-            // tonic reports a broken connection as UNKNOWN or INTERNAL, which would pass for the driver's answer.
-            let code = if std::error::Error::source(&status).is_some() { Code::Unavailable } else { status.code() };
-            Err(CsiError::Rpc { method, code, message: status.message().to_owned() })
-        }
-        Ok(Err(_)) | Err(_) => Err(CsiError::Timeout { method, limit }),
-    }
-}
-
-fn connect(socket: PathBuf) -> Channel {
-    Endpoint::from_static("http://localhost").connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
-        let socket = socket.clone();
-        async move { UnixStream::connect(socket).await.map(TokioIo::new) }
-    }))
-}
-
-fn sockets(registry: &Path) -> std::io::Result<BTreeMap<PathBuf, Identity>> {
-    std::fs::create_dir_all(registry)?;
-    let (mut sockets, mut open) = (BTreeMap::new(), vec![(std::fs::read_dir(registry)?, 0)]);
-    while let Some((entries, depth)) = open.pop() {
-        for entry in entries.flatten().filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')) {
-            let Ok(found) = entry.metadata() else { continue };
-            if found.file_type().is_socket() {
-                sockets.insert(entry.path(), (found.ino(), found.mtime(), found.mtime_nsec()));
-            } else if found.is_dir() && depth < DEPTH_MAX {
-                open.extend(std::fs::read_dir(entry.path()).map(|entries| (entries, depth + 1)));
-            }
-        }
-    }
-    Ok(sockets)
+    plugins::call(clock, method, message, send).await.map_err(|error| match error {
+        CallError::Rpc { method, code, message } => CsiError::Rpc { method, code, message },
+        CallError::Timeout { method, limit } => CsiError::Timeout { method, limit },
+    })
 }
 
 impl Drivers {
@@ -154,7 +111,7 @@ impl Drivers {
         Self {
             node,
             root: root.to_owned(),
-            registry: root.join("plugins_registry"),
+            registry: root.join(registry::DIRECTORY),
             api,
             clock,
             registered: Mutex::default(),
@@ -173,35 +130,17 @@ impl Drivers {
         self.is_published.store(false, Ordering::Release);
     }
 
-    /// Follows the registry until it is dropped.
-    pub(crate) async fn run(self: &Arc<Self>, scope: &Scope) {
-        // Each socket, with the guard of the task that registers it.
-        let mut known: BTreeMap<PathBuf, (Identity, DropGuard)> = BTreeMap::new();
+    /// Keeps the CSINode up to date until it is dropped.
+    pub(crate) async fn run(&self) {
         loop {
-            let directory = self.registry.clone();
-            let found = blocking(move || sockets(&directory)).await.unwrap_or_else(|error| {
-                tracing::debug!(%error, "the plugin registry cannot be read");
-                known.iter().map(|(path, (identity, _))| (path.clone(), *identity)).collect()
-            });
-            known.retain(|path, (identity, _)| found.get(path) == Some(identity));
             self.registered.lock().retain(|name, driver| {
-                let stays = known.contains_key(&driver.socket);
+                let stays = !driver.gone.is_cancelled();
                 if !stays {
                     tracing::info!(driver = name, "CSI driver deregistered");
                     self.publish_again();
                 }
                 stays
             });
-            for (path, identity) in found {
-                known.entry(path.clone()).or_insert_with(|| {
-                    let (this, task) = (Arc::clone(self), CancellationToken::new());
-                    let guard = task.clone().drop_guard();
-                    scope.spawn_until_cancelled("csi-registration", async move {
-                        task.run_until_cancelled(Box::pin(this.keep_registering(&path))).await;
-                    });
-                    (identity, guard)
-                });
-            }
             let published = if self.is_published.load(Ordering::Acquire) {
                 Ok(())
             } else {
@@ -211,52 +150,19 @@ impl Drivers {
             if let Err(why) = &published {
                 tracing::debug!(%why, "the CSINode was not written");
             }
-            self.clock.sleep(if published.is_ok() { SCAN_PERIOD } else { RETRY }).await;
+            self.clock.sleep(if published.is_ok() { CHECK_PERIOD } else { RETRY }).await;
         }
     }
 
-    async fn keep_registering(&self, socket: &Path) {
-        let mut is_logged = false;
-        while let Err(why) = self.register(socket).await {
-            if !std::mem::replace(&mut is_logged, true) {
-                tracing::warn!(socket = %socket.display(), %why, "plugin registration failed; retrying");
-            }
-            self.clock.sleep(RETRY).await;
-        }
-    }
-
-    async fn register(&self, socket: &Path) -> Result<(), CsiError> {
-        let mut plugin = RegistrationClient::new(connect(socket.to_owned()));
-        let info =
-            call(&self.clock, ("GetInfo", REGISTER_LIMIT), registration::Empty {}, |own| plugin.get_info(own)).await?;
-        let outcome = self.add(socket, &info).await;
-        let error = outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        let status = RegistrationStatus { plugin_registered: outcome.is_ok(), error };
-        call(&self.clock, ("NotifyRegistrationStatus", REGISTER_LIMIT), status, |own| {
-            plugin.notify_registration_status(own)
-        })
-        .await?;
-        outcome
-    }
-
-    async fn add(&self, socket: &Path, plugin: &registration::PluginInfo) -> Result<(), CsiError> {
-        let name = &plugin.name;
-        if plugin.kind != "CSIPlugin" {
-            return Err(CsiError::PluginType(plugin.kind.clone()));
-        }
-        if !plugin
-            .supported_versions
-            .iter()
-            .any(|version| version.trim_start_matches('v').split('.').next() == Some("1"))
-        {
-            return Err(CsiError::Version { name: name.clone(), versions: plugin.supported_versions.clone() });
+    pub(crate) async fn add(&self, plugin: Plugin) -> Result<(), CsiError> {
+        let Plugin { ref name, endpoint, versions, gone, .. } = plugin;
+        if !versions.iter().any(|version| version.trim_start_matches('v').split('.').next() == Some("1")) {
+            return Err(CsiError::Version { name: name.clone(), versions });
         }
         if !quorate_api::validate::dns1123_subdomain(&name.to_lowercase()).is_empty() {
             return Err(CsiError::InvalidName(name.clone()));
         }
-        let endpoint = plugin.endpoint.trim_start_matches("unix://");
-        let endpoint = if endpoint.is_empty() { socket.to_owned() } else { endpoint.into() };
-        let mut client = NodeClient::new(connect(endpoint.clone()));
+        let mut client = NodeClient::new(plugins::connect(endpoint.clone()));
         let info = call(&self.clock, ("NodeGetInfo", CALL_LIMIT), Empty {}, |own| client.node_get_info(own)).await?;
         let offered =
             call(&self.clock, ("NodeGetCapabilities", CALL_LIMIT), Empty {}, |own| client.node_get_capabilities(own))
@@ -265,9 +171,7 @@ impl Drivers {
         let root = self.root.clone();
         let paths = blocking(move || DriverPaths::of(&root, &endpoint)).await;
         let _alone = self.publishing.lock().await;
-        self.registered
-            .lock()
-            .insert(name.clone(), Driver { client, paths, features, info, socket: socket.to_owned() });
+        self.registered.lock().insert(name.clone(), Driver { client, paths, features, info, gone });
         let published = self.publish().await;
         match &published {
             Ok(()) => tracing::info!(driver = name, "CSI driver registered"),
@@ -341,20 +245,7 @@ fn is_same(old: &Value, new: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::net::UnixListener;
-
     use super::*;
-
-    #[test]
-    fn sockets_are_found_in_subdirectories_unless_they_are_hidden() {
-        let registry = tempfile::tempdir().unwrap();
-        let paths = ["a/b/deep.sock", "top.sock", ".hidden/c.sock"].map(|name| registry.path().join(name));
-        for path in &paths {
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            UnixListener::bind(path).unwrap();
-        }
-        assert_eq!(sockets(registry.path()).unwrap().into_keys().collect::<Vec<_>>(), paths[..2]);
-    }
 
     #[tokio::test]
     async fn only_the_drivers_own_answer_can_be_final() {

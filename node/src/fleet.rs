@@ -26,6 +26,7 @@ use crate::agent_config::AgentConfig;
 #[expect(deprecated, reason = "released path")]
 pub use crate::compat::agent::run_fleet as run;
 use crate::config::{Config, RuntimeChoice, pods_that_fit};
+use crate::devices::Devices;
 use crate::events::{Level, Recorder, node_reference};
 use crate::fencing::Enforcement;
 use crate::images::Images;
@@ -154,7 +155,7 @@ impl Fleet {
                 let seen = (runtime.clone(), Arc::new(RuntimeHealth::new(config)), resources.capacity.clone());
                 let (client, network_ready) = (self.heartbeat_client.clone(), watch::channel(true).1);
                 Registration::new(config.clone(), self.env.clone(), client, seen, events.clone(), network_ready)
-                    .with_settings(&fleet, resources.allocatable())
+                    .with_settings(&fleet, &resources)
                     .in_fleet(self.nodes.clone())
             };
             // The runtime needs the node's range, which comes with the registration. This one never runs a pod.
@@ -174,6 +175,7 @@ impl Fleet {
             let rest = resources.allocatable();
             let runner = PodRunner {
                 images: Images::new(runtime.clone(), self.objects.clone(), events.clone(), self.env.clone()),
+                devices: Arc::new(Devices::simulated(&config.name, self.pod_client.clone(), events.clone(), &self.env)),
                 config: config.clone(),
                 env: self.env.clone(),
                 client: self.pod_client.clone(),

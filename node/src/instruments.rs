@@ -38,6 +38,7 @@ pub(crate) struct Kubelet {
     pub relist_interval: Histogram,
     pub cgroups: HistogramVec,
     pub evictions: IntCounterVec,
+    pub devices: DevicePlugins,
     runtime_calls: IntCounterVec,
     runtime_errors: IntCounterVec,
     runtime_seconds: HistogramVec,
@@ -78,6 +79,7 @@ impl Kubelet {
                 DEFAULT_BUCKETS,
             ),
             evictions: make.counters("kubelet_evictions", "Evicted pods.", &["eviction_signal"]),
+            devices: DevicePlugins::new(&make),
             runtime_calls: make.counters("kubelet_runtime_operations_total", "Calls of the runtime.", OPERATION),
             runtime_errors: make.counters(
                 "kubelet_runtime_operations_errors_total",
@@ -125,6 +127,30 @@ impl Kubelet {
 
     pub(crate) fn gather(&self) -> Vec<MetricFamily> {
         self.registry.gather()
+    }
+}
+
+pub(crate) struct DevicePlugins {
+    pub registrations: IntCounterVec,
+    pub allocations: HistogramVec,
+}
+
+impl DevicePlugins {
+    fn new(make: &Maker) -> Self {
+        let labels = &["resource_name"];
+        Self {
+            registrations: make.counters(
+                "kubelet_device_plugin_registration_total",
+                "Registrations of device plugins.",
+                labels,
+            ),
+            allocations: make.histograms(
+                "kubelet_device_plugin_alloc_duration_seconds",
+                "Duration of a device plugin's Allocate call.",
+                labels,
+                DEFAULT_BUCKETS,
+            ),
+        }
     }
 }
 

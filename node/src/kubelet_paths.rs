@@ -25,7 +25,11 @@ const BINDS: [(&str, &str); 4] = [
     ("plugins_registry", "/var/lib/kubelet/plugins_registry"),
     (LOGS, POD_LOGS_DIR),
 ];
-/// A running kubelet listens on these, also while it has no pod.
+/// The directories in which a node listens on [`SOCKET_NAME`].
+pub(crate) const DEVICE_PLUGINS: &str = "device-plugins";
+pub(crate) const POD_RESOURCES: &str = "pod-resources";
+pub(crate) const SOCKET_NAME: &str = "kubelet.sock";
+/// A running kubelet listens on these, also while it has no pod. So does the node that serves the paths.
 const KUBELET_SOCKETS: [&str; 2] =
     ["/var/lib/kubelet/pod-resources/kubelet.sock", "/var/lib/kubelet/device-plugins/kubelet.sock"];
 /// The kubelet's. At the second path, the mode of the data directory does not keep local users from pods' Secrets.
@@ -84,14 +88,18 @@ pub(crate) fn create_directories(root: &Path) -> Result<(), PathsError> {
 
 /// Changes nothing, and fails if the paths are not free for the node in `root`.
 pub(crate) fn check(root: &Path) -> Result<(), PathsError> {
-    let missing: Vec<_> = BINDS.iter().filter(|(name, target)| !is_same(&root.join(name), target.as_ref())).collect();
-    if missing.is_empty() {
-        return Ok(());
+    let directories = check_directories(root);
+    let (first, target) = BINDS[0];
+    if is_same(&root.join(first), target.as_ref()) || matches!(directories, Err(PathsError::OtherNode { .. })) {
+        return directories;
     }
-    if let Some(socket) = KUBELET_SOCKETS.into_iter().find(|socket| UnixStream::connect(socket).is_ok()) {
-        return Err(PathsError::Kubelet(socket));
-    }
-    for &(name, target) in missing {
+    let socket = KUBELET_SOCKETS.into_iter().find(|socket| UnixStream::connect(socket).is_ok());
+    socket.map_or(directories, |socket| Err(PathsError::Kubelet(socket)))
+}
+
+/// The part of [`check`] that is still of use to a node that may be listening itself.
+pub(crate) fn check_directories(root: &Path) -> Result<(), PathsError> {
+    for (name, target) in BINDS.into_iter().filter(|(name, target)| !is_same(&root.join(name), target.as_ref())) {
         match mounts::origin(target.as_ref()).map_err(at(target))? {
             Some(origin) if mounts::is_deleted(&origin) => {}
             Some(origin) if origin.ends_with(&format!("/node/{name}")) => {
@@ -158,9 +166,15 @@ pub(crate) fn served(root: &Path) -> Vec<PathBuf> {
     BINDS.into_iter().filter(is_ours).map(|(_, target)| target.into()).collect()
 }
 
-/// Removes the mounts of [`served`]. What is mounted below the node's directory stays.
+/// Removes the mounts of [`served`], and the sockets that the node has left. What is mounted below the node's directory stays.
 pub(crate) fn release(root: &Path) -> Result<(), PathsError> {
-    for target in served(root) {
+    let served = served(root);
+    for socket in
+        KUBELET_SOCKETS.into_iter().filter(|socket| !served.is_empty() && UnixStream::connect(socket).is_err())
+    {
+        let _not_there = std::fs::remove_file(socket);
+    }
+    for target in served {
         mounts::detach(&target).map_err(at(&target))?;
         // Without it, a driver's `type: Directory` fails instead of passing on an empty directory.
         let _not_empty = std::fs::remove_dir(&target);

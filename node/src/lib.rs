@@ -21,16 +21,16 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `hex`, `instruments`, `proto`, `outage`, `events`, `thresholds`, `pod_spec`, `netlink`, `catalog`, `balancer`, `kubelet_paths`
-//! 2. `config`, `trust`, `objects`, `cgroup`, `csi`, `proxy`
-//! 3. `runtime`, `join`, `cni`, `dns`, `policy`
-//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`
+//! 1. `hex`, `instruments`, `proto`, `outage`, `events`, `thresholds`, `pod_spec`, `netlink`, `catalog`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`
+//! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `proxy`
+//! 3. `runtime`, `join`, `cni`, `dns`, `policy`, `csi`
+//! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`
 //! 5. `containerd`, `footprint`, `doctor`
 //! 6. `agent_config`
 //! 7. `claim`, `fencing`
 //! 8. `pod`, `registration`
 //! 9. `stats`
-//! 10. `eviction`, `server`
+//! 10. `eviction`, `server`, `pod_resources`
 //! 11. `agent`
 //! 12. `fleet`, `reset`
 
@@ -45,6 +45,7 @@ mod compat;
 pub mod config;
 pub mod containerd;
 mod csi;
+mod devices;
 pub mod dns;
 pub mod doctor;
 pub mod events;
@@ -53,17 +54,21 @@ pub mod fencing;
 pub mod fleet;
 mod footprint;
 mod hex;
+mod huge_pages;
 pub mod images;
 mod instruments;
 pub mod join;
 mod kubelet_paths;
+mod locks;
 pub mod logs;
 pub mod machine;
 mod netlink;
 pub mod network;
 pub mod objects;
 mod outage;
+mod plugins;
 pub mod pod;
+mod pod_resources;
 mod pod_spec;
 mod policy;
 pub mod probes;

@@ -10,9 +10,11 @@ use crate::config::{Config, RuntimeChoice};
 use crate::thresholds::{Signal, Thresholds};
 
 mod reserved;
+mod simulated_devices;
 
 pub(crate) use reserved::NodeResources;
 pub use reserved::Reserved;
+pub use simulated_devices::SimulatedDevices;
 
 /// What a simulated node says that it has.
 const SIMULATED: Capacity = Capacity { cpu_milli: 64_000, memory_bytes: 256 << 30, disk_bytes: 1 << 40 };

@@ -20,13 +20,16 @@ use quorate_reflector::client::typed;
 use crate::agent_config::fleet::FleetSettings;
 use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
+use crate::devices::Devices;
 use crate::events::{Level, Recorder, node_reference};
-use crate::machine::{self, Capacity, Levels, Pressure};
+use crate::huge_pages;
+use crate::machine::{self, Capacity, Levels, NodeResources, Pressure};
 use crate::outage::lease_delay;
 use crate::runtime::cni_config;
 use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion};
 use crate::volumes::persistent::node_object;
 
+mod extended;
 mod runtime_features;
 mod status_patch;
 
@@ -56,6 +59,8 @@ const DECLARED_FEATURES: [&str; 3] = [
     "InPlacePodVerticalScalingInitContainers",
     "RestartAllContainersOnContainerExits",
 ];
+/// A plugin whose devices flap causes at most one report in this time.
+const DEVICES_SETTLE: Duration = Duration::from_millis(500);
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(7);
 
@@ -68,6 +73,9 @@ pub struct Registration {
     events: Recorder,
     capacity: Capacity,
     allocatable: Capacity,
+    /// Huge pages and simulated devices, all of which are allocatable.
+    unreserved: BTreeMap<String, Quantity>,
+    devices: Option<Arc<Devices>>,
     /// Only a new Node gets them.
     taints: Vec<Taint>,
     provider_id: Option<String>,
@@ -109,6 +117,8 @@ impl Registration {
     ) -> Self {
         Self {
             allocatable: capacity.allocatable(&config.eviction_hard),
+            unreserved: BTreeMap::new(),
+            devices: None,
             taints: Vec::new(),
             provider_id: None,
             config,
@@ -127,9 +137,19 @@ impl Registration {
         }
     }
 
-    pub(crate) fn with_settings(self, settings: &FleetSettings, allocatable: Capacity) -> Self {
+    pub(crate) fn with_settings(self, settings: &FleetSettings, resources: &NodeResources) -> Self {
         let (taints, provider_id) = (settings.taints.clone(), settings.provider_id.clone());
-        Self { allocatable, taints, provider_id, ..self }
+        let pages = resources.huge_pages.iter().map(|(size, bytes)| {
+            (format!("{}{}", huge_pages::PREFIX, huge_pages::quantity(*size)), huge_pages::quantity(*bytes))
+        });
+        let devices = settings.simulated_devices.counts().iter().filter(|_| self.runtime.is_simulated());
+        let devices = devices.map(|(name, count)| (name.clone(), count.to_string()));
+        let unreserved = pages.chain(devices).map(|(name, amount)| (name, Quantity(amount))).collect();
+        Self { allocatable: resources.allocatable(), unreserved, taints, provider_id, ..self }
+    }
+
+    pub(crate) fn with_devices(self, devices: Arc<Devices>) -> Self {
+        Self { devices: Some(devices), ..self }
     }
 
     pub(crate) fn with_pressure(self, pressure: tokio::sync::watch::Receiver<Pressure>) -> Self {
@@ -286,6 +306,7 @@ impl Registration {
             known.map(|status| Reported { stored: own_fields(&status), status, at: Timestamp::UNIX_EPOCH });
         let mut interval = self.env.clock.interval(STATUS_PERIOD);
         let mut pressure = self.evicting.clone();
+        let mut listings = self.devices.as_ref().map(|devices| devices.listings());
         self.events.record(node_reference(&self.config.name), Level::Normal, "Starting", "Starting kubelet.".into());
         loop {
             match self.env.clock.timeout(REPORT_LIMIT, Box::pin(self.report(&mut reported))).await {
@@ -308,6 +329,7 @@ impl Registration {
                 _ = interval.tick() => {}
                 () = ready_changes => {}
                 Some(()) = async { pressure.as_mut()?.changed().await.ok() } => {}
+                Some(()) = async { listings.as_mut()?.changed().await.ok() } => self.env.clock.sleep(DEVICES_SETTLE).await,
             }
         }
     }
@@ -318,6 +340,7 @@ impl Registration {
         if let Some(last) = reported {
             match self.stored_status(&api, last).await? {
                 Some(known) => {
+                    Box::pin(self.report_extended(&api, &known)).await;
                     take_over(&mut last.status, &known);
                     if own_fields(&known) != last.stored {
                         tracing::info!("the node's status was changed by another client; writing it again");
@@ -352,6 +375,20 @@ impl Registration {
         }
         *reported = Some(Reported { status, at: now, stored: own_fields(&stored.status.unwrap_or_default()) });
         Ok(())
+    }
+
+    /// A failure, such as a webhook's refusal, must not keep the node's conditions from being reported.
+    async fn report_extended(&self, api: &Api<Node>, stored: &NodeStatus) {
+        let plugins = match &self.devices {
+            Some(devices) => devices.amounts(&extended::counts(stored.capacity.as_ref())).await,
+            None => BTreeMap::new(),
+        };
+        if let Some(patch) = extended::patch(stored, &plugins, &self.quantities(&self.capacity))
+            && let Err(error) = api.patch_status(&self.config.name, &PatchParams::default(), &Patch::Merge(patch)).await
+            && !crate::outage::explains(&error)
+        {
+            tracing::warn!(%error, "the node's extended resources are not written");
+        }
     }
 
     async fn status(&self, now: Timestamp, last: Option<&NodeStatus>) -> NodeStatus {
@@ -391,12 +428,14 @@ impl Registration {
         } else {
             format!("{}m", capacity.cpu_milli)
         };
-        BTreeMap::from([
+        let mut all = self.unreserved.clone();
+        all.extend([
             ("cpu".to_owned(), Quantity(cpu)),
             ("memory".to_owned(), Quantity(format!("{}Ki", capacity.memory_bytes / 1024))),
             ("ephemeral-storage".to_owned(), Quantity(format!("{}Ki", capacity.disk_bytes / 1024))),
             ("pods".to_owned(), Quantity(self.config.max_pods.to_string())),
-        ])
+        ]);
+        all
     }
 
     async fn images(&self) -> Result<Vec<ContainerImage>, RuntimeError> {

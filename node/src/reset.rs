@@ -18,13 +18,16 @@ use crate::volumes::tmpfs;
 use crate::{agent, kubelet_paths, netlink};
 
 /// What the agent makes below its directory. Seccomp profiles, registry settings and credentials are the user's.
-const OWN: [&str; 10] = [
+const OWN: [&str; 13] = [
     "pods",
     "logs",
     "cni",
     "network",
     "plugins",
     "plugins_registry",
+    kubelet_paths::DEVICE_PLUGINS,
+    kubelet_paths::POD_RESOURCES,
+    crate::devices::RESOURCES_FILE,
     "containerd/root",
     "containerd/state",
     "containerd/opt",

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use self::census::Census;
 use self::layout::Layout;
 use self::persistent::{Persistent, PersistentError, VolumeUsage, is_persistent};
+use crate::huge_pages;
 use crate::objects::{ObjectError, Objects, Token};
 use crate::pod_spec::fields::{Addresses, Allocatable, FieldError};
 use crate::pod_spec::{PodKey, containers};
@@ -30,7 +31,6 @@ mod host;
 mod isolated;
 mod key;
 mod layout;
-mod locks;
 mod mount_table;
 mod mounts;
 pub(crate) mod persistent;
@@ -269,15 +269,16 @@ impl Volumes {
         let directory = self.volume_dir(&uid, &volume.name);
         let group = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref()).and_then(|c| c.fs_group);
         if let Some(source) = &volume.empty_dir {
-            if is_huge_pages(source) {
-                return Err(VolumeError::Unsupported);
-            }
+            let page_size = huge_page_size(pod, source)?;
             let limit = size_limit(source)?;
             let is_in_memory = source.medium.as_deref() == Some("Memory");
             return blocking(move || {
                 let is_new = !directory.exists();
                 make_directory(&directory)?;
-                let is_mounted = is_in_memory && tmpfs::mount(&directory, limit)?;
+                let is_mounted = match page_size {
+                    Some(page_size) => tmpfs::mount_huge_pages(&directory, page_size)?,
+                    None => is_in_memory && tmpfs::mount(&directory, limit)?,
+                };
                 // What its containers have made of it since is theirs.
                 if is_new || is_mounted { set_mode(&directory, DIRECTORY_MODE, group) } else { Ok(()) }
             })
@@ -437,11 +438,12 @@ fn nested_in(pod: &Pod, volume: &str) -> Vec<PathBuf> {
     found
 }
 
-/// In bytes. One that cannot be read is not none: nobody could rely on it then.
-pub(crate) fn is_huge_pages(source: &EmptyDirVolumeSource) -> bool {
-    source.medium.as_deref().is_some_and(|medium| medium.starts_with("HugePages"))
+pub(crate) fn huge_page_size(pod: &Pod, source: &EmptyDirVolumeSource) -> Result<Option<i64>, VolumeError> {
+    huge_pages::of_medium(pod, source.medium.as_deref())
+        .map_err(|why| VolumeError::Io { path: "emptyDir.medium".to_owned(), source: std::io::Error::other(why) })
 }
 
+/// In bytes. One that cannot be read is not none: nobody could rely on it then.
 fn size_limit(source: &EmptyDirVolumeSource) -> Result<Option<i64>, VolumeError> {
     let Some(limit) = &source.size_limit else { return Ok(None) };
     let quantity =

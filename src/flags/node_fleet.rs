@@ -9,7 +9,7 @@ use quorate_api::validate;
 use quorate_node::AgentConfig;
 use quorate_node::config::pods_that_fit;
 use quorate_node::images::CredentialProvider;
-use quorate_node::machine::Reserved;
+use quorate_node::machine::{Reserved, SimulatedDevices};
 
 use crate::flags::first_given;
 
@@ -32,6 +32,9 @@ pub(crate) struct FleetFlags {
     /// The machine's identifier at its cloud provider, for the Node's spec.providerID.
     #[arg(long, value_name = "ID", help_heading = "Node", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     provider_id: Option<String>,
+    /// Extended resources that a simulated node has, such as example.com/gpu=8,example.com/nic=2.
+    #[arg(long, value_name = "RESOURCE=COUNT", help_heading = "Node")]
+    simulated_devices: Option<SimulatedDevices>,
     /// The kubelet's CredentialProviderConfig, or a directory of such files.
     #[arg(long, value_name = "PATH", requires = "image_credential_provider_bin_dir")]
     image_credential_provider_config: Option<PathBuf>,
@@ -68,6 +71,7 @@ impl FleetFlags {
             ("--max-pods", self.max_pods.is_some()),
             ("--system-reserved", self.system_reserved.is_some()),
             ("--kube-reserved", self.kube_reserved.is_some()),
+            ("--simulated-devices", self.simulated_devices.is_some()),
             ("--register-with-taints", !self.register_with_taints.is_empty()),
         ];
         general.into_iter().chain(self.of_one_machine()).collect()
@@ -94,6 +98,11 @@ impl FleetFlags {
                  containerd, or leave {flag} out"
             );
         }
+        ensure!(
+            is_simulated || self.simulated_devices.is_none(),
+            "--simulated-devices: a node with real containers gets its devices from device plugins; use --runtime \
+             simulated, or leave the flag out"
+        );
         self.taints()?;
         self.credential_providers().map(drop)
     }
@@ -117,6 +126,7 @@ impl FleetFlags {
         (fleet.cni_bin_dir, fleet.cni_conf_dir) = (absolute(&self.cni_bin_dir)?, absolute(&self.cni_conf_dir)?);
         fleet.system_reserved = self.system_reserved.unwrap_or_default();
         fleet.kube_reserved = self.kube_reserved.unwrap_or_default();
+        fleet.simulated_devices = self.simulated_devices.clone().unwrap_or_default();
         fleet.taints = self.taints()?;
         fleet.provider_id.clone_from(&self.provider_id);
         fleet.credential_providers = self.credential_providers()?;

@@ -63,7 +63,7 @@ pub(super) async fn serve(
 }
 
 async fn mount(root: PathBuf, lock: Arc<MachineLock>) -> Result<(), PathsError> {
-    blocking(move || kubelet_paths::check(&root).and_then(|()| kubelet_paths::serve(&root, &lock))).await
+    blocking(move || kubelet_paths::check_directories(&root).and_then(|()| kubelet_paths::serve(&root, &lock))).await
 }
 
 async fn retry(root: PathBuf, lock: Arc<MachineLock>, env: Env) {

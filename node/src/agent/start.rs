@@ -9,6 +9,7 @@ use kube::api::Api;
 use quorate_env::Env;
 use tokio::sync::{Semaphore, watch};
 
+use super::plugins::Plugins;
 use super::pods::start_pods;
 use super::retry::Patience;
 use super::{AgentError, Held, Machine, Scopes, take_network};
@@ -17,6 +18,7 @@ use crate::cgroup::Cgroups;
 use crate::claim::Claim;
 use crate::config::{Config, RuntimeChoice};
 use crate::containerd::{self, Containerd, import_archives};
+use crate::devices::Devices;
 use crate::events::Recorder;
 use crate::fencing::{self, Enforcement};
 use crate::footprint::Footprint;
@@ -40,6 +42,7 @@ pub(super) async fn start(
     env: Env,
     scopes: &Scopes,
     claim: &Arc<Claim>,
+    has_kubelet_paths: bool,
     held: &mut Held,
 ) -> Result<(), AgentError> {
     let (client, (network_ready_in, network_ready)) = (claim.gate(), watch::channel(false));
@@ -54,15 +57,9 @@ pub(super) async fn start(
     let rest = resources.allocatable();
     let node = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
     let persistent = Persistent::start(&config, &objects, &events, &env, &scopes.node).await;
-    let host = match config.runtime {
-        RuntimeChoice::Simulated => None,
-        RuntimeChoice::External { .. } | RuntimeChoice::Private => Some(HostParts {
-            volumes: Volumes::new(config.pods_dir(), objects.clone(), env.clone(), node.clone())
-                .with_persistent(persistent),
-            cgroups: Cgroups::find(&config.cgroup_root, env.clock.clone()).await?,
-            measures: Arc::new(Semaphore::new(MEASURES_MAX)),
-        }),
-    };
+    let (csi, devices) = (persistent.drivers(), restore_devices(&config, &client, &events, &env).await);
+    let volumes = Volumes::new(config.pods_dir(), objects.clone(), env.clone(), node.clone());
+    let host = host_parts(&config, volumes.with_persistent(persistent), &env).await?;
     let cgroups = host.as_ref().map(|host| &host.cgroups);
     let fencing = Enforcement::start(&settings, cgroups, &client, &events, &env, &scopes.node).await;
     held.network = host.is_some().then(take_network).transpose()?;
@@ -76,11 +73,16 @@ pub(super) async fn start(
     let shared = Arc::new(Shared::new(settings.drain_delay));
     let registration =
         Registration::new(config.clone(), env.clone(), client.clone(), seen, events.clone(), network_ready)
-            .with_settings(&settings.fleet, rest)
+            .with_settings(&settings.fleet, &resources)
+            .with_devices(devices.clone())
             .with_pressure(shared.pressure.subscribe())
             .with_claim(claim.clone());
     claim.acquire(&scopes.node).await;
     let registered = registration.register().await;
+    if host.is_some() {
+        let plugins = Plugins { devices: devices.clone(), csi, scope: scopes.node.clone() };
+        Box::pin(plugins.start(&config.root_dir, has_kubelet_paths, &registered, shared.clone(), &env.clock)).await;
+    }
     registration.start(registered.status, &scopes.node);
     let mut foreign_pods = None;
     if let (Some(host), Runtime::Cri(cri)) = (&host, &runtime) {
@@ -93,18 +95,46 @@ pub(super) async fn start(
         logs::rotate::start(runtime.clone(), config.pod_logs_dir(), env.clone(), &scopes.node);
     }
     objects.wait_for_services().await;
-    let (policy, clock) = (settings.image_verification.clone(), env.clock.clone());
-    let verifier = Verifier::start(policy, runtime.clone(), &config.root_dir, clock, &scopes.pods);
-    let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone())
-        .with_credential_files(credential_files(&config))
-        .with_providers(&settings.fleet.credential_providers)
-        .with_verifier(verifier.await);
-    let runner = PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing, foreign_pods };
+    let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone());
+    let images = with_credentials(images, &settings, &runtime, &env, scopes).await;
+    let runner = PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing, foreign_pods, devices };
     held.pods = Some(Box::pin(start_pods(runner, shared, &settings, listener, scopes)).await);
     network_ready_in.send_replace(true);
     // The channel's end lives as long as the node reports.
     scopes.node.spawn_until_cancelled("network-ready", async move { network_ready_in.closed().await });
     Ok(())
+}
+
+async fn host_parts(config: &Config, volumes: Volumes, env: &Env) -> Result<Option<HostParts>, AgentError> {
+    if config.runtime == RuntimeChoice::Simulated {
+        return Ok(None);
+    }
+    let cgroups = Cgroups::find(&config.cgroup_root, env.clock.clone()).await?;
+    Ok(Some(HostParts { volumes, cgroups, measures: Arc::new(Semaphore::new(MEASURES_MAX)) }))
+}
+
+async fn restore_devices(config: &Config, client: &kube::Client, events: &Recorder, env: &Env) -> Arc<Devices> {
+    let devices = Devices::simulated(&config.name, client.clone(), events.clone(), env);
+    if config.runtime == RuntimeChoice::Simulated {
+        Arc::new(devices)
+    } else {
+        devices.restored(config.root_dir.clone()).await
+    }
+}
+
+async fn with_credentials(
+    images: Images,
+    settings: &AgentConfig,
+    runtime: &Runtime,
+    env: &Env,
+    scopes: &Scopes,
+) -> Images {
+    let (policy, clock) = (settings.image_verification.clone(), env.clock.clone());
+    let verifier = Verifier::start(policy, runtime.clone(), &settings.node.root_dir, clock, &scopes.pods);
+    images
+        .with_credential_files(credential_files(&settings.node))
+        .with_providers(&settings.fleet.credential_providers)
+        .with_verifier(verifier.await)
 }
 
 async fn start_network(

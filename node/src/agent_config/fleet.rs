@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Taint;
 
 use crate::config::Config;
 use crate::images::CredentialProvider;
-use crate::machine::Reserved;
+use crate::machine::{Reserved, SimulatedDevices};
 use crate::runtime::cni_config::{STANDARD_BIN_DIR, STANDARD_CONF_DIR};
 use crate::runtime::cri::CniPlaces;
 
@@ -29,6 +29,8 @@ pub struct FleetSettings {
     pub taints: Vec<Taint>,
     pub provider_id: Option<String>,
     pub credential_providers: Vec<CredentialProvider>,
+    /// Extended resources that a simulated node reports. A real node has those of its device plugins.
+    pub simulated_devices: SimulatedDevices,
 }
 
 impl FleetSettings {

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::runtime::{convert, proto};
 use crate::config::Config;
+use crate::devices::Devices;
 use crate::events::Recorder;
 use crate::fencing::Enforcement;
 use crate::images::Images;
@@ -58,6 +59,7 @@ impl Runner {
     fn current(self) -> PodRunner {
         let Self { config, env, client, runtime, images, objects, events, host, node } = self;
         PodRunner {
+            devices: Arc::new(Devices::simulated(&config.name, client.clone(), events.clone(), &env)),
             config,
             env,
             client,

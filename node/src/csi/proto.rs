@@ -1,4 +1,4 @@
-//! The messages and clients of CSI and of plugin registration, generated from `proto/`.
+//! The messages and clients of CSI, generated from `proto/`.
 #![expect(
     clippy::all,
     unreachable_pub,
@@ -9,7 +9,3 @@
 )]
 
 tonic::include_proto!("csi.v1");
-
-pub mod registration {
-    tonic::include_proto!("pluginregistration");
-}

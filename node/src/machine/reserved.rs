@@ -1,6 +1,6 @@
 //! Node allocatable: what is left for pods after reservations, huge pages and the hard eviction thresholds.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use quorate_api::quantity::Quantity;
@@ -70,6 +70,8 @@ impl Reserved {
 #[derive(Clone, Debug)]
 pub(crate) struct NodeResources {
     pub capacity: Capacity,
+    /// Bytes by page size.
+    pub huge_pages: BTreeMap<i64, i64>,
     /// The capacity less huge pages and the hard eviction thresholds.
     unreserved: Capacity,
     /// The hard eviction threshold of memory.
@@ -81,14 +83,20 @@ pub(crate) struct NodeResources {
 impl NodeResources {
     pub(crate) async fn measure(config: &Config, reserved: Reserved) -> Result<Self, LookError> {
         let capacity = Capacity::of(config).await?;
-        let (ordinary_memory, pids) = if config.runtime == RuntimeChoice::Simulated {
-            (capacity.memory_bytes, SIMULATED_PIDS)
+        let (ordinary_memory, pids, huge_pages) = if config.runtime == RuntimeChoice::Simulated {
+            (capacity.memory_bytes, SIMULATED_PIDS, BTreeMap::new())
         } else {
             // A kernel without huge pages has no such line.
-            blocking(|| Ok::<_, LookError>((memory("MemTotal:")? - memory("Hugetlb:").unwrap_or(0), pids_max()?)))
-                .await?
+            blocking(|| {
+                Ok::<_, LookError>((
+                    memory("MemTotal:")? - memory("Hugetlb:").unwrap_or(0),
+                    pids_max()?,
+                    crate::huge_pages::of_machine(),
+                ))
+            })
+            .await?
         };
-        Ok(Self::new(capacity, ordinary_memory, pids, &config.eviction_hard, reserved))
+        Ok(Self { huge_pages, ..Self::new(capacity, ordinary_memory, pids, &config.eviction_hard, reserved) })
     }
 
     /// `ordinary_memory` is the machine's without its huge pages. A cgroup may bound the capacity below it.
@@ -97,7 +105,7 @@ impl NodeResources {
         let memory_threshold = capacity.memory_bytes - unreserved.memory_bytes;
         let huge_pages = (capacity.memory_bytes - ordinary_memory).max(0);
         unreserved.memory_bytes = (unreserved.memory_bytes - huge_pages).max(0);
-        Self { capacity, unreserved, memory_threshold, pids, reserved }
+        Self { capacity, huge_pages: BTreeMap::new(), unreserved, memory_threshold, pids, reserved }
     }
 
     /// Refuses a reservation that leaves pods nothing.

@@ -13,12 +13,13 @@ use serde_json::{Map, Value, json};
 use super::config::wants_strict_groups;
 use super::fields::Allocatable;
 use super::{Qos, containers, is_critical, qos, spec};
+use crate::huge_pages;
 use crate::machine::Pressure;
+use crate::pod_spec::resources::from_claim;
 
 const OS: &str = "linux";
 const OS_LABEL: &str = "kubernetes.io/os";
 const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
-const HUGE_PAGES: &str = "hugepages-";
 const SAFE_IPC_SYSCTL: &str = "kernel.shm_rmid_forced";
 /// Of kernels since 5.15.
 const SAFE_NET_SYSCTLS: [&str; 13] = [
@@ -79,11 +80,15 @@ struct Share {
 }
 
 impl Share {
-    fn of(pod: &Map<String, Value>) -> Result<Self, AmountError> {
-        let mut requests = pod_requests(pod)?;
-        requests.set(PODS, 1);
-        Ok(Self { requests, ports: host_ports(pod), deferred: None })
+    fn of(pod: &Pod, fields: &Map<String, Value>) -> Result<Self, AmountError> {
+        Ok(Self { requests: taken_from_node(pod, pod_requests(fields)?), ports: host_ports(fields), deferred: None })
     }
+}
+
+fn taken_from_node(pod: &Pod, mut requests: Resources) -> Resources {
+    from_claim(pod).for_each(|mapping| requests.set(&mapping.resource_name, 0));
+    requests.set(PODS, 1);
+    requests
 }
 
 impl Taken {
@@ -92,7 +97,7 @@ impl Taken {
         // A resize that is still pending holds nothing.
         let mut pod = pod.clone();
         super::resize::Sizes::reported(&pod).apply_to(&mut pod);
-        match Share::of(&fields(&pod)) {
+        match Share::of(&pod, &fields(&pod)) {
             Ok(share) => drop(self.0.insert(uid.to_owned(), share)),
             Err(error) => tracing::warn!(%error, uid, "what a pod takes of the node is not counted"),
         }
@@ -103,7 +108,8 @@ impl Taken {
         let fields = fields(pod);
         check_features(pod, machine)?;
         node.map_or(Ok(()), |node| check_groups_policy(pod, node))?;
-        let share = Share::of(&fields).map_err(|error| Refusal::new("UnexpectedAdmissionError", error.to_string()))?;
+        let share =
+            Share::of(pod, &fields).map_err(|error| Refusal::new("UnexpectedAdmissionError", error.to_string()))?;
         if let Some(node) = node {
             self.check_resources(&share, node)?;
             check_placement(&fields, node)?;
@@ -120,8 +126,7 @@ impl Taken {
     /// Allocates what a pod's specification requests now, if that fits beside the other pods. The reason of a refusal is
     /// that of the condition `PodResizePending`.
     pub(super) fn resize(&mut self, uid: &str, pod: &Pod, node: &Allocatable) -> Result<(), Refusal> {
-        let (mut wanted, asked) = (requests(pod), self.withdraw_resize(uid));
-        wanted.set(PODS, 1);
+        let (wanted, asked) = (taken_from_node(pod, requests(pod)), self.withdraw_resize(uid));
         let limits = [(CPU, node.cpu_milli), (MEMORY, node.memory_bytes)];
         if let Some((name, capacity)) = limits.into_iter().find(|(name, capacity)| wanted.get(name) > *capacity) {
             let requested = wanted.get(name);
@@ -171,17 +176,17 @@ impl Taken {
 
     fn check_resources(&self, share: &Share, node: &Node) -> Result<(), Refusal> {
         // A new node has not told of itself yet.
-        let Some(allocatable) = node.status.as_ref().and_then(|status| status.allocatable.as_ref()) else {
+        let Some(listed) = node.status.as_ref().and_then(|status| status.allocatable.as_ref()) else {
             return Ok(());
         };
-        let allocatable = Resources::from_json(Some(&json!(allocatable)))
+        let allocatable = Resources::from_json(Some(&json!(listed)))
             .map_err(|error| Refusal::new("InvalidNodeInfo", error.to_string()))?;
         let mut used = Resources::default();
         self.0.values().for_each(|other| used.add(&other.requests));
         let known = [PODS, CPU, MEMORY, EPHEMERAL_STORAGE];
         let others = share.requests.iter().map(|(name, _)| name).filter(|name| !known.contains(name));
         // Devices that the node does not know may be the cluster's.
-        let others = others.filter(|name| name.starts_with(HUGE_PAGES) || allocatable.get(name) > 0);
+        let others = others.filter(|name| name.starts_with(huge_pages::PREFIX) || listed.contains_key(*name));
         for name in known.into_iter().chain(others) {
             let (requested, used, capacity) = (share.requests.get(name), used.get(name), allocatable.get(name));
             if requested > 0 && requested > capacity.saturating_sub(used) {

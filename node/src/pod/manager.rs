@@ -1,5 +1,6 @@
 //! Which pods have workers: those the API binds to this node, and those the runtime still holds.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::pin::Pin;
@@ -27,6 +28,7 @@ use super::{PodKey, is_critical};
 #[expect(deprecated, reason = "released path")]
 pub use crate::compat::pod::start;
 use crate::config::RuntimeChoice;
+use crate::devices::Devices;
 use crate::events::Level;
 use crate::instruments::KUBELET;
 use crate::machine;
@@ -340,7 +342,15 @@ impl Manager {
     async fn admit(&self, uid: &str, pod: &Pod, node: Option<&Node>) -> Result<(), Refusal> {
         let machine = admission::Machine { has_apparmor: machine::has_apparmor(&self.runner.config).await };
         admission::check_pressure(pod, *self.shared.pressure.borrow())?;
-        self.shared.taken.lock().judge(uid, pod, node, machine)
+        let mut node = node.map(Cow::Borrowed);
+        if Devices::may_concern(pod)
+            && let Some(allocatable) =
+                node.as_mut().and_then(|node| node.to_mut().status.as_mut()?.allocatable.as_mut())
+        {
+            // A pod that was bound just before its device plugin restarted waits for it.
+            allocatable.retain(|name, amount| amount.0 != "0" || !self.runner.devices.is_from_plugin(name));
+        }
+        self.shared.taken.lock().judge(uid, pod, node.as_deref(), machine)
     }
 
     fn remove(&mut self, uid: &str) {

@@ -21,6 +21,7 @@ use super::step::Action;
 use super::{ContainerKind, PodKey, field_path, host_network, qos};
 use crate::cgroup::Cgroups;
 use crate::config::Config;
+use crate::devices::Devices;
 use crate::events::{Level, Recorder};
 use crate::fencing::Enforcement;
 use crate::images::Images;
@@ -32,6 +33,7 @@ use crate::proto::{self, PodSandboxConfig};
 use crate::runtime::{PodObservation, Runtime, RuntimeError};
 use crate::volumes::{SetUpFailure, Volumes, with_causes};
 
+mod devices;
 mod files;
 mod hooks;
 mod image_volumes;
@@ -69,6 +71,7 @@ pub(crate) struct PodRunner {
     pub node: Allocatable,
     pub fencing: Enforcement,
     pub foreign_pods: Option<crate::network::foreign::ForeignPods>,
+    pub devices: Arc<Devices>,
 }
 
 /// What touches the machine itself.
@@ -167,7 +170,11 @@ impl PodRunner {
         let timer = Timer::start(&KUBELET.pod_work, operation_type(&action), &self.env.clock);
         let outcome = match action {
             Action::MountVolumes => self.mount_volumes(&at).await,
-            Action::UnmountVolumes => self.unmount_volumes(&at).await,
+            Action::UnmountVolumes => {
+                let released = Box::pin(self.release_devices(&at)).await;
+                let unmounted = self.unmount_volumes(&at).await;
+                released.err().unwrap_or(unmounted)
+            }
             Action::CreateSandbox { attempt } => self.create_sandbox(&at, attempt).await,
             Action::StopSandbox { id } => match self.runtime.stop_sandbox(&id).await {
                 Ok(()) => {
@@ -320,6 +327,9 @@ impl PodRunner {
             Ok(false) => return Outcome::Done,
             Err(message) => return failed(message, false),
         }
+        if let Err(outcome) = Box::pin(self.prepare_devices(at)).await {
+            return outcome;
+        }
         let sandbox = match self.sandbox_config(&at.pod, attempt).await {
             Ok(sandbox) => sandbox,
             Err(message) => return failed(message, false),
@@ -464,6 +474,10 @@ impl PodRunner {
             let (listed, file) = made.await?;
             (mounts, message_file) = (listed, Some(file));
         }
+        let mut edits = Box::pin(self.device_edits(at, spec)).await?;
+        // As on the kubelet, the pod's own variables win.
+        edits.envs.retain(|name, _| environment.iter().all(|(own, _)| own != name));
+        let environment = std::mem::take(&mut edits.envs).into_iter().chain(environment).collect();
         let attempt = at.sandbox_attempt(start.sandbox_id);
         let sandbox = self.sandbox_config(&at.pod, attempt).await?;
         let seccomp_dir = self.config.seccomp_dir();
@@ -482,6 +496,7 @@ impl PodRunner {
             target_id: at.target(&spec.name),
         };
         let mut container = config::for_container(&at.pod, spec, &context).map_err(|error| error.to_string())?;
+        devices::apply(edits, &mut container);
         config::user_namespace::join(&mut container, &sandbox);
         Ok((container, sandbox))
     }

@@ -24,6 +24,7 @@ use super::storage::Limits;
 use super::{PodKey, container, is_critical};
 #[expect(deprecated, reason = "released path")]
 pub use crate::compat::pod::spawn;
+use crate::devices::Devices;
 use crate::events::Level;
 use crate::objects::followed::Interest;
 use crate::probes::Prober;
@@ -31,6 +32,7 @@ use crate::runtime::{PodObservation, Runtime};
 use crate::volumes::Volumes;
 
 mod clock;
+mod devices;
 mod drift;
 mod keep;
 mod messages;
@@ -155,6 +157,8 @@ struct Worker {
     measure_due: Option<Timestamp>,
     /// In the objects that the pod's volumes are filled from, while it runs.
     interest: Option<Interest>,
+    /// Set if the pod may have devices, whose health its status shows.
+    device_changes: Option<watch::Receiver<()>>,
 }
 
 impl Worker {
@@ -172,6 +176,7 @@ impl Worker {
         let (events, env) = (runner.events.clone(), runner.env.clone());
         let prober = Prober::new(runner.runtime.clone(), events, env, scope.child("probes"), wake.clone());
         Self {
+            device_changes: Devices::may_concern(&pod).then(|| runner.devices.changes()),
             steps: Steps::new(&runner.env.clock, &pod),
             runner,
             shared,
@@ -252,6 +257,7 @@ impl Worker {
         let course = course(&input, &views);
         let decision = step(&input);
         let mut shown = status(&input, &Host { addresses: self.runner.config.addresses.clone() });
+        self.report_devices(&pod, &mut shown);
         self.follow(course, &pod, observed, now);
         let at = Situation { pod: pod.clone(), observed: observed.clone(), ending: self.ending.clone() };
         let nothing_to_do = decision.actions.is_empty();
@@ -417,6 +423,7 @@ impl Worker {
             }
             changed = self.desired.changed() => changed.is_ok(),
             () = self.wake.notified() => true,
+            Some(()) = async { self.device_changes.as_mut()?.changed().await.ok() } => true,
             () = clock.sleep(pause.min(SYNC_PERIOD)) => true,
         }
     }

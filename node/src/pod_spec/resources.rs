@@ -1,8 +1,8 @@
-//! The CPU and memory of a container, in the kernel's units.
+//! The resources of a container: its CPU and memory in the kernel's units, and its extended resources.
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::ResourceRequirements;
+use k8s_openapi::api::core::v1::{ContainerExtendedResourceRequest, Pod, ResourceRequirements};
 use quorate_api::quantity::Quantity;
 
 /// The kernel's scheduling period for processor quotas, in microseconds.
@@ -34,6 +34,20 @@ impl Amounts {
             memory_limit: get(&requirements.limits, "memory").map(|quantity| quantity.value()),
         }
     }
+}
+
+/// Whether this names a resource outside Kubernetes' own domain, such as `example.com/gpu`.
+pub(crate) fn is_extended(name: &str) -> bool {
+    name.contains('/')
+        && !name.contains("kubernetes.io/")
+        && !name.starts_with("requests.")
+        && quorate_api::validate::qualified_name(&format!("requests.{name}")).is_empty()
+}
+
+/// The pod's requests for extended resources that a ResourceClaim serves, and not the node's capacity.
+pub(crate) fn from_claim(pod: &Pod) -> impl Iterator<Item = &ContainerExtendedResourceRequest> {
+    let claim = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
+    claim.into_iter().flat_map(|claim| &claim.request_mappings)
 }
 
 pub fn cpu_shares(milli: i64) -> i64 {

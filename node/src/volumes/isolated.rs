@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_env::Clock;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::locks::Locks;
+use crate::locks::Locks;
 
 /// For a call that takes no time on a healthy file system.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(30);

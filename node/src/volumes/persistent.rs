@@ -18,11 +18,11 @@ pub(crate) use self::error::PersistentError;
 use self::monitor::Monitor;
 pub(crate) use self::monitor::VolumeUsage;
 use self::record::{Key, Record};
-use super::locks::Locks;
 use super::{Failure, SetUpFailure, mount_table};
 use crate::config::{Config, RuntimeChoice};
 use crate::csi::Drivers;
 use crate::events::Recorder;
+use crate::locks::Locks;
 use crate::objects::Objects;
 use crate::pod_spec::PodKey;
 
@@ -130,7 +130,7 @@ pub(crate) async fn check(objects: &Objects, env: &Env, node: &str, pod: &Pod) -
 }
 
 impl Persistent {
-    /// Reads the records of an earlier agent, and starts following the Node object and the plugin registry.
+    /// Reads the records of an earlier agent, and starts following the Node object and the drivers.
     pub(crate) async fn start(
         config: &Config,
         objects: &Objects,
@@ -165,17 +165,21 @@ impl Persistent {
             monitors: Mutex::default(),
             locks: Locks::new(),
         });
-        let (follower, drivers, registrations) = (Arc::clone(&this), Arc::clone(&this.drivers), scope.clone());
+        let (follower, drivers) = (Arc::clone(&this), this.drivers());
         scope.spawn_lasting_until_cancelled("volumes", async move { follower.follow_node().await });
         if !is_simulated {
             let (limited, updates) = (Arc::clone(&drivers), scope.clone());
             scope.spawn_lasting_until_cancelled("csi-limits", async move { limited.follow_limits(&updates).await });
-            scope.spawn_lasting_until_cancelled("csi-registry", async move { drivers.run(&registrations).await });
+            scope.spawn_lasting_until_cancelled("csi-drivers", async move { drivers.run().await });
         }
         for key in released {
             this.start_release(key);
         }
         this
+    }
+
+    pub(crate) fn drivers(&self) -> Arc<Drivers> {
+        Arc::clone(&self.drivers)
     }
 
     fn pod_dir(&self, uid: &str) -> PathBuf {

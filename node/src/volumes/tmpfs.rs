@@ -8,8 +8,7 @@ use super::VolumeError;
 
 /// Mount a file system in memory at `path`, unless something is mounted there already. Returns whether it did.
 pub(super) fn mount(path: &Path, size: Option<i64>) -> Result<bool, VolumeError> {
-    let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    if mounts_below(path)?.contains(&real) {
+    if is_mounted(path)? {
         return Ok(false);
     }
     // Without the right to mount, memory-backed volumes live on disk: their content is the same.
@@ -23,6 +22,22 @@ pub(super) fn mount(path: &Path, size: Option<i64>) -> Result<bool, VolumeError>
         .or_else(|_unknown| mount(&data))
         .map_err(|source| VolumeError::Mount { path: path.display().to_string(), source })?;
     Ok(true)
+}
+
+/// The same for a file system of huge pages. The pod's cgroup limits its size.
+pub(super) fn mount_huge_pages(path: &Path, page_size: i64) -> Result<bool, VolumeError> {
+    if is_mounted(path)? {
+        return Ok(false);
+    }
+    let data = format!("pagesize={page_size}");
+    nix::mount::mount(Some("nodev"), path, Some("hugetlbfs"), MsFlags::empty(), Some(data.as_str()))
+        .map_err(|source| VolumeError::Mount { path: path.display().to_string(), source })?;
+    Ok(true)
+}
+
+fn is_mounted(path: &Path) -> Result<bool, VolumeError> {
+    let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    Ok(mounts_below(path)?.contains(&real))
 }
 
 /// Unmount all that is mounted at or below `path`, innermost first.

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use super::{Amounts, linux_resources, oom_score};
 use crate::pod::{ContainerKind, Qos, container, containers};
 use crate::pod_spec::resources::inherit;
-use crate::proto;
+use crate::{huge_pages, proto};
 
 /// The priority of the class `system-node-critical`.
 const NODE_CRITICAL_PRIORITY: i32 = 2_000_001_000;
@@ -21,7 +21,12 @@ pub(in crate::pod) fn of_container(
     let inherited = inherit(own, spec.and_then(|spec| spec.resources.as_ref()));
     let is_critical = spec.and_then(|spec| spec.priority).is_some_and(|priority| priority >= NODE_CRITICAL_PRIORITY);
     let class = if is_critical { Qos::Guaranteed } else { qos };
+    let huge_page_limit = |(size, limit): (i64, i64)| proto::HugepageLimit {
+        page_size: huge_pages::kernel_name(size),
+        limit: limit.unsigned_abs(),
+    };
     proto::LinuxContainerResources {
+        hugepage_limits: huge_pages::of_container(pod, own).into_iter().map(huge_page_limit).collect(),
         oom_score_adj: oom_score(class, protected_memory(pod, name, own), node_memory_bytes),
         ..linux_resources(Some(&inherited), qos, node_memory_bytes)
     }

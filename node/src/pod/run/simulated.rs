@@ -33,6 +33,9 @@ impl PodRunner {
             if !is_supported(volume) {
                 return Err(failed(VolumeError::Unsupported));
             }
+            if let Some(source) = &volume.empty_dir {
+                crate::volumes::huge_page_size(pod, source).map_err(failed)?;
+            }
             for source in sources(volume) {
                 if source.is_optional != Some(true) && (source.is_secret || source.name != ROOT_CA) {
                     self.check_source(namespace, &source).await.map_err(failed)?;
@@ -96,9 +99,7 @@ impl PodRunner {
 }
 
 fn is_supported(volume: &Volume) -> bool {
-    let is_local = volume.empty_dir.as_ref().is_some_and(|own| !crate::volumes::is_huge_pages(own))
-        || volume.host_path.is_some()
-        || volume.image.is_some();
+    let is_local = volume.empty_dir.is_some() || volume.host_path.is_some() || volume.image.is_some();
     let is_content = volume.config_map.is_some() || volume.secret.is_some();
     let is_projected = volume.downward_api.is_some() || volume.projected.is_some();
     is_local || is_content || is_projected || persistent::is_persistent(volume)

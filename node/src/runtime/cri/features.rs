@@ -1,4 +1,4 @@
-//! What the runtime can do for a new sandbox.
+//! What the runtime can do for a new sandbox or container.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,17 @@ pub(crate) struct Features {
 }
 
 impl CriRuntime {
+    /// containerd 1.6 has no CDI, 1.7 has it off by default, and 2 has it on. Another runtime is assumed to have it.
+    pub(crate) async fn has_cdi(&self) -> Result<bool, RuntimeError> {
+        let answer = self.call(CALL_LIMIT, self.runtime.clone().status(proto::StatusRequest { verbose: true })).await?;
+        let config = answer.info.get("config").and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
+        if let Some(is_enabled) = config.and_then(|config| config["enableCDI"].as_bool()) {
+            return Ok(is_enabled);
+        }
+        let runtime = self.version().await?;
+        Ok(runtime.name != "containerd" || !runtime.version.trim_start_matches('v').starts_with("1."))
+    }
+
     pub(crate) async fn features(&self) -> Result<Features, RuntimeError> {
         let answer = self.call(CALL_LIMIT, self.runtime.clone().status(proto::StatusRequest::default())).await?;
         let mut conditions = answer.status.iter().flat_map(|status| &status.conditions);
