@@ -97,7 +97,8 @@ pub(super) async fn start(
     objects.wait_for_services().await;
     let images = Images::new(runtime.clone(), objects.clone(), events.clone(), env.clone());
     let images = with_credentials(images, &settings, &runtime, &env, scopes).await;
-    let runner = PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing, foreign_pods, devices };
+    let runner =
+        PodRunner { config, env, client, runtime, images, objects, events, host, node, fencing, foreign_pods, devices };
     held.pods = Some(Box::pin(start_pods(runner, shared, &settings, listener, scopes)).await);
     network_ready_in.send_replace(true);
     // The channel's end lives as long as the node reports.
