@@ -13,7 +13,17 @@ from pathlib import Path
 from driver import Message
 from plugins import CDI, KUBELET, Driver, Plugin, ask, each
 from rig import WORK, sh, succeeds, until
-from settings import MIB, Machine, apply, await_event, await_field, await_running, field, pod, run_in
+from settings import (
+    MIB,
+    Machine,
+    apply,
+    await_event,
+    await_field,
+    await_running,
+    field,
+    pod,
+    run_in,
+)
 
 SAMPLE = "example.com/resource"
 GPU = "example.com/gpu"

@@ -10,8 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::record::{Claim, Record};
 use super::{DeviceError, Devices};
-use crate::pod_spec::state::reported_status;
-use crate::pod_spec::{PodKey, containers};
+use crate::pod_spec::PodKey;
+use crate::pod_spec::state::has_run;
 
 const CLAIMS: Resource = Resource::new("resource.k8s.io/v1", "resourceclaims", "ResourceClaim");
 
@@ -63,10 +63,6 @@ fn checked(object: Option<&Value>, pod: &PodKey, name: &str, must_own: bool) -> 
         devices: None,
         is_fresh: false,
     })
-}
-
-fn has_run(pod: &Pod) -> bool {
-    containers(pod).iter().any(|(_, own)| reported_status(pod, &own.name).is_some_and(|own| own.container_id.is_some()))
 }
 
 impl Claim {

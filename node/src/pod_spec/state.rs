@@ -37,6 +37,12 @@ pub struct ProbeState {
     pub failed: Option<&'static str>,
 }
 
+/// Whether the pod's status shows that a container was ever created.
+pub(crate) fn has_run(pod: &Pod) -> bool {
+    let lists = pod.status.iter().flat_map(|own| [&own.init_container_statuses, &own.container_statuses]);
+    lists.flatten().flatten().any(|own| own.container_id.is_some())
+}
+
 pub fn reported_status<'a>(pod: &'a Pod, name: &str) -> Option<&'a ContainerStatus> {
     let status = pod.status.as_ref()?;
     [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses]

@@ -85,8 +85,7 @@ impl Use<'_> {
     }
 
     fn has_run(&self) -> bool {
-        let lists = self.pod.status.iter().flat_map(|own| [&own.init_container_statuses, &own.container_statuses]);
-        lists.flatten().flatten().any(|own| own.container_id.is_some())
+        crate::pod_spec::state::has_run(self.pod)
     }
 }
 
