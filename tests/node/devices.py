@@ -1,4 +1,4 @@
-"""Devices on real containers: upstream's sample device plugin, plugins that misbehave, a DRA driver, and huge pages.
+"""Devices on real containers: upstream's sample device plugin and test driver, plugins and drivers that misbehave, and huge pages.
 
 `devices.py CASE WORK-DIR` runs one case, in namespaces of its own (see `run`); without arguments it lists them.
 """
@@ -164,14 +164,14 @@ def faulty_plugins(machine: Machine) -> None:
     again.stop()
 
 
-def pod_with_claim(name: str, script: str = "exec sleep 1000") -> None:
+def pod_with_claim(name: str, script: str = "exec sleep 1000", device: str = "gpu-0", node: str = "one") -> None:
     """Binds the pod, and allocates its claim, without the scheduler."""
     request = {"name": "gpu", "exactly": {"deviceClassName": "gpu"}}
     apply("ResourceClaim", name, RESOURCE_API, spec={"devices": {"requests": [request]}})
-    pod(name, script, {"resources": {"claims": [{"name": "own"}]}}, nodeName="one", restartPolicy="Never",
+    pod(name, script, {"resources": {"claims": [{"name": "own"}]}}, nodeName=node, restartPolicy="Never",
         resourceClaims=[{"name": "own", "resourceClaimName": name}])
     await_event(f"pod/{name}", f"ResourceClaim {name} is not allocated")
-    result = {"request": "gpu", "driver": Driver.NAME, "pool": "one", "device": f"gpu-{name}"}
+    result = {"request": "gpu", "driver": Driver.NAME, "pool": "one", "device": device}
     consumer = {"resource": "pods", "name": name, "uid": field(f"pod/{name}", ".metadata.uid")}
     status = {"allocation": {"devices": {"results": [result]}}, "reservedFor": [consumer]}
     sh("kubectl", "patch", "resourceclaim", name, "--subresource=status", "--type=merge", "-p", json.dumps({"status": status}))
@@ -182,7 +182,7 @@ def claims(machine: Machine) -> None:
     machine.node()
     for name in (Driver.NAME, "uninstalled.example.com"):
         pool = {"name": "one", "generation": 1, "resourceSliceCount": 1}
-        apply("ResourceSlice", name, RESOURCE_API, spec={"driver": name, "nodeName": "one", "pool": pool, "devices": [{"name": "gpu-0"}]})
+        apply("ResourceSlice", name, RESOURCE_API, spec={"driver": name, "nodeName": "one", "pool": pool, "devices": [{"name": "gpu-0"}, {"name": "gpu-1"}]})
     pod_with_claim("user")
     await_event("pod/user", f"DRA driver {Driver.NAME} is not registered")
     old = Driver("old.sock")
@@ -199,7 +199,7 @@ def claims(machine: Machine) -> None:
     new.failing.add("NodeUnprepareResources")
     until("the second instance", lambda: "NotifyRegistrationStatus" in new.calls)
     old.stop()
-    pod_with_claim("job", "true")
+    pod_with_claim("job", "true", "gpu-1")
     await_event("pod/job", "NodeUnprepareResources: rpc error")
     await_field("pod/job", ".status.containerStatuses[0].state.terminated.reason", "Completed")
     assert field("pod/job", ".status.phase") in ("Pending", "Running")
@@ -214,6 +214,24 @@ def claims(machine: Machine) -> None:
     await_event("node/one", "the DRA driver uninstalled.example.com has not run for 30 s")
     assert field("resourceslices", ".items[*].spec.driver") == Driver.NAME
     new.stop()
+    until("no slice", lambda: not field("resourceslices", ".items[*].spec.driver"), 1)
+
+
+def claims_of_upstream_driver(machine: Machine) -> None:
+    use_containerd_2()
+    machine.node()
+    (KUBELET / "plugins" / Driver.NAME).mkdir()
+    driver = machine.start("driver", os.environ["DRA_TEST_DRIVER"], "kubelet-plugin", f"--drivername={Driver.NAME}", "--node-name=one")
+    await_field("resourceslices", ".items[*].spec.driver", Driver.NAME)
+    pod_with_claim("user", device="device-00")
+    await_running("user")
+    assert run_in("user", "echo $claim_user_gpu") == "true"
+    assert Message(Message(resources_of("user").get(5)).get(4)).text(4) == "device-00"
+    machine.node()
+    sh("kubectl", "delete", "pod", "user", "--timeout=60s")
+    until("no prepared claim", lambda: not list(CDI.iterdir()))
+    # Its sockets stay behind.
+    driver.kill()
     until("no slice", lambda: not field("resourceslices", ".items[*].spec.driver"), 1)
 
 
@@ -245,7 +263,8 @@ def by_hand_and_simulated(machine: Machine) -> None:
                   "--kubeconfig", WORK / "kubeconfig")
     machine.node()
     pod("simulated", container=wanting(GPU, 8))
-    await_running("simulated")
+    pod_with_claim("claimant", node="sim-0")
+    await_running("simulated", "claimant")
     for amount in ("3", None):
         patch = {"status": {"capacity": {"example.com/dongle": amount}}}
         sh("kubectl", "patch", "node", "one", "--subresource=status", "--type=merge", "-p", json.dumps(patch))
@@ -256,7 +275,7 @@ def by_hand_and_simulated(machine: Machine) -> None:
 
 
 CASES = {case.__name__: case for case in (sample_plugin, sample_plugin_with_cdi, runtime_without_cdi, faulty_plugins, claims,
-                                          huge_pages, by_hand_and_simulated)}
+                                          claims_of_upstream_driver, huge_pages, by_hand_and_simulated)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:
