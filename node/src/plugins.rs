@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use quorate_env::Clock;
-use tokio::net::UnixStream;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
@@ -15,6 +14,7 @@ mod authority;
 pub(crate) mod proto;
 pub(crate) mod registry;
 pub(crate) mod server;
+mod socket;
 
 /// The messages appear in events and in plugins' logs.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +53,7 @@ pub(crate) async fn call<M, T, F: Future<Output = Result<tonic::Response<T>, ton
 pub(crate) fn connect(socket: PathBuf) -> Channel {
     Endpoint::from_static("http://localhost").connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
         let socket = socket.clone();
-        async move { UnixStream::connect(socket).await.map(TokioIo::new) }
+        async move { socket::connect(&socket).await.map(TokioIo::new) }
     }))
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn dial(socket: &Path) -> std::io::Result<(Channel, Cancellatio
     let closed = CancellationToken::new();
     let guard = closed.clone().drop_guard();
     // The closure ties the guard to the stream, which is dropped with the connection.
-    let mut stream = Some(InspectReader::new(UnixStream::connect(socket).await?, move |_: &[u8]| {
+    let mut stream = Some(InspectReader::new(socket::connect(socket).await?, move |_: &[u8]| {
         let _held = &guard;
     }));
     let connector = tower::service_fn(move |_: Uri| {
