@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/status"
@@ -17,6 +18,9 @@ import (
 
 const attachedFinalizer = "quorate.io/stand-in-attacher"
 
+// A disk takes a while to attach, and one test replaces the CSIDriver meanwhile.
+const attachTime = 5 * time.Second
+
 func (s sidecar) attachAll(ctx context.Context) error {
 	all, err := s.api.StorageV1().VolumeAttachments().List(ctx, meta.ListOptions{})
 	if err != nil {
@@ -24,7 +28,8 @@ func (s sidecar) attachAll(ctx context.Context) error {
 	}
 	var failures []error
 	for _, attachment := range all.Items {
-		if attachment.Spec.Attacher == s.driver && (!attachment.Status.Attached || attachment.DeletionTimestamp != nil) {
+		isDue := !attachment.Status.Attached && time.Since(attachment.CreationTimestamp.Time) > attachTime
+		if attachment.Spec.Attacher == s.driver && (isDue || attachment.DeletionTimestamp != nil) {
 			failures = append(failures, s.carryOut(ctx, attachment))
 		}
 	}

@@ -323,7 +323,7 @@ impl Persistent {
             match self.attached(&name).await {
                 Ok(context) => Ok(Ok(context)),
                 Err(error @ AttachmentError::Exhausted(_)) if may_fail_pod => Ok(Err(error)),
-                Err(AttachmentError::Missing(_) | AttachmentError::Detaching)
+                Err(AttachmentError::Missing(_) | AttachmentError::Detaching | AttachmentError::Pending)
                     if self.needs_no_attachment(&publication.driver).await =>
                 {
                     Ok(Err(AttachmentError::NotRequired))
