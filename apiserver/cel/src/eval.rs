@@ -100,7 +100,7 @@ impl<'a> Machine<'a, '_> {
                     (Some(inner), _) => self.step(inner, key, Access::Optional),
                 };
             }
-            Value::Map(map) => map.get(key, &mut self.meter)?,
+            Value::Map(map) => map.get(key, &mut self.meter)?.or_else(|| map.default_value()),
             Value::List(list) => list.at(key, &mut self.meter)?,
             Value::Variables => self.variable(key.text())?,
             _ => None,

@@ -20,6 +20,7 @@
 //! **Bounds.** The text: `syntax`. Types: `check/unify.rs`. Time and memory: `meter`. Patterns: `pattern`.
 
 mod check;
+mod device;
 mod estimate;
 mod eval;
 mod library;

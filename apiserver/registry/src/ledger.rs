@@ -6,7 +6,10 @@
 //! to the node. The leader's `ledger_check` compares the ledgers with the pods.
 //!
 //! A [`reservation`] counts in the ledger like a pod, and a binding also debits its namespace's [`share`] of a QuotaPool.
+//! Claims have a guard of their own, for their [`devices`].
 
+pub mod devices;
+mod follower;
 pub mod reservation;
 mod share;
 
@@ -24,6 +27,8 @@ use quorate_apiserver_storage::{Home, Storage, key, stored_status};
 use quorate_raft_store::{Compare, Consistency, Delta, Op, Outcome};
 use serde_json::Value;
 
+use self::share::Demand;
+use crate::display::{field, items_at};
 use crate::guard::{GuardRequest, Guards};
 
 /// The API group of Reservations and QuotaPools.
@@ -44,6 +49,7 @@ pub type Amounts = BTreeMap<String, i64>;
 struct Caches {
     reservations: ByNamespace,
     shares: share::Shares,
+    devices: devices::Inventory,
 }
 
 impl Caches {
@@ -54,7 +60,11 @@ impl Caches {
 
 impl Default for Caches {
     fn default() -> Self {
-        Self { reservations: ByNamespace::new(reservation::home()), shares: share::Shares::new() }
+        Self {
+            reservations: ByNamespace::new(reservation::home()),
+            shares: share::Shares::new(),
+            devices: devices::Inventory::default(),
+        }
     }
 }
 
@@ -66,6 +76,23 @@ pub fn ledger_key(node: &str) -> Bytes {
 /// Guards of every pod write.
 pub(crate) fn guards(request: GuardRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Guards, Status>> + Send + '_>> {
     Box::pin(pod_guards(request))
+}
+
+/// Guards of every write of a ResourceClaim. Its [`devices::guards`] are made once for the whole transaction.
+pub(crate) fn claim_guards(
+    request: GuardRequest<'_>,
+) -> Pin<Box<dyn Future<Output = Result<Guards, Status>> + Send + '_>> {
+    Box::pin(async move {
+        let mut guards = Guards { on_violation: Some(overcommitted), ..Guards::default() };
+        if let Some(claim) = request.new.as_deref().filter(|claim| devices::allocates(claim, request.old)) {
+            let (namespace, demand) = (claim.namespace().unwrap_or_default(), devices::by_class(claim));
+            Caches::of(request.storage)?
+                .shares
+                .debit(&request, namespace, Demand::Devices(&demand), &mut guards)
+                .await?;
+        }
+        Ok(guards)
+    })
 }
 
 async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
@@ -88,7 +115,7 @@ async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
                 let bounds = if binds { bounds(&request, &node, &amounts, &mut guards).await? } else { Amounts::new() };
                 if let (true, Some(pod)) = (binds, request.new.as_deref()) {
                     let (caches, namespace) = (Caches::of(request.storage)?, pod.namespace().unwrap_or_default());
-                    caches.shares.debit(&request, namespace, &amounts, &mut guards).await?;
+                    caches.shares.debit(&request, namespace, Demand::Pod(&amounts), &mut guards).await?;
                     let binding = reservation::Binding { pod, node: &node, amounts: &amounts, bounds: &bounds };
                     reservation::claim(&caches.reservations, &request, binding, &mut guards).await?;
                 }
@@ -155,6 +182,12 @@ async fn bounds(
             bounds.insert(name.clone(), allocatable.get(name));
         }
     }
+    // The pod gets these through a claim, whose devices have their own guard.
+    let claimed =
+        request.new.as_deref().map(|pod| items_at(pod, "/status/extendedResourceClaimStatus/requestMappings"));
+    for mapping in claimed.unwrap_or_default() {
+        bounds.remove(field(mapping, "resourceName"));
+    }
     Ok(bounds)
 }
 
@@ -172,6 +205,9 @@ pub(crate) fn overcommitted(outcome: &Outcome) -> Status {
     let Outcome::BoundViolated { key, name, value, bound, .. } = outcome else {
         return Status::internal("a ledger refused without a bound");
     };
+    if devices::is_version(key) {
+        return devices::raced();
+    }
     if let Some(status) = share::exceeded(key, name) {
         return status;
     }

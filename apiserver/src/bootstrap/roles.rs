@@ -291,6 +291,7 @@ pub(super) const SYSTEM_ROLES: &[RoleRow] = &[
         &[
             on("list watch", "apiextensions.k8s.io", "customresourcedefinitions"),
             on(READ, "scheduling.quorate.io", "quotapools reschedulepolicies"),
+            on(READ, "resource.k8s.io", "deviceclasses devicetaintrules resourceclaims resourceslices"),
             on("patch", "scheduling.quorate.io", "quotapools/status reschedulepolicies/status reservations/status"),
             on("create delete get list watch", "scheduling.quorate.io", "reservations"),
             on(

@@ -11,6 +11,7 @@ mod bodies;
 mod certificates;
 mod custom;
 mod delete;
+mod devices;
 mod early;
 mod encodings;
 mod examples;

@@ -51,7 +51,7 @@ impl Amount {
     }
 }
 
-fn amount(value: &Value<'_>) -> Result<Amount, Error> {
+pub(crate) fn amount(value: &Value<'_>) -> Result<Amount, Error> {
     match (value.opaque(), value.as_str()) {
         (Some(Opaque::Quantity(amount)), _) => Ok(amount.clone()),
         (_, None) => Ok(Amount { value: Quantity::new(value.int(), Format::DecimalSi), is_written_whole: true }),

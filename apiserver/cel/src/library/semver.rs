@@ -43,7 +43,7 @@ fn compare<'a>(args: &[Value<'a>], context: &mut Context<'_>) -> Evaluated<'a> {
 }
 
 /// A second argument that is true allows a leading `v`, leading zeros, and fewer than three numbers.
-fn parse(args: &[Value<'_>]) -> Result<Version, Error> {
+pub(crate) fn parse(args: &[Value<'_>]) -> Result<Version, Error> {
     let is_lenient = args.get(1).and_then(Value::as_bool) == Some(true);
     let text = args[0].text().strip_prefix('v').filter(|_| is_lenient).unwrap_or(args[0].text());
     let mut parts: Vec<_> = text.splitn(3, '.').collect();

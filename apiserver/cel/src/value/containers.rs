@@ -37,6 +37,8 @@ pub struct BuiltMap<'a> {
     /// Sorted by key.
     entries: Vec<(Key<'a>, Value<'a>)>,
     pub(super) nesting: usize,
+    /// Whether a key that it lacks selects an empty map.
+    has_default: bool,
 }
 
 /// A scalar. Numbers of different types are one key where they are equal.
@@ -91,8 +93,17 @@ impl<'a> Value<'a> {
     }
 
     pub(crate) fn map(name: Option<Arc<str>>, entries: BTreeMap<Key<'a>, Self>) -> Self {
+        Self::built_map(name, entries, false)
+    }
+
+    /// In which every key selects a map, if only an empty one.
+    pub(crate) fn map_of_maps(entries: BTreeMap<Key<'a>, Self>) -> Self {
+        Self::built_map(None, entries, true)
+    }
+
+    fn built_map(name: Option<Arc<str>>, entries: BTreeMap<Key<'a>, Self>, has_default: bool) -> Self {
         let nesting = 1 + entries.values().map(Self::nesting).max().unwrap_or(0);
-        Self::Map(Map::Built(Arc::new(BuiltMap { name, entries: entries.into_iter().collect(), nesting })))
+        Self::Map(Map::Built(Arc::new(BuiltMap { name, entries: entries.into_iter().collect(), nesting, has_default })))
     }
 
     pub(crate) fn as_list(&self) -> Result<&List<'a>, Error> {
@@ -155,6 +166,11 @@ impl<'a> Map<'a> {
     /// Of the type that it was built as.
     pub(super) fn name(&self) -> Option<&str> {
         if let Self::Built(map) = self { map.name.as_deref() } else { None }
+    }
+
+    /// What a key that it lacks selects.
+    pub(crate) fn default_value(&self) -> Option<Value<'a>> {
+        matches!(self, Self::Built(map) if map.has_default).then(|| Value::map(None, BTreeMap::new()))
     }
 
     /// By a key as expressions write it. In an object with a schema, a field that is null is absent.

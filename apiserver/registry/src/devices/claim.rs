@@ -10,6 +10,7 @@ use super::{claim_status, class, limits, taint};
 use crate::core::pod_spec::template::embedded_metadata;
 use crate::defaulting::{default_number, default_text, each, with};
 use crate::display::{AGE, NAME, NAME_AND_AGE, age, field, items_at, name, name_and_age, text};
+use crate::ledger;
 use crate::lists::{bounded, name_of};
 use crate::naming::{dns_label, subdomain};
 use crate::rules::{At, Errors, NOT_POSITIVE};
@@ -37,6 +38,8 @@ pub(crate) static STRATEGY: Strategy = Strategy {
     },
     prepare_status: claim_status::prepare,
     validate_status: claim_status::validate,
+    guards: Some(ledger::claim_guards),
+    guards_only_read: true,
     subresources_have_tables: false,
     columns: &[NAME, text("State", "Whether it is allocated and reserved."), AGE],
     cells: |claim, now| vec![name(claim), Value::from(state(claim)), age(claim, now)],

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use quorate_api::field::FieldError;
 use quorate_api::object::Object;
-use quorate_cel::{CALL_COST_MAX, CompileError, Environment, Shape, Type};
+use quorate_cel::{CALL_COST_MAX, CompileError, Environment, Type};
 
 use super::limits;
 use crate::display::{NAME_AND_AGE, name_and_age};
@@ -14,21 +14,8 @@ use crate::strategy::{Generation, Strategy};
 
 const MAX_EXPRESSION: usize = 10 * 1024;
 
-/// A device as large as a ResourceSlice may describe it.
-static SELECTOR_ENVIRONMENT: LazyLock<Environment> = LazyLock::new(|| {
-    let (entries, domain_bytes, name_bytes, value_bytes) = (32, 63, 32, 64);
-    let map = |key_bytes, values| Shape::map(values).at_most(entries).keys_at_most(key_bytes);
-    let fields = [
-        ("driver", Shape::string().at_most(domain_bytes)),
-        ("allowMultipleAllocations", Shape::bool()),
-        ("attributes", map(domain_bytes, map(name_bytes, Shape::any().at_most(value_bytes)))),
-        ("capacity", map(domain_bytes, map(name_bytes, Shape::of(Type::named("kubernetes.Quantity"))))),
-    ];
-    Environment::new()
-        .for_new_expressions()
-        .for_devices()
-        .variable("device", Shape::object("kubernetes.DRADevice", &fields))
-});
+static SELECTOR_ENVIRONMENT: LazyLock<Environment> =
+    LazyLock::new(|| Environment::new().for_new_expressions().device_selectors());
 const MAX_DRIVER_DATA: usize = 10 * 1024;
 
 pub(crate) static STRATEGY: Strategy = Strategy {

@@ -4,10 +4,11 @@
 //! grow. The member reads a counter and the usage at one revision, and bounds the counter by its value then plus what was
 //! free then. So bindings that race on any members cannot exceed the limit together, and there is no state to build when a
 //! pool is created, and none that can drift.
+//!
+//! The devices of a claim count from its allocation on, under each extended resource name of their DeviceClass.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -16,26 +17,36 @@ use quorate_api::requests::Resources;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::by_namespace::ByNamespace;
 use quorate_apiserver_storage::{Home, Storage, Stored, key, read_status, stored_status};
-use quorate_env::Clock;
-use quorate_raft_store::{Change, Delta, Event, Op, Revision, Scan, WatchRange, Watcher};
+use quorate_raft_store::{Delta, Op, Revision};
 use serde_json::Value;
 
-use super::{Amounts, GROUP, LEVEL, charge, uncounted};
+use super::follower::{Follower, Projection, Target};
+use super::{Amounts, GROUP, LEVEL, charge, devices, uncounted};
+use crate::display::text_at;
 use crate::guard::{GuardRequest, Guards};
 
 const PLURAL: &str = "quotapools";
 /// A counter starts again from zero beyond this, before it can overflow.
 const RESTART_AT: i64 = 1 << 62;
-/// A watch can reach a revision without yielding an event, so its progress is polled, this often at most.
-const POLL: Duration = Duration::from_millis(1);
-const MAX_POLLS: u32 = 200;
+/// Before a class's name: the extended resource that every DeviceClass is.
+const CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 
 #[derive(Debug)]
 pub(super) struct Shares {
     known: ByNamespace,
+    classes: ByNamespace,
     /// Decoded from the pools of these revisions.
     decoded: Mutex<(Vec<Revision>, Arc<Vec<Pool>>)>,
-    usage: tokio::sync::Mutex<Option<Usage>>,
+    /// Of pods, and of claims.
+    usage: tokio::sync::Mutex<[Option<Follower<Usage>>; 2]>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Demand<'a> {
+    /// By resource.
+    Pod(&'a Amounts),
+    /// By DeviceClass.
+    Devices(&'a Amounts),
 }
 
 #[derive(Debug)]
@@ -46,20 +57,21 @@ struct Pool {
     limits: BTreeMap<String, Resources>,
 }
 
-/// What the bound pods of some namespaces take, as of one revision.
+/// What the bound pods, or the allocated claims, of some namespaces take.
 #[derive(Debug)]
 struct Usage {
     sums: BTreeMap<String, Amounts>,
-    pods: BTreeMap<Bytes, Amounts>,
-    changes: Watcher,
-    /// Received, but later than the revision.
-    ahead: VecDeque<Arc<Event>>,
+    objects: BTreeMap<Bytes, Amounts>,
+    measure: Measure,
 }
+
+type Measure = fn(&Stored) -> Result<Option<Amounts>, Status>;
 
 impl Shares {
     pub(super) fn new() -> Self {
         let known = ByNamespace::new(Home::new(GROUP, PLURAL));
-        Self { known, decoded: Mutex::default(), usage: tokio::sync::Mutex::default() }
+        let classes = ByNamespace::new(Home::new(devices::GROUP, "deviceclasses"));
+        Self { known, classes, decoded: Mutex::default(), usage: tokio::sync::Mutex::default() }
     }
 
     /// Adds nothing for a namespace in no pool.
@@ -67,7 +79,7 @@ impl Shares {
         &self,
         request: &GuardRequest<'_>,
         namespace: &str,
-        amounts: &Amounts,
+        demand: Demand<'_>,
         guards: &mut Guards,
     ) -> Result<(), Status> {
         let storage = request.storage;
@@ -78,17 +90,40 @@ impl Shares {
         if storage.store().feature_level() < LEVEL {
             return Ok(());
         }
+        let classes = self.classes_of(pool, storage).await?;
+        let of_classes = |counts: &Amounts, resource: &str| -> i64 {
+            classes.iter().filter(|(own, _)| own == resource).filter_map(|(_, class)| counts.get(class)).sum()
+        };
+        let namespaces: BTreeSet<&str> = pools.iter().flat_map(|pool| pool.limits.keys()).map(String::as_str).collect();
+        let namespaces: Vec<&str> = namespaces.into_iter().collect();
+        let (pods_home, claims_home) = (Home::new("", "pods"), devices::home());
         let mut usage = self.usage.lock().await;
+        let [of_pods, of_claims] = &mut *usage;
         for (tenant, limit) in [(namespace, limit), ("", &pool.capacity)] {
             let key = key::internal("share", &format!("{}/{tenant}:", pool.name));
             let (mut found, revision) = storage.store().all_counters(key.clone()).await.map_err(read_status)?;
             let counters = found.remove(&key).unwrap_or_default();
-            let sums = &Box::pin(Usage::at(&mut usage, request, &pools, revision)).await?.sums;
+            let target =
+                Target { storage, clock: &request.env.clock, home: &pods_home, namespaces: &namespaces, revision };
+            let sums = &Box::pin(Usage::at(of_pods, target, of_pod)).await?.sums;
+            let mut allocated = &BTreeMap::new();
+            if !classes.is_empty() {
+                allocated =
+                    &Box::pin(Usage::at(of_claims, Target { home: &claims_home, ..target }, of_claim)).await?.sums;
+            }
             let counted = || pool.limits.keys().filter(|own| tenant.is_empty() || *own == tenant);
             let mut deltas = Vec::new();
             for (name, _) in pool.capacity.iter() {
-                let Some(by) = amounts.get(name).copied().filter(|by| *by > 0) else { continue };
-                let used = counted().filter_map(|own| sums.get(own)?.get(name)).copied().fold(0, i64::saturating_add);
+                let by = match demand {
+                    Demand::Pod(amounts) => amounts.get(name).copied().unwrap_or(0),
+                    Demand::Devices(counts) => of_classes(counts, name),
+                };
+                if by <= 0 {
+                    continue;
+                }
+                let devices = counted().filter_map(|own| Some(of_classes(allocated.get(own)?, name))).sum();
+                let used =
+                    counted().filter_map(|own| sums.get(own)?.get(name)).copied().fold(devices, i64::saturating_add);
                 let mut base = counters.get(name).copied().unwrap_or(0);
                 if base > RESTART_AT {
                     deltas.push(Delta {
@@ -106,6 +141,21 @@ impl Shares {
         Ok(())
     }
 
+    /// The pool's resources that stand for a DeviceClass, each with that class.
+    async fn classes_of(&self, pool: &Pool, storage: &Storage) -> Result<Vec<(String, String)>, Status> {
+        let names: Vec<&str> = pool.capacity.iter().map(|(name, _)| name).filter(|name| name.contains('/')).collect();
+        let implicit = names.iter().filter_map(|name| Some((*name, name.strip_prefix(CLASS_PREFIX)?)));
+        let mut classes: Vec<_> = implicit.map(|(name, class)| (name.to_owned(), class.to_owned())).collect();
+        if names.len() > classes.len() {
+            for class in self.classes.of("", storage).await? {
+                let class = class.object().map_err(stored_status)?;
+                let name = text_at(&class, "/spec/extendedResourceName");
+                classes.extend(names.contains(&name).then(|| (name.to_owned(), class.name().to_owned())));
+            }
+        }
+        Ok(classes)
+    }
+
     async fn pools(&self, storage: &Storage) -> Result<Arc<Vec<Pool>>, Status> {
         let stored = self.known.of("", storage).await?;
         let mut decoded = self.decoded.lock();
@@ -113,7 +163,7 @@ impl Shares {
             let pools = Arc::new(stored.iter().filter_map(Pool::read).collect());
             *decoded = (stored.iter().map(|pool| pool.revision).collect(), pools);
             if let (true, Ok(mut usage)) = (stored.is_empty(), self.usage.try_lock()) {
-                *usage = None;
+                *usage = [None, None];
             }
         }
         Ok(Arc::clone(&decoded.1))
@@ -136,83 +186,46 @@ impl Pool {
 }
 
 impl Usage {
-    /// Brings `slot` to exactly `revision`, which must not be earlier than the last one asked for.
+    /// As of exactly the target's revision, which must not be earlier than the last one asked for.
     async fn at<'a>(
-        slot: &'a mut Option<Self>,
-        request: &GuardRequest<'_>,
-        pools: &[Pool],
-        revision: Revision,
+        slot: &'a mut Option<Follower<Self>>,
+        target: Target<'_>,
+        measure: Measure,
     ) -> Result<&'a Self, Status> {
-        let namespaces: BTreeSet<&String> = pools.iter().flat_map(|pool| pool.limits.keys()).collect();
-        let kept = slot.take().filter(|usage| usage.sums.keys().eq(namespaces.iter().copied()));
-        if let Some(mut usage) = kept
-            && usage.advance(revision, &request.env.clock).await.is_some()
-        {
-            return Ok(slot.insert(usage));
-        }
-        Ok(slot.insert(Self::read(request.storage, &namespaces, revision).await?))
+        slot.take_if(|kept| !kept.state.sums.keys().eq(target.namespaces));
+        let sums = || target.namespaces.iter().map(|name| ((*name).to_owned(), Amounts::new())).collect();
+        Follower::at(slot, target, || Self { sums: sums(), objects: BTreeMap::new(), measure }).await
     }
+}
 
-    async fn read(storage: &Storage, namespaces: &BTreeSet<&String>, revision: Revision) -> Result<Self, Status> {
-        let home = Home::new("", "pods");
-        let (start, end) = home.range("");
-        let mut usage = Self {
-            sums: namespaces.iter().map(|name| ((*name).clone(), Amounts::new())).collect(),
-            pods: BTreeMap::new(),
-            changes: storage.watch(WatchRange { start, end }, revision)?,
-            ahead: VecDeque::new(),
-        };
-        for namespace in namespaces {
-            let (start, end) = home.range(namespace);
-            let mut rest = Some(Scan { start, end, revision: Some(revision) });
-            while let Some(scan) = rest {
-                let (pods, scanned) = storage.sweep(scan).await?;
-                for pod in pods {
-                    let pod = pod.map_err(stored_status)?;
-                    usage.put(&pod.key, Some(&pod))?;
-                }
-                rest = scanned.rest;
-            }
-        }
-        Ok(usage)
-    }
-
-    /// None if the changes are not at hand.
-    async fn advance(&mut self, revision: Revision, clock: &Clock) -> Option<()> {
-        let mut polls = 0..MAX_POLLS;
-        while !self.changes.is_at_head() && self.changes.progress() < revision {
-            match clock.timeout(POLL, self.changes.next()).await {
-                Ok(batch) => self.ahead.extend(batch.ok()?.events),
-                Err(_elapsed) => polls.next().map(drop)?,
-            }
-        }
-        while let Some(event) = self.ahead.pop_front_if(|event| event.revision <= revision) {
-            let pod = match &event.change {
-                Change::Put(kv) => Some(Stored::open(kv).ok()?),
-                Change::Delete => None,
-            };
-            self.put(&event.key, pod.as_ref()).ok()?;
-        }
-        Some(())
-    }
-
-    fn put(&mut self, key: &[u8], pod: Option<&Stored>) -> Result<(), Status> {
+impl Projection for Usage {
+    fn put(&mut self, key: &[u8], object: Option<&Stored>) -> Result<(), Status> {
         let namespace = key.rsplit(|byte| *byte == b'/').nth(1).and_then(|name| std::str::from_utf8(name).ok());
         let Some(sums) = namespace.and_then(|name| self.sums.get_mut(name)) else { return Ok(()) };
-        for (name, amount) in self.pods.remove(key).unwrap_or_default() {
+        for (name, amount) in self.objects.remove(key).unwrap_or_default() {
             sums.entry(name).and_modify(|sum| *sum = sum.saturating_sub(amount));
         }
-        let Some(pod) = pod.filter(|pod| pod.field("spec.nodeName") != Some("")) else { return Ok(()) };
-        let pod = pod.object().map_err(stored_status)?;
-        if let Some((_, amounts)) = charge(&pod).map_err(|error| uncounted(&pod, &error))? {
+        if let Some(amounts) = object.map(self.measure).transpose()?.flatten() {
             for (name, amount) in &amounts {
                 let sum = sums.entry(name.clone()).or_default();
                 *sum = sum.saturating_add(*amount);
             }
-            self.pods.insert(Bytes::copy_from_slice(key), amounts);
+            self.objects.insert(Bytes::copy_from_slice(key), amounts);
         }
         Ok(())
     }
+}
+
+fn of_pod(pod: &Stored) -> Result<Option<Amounts>, Status> {
+    if pod.field("spec.nodeName") == Some("") {
+        return Ok(None);
+    }
+    let pod = pod.object().map_err(stored_status)?;
+    Ok(charge(&pod).map_err(|error| uncounted(&pod, &error))?.map(|(_, amounts)| amounts))
+}
+
+fn of_claim(claim: &Stored) -> Result<Option<Amounts>, Status> {
+    Ok(Some(devices::by_class(&claim.object().map_err(stored_status)?)).filter(|counts| !counts.is_empty()))
 }
 
 /// 409 that names the pool, if the counter is one of a pool.

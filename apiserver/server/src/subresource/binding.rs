@@ -1,5 +1,6 @@
 //! `pods/binding`: a pod gets its node, in one transaction with the node's ledger and the binding guards.
 
+mod claims;
 mod commit;
 pub(crate) mod gang;
 
@@ -31,7 +32,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let body = call.read_body().await?;
     let binding = decode::object(call, &body, &Gvk::new("", "v1", "Binding"), options.field_validation)?;
     let binding = admitted(call, row, binding, options.dry_run).await?;
-    commit::bind(call, &[binding], options.dry_run).await?;
+    commit::bind(call, &[binding], &[], options.dry_run).await?;
     Ok(respond::status(&Status::success(201)))
 }
 

@@ -28,7 +28,7 @@ use quorate_apiserver_pki::attributes::{Attributes, Decision};
 use quorate_apiserver_registry::custom::Custom;
 use quorate_apiserver_registry::guard::{GuardRequest, Guards};
 use quorate_apiserver_registry::keep::keep;
-use quorate_apiserver_registry::ledger::{self, reservation};
+use quorate_apiserver_registry::ledger::{self, devices, reservation};
 use quorate_apiserver_registry::{Row, declared, gated};
 use quorate_apiserver_storage::{Stored, stored_status};
 use quorate_raft_store::{Compare, Consistency, Op, Revision, Seconds};
@@ -412,7 +412,9 @@ impl<'a> Writer<'a> {
             }
             (None, _) => declared::validate(&new, Some(old), &mut errors),
         }
-        self.call.server.admission().validate_fields(&request, self.call.attributes().verb, &new, &mut errors).await?;
+        // A binding is posted, and updates what it binds.
+        let verb = Some(self.call.attributes().verb).filter(|verb| *verb != "create").unwrap_or("update");
+        self.call.server.admission().validate_fields(&request, verb, &new, &mut errors).await?;
         if !errors.is_empty() {
             return Err(Status::invalid(&self.row.group_kind(), new.name(), &errors));
         }
@@ -504,8 +506,13 @@ impl<'a> Writer<'a> {
 
     pub(crate) async fn guards(&self, mut new: Option<&mut Object>, old: Option<&Object>) -> Result<Guards, Status> {
         let guards = self.guards_of_kind(new.as_deref_mut(), old).await?;
-        // A binding meets the binding guards as a whole, when it is committed.
-        if self.dry_run || self.subresource == "binding" {
+        if self.row.is(devices::GROUP, devices::CLAIMS)
+            && let Some(claim) = new.as_deref().filter(|claim| devices::allocates(claim, old))
+        {
+            let server = &self.call.server;
+            return Ok(guards.and(Box::pin(devices::guards(server.storage(), &server.env().clock, &[claim])).await?));
+        }
+        if self.dry_run {
             return Ok(guards);
         }
         Ok(guards.and(self.call.server.binding_guards().of_write(self.row, new.as_deref(), old).await?))

@@ -1,4 +1,5 @@
-//! `gangbindings.guard.quorate.io`: the Bindings of several pods of one namespace, committed all or none.
+//! `gangbindings.guard.quorate.io`: the Bindings of several pods of one namespace, and the allocations of their claims,
+//! committed all or none.
 //!
 //! It has no storage and is absent from discovery. The request is authorized under its own name; each Binding is then
 //! admitted as if it had been posted to `pods/binding`, so that no policy or webhook on bindings is bypassed.
@@ -17,6 +18,7 @@ use quorate_apiserver_registry::scheduling::pod_group::MAX_GANG;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::claims::{self, ClaimBinding};
 use crate::call::Call;
 use crate::verb::not_allowed;
 use crate::verb::options::WriteOptions;
@@ -30,6 +32,8 @@ struct GangBinding {
     api_version: String,
     kind: String,
     bindings: Vec<Value>,
+    #[serde(default)]
+    claims: Vec<ClaimBinding>,
 }
 
 pub(crate) fn is_asked(info: &RequestInfo) -> bool {
@@ -44,7 +48,8 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         return Err(not_allowed());
     }
     let options = WriteOptions::parse(&call.query, "CreateOptions")?;
-    let listed = read(&call.read_body().await?)?;
+    let GangBinding { bindings: listed, claims, .. } = read(&call.read_body().await?)?;
+    claims::authorize(call, &claims).await?;
     let pods = call.server.registry().row("v1", "pods").cloned().ok_or_else(Status::unknown_resource)?;
     let of_pod = RequestInfo {
         group: String::new(),
@@ -56,18 +61,20 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
     let asked = std::mem::replace(&mut call.info, of_pod);
     let admitted = admit(call, &pods, listed, options).await;
     call.info = asked;
-    super::commit::bind(call, &admitted?, options.dry_run).await?;
+    super::commit::bind(call, &admitted?, &claims, options.dry_run).await?;
     Ok(respond::status(&Status::success(201)))
 }
 
-fn read(body: &[u8]) -> Result<Vec<Value>, Status> {
+fn read(body: &[u8]) -> Result<GangBinding, Status> {
     let misshapen = |why: String| Status::bad_request(format!("{why}; send JSON of the form {SHAPE}"));
     let gang: GangBinding = serde_json::from_slice(body).map_err(|error| misshapen(error.to_string()))?;
     if gang.api_version != "guard.quorate.io/v1alpha1" || gang.kind != "GangBinding" {
         return Err(misshapen(format!("unexpected kind {:?} of {:?}", gang.kind, gang.api_version)));
     }
     match gang.bindings.len() {
-        1..=MAX_GANG => Ok(gang.bindings),
+        1..=MAX_GANG => Ok(gang),
+        // Devices with binding conditions are allocated before their pods are bound.
+        0 if !gang.claims.is_empty() => Ok(gang),
         count => {
             Err(Status::bad_request(format!("a GangBinding takes 1 to {MAX_GANG} bindings, and this has {count}")))
         }

@@ -2,6 +2,7 @@
 
 use quorate_api::status::Status;
 use quorate_apiserver_registry::guard::Guards;
+use quorate_apiserver_registry::ledger::devices;
 use quorate_apiserver_storage::fence::fenced_off;
 use quorate_raft_store::{Compare, MAX_TRANSACTION_BYTES, Numbering, Op, Outcome, Revision, Transaction};
 
@@ -105,6 +106,7 @@ impl Writer<'_> {
             Outcome::CompareFailed { index, .. } if *index == fenced => Ok(Step::Raced(Race::Object)),
             Outcome::CompareFailed { index, .. } if *index <= fenced + spaced => Ok(Step::Raced(Race::Namespace)),
             Outcome::CompareFailed { .. } => Ok(Step::Raced(Race::Guard)),
+            Outcome::BoundViolated { key, .. } if devices::is_version(key) => Ok(Step::Raced(Race::Guard)),
             Outcome::BoundViolated { key, name, value, bound, .. } => {
                 Err(Refused::ByState(match guards.on_violation {
                     Some(refusal) => refusal(&outcome),

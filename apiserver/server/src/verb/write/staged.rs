@@ -7,6 +7,13 @@ use quorate_raft_store::{Compare, Consistency};
 
 use super::{Part, Refused, Transform, Writer, metadata};
 
+pub(crate) struct Staged {
+    pub(crate) old: Object,
+    pub(crate) new: Object,
+    /// The write itself, with the guards of its kind. Those that span objects are made for the whole transaction.
+    pub(crate) guards: Guards,
+}
+
 impl Writer<'_> {
     /// The new state of a built-in object, and all that a transaction needs to write it. No quota is charged.
     pub(crate) async fn stage(
@@ -14,19 +21,19 @@ impl Writer<'_> {
         part: Part,
         transform: &Transform<'_>,
         consistency: Consistency,
-    ) -> Result<(Object, Guards), Refused> {
+    ) -> Result<Staged, Refused> {
         let stored = self.call.server.storage().get(&self.row.home, self.namespace, self.name, consistency).await?;
         let stored = stored.ok_or_else(|| Status::not_found(&self.row.group_resource, self.name))?;
         let old = self.at_this_level(&stored).await?;
         let mut new = transform(&old)?;
         metadata::begin_update(&mut new, &old, self.row)?;
         let mut new = self.admitted_update(part, new, &old).await?;
-        let guards = self.guards(Some(&mut new), Some(&old)).await?;
+        let guards = self.guards_of_kind(Some(&mut new), Some(&old)).await?;
         let own = Guards {
             compares: vec![Compare::ModRevision { key: stored.key.clone(), revision: stored.revision }],
             ops: vec![self.put(stored.key.clone(), self.lowered(&new).await?)],
             on_violation: None,
         };
-        Ok((new, own.and(guards)))
+        Ok(Staged { old, new, guards: own.and(guards) })
     }
 }
