@@ -25,6 +25,7 @@ pub(crate) mod claim;
 mod cronjob;
 pub(crate) mod daemonset;
 pub(crate) mod deployment;
+mod devices;
 pub(crate) mod disruption;
 pub(crate) mod endpoints;
 pub(crate) mod endpointslice;
@@ -107,6 +108,9 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(volumes::attach::AttachDetach::new(settings.without_forced_detach)),
         Box::new(volumes::attach::node_status_controller()),
         Box::new(volumes::default_class::DefaultClass::new(!settings.without_local_storage)),
+        Box::new(devices::templates::controller()),
+        Box::new(devices::release::Release::new(settings)),
+        Box::new(devices::eviction::DeviceTaintEviction::default()),
     ];
     if settings.load_balancer_nodes {
         controllers.push(Box::new(loadbalancer::controller()));

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::kind::{Kind, ResourceType};
 use crate::objects::autoscaling::HorizontalPodAutoscaler;
 use crate::objects::batch::{CronJob, Job};
+use crate::objects::devices::{DeviceTaintRule, ResourceClaim, ResourceClaimTemplate, ResourceSlice};
 use crate::objects::persistent::{
     CsiDriver, PersistentVolume, PersistentVolumeClaim, StorageClass, VolumeAttachment, VolumeAttributesClass,
 };
@@ -182,4 +183,8 @@ cached! {
     StorageClass => storage_classes,
     CsiDriver => csi_drivers,
     VolumeAttachment => attachments { indexed_by_node(|attachment| &attachment.spec.node_name) },
+    ResourceClaim => device_claims,
+    ResourceClaimTemplate => claim_templates,
+    ResourceSlice => device_slices,
+    DeviceTaintRule => taint_rules,
 }

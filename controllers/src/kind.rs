@@ -70,6 +70,10 @@ kinds! {
     StorageClass: "storage.k8s.io", "v1", "storageclasses", "StorageClass", CLUSTER;
     CsiDriver: "storage.k8s.io", "v1", "csidrivers", "CSIDriver", CLUSTER;
     VolumeAttachment: "storage.k8s.io", "v1", "volumeattachments", "VolumeAttachment", CLUSTER;
+    ResourceClaim: "resource.k8s.io", "v1", "resourceclaims", "ResourceClaim", NAMESPACED;
+    ResourceClaimTemplate: "resource.k8s.io", "v1", "resourceclaimtemplates", "ResourceClaimTemplate", NAMESPACED;
+    ResourceSlice: "resource.k8s.io", "v1", "resourceslices", "ResourceSlice", CLUSTER;
+    DeviceTaintRule: "resource.k8s.io", "v1", "devicetaintrules", "DeviceTaintRule", CLUSTER;
 }
 
 impl Kind {

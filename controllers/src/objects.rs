@@ -13,6 +13,7 @@ mod access;
 pub(crate) mod autoscaling;
 pub(crate) mod batch;
 mod cluster;
+pub(crate) mod devices;
 mod network;
 mod ordered;
 pub(crate) mod persistent;

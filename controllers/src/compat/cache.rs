@@ -156,6 +156,10 @@ macro_rules! cached {
                     storage_classes: unwatched(),
                     csi_drivers: unwatched(),
                     attachments: unwatched(),
+                    device_claims: unwatched(),
+                    claim_templates: unwatched(),
+                    device_slices: unwatched(),
+                    taint_rules: unwatched(),
                 }
             }
         }

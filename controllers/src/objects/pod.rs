@@ -8,6 +8,7 @@ use quorate_api::name::ObjectKey;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+use super::devices::PodClaim;
 use super::{Projected, projected};
 
 /// Of a pod's annotations, only those with these prefixes are kept.
@@ -44,6 +45,7 @@ pub(crate) struct PodSpec {
     pub(crate) resources: Option<Box<Resources>>,
     #[serde(deserialize_with = "with_claims")]
     pub(crate) volumes: Box<[Volume]>,
+    pub(crate) resource_claims: Box<[PodClaim]>,
     /// See [`required_node`].
     #[serde(rename = "affinity", deserialize_with = "from_affinity")]
     pub(crate) required_node: Box<str>,
@@ -117,6 +119,7 @@ pub(crate) struct PodStatus {
     pub(crate) container_statuses: Box<[ContainerStatus]>,
     pub(crate) init_container_statuses: Box<[ContainerStatus]>,
     pub(crate) start_time: Option<Time>,
+    pub(crate) resource_claim_statuses: Box<[PodClaim]>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]

@@ -47,6 +47,7 @@ convert! {
             persistent_volume_claim: volume.persistent_volume_claim,
             ephemeral: volume.ephemeral.map(|_unread| Box::default()),
         }).collect(),
+        resource_claims: Box::default(),
         required_node: objects::required_node(&own.affinity.unwrap_or_default()).into(),
     };
     Container => objects::Container, |own| objects::Container {
