@@ -107,7 +107,10 @@ impl<'v, 'p> Trial<'v, 'p> {
             if !self.holds(None) {
                 return None;
             }
-            self.prune();
+            // A victim may matter beyond its node in ways that `prune` does not foresee, as by a shared device.
+            if self.prune() && !self.holds(None) {
+                return None;
+            }
         }
         Some(Plan { placements: self.placements.clone(), victims: self.evicted.concat() })
     }
@@ -151,10 +154,11 @@ impl<'v, 'p> Trial<'v, 'p> {
         holds
     }
 
-    /// Puts back the victims that others have made needless, the most important first.
-    fn prune(&mut self) {
-        if self.evicted.len() < 2 {
-            return;
+    /// Puts back the victims that others have made needless, the most important first. Returns whether there were any.
+    fn prune(&mut self) -> bool {
+        let count = self.evicted.len();
+        if count < 2 {
+            return false;
         }
         let reaches_beyond_node =
             |pod: &PodInfo| !pod.affinity.is_empty() || !pod.spread.is_empty() || !pod.claims.is_empty();
@@ -169,6 +173,7 @@ impl<'v, 'p> Trial<'v, 'p> {
                 self.evicted.push(unit);
             }
         }
+        self.evicted.len() < count
     }
 
     /// If so, the unit is back on the view.
