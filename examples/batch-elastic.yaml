@@ -1,5 +1,5 @@
 # A driver with elastic executors: the driver and two executors start together, and further executors as room allows.
-# The largest members of a gang are placed first, so the driver is among the three.
+# A pod's role is its label scheduling.quorate.io/role, or else the name of its controller.
 apiVersion: scheduling.k8s.io/v1beta1
 kind: Workload
 metadata: {name: analytics}
@@ -9,14 +9,16 @@ spec:
 ---
 apiVersion: scheduling.k8s.io/v1beta1
 kind: PodGroup
-metadata: {name: analytics}
+metadata:
+  name: analytics
+  annotations: {scheduling.quorate.io/role-min-counts: "driver=1,executors=2"}
 spec:
   workloadRef: {workloadName: analytics, templateName: all}
   schedulingPolicy: {gang: {minCount: 3}}
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: driver}
+metadata: {name: driver, labels: {scheduling.quorate.io/role: driver}}
 spec:
   schedulingGroup: {podGroupName: analytics}
   containers:

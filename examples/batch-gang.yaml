@@ -1,11 +1,4 @@
 # An MPI-style job: its four ranks are bound together or not at all, and preempted together.
-apiVersion: scheduling.k8s.io/v1beta1
-kind: PodGroup
-metadata: {name: ranks}
-spec:
-  schedulingPolicy: {gang: {minCount: 4}}
-  disruptionMode: {all: {}}
----
 apiVersion: v1
 kind: Service
 metadata: {name: ranks}
@@ -19,9 +12,11 @@ spec:
   completionMode: Indexed
   completions: 4
   parallelism: 4
+  scheduling:
+    schedulingPolicy: {gang: {}} # as many as the parallelism
+    disruptionMode: {all: {}}
   template:
     spec:
-      schedulingGroup: {podGroupName: ranks}
       subdomain: ranks # rank 0 is ranks-0.ranks
       restartPolicy: Never
       containers:

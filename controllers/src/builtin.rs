@@ -88,7 +88,7 @@ fn for_workloads(settings: &Settings, env: &Env) -> Vec<Box<dyn Controller>> {
         Box::new(replicaset::replication_controller()),
         Box::new(daemonset::controller(env)),
         Box::new(statefulset::controller(env)),
-        Box::new(job::JobController::default()),
+        Box::new(job::JobController::new(settings, env)),
         Box::new(job::orphans::controller()),
         Box::new(cronjob::controller()),
         Box::new(autoscaler::Autoscaler::new(settings, env)),

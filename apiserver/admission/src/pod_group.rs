@@ -6,6 +6,9 @@ use quorate_apiserver_registry::scheduling::pod_group::{FINALIZER, FROM_LEVEL};
 
 use super::{AdmissionRequest, Operation};
 
+/// From this feature level, Jobs make PodGroups and the scheduler keeps a group in one domain.
+const FOLLOW_JOBS_FROM_LEVEL: u32 = 8;
+
 pub(super) fn is_new(request: &AdmissionRequest<'_>) -> bool {
     request.operation == Operation::Create && request.is("scheduling.k8s.io", "podgroups")
 }
@@ -16,16 +19,24 @@ pub(super) fn protect(group: &mut Object) -> Result<(), Status> {
     Ok(())
 }
 
-/// The scheduler of an older member would bind a gang's pods one by one.
+/// The scheduler of an older member would bind a gang's pods one by one, or across domains; its Job controller would make no group.
 pub(super) fn check_level(request: &AdmissionRequest<'_>, object: &Object) -> Result<(), Status> {
-    let is_member = request.operation == Operation::Create && object.get("/spec/schedulingGroup").is_some();
-    if !(is_new(request) || is_member && request.is("", "pods")) {
+    let (creates, has) = (request.operation == Operation::Create, |field: &str| object.get(field).is_some());
+    let (what, needed) = if is_new(request) && has("/spec/schedulingConstraints") {
+        ("The topology constraints of PodGroups", FOLLOW_JOBS_FROM_LEVEL)
+    } else if (creates && request.is("batch", "jobs") && has("/spec/scheduling"))
+        || (request.is("batch", "cronjobs") && has("/spec/jobTemplate/spec/scheduling"))
+    {
+        ("Jobs with spec.scheduling", FOLLOW_JOBS_FROM_LEVEL)
+    } else if is_new(request) || (creates && request.is("", "pods") && has("/spec/schedulingGroup")) {
+        ("PodGroups", FROM_LEVEL)
+    } else {
         return Ok(());
-    }
+    };
     match request.storage().store().feature_level() {
-        FROM_LEVEL.. => Ok(()),
+        level if level >= needed => Ok(()),
         level => Err(quorate_apiserver_storage::unavailable(&format!(
-            "PodGroups need feature level {FROM_LEVEL}, and the cluster is at {level}: upgrade every member"
+            "{what} need feature level {needed}, and the cluster is at {level}: upgrade every member"
         ))),
     }
 }

@@ -22,34 +22,77 @@ const POD_SPEC_FIELDS: &[&str] = &[
     "volumes/*/projected/sources/*/configMap|downwardAPI|secret/items/*/user",
 ];
 
+/// Where a Job, or the template of a CronJob, asks for a PodGroup.
+const JOB_SCHEDULING: [(&str, &str); 2] = [("Job", "spec/scheduling"), ("CronJob", "spec/jobTemplate/spec/scheduling")];
+
 /// Drops from a write of a kind's object what a server with default features does not know.
 pub fn drop_fields(kind: &Gvk, new: &mut Object, old: Option<&Object>) {
-    let Some(kind) = kinds::find(&kind.group, &kind.kind) else { return };
-    for place in kind.gated {
-        drop_field(place, new, old);
-    }
-    if let Some(spec) = kind.pod_spec {
-        for field in POD_SPEC_FIELDS {
-            drop_field(&[spec, *field].join("/"), new, old);
-        }
-    }
+    drop_reporting(kind, new, old, true);
 }
 
 /// For a server that serves no PodGroups.
 pub fn drop_scheduling_group(kind: &Gvk, new: &mut Object, old: Option<&Object>) {
+    drop_groups(kind, new, old, &mut Vec::new());
+}
+
+/// Does both, the second unless `pod_groups` are served. Returns a warning for each field that was dropped.
+pub fn drop_reporting(kind: &Gvk, new: &mut Object, old: Option<&Object>, pod_groups: bool) -> Vec<String> {
+    let Some(known) = kinds::find(&kind.group, &kind.kind) else { return Vec::new() };
+    let (mut unknown, mut off) = (Vec::new(), Vec::new());
+    for place in known.gated {
+        drop_field(place, new, old, &mut unknown);
+    }
+    if let Some(spec) = known.pod_spec {
+        for field in POD_SPEC_FIELDS {
+            drop_field(&[spec, *field].join("/"), new, old, &mut unknown);
+        }
+    }
+    if !pod_groups {
+        drop_groups(kind, new, old, &mut off);
+    }
+    let unknown =
+        unknown.into_iter().map(|path| format!("{path}: dropped, because Quorate does not support this field"));
+    unknown.chain(off.into_iter().map(|path| format!("{path}: dropped, because of --pod-groups=false"))).collect()
+}
+
+fn drop_groups(kind: &Gvk, new: &mut Object, old: Option<&Object>, dropped: &mut Vec<String>) {
     if let Some(spec) = kinds::pod_spec(&kind.group, &kind.kind) {
-        drop_field(&format!("{spec}/schedulingGroup"), new, old);
+        drop_field(&format!("{spec}/schedulingGroup"), new, old, dropped);
+    }
+    for (_, place) in JOB_SCHEDULING.iter().filter(|(name, _)| kind.group == "batch" && kind.kind == *name) {
+        drop_field(place, new, old, dropped);
     }
 }
 
-fn drop_field(place: &str, new: &mut Object, old: Option<&Object>) {
+fn drop_field(place: &str, new: &mut Object, old: Option<&Object>, dropped: &mut Vec<String>) {
     // All objects begin as maps, so the first step is taken here.
     let Some((first, rest)) = place.split_once('/') else { return };
     if old.and_then(|old| old.as_map().get(first)).is_some_and(|value| has(value, rest)) {
         return;
     }
     if let Some(value) = new.as_map_mut().get_mut(first) {
+        if has(value, rest) {
+            paths(value, rest, first, dropped);
+        }
         strip(value, rest);
+    }
+}
+
+/// The paths of the values at the place, for a `value` at `path`.
+fn paths(value: &Value, place: &str, path: &str, found: &mut Vec<String>) {
+    let (step, rest) = place.split_once('/').map_or((place, None), |(step, rest)| (step, Some(rest)));
+    let mut visit = |value: &Value, path: String| match rest {
+        Some(rest) => paths(value, rest, &path, found),
+        None => found.extend((!value.is_null()).then_some(path)),
+    };
+    match value {
+        Value::Array(items) if step == "*" => {
+            items.iter().enumerate().for_each(|(index, item)| visit(item, format!("{path}[{index}]")));
+        }
+        Value::Object(entries) if step == "*" => {
+            entries.iter().for_each(|(key, entry)| visit(entry, format!("{path}[{key}]")));
+        }
+        _ => step.split('|').for_each(|name| visit(&value[name], format!("{path}.{name}"))),
     }
 }
 
@@ -123,7 +166,10 @@ mod tests {
         let kind = Gvk::new("apps", "v1", "Deployment");
         let mount = json!({"name": "v", "bindMountOptions": ["noexec"]});
         let mut new = deployment(Some("0700"), mount.clone());
-        drop_fields(&kind, &mut new, None);
+        let warnings = drop_reporting(&kind, &mut new, None, true);
+        let paths: Vec<&str> = warnings.iter().filter_map(|warning| Some(warning.split_once(':')?.0)).collect();
+        let wanted = ["containers[0].volumeMounts[0].bindMountOptions", "volumes[0].emptyDir.mode"];
+        assert_eq!(paths, wanted.map(|path| format!("spec.template.spec.{path}")));
         assert_eq!(new, deployment(None, json!({"name": "v"})));
         let mut kept = deployment(Some("0711"), mount);
         drop_fields(&kind, &mut kept, Some(&deployment(Some("0700"), json!({"name": "v"}))));

@@ -1,6 +1,6 @@
 //! The kinds of the scheduling group.
 
-mod declared;
+pub(crate) mod declared;
 pub mod pod_group;
 pub(crate) mod priority_class;
 
@@ -13,14 +13,13 @@ use crate::kinds::Kind;
 pub(crate) const KINDS: &[Kind] = &[
     Kind::of::<v1beta1::PodGroup>(&pod_group::POD_GROUP).declared(POD_GROUP_RULES).gated(&[
         "spec/parentCompositePodGroupName|preemptionPolicy",
-        "spec/resourceClaims|schedulingConstraints",
+        "spec/resourceClaims",
         "status/resourceClaimStatuses",
     ]),
     Kind::of::<v1::PriorityClass>(&priority_class::STRATEGY),
-    Kind::of::<v1beta1::Workload>(&pod_group::WORKLOAD).declared(WORKLOAD_RULES).gated(&[
-        "spec/compositePodGroupTemplates",
-        "spec/podGroupTemplates/*/preemptionPolicy|resourceClaims|schedulingConstraints",
-    ]),
+    Kind::of::<v1beta1::Workload>(&pod_group::WORKLOAD)
+        .declared(WORKLOAD_RULES)
+        .gated(&["spec/compositePodGroupTemplates", "spec/podGroupTemplates/*/preemptionPolicy|resourceClaims"]),
 ];
 
 const POD_GROUP_RULES: Fields = &[("spec", &[Has(declared::POD_GROUP)])];

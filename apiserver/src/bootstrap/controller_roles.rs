@@ -101,6 +101,7 @@ pub(super) const WORKLOADS: &[RoleRow] = &[
             on("get list patch update watch", "batch", "jobs"),
             on("update", "batch", "jobs/status"),
             on("update", "batch", "jobs/finalizers"),
+            on("create get patch", "scheduling.k8s.io", "podgroups workloads"),
             on("create delete list patch watch", "core", "pods"),
             EVENTS,
         ],

@@ -43,6 +43,35 @@ async fn groups_are_validated_and_outlive_their_active_pods() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_jobs_scheduling_and_a_groups_roles_and_topology_are_validated() {
+    const JOBS: &str = "/apis/batch/v1/namespaces/a/jobs";
+    let world = at_level(World::with_authority().await).await;
+    let gang = |count: Value| json!({"schedulingPolicy": {"gang": {"minCount": count}}});
+    let topology = |key: &str| json!({"schedulingConstraints": {"topology": [{"key": key}]}});
+    let job = |parallelism: usize, scheduling: Value| {
+        let template = json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}});
+        json!({"metadata": {"name": "j"}, "spec": {"parallelism": parallelism, "scheduling": scheduling, "template": template}})
+    };
+    for (job, why) in [
+        (job(2, gang(3.into())), "must not be greater than parallelism (2)"),
+        (job(501, gang(Value::Null)), "minCount: Required value: when parallelism is above 500"),
+        (job(2, json!({"schedulingPolicy": {}})), "must specify one of"),
+        (job(2, topology("a b")), "topology[0].key: Invalid value"),
+    ] {
+        let message = world.post(JOBS, &job).await.expect(422).message();
+        assert!(message.contains(why), "{message}");
+    }
+    world.post(JOBS, &job(2, gang(2.into()))).await.expect(201);
+    world.merge(&format!("{JOBS}/j"), &json!({"spec": {"scheduling": gang(1.into())}})).await.expect(200);
+    world.merge(&format!("{JOBS}/j"), &json!({"spec": {"scheduling": topology("rack")}})).await.expect(422);
+
+    for (roles, code) in [("driver", 422), ("a=1,a=1", 422), ("a=-1", 422), ("a=2,b=2", 422), ("a=1, b=2", 201)] {
+        let metadata = json!({"name": "g", "annotations": {"scheduling.quorate.io/role-min-counts": roles}});
+        world.post(GROUPS, &json!({"metadata": metadata, "spec": gang(3.into())})).await.expect(code);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pod_needs_a_live_scheduler() {
     let plugins = Plugins::choose(&["SchedulerName".to_owned()], &[]).unwrap();
     let world = at_level(World::bootstrapped(configured(|config| config.plugins = plugins)).await).await;

@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use quorate_api::name::ObjectKey;
+use quorate_env::Env;
+use quorate_reflector::client::Client;
 use serde_json::json;
 
 use self::backoff::Failures;
@@ -24,8 +26,10 @@ use crate::kind::Kind;
 use crate::objects::batch::{Job, JobStatus};
 use crate::objects::{Pod, Projected};
 use crate::plan::{Action, Announce, Delete, Event, Patch, PatchKind, Plan, Words};
+use crate::settings::Settings;
 
 mod backoff;
+mod group;
 mod indexes;
 mod manage;
 pub(crate) mod orphans;
@@ -38,8 +42,10 @@ pub(crate) mod ttl;
 pub(crate) const BURST: usize = 500;
 const ACCOUNT: &str = "job-controller";
 
-#[derive(Debug, Default)]
 pub(crate) struct JobController {
+    client: Client,
+    /// The `minCount` that the PodGroup of each running Job was last seen with.
+    groups: Mutex<BTreeMap<ObjectKey, Option<usize>>>,
     /// The recent failures of each running Job that has any. Failed pods may be deleted before their back-off is over.
     failures: Mutex<BTreeMap<ObjectKey, Failures>>,
 }
@@ -65,11 +71,40 @@ impl Controller for JobController {
     }
 
     fn pass(&self, pass: Pass, key: ObjectKey) -> BoxFuture<'_, Result<Plan, PassError>> {
-        Box::pin(async move { Ok(self.sync(&pass, key)) })
+        Box::pin(async move {
+            let mut plan = self.sync(&pass, key.clone());
+            let first = self.sync_group(&pass, key, &plan).await?;
+            plan.actions.splice(..0, first);
+            Ok(plan)
+        })
     }
 }
 
 impl JobController {
+    pub(crate) fn new(settings: &Settings, env: &Env) -> Self {
+        let client = Client::new((settings.client_for)(ACCOUNT), env.clone());
+        Self { client, groups: Mutex::default(), failures: Mutex::default() }
+    }
+
+    /// The writes to the Job's PodGroup that must precede `plan`. The group is read before pods are created, and until it
+    /// shows the wanted `minCount`.
+    async fn sync_group(&self, pass: &Pass, key: ObjectKey, plan: &Plan) -> Result<Vec<Action>, PassError> {
+        let groups = || self.groups.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = groups().remove(&key);
+        let is_ours = |job: &Arc<Job>| !job.is_finished() && !job.is_managed_externally() && !job.is_deleting();
+        let Some(job) = pass.cache.jobs.get(&key).filter(|job| is_ours(job) && group::name(job).is_some()) else {
+            return Ok(Vec::new());
+        };
+        let min_count = group::min_count(&Tally::of(&job, &pass.cache.pods.controlled_by(job.namespace(), job.uid())));
+        let creates = plan.actions.iter().any(|action| matches!(action, Action::CreatePods { .. }));
+        let is_due = creates || seen != Some(min_count);
+        let actions = if is_due { group::sync(&self.client, &job, min_count, creates).await? } else { Vec::new() };
+        if actions.is_empty() {
+            groups().insert(key, min_count);
+        }
+        Ok(actions)
+    }
+
     fn sync(&self, pass: &Pass, key: ObjectKey) -> Plan {
         let mut remembered = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let earlier = remembered.remove(&key);

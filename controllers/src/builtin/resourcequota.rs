@@ -19,14 +19,14 @@ use tokio::sync::watch;
 
 use crate::control_loop::{Controller, ControllerLoop, Pass, PassError};
 use crate::informer::{Cache, Change, Delta};
-use crate::objects::Projected;
+use crate::objects::{Pod, Projected};
 use crate::plan::Plan;
 use crate::settings::Settings;
 use count::Counter;
 use watches::Wanted;
 
 const ACCOUNT: &str = "resourcequota-controller";
-/// Finds what no change tells of, such as pods that are overdue with their deletion.
+/// Finds what no change has reported.
 const RECOUNT: Duration = Duration::from_mins(5);
 /// While a quota names what cannot be counted, such as a custom resource that is not defined yet.
 const RECOUNT_UNKNOWN: Duration = Duration::from_secs(10);
@@ -57,6 +57,12 @@ fn touched<K>(delta: &Delta<K>, matters: fn(&K, &K) -> bool) -> Option<&ObjectKe
     delta.old.as_ref().zip(delta.new.as_ref()).is_none_or(|(old, new)| matters(old, new)).then_some(&delta.key)
 }
 
+/// The Unix second from which a terminating pod no longer counts. On a lost node, no change marks that moment.
+fn overdue_at(pod: &Pod) -> Option<i64> {
+    let due = pod.metadata.deletion_timestamp.as_ref()?.0.as_second();
+    Some(due.saturating_add(pod.metadata.deletion_grace_period_seconds?).saturating_add(1))
+}
+
 impl Controller for Quotas {
     fn name(&self) -> &'static str {
         "resource_quota"
@@ -73,9 +79,9 @@ impl Controller for Quotas {
                 old.spec != new.spec || was.hard != is.hard || was.used.names().ne(is.used.names())
             }),
             // Only a pod whose spec has changed can be in a resize, which its status ends.
-            Change::Pod(delta) => {
-                touched(delta, |old, new| old.is_finished() != new.is_finished() || new.generation() > 1)
-            }
+            Change::Pod(delta) => touched(delta, |old, new| {
+                old.is_finished() != new.is_finished() || new.generation() > 1 || overdue_at(old) != overdue_at(new)
+            }),
             Change::Service(delta) => Some(&delta.key),
             Change::PersistentVolumeClaim(delta) => Some(&delta.key),
             _ => None,
@@ -103,7 +109,13 @@ impl Controller for Quotas {
             self.wanted.send_if_modified(|wanted| watches::want(wanted, &key.name, kinds));
             let ended = self.clock.now();
             self.resting().insert(key.clone(), ended + ((ended - began) * REST_FACTOR).min(MAX_REST));
-            Ok(plan::plan(&tallies, self.counter.quotas(&key.name).await?))
+            let mut plan = plan::plan(&tallies, self.counter.quotas(&key.name).await?);
+            let terminating = pass.cache.pods.select(&key.name, |pod| pod.is_deleting() && !pod.is_finished());
+            let due = terminating.iter().filter_map(|pod| overdue_at(pod));
+            if let Some(second) = due.filter(|second| *second > pass.now.as_second()).min() {
+                super::look_again_at(&mut plan, second, pass.now);
+            }
+            Ok(plan)
         })
     }
 }

@@ -32,6 +32,7 @@ pub(crate) struct JobSpec {
     pub(crate) ttl_seconds_after_finished: Option<i64>,
     pub(crate) suspend: bool,
     pub(crate) managed_by: Option<String>,
+    pub(crate) scheduling: Value,
     pub(crate) selector: Value,
     pub(crate) template: Value,
 }

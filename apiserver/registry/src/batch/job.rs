@@ -2,6 +2,7 @@
 
 mod indexes;
 mod policies;
+mod scheduling;
 pub(super) mod spec;
 mod status;
 mod update;

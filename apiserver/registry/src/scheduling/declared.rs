@@ -1,13 +1,14 @@
-//! The declared rules of PodGroup and Workload.
+//! The declared rules of PodGroup, Workload and a Job's `spec.scheduling`.
 
 use quorate_api::validate::name_is_path_segment;
 use serde_json::Value;
 
-use crate::declared::Check::{self, Has, Immutable, Is, Keyed, MaxItems, Minimum, Required};
+use crate::declared::Check::{self, Each, Has, Immutable, Is, Keyed, MaxItems, Minimum, Required};
 use crate::declared::Fields;
 use crate::declared::formats::{long_name, short_name};
 use crate::rules::{At, Errors};
 use crate::scheduling::pod_group::MAX_GANG;
+use crate::selectors::label_name;
 
 const MAX_TEMPLATES: usize = 8;
 const MAX_PRIORITY: i64 = 1_000_000_000;
@@ -15,6 +16,7 @@ const MAX_PRIORITY: i64 = 1_000_000_000;
 pub(super) const POD_GROUP: Fields = &[
     ("workloadRef", &[Immutable, Has(WORKLOAD_REFERENCE)]),
     ("schedulingPolicy", POLICY),
+    ("schedulingConstraints", &[Immutable, Has(CONSTRAINTS)]),
     ("disruptionMode", DISRUPTION_MODE),
     ("priorityClassName", CLASS),
     ("priority", PRIORITY),
@@ -31,10 +33,24 @@ pub(super) const WORKLOAD: Fields = &[
         ],
     ),
 ];
+/// The Job's strategy refuses changes.
+pub(crate) const JOB_SCHEDULING: Fields = &[
+    (
+        "schedulingPolicy",
+        &[
+            Is(|policy, errors| union(policy, ["basic", "gang"], errors)),
+            Has(&[("gang", &[Has(&[("minCount", &[Minimum(1), Is(fits_transaction)])])])]),
+        ],
+    ),
+    ("schedulingConstraints", &[Has(CONSTRAINTS)]),
+    ("disruptionMode", &[Is(|mode, errors| union(mode, ["single", "all"], errors))]),
+];
 
+const CONSTRAINTS: Fields = &[("topology", &[MaxItems(1), Each(&[("key", &[Required, Is(label_name)])])])];
 const TEMPLATE: Fields = &[
     ("name", &[Required, Is(short_name)]),
     ("schedulingPolicy", POLICY),
+    ("schedulingConstraints", &[Immutable, Has(CONSTRAINTS)]),
     ("disruptionMode", DISRUPTION_MODE),
     ("priorityClassName", CLASS),
     ("priority", PRIORITY),

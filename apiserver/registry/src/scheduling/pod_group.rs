@@ -1,15 +1,18 @@
 //! PodGroup: pods that are scheduled together. Workload: the templates from which a controller makes PodGroups.
 //!
-//! As upstream's with the gate `GenericWorkload` alone. The rules on single fields are in `declared`.
+//! As upstream's with the gates `GenericWorkload` and `TopologyAwareWorkloadScheduling`. The rules on single fields are in `declared`.
+
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use quorate_api::object::Object;
+use quorate_api::validate::label_value;
 use serde_json::{Value, json};
 
 use super::super::conditions;
 use super::super::defaulting::{default_value, ensure};
 use super::super::display::{
-    AGE, NAME, NAME_AND_AGE, NONE, age, field, items_at, name, name_and_age, or, text, text_at,
+    AGE, NAME, NAME_AND_AGE, NONE, age, field, items_at, name, name_and_age, number_at, or, text, text_at,
 };
 use super::super::rules::{At, Errors};
 use super::super::strategy::{Column, Strategy};
@@ -20,9 +23,13 @@ pub const FROM_LEVEL: u32 = 7;
 pub const MAX_GANG: usize = 500;
 /// Keeps a deleted PodGroup while it has pods that have not ended.
 pub const FINALIZER: &str = "scheduling.k8s.io/podgroup-protection";
+/// On a PodGroup: how many pods of each role must start together, as in `driver=1,executor=2`.
+const ROLES: &str = "scheduling.quorate.io/role-min-counts";
 
 pub(crate) static POD_GROUP: Strategy = Strategy {
     default: |group| default_value(ensure(group.as_map_mut(), "spec"), "disruptionMode", json!({"single": {}})),
+    validate_create: |group| Errors::of(group, roles),
+    validate_update: |group, _| Errors::of(group, roles),
     validate_status: |group, _| {
         Errors::of(group, |group, errors| conditions::validate(&At::top(group, "status").field("conditions"), errors))
     },
@@ -60,6 +67,31 @@ fn cells(group: &Object, now: Timestamp) -> Vec<Value> {
     let policy = if group.get("/spec/schedulingPolicy/gang").is_some_and(Value::is_object) { "Gang" } else { "Basic" };
     let workload = or(text_at(group, "/spec/workloadRef/workloadName"), NONE);
     vec![name(group), policy.into(), workload.into(), status.into(), age(group, now)]
+}
+
+fn roles(group: &Object, errors: &mut Errors) {
+    let roles = At::top(group, "metadata").field("annotations").key(ROLES);
+    if !roles.is_set() {
+        return;
+    }
+    let (mut names, mut sum) = (BTreeSet::new(), 0);
+    for pair in roles.text().split(',') {
+        let parsed =
+            pair.split_once('=').and_then(|(name, count)| Some((name.trim(), count.trim().parse::<u16>().ok()?)));
+        match parsed {
+            Some((name, count)) if !name.is_empty() && label_value(name).is_empty() && names.insert(name) => {
+                sum += i64::from(count);
+            }
+            _ => return errors.invalid(&roles, "must name each role once with its count, as in driver=1,executor=2"),
+        }
+    }
+    let min_count = number_at(group, "/spec/schedulingPolicy/gang/minCount");
+    if sum > min_count {
+        errors.invalid(
+            &roles,
+            format!("the counts add up to {sum}: set spec.schedulingPolicy.gang.minCount to at least that"),
+        );
+    }
 }
 
 fn one_priority(workload: &Object, errors: &mut Errors) {

@@ -129,7 +129,7 @@ pub(super) fn from_template(job: &Job) -> Create {
         finalizers.push(json!(FINALIZER));
     }
     let map = |field: &str| template["metadata"][field].as_object().cloned().unwrap_or_default();
-    let body = json!({
+    let mut body = json!({
         "apiVersion": "v1",
         "kind": "Pod",
         "metadata": {
@@ -141,6 +141,9 @@ pub(super) fn from_template(job: &Job) -> Create {
         },
         "spec": template["spec"].as_object().cloned().unwrap_or_default(),
     });
+    if let Some(name) = super::group::name(job) {
+        body["spec"]["schedulingGroup"] = json!({"podGroupName": name});
+    }
     Create { resource: Kind::Pod.resource(), namespace: Some(job.namespace().to_owned()), body }
 }
 

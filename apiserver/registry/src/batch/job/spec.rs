@@ -3,7 +3,7 @@
 use quorate_api::object::Object;
 use serde_json::Value;
 
-use super::policies;
+use super::{policies, scheduling};
 use crate::core::pod_spec::{defaults, template, warnings};
 use crate::defaulting::{default_text, each, ensure, with};
 use crate::formats;
@@ -48,6 +48,7 @@ pub(crate) fn warn(new: &Object, old: Option<&Object>, spec: &At<'_>) -> Vec<Str
         let after_name = all.iter().take_while(|warning| warning.starts_with("metadata.name")).count();
         all.insert(after_name, format!("{}: {UNTRACKABLE}", spec.path()));
     }
+    all.extend(scheduling::warning(spec));
     all
 }
 
@@ -68,6 +69,7 @@ pub(crate) fn validate(spec: &At<'_>, errors: &mut Errors) {
         errors.too_long(&manager, MAX_MANAGED_BY_BYTES);
     }
     completion_mode(spec, errors);
+    scheduling::validate(spec, errors);
     policies::pod_failure(spec, errors);
     let success = spec.field("successPolicy");
     if success.is_set() && is_indexed(spec) {

@@ -3,8 +3,8 @@
 use quorate_api::object::Object;
 use serde_json::Value;
 
-use super::CONDITIONS;
 use super::spec::is_indexed;
+use super::{CONDITIONS, scheduling};
 use crate::defaulting::{each, remove, with};
 use crate::display::{bool_at, has_true_condition, number_at};
 use crate::replicas;
@@ -28,6 +28,7 @@ pub(super) fn validate(new: &Object, old: &Object, errors: &mut Errors) {
         errors.invalid(&completions, "can only be modified in tandem with spec.parallelism");
     }
     replicas::fixed_selector(new, old, errors);
+    scheduling::validate_update(&spec, &before, errors);
     let (template, earlier) = (spec.field("template"), before.field("template"));
     if !is_at_rest(old) {
         errors.immutable_as(&template, &earlier, "core.PodTemplateSpec");
