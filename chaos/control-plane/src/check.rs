@@ -11,6 +11,7 @@ mod limits;
 mod moves;
 mod nodes;
 mod owners;
+mod reclaims;
 mod restore;
 mod stages;
 #[cfg(test)]
@@ -67,6 +68,8 @@ pub enum Check {
     Restore,
     /// No stage of a rollout starts before the one ahead is healthy.
     Stages,
+    /// Every reclaim ends in its claimant's binding, unless the claimant or its node went away.
+    Reclaim,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,7 +88,7 @@ impl fmt::Display for Violation {
 type OfCluster = fn(&Cluster) -> Vec<String>;
 type OfHistory = fn(&History) -> Vec<String>;
 
-const OF_EACH_CLUSTER: [(Check, OfCluster); 12] = [
+const OF_EACH_CLUSTER: [(Check, OfCluster); 13] = [
     (Check::Linearizable, api::registers),
     (Check::Linearizable, api::lists),
     (Check::Watch, api::watches),
@@ -97,6 +100,7 @@ const OF_EACH_CLUSTER: [(Check, OfCluster); 12] = [
     (Check::Gang, batch::gangs),
     (Check::CronSlot, batch::cron_slots),
     (Check::Quota, limits::quota),
+    (Check::Reclaim, reclaims::in_vain),
     (Check::Owners, owners::collected_too_early),
 ];
 

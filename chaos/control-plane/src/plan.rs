@@ -12,6 +12,8 @@ pub(crate) const ACTIVE: Duration = Duration::from_secs(40);
 pub(crate) const NODE_GRACE: Duration = Duration::from_secs(20);
 /// One seed in this many has a hub and two member clusters.
 const FEDERATED_EVERY: u64 = 5;
+/// One seed in this many has a QuotaPool.
+const RECLAIMS_EVERY: u64 = 3;
 const FAULTS_MIN: u64 = 4;
 const FAULTS_MAX: u64 = 9;
 /// A fault lasts at least for one of these, and up to the spread longer.
@@ -77,6 +79,8 @@ pub enum Workload {
     Claims,
     /// A Deployment on a hub that is updated in two stages, once to a bad version.
     Stages,
+    /// A tenant of a QuotaPool takes back what another has borrowed.
+    Reclaims,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -224,6 +228,7 @@ impl Plan {
             }
         } else {
             workloads.extend(Workload::OPTIONAL.into_iter().filter(|_| random.below(2) == 0));
+            workloads.extend(seed.is_multiple_of(RECLAIMS_EVERY).then_some(Workload::Reclaims));
         }
         let mut drawn = Vec::from(FaultKind::ALL);
         drawn.retain(|kind| *kind != FaultKind::IsolateCluster);

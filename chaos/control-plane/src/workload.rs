@@ -3,6 +3,7 @@
 mod claims;
 mod manifests;
 pub(crate) mod moves;
+pub(crate) mod reclaims;
 mod registers;
 pub(crate) mod stages;
 
@@ -66,6 +67,9 @@ impl<'a> Users<'a> {
             for object in MEMBER_CLUSTERS.into_iter().flat_map(manifests::member_cluster) {
                 self.create(object).await?;
             }
+        }
+        if plan.workloads.contains(&Workload::Reclaims) {
+            reclaims::install_pools(self, plan.random("installer")).await?;
         }
         for workload in &plan.workloads {
             for object in initial_objects(*workload, &plan.random(&format!("initial {workload:?}"))) {
@@ -162,6 +166,7 @@ impl<'a> Users<'a> {
             }
             Workload::Moves => moves::act(self, round, random).await?,
             Workload::Stages => stages::act(self, round).await?,
+            Workload::Reclaims => reclaims::act(self, round).await?,
             Workload::Claims => claims::act(self, round, random).await?,
             _ => {}
         }
@@ -241,6 +246,7 @@ fn initial_objects(workload: Workload, random: &Random) -> Vec<Value> {
         }
         Workload::Moves => moves::initial_objects(random),
         Workload::Stages => stages::initial_objects(),
+        Workload::Reclaims => reclaims::initial_objects(),
         Workload::Claims => claims::initial_objects(),
         Workload::Packing | Workload::Gang | Workload::Job | Workload::CronJob | Workload::Owners => Vec::new(),
     }

@@ -3,14 +3,14 @@
 use quorate_federation::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
-use super::{claims, moves, nodes, restore, stages};
+use super::{claims, moves, nodes, reclaims, restore, stages};
 use crate::history::{Cluster, History, JOBS, Outcome, PLACEMENTS, PODS, REPLICA_SETS};
 use crate::object::{condition, name, namespace, node_name, owners, phase};
 
 type Count = fn(&Cluster) -> usize;
 type CountOfTheWhole = fn(&History) -> usize;
 
-const CASES: [(&str, Count); 12] = [
+const CASES: [(&str, Count); 13] = [
     ("CompareAndSwap", |it| swaps(it, |outcome| matches!(outcome, Outcome::Answered { .. }))),
     ("RefusedSwap", |it| swaps(it, |outcome| *outcome == Outcome::Conflict)),
     ("ResumedWatch", |it| {
@@ -22,6 +22,7 @@ const CASES: [(&str, Count); 12] = [
     ("GangBinding", |it| {
         became(it, PODS, |pod| pod["spec"]["schedulingGroup"].is_object() && !node_name(pod).is_empty())
     }),
+    ("Reclaim", |it| became(it, PODS, reclaims::is_reclaimed)),
     ("CompleteJob", |it| became(it, JOBS, |job| condition(job, "Complete").is_some())),
     ("CronSlot", |it| became(it, JOBS, |job| owners(job).next().is_some())),
     ("PodUnderQuota", |it| became(it, PODS, |pod| namespace(pod) == crate::workload::LIMITED)),

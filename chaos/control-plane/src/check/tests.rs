@@ -486,3 +486,23 @@ fn a_restored_hub_undoes_nothing_before_the_confirmation() {
     assert_names(found(map("old", "1"), Some(25)), "n/old is rolled back at 20, before the confirmation");
     assert_names(found(deleted("new"), None), "n/new is deleted at 20, before the confirmation");
 }
+
+#[test]
+fn an_eviction_needs_a_claimant_that_is_then_bound() {
+    let claimant =
+        |fields: &[(&str, Value)]| (PODS, object("c", &[&[("/metadata/namespace", json!("owner"))], fields].concat()));
+    let nominated = || claimant(&[("/status/nominatedNodeName", json!("n1"))]);
+    let node = |taints: Value| (NODES, json!({"metadata": {"name": "n1"}, "spec": {"taints": taints}}));
+    let condition = json!([{"type": "DisruptionTarget", "status": "True", "reason": "EvictionByEvictionAPI"}]);
+    let evicted = || {
+        (PODS, object("v", &[("/metadata/namespace", json!("borrower")), ("/status/conditions", condition.clone())]))
+    };
+    let after =
+        |rest: &[(&str, Value)]| reclaims::in_vain(&log([&[node(json!([])), nominated(), evicted()], rest].concat()));
+    assert_eq!(after(&[claimant(&[on("n1")])]), NOTHING);
+    assert_eq!(after(&[claimant(&[("/deleted", json!(true))])]), NOTHING);
+    assert_eq!(after(&[node(json!([{"key": "unreachable"}])), claimant(&[])]), NOTHING);
+    assert_names(after(&[claimant(&[])]), "loses its nomination");
+    assert_names(after(&[]), "is never bound");
+    assert_names(reclaims::in_vain(&log(vec![evicted()])), "for no claimant");
+}

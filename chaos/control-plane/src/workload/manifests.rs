@@ -44,14 +44,14 @@ pub(super) fn template(app: &str) -> Value {
 }
 
 /// Its pods are evicted from an unreachable node within a run; by default they stay for five minutes.
-fn evictable(mut template: Value) -> Value {
+pub(super) fn evictable(mut template: Value) -> Value {
     template["spec"]["tolerations"] = json!([
         {"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 2},
     ]);
     template
 }
 
-fn batch_template(app: &str, cpus: u32, seconds: u32) -> Value {
+pub(super) fn batch_template(app: &str, cpus: u32, seconds: u32) -> Value {
     let mut template = evictable(template(app));
     template["spec"]["restartPolicy"] = json!("Never");
     template["spec"]["containers"][0]["command"] = json!(["sleep", seconds.to_string()]);
@@ -59,7 +59,7 @@ fn batch_template(app: &str, cpus: u32, seconds: u32) -> Value {
     template
 }
 
-fn pod(namespace: &str, name: &str, template: Value) -> Value {
+pub(super) fn pod(namespace: &str, name: &str, template: Value) -> Value {
     let mut pod = object("v1", "Pod", namespace, name, template["spec"].clone());
     pod["metadata"]["labels"] = template["metadata"]["labels"].clone();
     pod
