@@ -77,8 +77,8 @@ serve_one() { # ours|theirs NAME: start that side alone; sets `target` for the l
   fi
 }
 
-simulate() { # COUNT nodes for the side that `serve_one` has started; they end before it
-  "$quorate" node --simulated-nodes "$1" --name sim --zone a,b,c --kubeconfig "$kubeconfig" --log-level error &
+simulate() { # COUNT [FLAG…]: nodes for the side that `serve_one` has started; they end before it
+  "$quorate" node --simulated-nodes "$1" --name sim --zone a,b,c --kubeconfig "$kubeconfig" --log-level error "${@:2}" &
   servers=($! "${servers[@]}")
 }
 

@@ -17,6 +17,7 @@ mod pods;
 mod schedule;
 mod start;
 mod table;
+mod trace;
 mod watches;
 
 use std::path::PathBuf;
@@ -55,6 +56,8 @@ enum Command {
     Pods(pods::Flags),
     /// One-pod Jobs from creation to completion; the cluster needs nodes, such as simulated ones.
     Jobs(jobs::Flags),
+    /// Seeded gang Jobs of four tenants at 110 % demand; the cluster needs simulated nodes with devices.
+    Trace(trace::Flags),
     /// Pods from creation to binding, on nodes that it creates.
     Schedule(schedule::Flags),
     /// Live nodes and endpoints through a stall and an overload of the server; it needs simulated nodes.
@@ -134,6 +137,7 @@ async fn measure(command: Command) -> Result<Report> {
         Command::ListPods(flags) => list_pods::run(&flags).await,
         Command::Pods(flags) => pods::run(&flags).await,
         Command::Jobs(flags) => jobs::run(&flags).await,
+        Command::Trace(flags) => trace::run(&flags).await,
         Command::Schedule(flags) => schedule::run(&flags).await,
         Command::Overload(flags) => overload::run(&flags).await,
         Command::Applies(flags) => applies::run(&flags).await,
