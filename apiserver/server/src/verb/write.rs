@@ -498,9 +498,10 @@ impl<'a> Writer<'a> {
     }
 
     fn drop_gated(&self, new: &mut Object, old: Option<&Object>) {
-        gated::drop_fields(&self.row.resource.storage, new, old);
-        if !self.call.server.settings().pod_groups {
-            gated::drop_scheduling_group(&self.row.resource.storage, new, old);
+        let server = &self.call.server;
+        let warnings = gated::drop_reporting(&self.row.resource.storage, new, old, server.settings().pod_groups);
+        if server.warns_of_unsupported() {
+            self.warn(warnings);
         }
     }
 
