@@ -67,7 +67,8 @@ fn packaged() -> Vec<Suite> {
         ("kube-rs".into(), Body::Code(kube_rs::verbs_and_streams)),
         ("kube-rs failover".into(), Body::Code(kube_rs::failover)),
     ]);
-    let mut scheduling = vec![("scheduling: gangs".into(), Body::Script("gangs", || Ok(Vec::new())))];
+    let scripts = ["batch", "gangs"].map(|name| (format!("scheduling: {name}"), Body::Script(name, || Ok(Vec::new()))));
+    let mut scheduling = Vec::from(scripts);
     scheduling.extend(
         ["preemption-budget", "quota-pools", "rescheduler"]
             .map(|script| (format!("scheduling: {script}"), Body::OnThreeNodes(script))),
