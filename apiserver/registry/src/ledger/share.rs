@@ -62,6 +62,8 @@ struct Pool {
 struct Usage {
     sums: BTreeMap<String, Amounts>,
     objects: BTreeMap<Bytes, Amounts>,
+    /// The Unix second after which each terminating pod counts no more: it is on a lost node.
+    overdue: BTreeMap<Bytes, i64>,
     measure: Measure,
 }
 
@@ -194,7 +196,15 @@ impl Usage {
     ) -> Result<&'a Self, Status> {
         slot.take_if(|kept| !kept.state.sums.keys().eq(target.namespaces));
         let sums = || target.namespaces.iter().map(|name| ((*name).to_owned(), Amounts::new())).collect();
-        Follower::at(slot, target, || Self { sums: sums(), objects: BTreeMap::new(), measure }).await
+        let empty = || Self { sums: sums(), objects: BTreeMap::new(), overdue: BTreeMap::new(), measure };
+        Follower::at(slot, target, empty).await?;
+        let usage = &mut slot.as_mut().ok_or_else(|| Status::internal("a pool's usage was not read"))?.state;
+        let now = target.clock.wall().as_second();
+        let lost: Vec<Bytes> = usage.overdue.extract_if(.., |_, at| *at < now).map(|(key, _)| key).collect();
+        for key in lost {
+            usage.put(&key, None)?;
+        }
+        Ok(usage)
     }
 }
 
@@ -202,6 +212,7 @@ impl Projection for Usage {
     fn put(&mut self, key: &[u8], object: Option<&Stored>) -> Result<(), Status> {
         let namespace = key.rsplit(|byte| *byte == b'/').nth(1).and_then(|name| std::str::from_utf8(name).ok());
         let Some(sums) = namespace.and_then(|name| self.sums.get_mut(name)) else { return Ok(()) };
+        self.overdue.remove(key);
         for (name, amount) in self.objects.remove(key).unwrap_or_default() {
             sums.entry(name).and_modify(|sum| *sum = sum.saturating_sub(amount));
         }
@@ -211,9 +222,17 @@ impl Projection for Usage {
                 *sum = sum.saturating_add(*amount);
             }
             self.objects.insert(Bytes::copy_from_slice(key), amounts);
+            self.overdue.extend(object.and_then(overdue_at).map(|at| (Bytes::copy_from_slice(key), at)));
         }
         Ok(())
     }
+}
+
+/// As for a ResourceQuota: a grace period after the deletion of a pod was due.
+fn overdue_at(stored: &Stored) -> Option<i64> {
+    stored.field("spec.nodeName").filter(|_| stored.is_deleting())?;
+    let pod = stored.object().ok()?;
+    Some(pod.deletion_timestamp()?.timestamp().as_second().saturating_add(pod.deletion_grace_period_seconds()?))
 }
 
 fn of_pod(pod: &Stored) -> Result<Option<Amounts>, Status> {
