@@ -23,9 +23,10 @@ export API_PORT ETCD_PORT ETCD_PEER_PORT PEERS_BIN=$programs PKI=$dir/pki
 ours=$dir/ours.jsonl theirs=$dir/theirs.jsonl
 touch "$ours" "$theirs"
 
-up() { # DIRECTORY: the command that serves from it, $without some parts
+up() { # DIRECTORY: the command that serves from it, $without some parts and with the scheduler's $profiles
   command=("$quorate" up --runtime none --listen "127.0.0.1:$listen" --name bench --log-level warn
-    --data-dir "$1/data" --kubeconfig "$1/kubeconfig" ${without:+--without "$without"} "${network[@]}")
+    --data-dir "$1/data" --kubeconfig "$1/kubeconfig" ${without:+--without "$without"} "${network[@]}"
+    ${profiles:+--scheduler-config "$profiles"})
 }
 
 say() { echo "bench: $*, load $(cut -d' ' -f1 /proc/loadavg)" >&2; }

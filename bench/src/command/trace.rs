@@ -177,7 +177,8 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     };
 
     let mut report = Report::new(format!("trace of {} gang Jobs, {} nodes", flags.jobs, flags.nodes));
-    report.add("devices busy", seen.mean_busy(WARM_UP, last) * 100.0 / count(flags.nodes * DEVICES_PER_NODE), "%");
+    let busy = seen.mean_busy(WARM_UP, last) / count(flags.nodes * DEVICES_PER_NODE);
+    report.add("devices idle", (1.0 - busy) * 100.0, "%");
     report.add("pods evicted", count(seen.evicted.len()), "");
     report.add("claimants that did not use their eviction", count(seen.claimants.union(&seen.abandoned).count()), "");
     report.add("Jobs that did not complete", count(jobs.len() - complete), "");
