@@ -37,7 +37,9 @@ pub(super) fn in_vain(cluster: &Cluster) -> Vec<String> {
             if claims.is_empty() {
                 found.push(format!("{} is evicted at {revision} for no claimant", key(pod)));
             }
-            claims.values_mut().for_each(|(_, claim)| claim.victim = Some(key(pod)));
+            for (_, claim) in claims.values_mut() {
+                claim.victim = Some(key(pod));
+            }
         }
         if namespace(pod) != OWNER {
             return;
