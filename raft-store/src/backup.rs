@@ -3,7 +3,8 @@
 //! Start at [`Store::snapshot`](crate::Store::snapshot) (`save`, `file`), then [`restore_sealed`] (what is the same in the new
 //! store, and what must not be), `replay` (archived entries through the same apply code). While a store runs, its leader
 //! keeps the archive (`archiver`, `segment`) and takes snapshots by the clock (`schedule`). After a lost quorum, [`Survivor`] reads a
-//! stopped member's directory. [`import`] and [`export`] exchange keys with other stores.
+//! stopped member's directory. [`import`] and [`export`] exchange keys with other stores. A caller that keeps backups
+//! itself takes [`Excerpt`]s of the log, restores by [`restore_span`], and compares [`StateDigest`]s.
 //!
 //! - A file is whole or refused: each message has its checksum, the whole has another, nothing appears under its name before
 //!   it has been read again.
@@ -13,7 +14,9 @@
 //! - What fails here is logged, counted, reported to the other members and tried again; the store does not wait for it.
 
 mod archiver;
+pub(crate) mod digest;
 mod error;
+mod excerpt;
 mod exchange;
 mod file;
 mod frame;
@@ -21,6 +24,7 @@ mod landing;
 mod metrics;
 mod moment;
 mod replay;
+mod report;
 mod restore;
 mod retention;
 mod save;
@@ -38,14 +42,17 @@ use jiff::Timestamp;
 
 pub use archiver::Archive;
 pub(crate) use archiver::Archiver;
+pub use digest::StateDigest;
 pub use error::BackupError;
+pub use excerpt::{BackupKey, Excerpt, LogMark, Reach, reach, segment_start};
 pub use exchange::{Exported, Import, export, import};
 pub use landing::Landing;
 pub(crate) use metrics::Metrics;
-pub use replay::{Replay, Until};
-pub use restore::{BUMP_REVISION, Restore, Restored, restore_sealed};
-pub use save::Snapshot;
+pub use replay::{LogSpan, Observer, Replay, Until, Version};
+pub use report::BackupReport;
+pub use restore::{BUMP_REVISION, Restore, Restored, restore_sealed, restore_span};
 pub(crate) use save::{Contents, Source};
+pub use save::{Snapshot, SnapshotPosition};
 pub use schedule::Schedule;
 pub(crate) use schedule::Scheduler;
 pub use sealed::FindKey;

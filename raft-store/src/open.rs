@@ -96,6 +96,9 @@ pub(crate) struct Parts {
     pools: [Pool; 4],
     pub(crate) writer: Writer,
     pub(crate) log: Arc<dyn crate::disk::log::LogDisk>,
+    pub(crate) entries: LogStore,
+    /// The first entry that this member's backups have yet to read.
+    pub(crate) held: Arc<Mutex<Option<u64>>>,
     points: Arc<Mutex<Points>>,
     pub(crate) fence: Fence,
     pub(crate) sealed: Option<SealedDisks>,
@@ -219,7 +222,7 @@ impl Opening {
         let integrity = (points, fence);
         let consensus = (admission, elections);
         let made = Assembled { group, readiness, routes, hub, reader, consensus, metrics, room, writer, integrity };
-        let parts = self.assemble(made);
+        let parts = self.assemble(made, log.clone());
         parts.start(listening, &self.disks);
         let formed = parts.form(self.config.joins || number.is_some()).await;
         if !matches!(formed, Ok(Formed::Belongs)) {
@@ -381,7 +384,7 @@ impl Opening {
         }
     }
 
-    fn assemble(&self, made: Assembled) -> Parts {
+    fn assemble(&self, made: Assembled, entries: LogStore) -> Parts {
         let Assembled { group, readiness, routes, hub, reader, consensus, metrics, room, writer, integrity } = made;
         let Group { id, raft, machine, members } = group.clone();
         let ((points, fence), (admission, elections)) = (integrity, consensus);
@@ -435,6 +438,8 @@ impl Opening {
             points,
             fence,
             log: self.disks.log.clone(),
+            entries,
+            held: Arc::default(),
             sealed: self.disks.sealed.clone(),
             _lock: self.disks.lock.clone(),
         }

@@ -1,5 +1,7 @@
 //! The handle that callers hold.
 
+mod backups;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,7 +137,12 @@ impl Store {
         if let Err(unconfirmed) = self.confirm(Consistency::Linearizable).await {
             tracing::warn!(%unconfirmed, "the snapshot shows what this member has");
         }
-        let source = Source {
+        Snapshot::begin(self.source(), contents, &parts.scope)
+    }
+
+    fn source(&self) -> Source {
+        let parts = &self.0;
+        Source {
             disk: parts.reader.disk(),
             // Until a restarted member is confirmed, its state may lack writes that it served before: they are in its log.
             log: (!*self.confirmed().borrow()).then(|| parts.log.clone()),
@@ -143,8 +150,7 @@ impl Store {
             is_simulated: matches!(parts.config.disk, Disk::Simulated(_)),
             taken_at_ms: parts.proposer.wall_ms(),
             clock: parts.clock.clone(),
-        };
-        Snapshot::begin(source, contents, &parts.scope)
+        }
     }
 
     /// Events strictly after `after`, without gap or duplicate; `after` may lie in the future.
@@ -256,7 +262,10 @@ impl Store {
             let problems = problems.into_iter().filter(|(_, problem)| !problem.is_empty());
             problems.map(move |(what, problem)| format!("member {} cannot {what}: {problem}", member.name))
         });
-        warnings.collect()
+        let failing = self.backups().into_iter().filter(|(_, report)| !report.problem.is_empty());
+        let failing = failing
+            .map(|(name, report)| format!("backups of member {name} to {}: {}", report.destination, report.problem));
+        warnings.chain(failing).collect()
     }
 
     /// Seal so from now on; what is stored follows in the background, as [`StoreStatus::sealing`] tells.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use quorate_env::Clock;
 
 use crate::cluster::members::Members;
@@ -26,6 +27,8 @@ pub(crate) struct Checkpoints {
     pub(crate) members: Arc<Members>,
     /// This member archives the log when it leads.
     pub(crate) archives: bool,
+    /// See `Store::hold_log`.
+    pub(crate) held: Arc<Mutex<Option<u64>>>,
     pub(crate) room: Arc<Room>,
     pub(crate) clock: Clock,
 }
@@ -52,7 +55,8 @@ impl Checkpoints {
             looks = 0;
             self.writer.reset_bytes();
             let archived = Some(self.members.archived()).filter(|archived| *archived > 0 || self.archives);
-            let cut = made.cut_through(archived);
+            let held = self.held.lock().filter(|_| space == Space::Ample);
+            let cut = made.cut_through(archived.into_iter().chain(held).min());
             made.push(applied, due || space == Space::Nothing);
             let trigger = self.raft.trigger();
             if trigger.snapshot().await.is_err() || cut > 0 && trigger.purge_log(cut).await.is_err() {

@@ -210,7 +210,7 @@ fn begin_segment(
     Ok(segment)
 }
 
-fn archived(entry: Entry) -> ArchivedEntry {
+pub(super) fn archived(entry: Entry) -> ArchivedEntry {
     let id = entry.log_id;
     let body = match entry.payload {
         Payload::Normal(body) => Some(body.0),

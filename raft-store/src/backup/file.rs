@@ -69,6 +69,15 @@ impl Writer {
     }
 }
 
+/// The header at the start of a file.
+pub(super) fn header_in(mut start: &[u8]) -> Option<SnapshotHeader> {
+    frame::take_line(&mut start, KIND, FORMAT).ok()?;
+    match frame::take::<SnapshotPart>(&mut start).ok()??.part? {
+        Part::Header(header) => Some(header),
+        Part::Block(_) | Part::Sealed(_) | Part::End(_) => None,
+    }
+}
+
 /// Reads a file block by block, and tells at its end whether all of it was as it was written.
 pub(super) struct Reader {
     path: PathBuf,

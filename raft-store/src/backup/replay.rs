@@ -1,7 +1,8 @@
 //! The archived log, applied behind a snapshot by the code that applied it first.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use bytes::Bytes;
 use jiff::Timestamp;
 
 use super::error::{BackupError, at_revision};
@@ -10,7 +11,7 @@ use super::proto::{ArchivedEntry, SnapshotHeader};
 use super::{FindKey, segment, time_of};
 use crate::background::compaction;
 use crate::disk::{DiskError, Family, StateDisk};
-use crate::model::{Numbering, Revision};
+use crate::model::{Change, Numbering, Revision};
 use crate::raft::machine::{self, APPLIED_KEY, Applied};
 use crate::raft::{LeaderId, LogId};
 use crate::state::apply::Machine;
@@ -19,6 +20,7 @@ use crate::state::entry::{self, Command};
 
 /// One write of the state covers at most so many entries.
 const APPLY_ENTRIES: usize = 1024;
+const MS_PER_SECOND: u64 = 1000;
 
 /// What to apply behind a snapshot.
 #[derive(Clone, Debug)]
@@ -39,31 +41,76 @@ pub enum Until {
     Time(Timestamp),
 }
 
+/// A part of the log in a folder of segments.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LogSpan {
+    pub folder: PathBuf,
+    /// The last entry that is read.
+    pub through: u64,
+    pub until: Until,
+}
+
+impl LogSpan {
+    pub fn new(folder: PathBuf, through: u64, until: Until) -> Self {
+        Self { folder, through, until }
+    }
+}
+
+/// A key's value in a snapshot, or a change of it in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Version {
+    pub key: Bytes,
+    /// None if the key was deleted.
+    pub value: Option<Bytes>,
+    pub revision: Revision,
+    /// When it was written, to the second; none for what the snapshot has.
+    pub at: Option<Timestamp>,
+}
+
+impl Version {
+    pub fn new(key: Bytes, value: Option<Bytes>, revision: Revision, at: Option<Timestamp>) -> Self {
+        Self { key, value, revision, at }
+    }
+}
+
+/// Receives every key of a snapshot, and then every change in the order of the log.
+pub type Observer<'a> = &'a mut dyn FnMut(Version);
+
+impl Replay {
+    pub(super) fn span(&self, header: &SnapshotHeader) -> Result<LogSpan, BackupError> {
+        let folder = self.directory.join(&header.cluster_id);
+        if header.cluster_id.is_empty() || !folder.is_dir() {
+            return Err(not_archived(self, header));
+        }
+        Ok(LogSpan { folder, through: u64::MAX, until: self.until })
+    }
+}
+
 /// Bring a state that was just loaded from a snapshot further.
 pub(super) fn run(
-    replay: &Replay,
+    span: &LogSpan,
     header: &SnapshotHeader,
     state: &dyn StateDisk,
     find: FindKey<'_>,
+    observer: Option<Observer<'_>>,
 ) -> Result<(), BackupError> {
-    let folder = replay.directory.join(&header.cluster_id);
-    if header.cluster_id.is_empty() || !folder.is_dir() {
-        return Err(not_archived(replay, header));
-    }
-    let disk = BackupError::disk(&replay.directory);
+    let disk = BackupError::disk(&span.folder);
     let applied = machine::load_applied(state).map_err(&disk)?;
     let (machine, next) = (engine::load(state).map_err(&disk)?, applied.log_id.map_or(0, |id| id.index + 1));
-    let entries_left = match replay.until {
+    let entries_left = match span.until {
         Until::Time(wanted) => {
             // The state's clock never goes back, so it stays ahead after a wrong clock was corrected.
             let begin_ms = machine.scalars.clock.min(header.taken_at_ms);
-            entries_before(wanted, begin_ms, &folder, next, find)?
+            entries_before(wanted, begin_ms, span, next, find)?
         }
         Until::End | Until::Revision(_) => u64::MAX,
     };
-    let mut replaying = Replaying { machine, applied, state, until: replay.until, entries_left };
+    let second = machine.scalars.clock.min(header.taken_at_ms) / MS_PER_SECOND;
+    let mut replaying = Replaying { machine, applied, state, until: span.until, entries_left, observer, second };
     replaying.check_begin()?;
-    let mut log = segment::Log::open(&folder, next)?;
+    let mut log = segment::Log::open(&span.folder, next)?.through(span.through);
     while let Some(entries) = log.next(find)? {
         if replaying.take(entries).map_err(&disk)? {
             return Ok(());
@@ -76,12 +123,13 @@ pub(super) fn run(
 fn entries_before(
     wanted: Timestamp,
     begin_ms: u64,
-    folder: &Path,
+    span: &LogSpan,
     next: u64,
     find: FindKey<'_>,
 ) -> Result<u64, BackupError> {
     let mut search = Search::new(u64::try_from(wanted.as_millisecond()).unwrap_or_default(), begin_ms);
-    let mut log = segment::Log::open(folder, next)?;
+    let folder = &span.folder;
+    let mut log = segment::Log::open(folder, next)?.through(span.through);
     while !search.is_certain() {
         match log.next(find) {
             Ok(Some(entries)) => {
@@ -110,16 +158,19 @@ fn not_archived(replay: &Replay, header: &SnapshotHeader) -> BackupError {
     BackupError::NotArchived { path: replay.directory.clone(), cluster: header.cluster_id.clone(), others }
 }
 
-struct Replaying<'a> {
+struct Replaying<'a, 'o> {
     state: &'a dyn StateDisk,
     machine: Machine,
     applied: Applied,
     until: Until,
     /// Before the wanted time.
     entries_left: u64,
+    observer: Option<Observer<'o>>,
+    /// With an observer: the second in which the entries that are applied next were proposed.
+    second: u64,
 }
 
-impl Replaying<'_> {
+impl Replaying<'_, '_> {
     fn check_begin(&self) -> Result<(), BackupError> {
         let taken = Revision(self.machine.scalars.revision);
         match self.until {
@@ -146,12 +197,17 @@ impl Replaying<'_> {
         let mut group = Vec::new();
         let mut at_most = self.machine.scalars.revision;
         for entry in apart(entries)? {
-            let (_at_ms, revisions) = weigh(&entry)?;
+            let (at_ms, revisions) = weigh(&entry)?;
             if self.entries_left == 0 {
                 self.apply(group)?;
                 return Ok(true);
             }
             self.entries_left -= 1;
+            let second = at_ms.map_or(self.second, |at_ms| at_ms / MS_PER_SECOND);
+            if self.observer.is_some() && second != self.second {
+                self.apply(std::mem::take(&mut group))?;
+                self.second = second;
+            }
             at_most += revisions;
             let may_pass = matches!(self.until, Until::Revision(until) if at_most > until.0);
             if may_pass || group.len() == APPLY_ENTRIES {
@@ -177,7 +233,8 @@ impl Replaying<'_> {
             Pending { index, body: entry.body }
         });
         let compacted = self.machine.scalars.compacted;
-        let mut batch = engine::evaluate(self.state, &mut self.machine, pending.collect())?.batch;
+        let engine::Applied { mut batch, events, .. } =
+            engine::evaluate(self.state, &mut self.machine, pending.collect())?;
         if matches!(self.until, Until::Revision(until) if self.machine.scalars.revision > until.0) {
             return Ok(true);
         }
@@ -185,6 +242,16 @@ impl Replaying<'_> {
         self.applied.log_id = Some(LogId { leader_id, index: position.index });
         batch.put(Family::Meta, APPLIED_KEY, self.applied.seal());
         self.state.write(&batch)?;
+        if let Some(observer) = &mut self.observer {
+            for event in events {
+                let value = match &event.change {
+                    Change::Put(kv) => Some(kv.value.clone()),
+                    Change::Delete => None,
+                };
+                let at = Some(time_of(self.second * MS_PER_SECOND));
+                observer(Version { key: event.key.clone(), value, revision: event.revision, at });
+            }
+        }
         // As members do beside it: else all history of the archive would pile up.
         if self.machine.scalars.compacted > compacted {
             while compaction::sweep_step(self.state, Revision(self.machine.scalars.compacted))? {}
@@ -206,6 +273,18 @@ fn apart(entries: Vec<ArchivedEntry>) -> Result<Vec<ArchivedEntry>, DiskError> {
         }
     }
     Ok(found)
+}
+
+/// When the last of these entries that carries a time was proposed.
+pub(super) fn last_time(entries: &[ArchivedEntry]) -> Result<Option<u64>, DiskError> {
+    for together in entries.iter().rev() {
+        for entry in apart(vec![together.clone()])?.iter().rev() {
+            if let (Some(at_ms), _) = weigh(entry)? {
+                return Ok(Some(at_ms));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// When an entry was proposed, and how many revisions it takes at most.

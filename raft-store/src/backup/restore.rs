@@ -17,10 +17,11 @@ use bytes::Bytes;
 use quorate_env::Random;
 use sha2::{Digest, Sha256};
 
+use super::digest::{self, StateDigest};
 use super::error::BackupError;
 use super::file::{CHECKSUM_BYTES, Reader};
 use super::proto::Record;
-use super::replay::{self, Replay};
+use super::replay::{self, LogSpan, Observer, Replay, Version};
 use super::save;
 use super::sealed::FindKey;
 use crate::cluster::bootstrap::member_id;
@@ -75,27 +76,69 @@ pub fn restore_sealed(
     sealing: &Sealing,
     random: &Random,
 ) -> Result<Restored, BackupError> {
-    let mut file = Reader::open(&restore.snapshot)?;
-    let (found, supported) = (file.header.feature_level, crate::FEATURE_LEVEL);
-    if found > supported {
-        return Err(BackupError::NewerLevel { path: restore.snapshot.clone(), found, supported });
-    }
-    if file.header.etcd_only && restore.replay.is_some() {
-        return Err(BackupError::NotWhole { path: restore.snapshot.clone() });
-    }
+    let mut file = open(&restore.snapshot, restore.replay.is_some())?;
     let bump = restore.bump_revision;
     create(restore, sealing, random, &mut |state| {
         match &restore.replay {
-            None => load(restore, &mut file, state, bump, find)?,
+            None => load(restore, &mut file, state, Some(bump), find)?,
             Some(replay) => {
-                // Archived entries compare with the revisions that there were.
-                load(restore, &mut file, state, 0, find)?;
-                replay::run(replay, &file.header, state, find)?;
+                load(restore, &mut file, state, None, find)?;
+                replay::run(&replay.span(&file.header)?, &file.header, state, find, None)?;
                 shift_all(state, bump).map_err(BackupError::disk(&restore.data_dir))?;
             }
         }
         Ok(file.checksum)
     })
+}
+
+/// As [`restore_sealed`], with the log of `span` in the place of `restore.replay`. Also returns the digest of the state that
+/// was reached, before its revisions were raised.
+pub fn restore_span(
+    restore: &Restore,
+    span: &LogSpan,
+    mut observer: Option<Observer<'_>>,
+    find: FindKey<'_>,
+    sealing: &Sealing,
+    random: &Random,
+) -> Result<(Restored, StateDigest), BackupError> {
+    let (mut file, disk) = (open(&restore.snapshot, true)?, BackupError::disk(&restore.data_dir));
+    let mut reached = StateDigest { index: 0, hash: [0; CHECKSUM_BYTES] };
+    let restored = create::<BackupError>(restore, sealing, random, &mut |state| {
+        load(restore, &mut file, state, None, find)?;
+        if let Some(observer) = &mut observer {
+            show_keys(state, *observer).map_err(&disk)?;
+        }
+        replay::run(span, &file.header, state, find, observer.take())?;
+        reached = read(state, |view| digest::of(view, &|| false)).map_err(&disk)?;
+        shift_all(state, restore.bump_revision).map_err(&disk)?;
+        Ok(file.checksum)
+    })?;
+    Ok((restored, reached))
+}
+
+fn open(snapshot: &Path, replays: bool) -> Result<Reader, BackupError> {
+    let file = Reader::open(snapshot)?;
+    let (found, supported) = (file.header.feature_level, crate::FEATURE_LEVEL);
+    if found > supported {
+        return Err(BackupError::NewerLevel { path: snapshot.to_owned(), found, supported });
+    }
+    if file.header.etcd_only && replays {
+        return Err(BackupError::NotWhole { path: snapshot.to_owned() });
+    }
+    Ok(file)
+}
+
+fn show_keys(state: &dyn StateDisk, observer: Observer<'_>) -> Result<(), DiskError> {
+    let mut from = Bytes::new();
+    loop {
+        let records = read(state, |view| save::block(&mut *view.cursor(Family::Current, &from, &[])?))?;
+        let Some(last) = records.last() else { return Ok(()) };
+        from = key_after(&last.key);
+        for Record { key, value } in records {
+            let Current { modified, value, .. } = Current::decode(value)?;
+            observer(Version { key, value: Some(value), revision: modified, at: None });
+        }
+    }
 }
 
 /// Fills an empty state, with the keys' revisions bumped. Returns a value that is equal on members that loaded the same.
@@ -188,21 +231,22 @@ fn finish(restore: &Restore, origin: &[u8], (state, log): Disks<'_>, random: &Ra
     Ok(restored)
 }
 
-/// All records of the file, with revisions that are later by `bump`.
+/// All records of the file, with revisions that are later by `bump`. Without one they stay as they are, for a replay:
+/// archived entries compare with the revisions that there were.
 fn load(
     restore: &Restore,
     file: &mut Reader,
     state: &dyn StateDisk,
-    bump: u64,
+    bump: Option<u64>,
     find: FindKey<'_>,
 ) -> Result<(), BackupError> {
     loop {
         let Some((family, records)) = file.records(find)? else { return Ok(()) };
         // Answers to requests of the old cluster: only its own log asks for them.
-        if family == Family::Dedup && restore.replay.is_none() {
+        if family == Family::Dedup && bump.is_some() {
             continue;
         }
-        let batch = shifted(family, records, bump)
+        let batch = shifted(family, records, bump.unwrap_or(0))
             .map_err(|error| BackupError::Damaged { path: restore.snapshot.clone(), detail: error.to_string() })?;
         state.write(&batch).map_err(BackupError::disk(&restore.data_dir))?;
     }

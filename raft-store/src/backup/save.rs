@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use jiff::Timestamp;
 use quorate_env::{Clock, Scope, blocking};
 use tokio::sync::mpsc;
 
@@ -15,7 +16,7 @@ use super::tail;
 use crate::disk::log::LogDisk;
 use crate::disk::{Cursor, DiskError, Family, StateDisk, View};
 use crate::error::ReadError;
-use crate::model::{key_after, prefix_end};
+use crate::model::{Revision, key_after, prefix_end};
 use crate::raft::machine::{self, APPLIED_KEY};
 use crate::state::encryption::Seals;
 use crate::state::etcd::{keys, records};
@@ -67,6 +68,29 @@ impl Contents {
 pub struct Snapshot {
     pieces: Pieces,
     is_whole: bool,
+}
+
+/// Where in a store's history a snapshot stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct SnapshotPosition {
+    /// The last entry of the log that it includes.
+    pub index: u64,
+    pub revision: Revision,
+    pub taken_at: Timestamp,
+}
+
+impl SnapshotPosition {
+    pub fn new(index: u64, revision: Revision, taken_at: Timestamp) -> Self {
+        Self { index, revision, taken_at }
+    }
+
+    /// Read from the first piece of a [`Snapshot`].
+    pub fn of(first_piece: &[u8]) -> Option<Self> {
+        let header = super::file::header_in(first_piece)?;
+        let index = header.applied.map_or(0, |position| position.index);
+        Some(Self { index, revision: Revision(header.revision), taken_at: super::time_of(header.taken_at_ms) })
+    }
 }
 
 #[derive(Debug)]

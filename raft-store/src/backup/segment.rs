@@ -17,6 +17,7 @@ use super::frame::{self, Broken};
 use super::proto::segment_part::Part;
 use super::proto::{ArchivedEntry, SealedBlock, SegmentBlock, SegmentHeader, SegmentPart};
 use super::sealed::{self, FindKey};
+use crate::disk::DiskError;
 use crate::state::encryption::Seals;
 
 const KIND: &str = "archive";
@@ -99,16 +100,28 @@ pub(super) struct Log {
     segments: VecDeque<Segment>,
     reader: Option<Reader>,
     next: u64,
+    through: u64,
 }
 
 impl Log {
     pub(super) fn open(folder: &Path, first: u64) -> Result<Self, BackupError> {
-        Ok(Self { folder: folder.to_owned(), segments: list(folder)?.into(), reader: None, next: first })
+        Ok(Self {
+            folder: folder.to_owned(),
+            segments: list(folder)?.into(),
+            reader: None,
+            next: first,
+            through: u64::MAX,
+        })
+    }
+
+    /// Ends behind this entry, whatever follows it.
+    pub(super) fn through(self, through: u64) -> Self {
+        Self { through, ..self }
     }
 
     /// `None` at the archive's end.
     pub(super) fn next(&mut self, find: FindKey<'_>) -> Result<Option<Vec<ArchivedEntry>>, BackupError> {
-        loop {
+        while self.next <= self.through {
             let is_continued = self.is_continued();
             let Some(reader) = &mut self.reader else {
                 if self.open_next()? {
@@ -124,7 +137,7 @@ impl Log {
                         Block::Sealed(block) if block.last_index < self.next => continue,
                         Block::Sealed(block) => sealed::open::<SegmentBlock>(&block, find, &reader.path)?.entries,
                     };
-                    entries.retain(|entry| index(entry) >= self.next);
+                    entries.retain(|entry| (self.next..=self.through).contains(&index(entry)));
                     if let (Some(first), Some(last)) = (entries.first().map(index), entries.last().map(index)) {
                         self.check(first)?;
                         self.next = last + 1;
@@ -137,6 +150,7 @@ impl Log {
                 Err(broken) => return Err(broken_at(&reader.path, broken)),
             }
         }
+        Ok(None)
     }
 
     fn is_continued(&self) -> bool {
@@ -203,6 +217,26 @@ pub(super) fn prune(folder: &Path, retention_ms: u64) -> Result<(), BackupError>
     Ok(())
 }
 
+/// The first bytes of a segment.
+pub(super) fn start(header: SegmentHeader) -> BytesMut {
+    let mut out = BytesMut::new();
+    frame::put_line(&mut out, KIND, FORMAT);
+    frame::put(&mut out, &SegmentPart { part: Some(Part::Header(header)) });
+    out
+}
+
+/// Consecutive entries, as a segment holds them.
+pub(super) fn block(entries: Vec<ArchivedEntry>, seals: Option<&Seals>) -> Result<BytesMut, DiskError> {
+    let (last_index, block) = (entries.last().map_or(0, index), SegmentBlock { entries });
+    let part = match sealed::close(seals, &block)? {
+        Some(sealed) => Part::Sealed(SealedBlock { last_index, ..sealed }),
+        None => Part::Block(block),
+    };
+    let mut out = BytesMut::new();
+    frame::put(&mut out, &SegmentPart { part: Some(part) });
+    Ok(out)
+}
+
 /// Writes one segment.
 pub(super) struct Writer {
     file: File,
@@ -216,22 +250,13 @@ impl Writer {
         // One that is there has this leader begun, and found no more in it than what it is about to write.
         let file = File::options().write(true).create(true).truncate(true).mode(PRIVATE).open(&path);
         let mut writer = Self { file: file.map_err(BackupError::io(&path))?, path, bytes: 0 };
-        let mut out = BytesMut::new();
-        frame::put_line(&mut out, KIND, FORMAT);
-        frame::put(&mut out, &SegmentPart { part: Some(Part::Header(header)) });
-        writer.put(&out)?;
+        writer.put(&start(header))?;
         File::open(folder).and_then(|folder| folder.sync_all()).map_err(BackupError::io(folder))?;
         Ok(writer)
     }
 
     pub(super) fn append(&mut self, entries: Vec<ArchivedEntry>, seals: Option<&Seals>) -> Result<(), BackupError> {
-        let (last_index, block) = (entries.last().map_or(0, index), SegmentBlock { entries });
-        let part = match sealed::close(seals, &block).map_err(BackupError::disk(&self.path))? {
-            Some(sealed) => Part::Sealed(SealedBlock { last_index, ..sealed }),
-            None => Part::Block(block),
-        };
-        let mut out = BytesMut::new();
-        frame::put(&mut out, &SegmentPart { part: Some(part) });
+        let out = block(entries, seals).map_err(BackupError::disk(&self.path))?;
         self.put(&out)
     }
 

@@ -142,6 +142,7 @@ impl Parts {
             every_bytes: self.config.checkpoint_log_bytes,
             members: self.members.clone(),
             archives: self.config.archive.is_some(),
+            held: self.held.clone(),
             room: self.room.clone(),
             clock: clock.clone(),
         };

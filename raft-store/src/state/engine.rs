@@ -171,7 +171,7 @@ const RECORD_BYTES: usize = 128;
 pub(crate) struct Applied {
     pub(crate) batch: Batch,
     replies: Vec<Reply>,
-    events: Vec<Arc<Event>>,
+    pub(crate) events: Vec<Arc<Event>>,
     points: Vec<Point>,
 }
 

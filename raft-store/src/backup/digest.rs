@@ -1,0 +1,42 @@
+//! A hash of a state's contents, by which a restored store is compared with the one that was backed up.
+
+use sha2::{Digest, Sha256};
+
+use crate::disk::{DiskError, Family, View};
+use crate::raft::machine;
+use crate::state::mvcc;
+
+/// The keys, counters and expiries of a store after one entry of its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StateDigest {
+    pub index: u64,
+    /// SHA-256. It is compared within one version only, and never stored.
+    pub hash: [u8; 32],
+}
+
+impl StateDigest {
+    pub fn new(index: u64, hash: [u8; 32]) -> Self {
+        Self { index, hash }
+    }
+}
+
+/// Gives up when `is_cancelled` says so.
+pub(crate) fn of(view: &dyn View, is_cancelled: &dyn Fn() -> bool) -> Result<StateDigest, DiskError> {
+    let mut hash = Sha256::new_with_prefix(mvcc::scalars(view)?.revision.to_be_bytes());
+    for family in [Family::Current, Family::Counters, Family::Expiry] {
+        hash.update(family.name());
+        let mut cursor = view.cursor(family, &[], &[])?;
+        while let Some((key, value)) = cursor.entry() {
+            if is_cancelled() {
+                return Err(DiskError::Io("the store is closing".to_owned()));
+            }
+            for part in [key, value] {
+                hash.update((part.len() as u64).to_be_bytes());
+                hash.update(part);
+            }
+            cursor.advance()?;
+        }
+    }
+    Ok(StateDigest { index: machine::applied(view)?.log_id.map_or(0, |id| id.index), hash: hash.finalize().into() })
+}

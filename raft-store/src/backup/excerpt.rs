@@ -1,0 +1,101 @@
+//! The log and snapshots for a caller that keeps them itself, in the formats of the archive and under a key of its own.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use jiff::Timestamp;
+use quorate_env::Random;
+use sha2::{Digest, Sha256};
+
+use super::proto::{ArchivedEntry, SegmentHeader};
+use super::{BackupError, FindKey, archiver, replay, segment, time_of};
+use crate::disk::DiskError;
+use crate::raft::Entry;
+use crate::state::encryption::{SealKey, SealRule, Sealer, Sealing, Seals};
+
+/// Encrypts snapshots and excerpts of the log, whatever the store's own keys are. Clones share one sequence of nonces.
+#[derive(Clone, Debug)]
+pub struct BackupKey(pub(crate) Arc<Seals>);
+
+impl BackupKey {
+    /// The key is made by [`SealKey::lasting`]; another one is refused, because it would leave backups clear.
+    pub fn new(key: SealKey, random: &Random) -> Option<Self> {
+        key.for_backups()?;
+        let rules = vec![SealRule { prefix: Vec::new(), sealer: Some(Arc::new(key)) }];
+        Some(Self(Arc::new(Seals::new(Sealing { rules, retired: Vec::new() }, random))))
+    }
+}
+
+/// Identifies an entry. A store whose directory was put back reuses indexes, and then the checksum differs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LogMark {
+    pub index: u64,
+    pub checksum: u64,
+}
+
+impl LogMark {
+    pub fn new(index: u64, checksum: u64) -> Self {
+        Self { index, checksum }
+    }
+
+    fn of(entry: &ArchivedEntry) -> Self {
+        let position = entry.position.unwrap_or_default();
+        let hash = Sha256::new_with_prefix(position.term.to_be_bytes()).chain_update(position.leader.to_be_bytes());
+        let hash = hash.chain_update(entry.body.as_deref().unwrap_or_default()).finalize();
+        Self { index: position.index, checksum: u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()) }
+    }
+}
+
+/// Consecutive committed entries.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Excerpt {
+    /// To be appended to [`segment_start`], or to the previous excerpt.
+    pub bytes: Bytes,
+    pub last: LogMark,
+    /// When the last entry that carries a time was proposed.
+    pub at: Option<Timestamp>,
+}
+
+impl Excerpt {
+    pub(crate) fn of(entries: Vec<Entry>, key: &BackupKey) -> Result<Option<Self>, DiskError> {
+        let entries: Vec<ArchivedEntry> = entries.into_iter().map(archiver::archived).collect();
+        let Some(last) = entries.last().map(LogMark::of) else { return Ok(None) };
+        let at = replay::last_time(&entries)?.map(time_of);
+        Ok(Some(Self { bytes: segment::block(entries, Some(&key.0))?.freeze(), last, at }))
+    }
+}
+
+/// The first bytes of a segment. Its file is named `FIRST-0.log`, by the index of its first entry.
+pub fn segment_start(cluster_id: &str, now: Timestamp) -> Bytes {
+    let begun_at_ms = u64::try_from(now.as_millisecond()).unwrap_or_default();
+    BytesMut::freeze(segment::start(SegmentHeader { cluster_id: cluster_id.to_owned(), begun_at_ms }))
+}
+
+/// How far a folder of segments can be read without a gap.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Reach {
+    pub last: Option<LogMark>,
+    /// When the last entry that carries a time was proposed.
+    pub at: Option<Timestamp>,
+    /// Why it ends there, unless it just ends.
+    pub broken: Option<BackupError>,
+}
+
+/// Reads the entries `first..=through` in a folder of segments. Blocks its thread.
+pub fn reach(folder: &Path, first: u64, through: u64, find: FindKey<'_>) -> Reach {
+    let mut reach = Reach::default();
+    let mut read = || -> Result<(), BackupError> {
+        let mut log = segment::Log::open(folder, first)?.through(through);
+        while let Some(entries) = log.next(find)? {
+            reach.at = replay::last_time(&entries).map_err(BackupError::disk(folder))?.map(time_of).or(reach.at);
+            reach.last = entries.last().map(LogMark::of);
+        }
+        Ok(())
+    };
+    let broken = read().err();
+    Reach { broken, ..reach }
+}

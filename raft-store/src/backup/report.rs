@@ -1,0 +1,36 @@
+//! How members tell each other about their backups.
+
+use jiff::Timestamp;
+
+use crate::cluster::peer::proto;
+
+/// What a member reports about one destination of its backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BackupReport {
+    /// A directory or a URL.
+    pub destination: String,
+    /// The time of the last write that it holds; none without a usable snapshot.
+    pub restorable_to: Option<Timestamp>,
+    /// When a trial restore last succeeded.
+    pub verified_at: Option<Timestamp>,
+    /// What fails, and what to do; empty if nothing does.
+    pub problem: String,
+}
+
+impl BackupReport {
+    pub(crate) fn from_proto(sent: proto::Backup) -> Self {
+        let time = |ms: Option<i64>| Timestamp::from_millisecond(ms?).ok();
+        let (restorable_to, verified_at) = (time(sent.restorable_to_ms), time(sent.verified_at_ms));
+        Self { destination: sent.destination, restorable_to, verified_at, problem: sent.problem }
+    }
+
+    pub(crate) fn into_proto(self) -> proto::Backup {
+        proto::Backup {
+            destination: self.destination,
+            restorable_to_ms: self.restorable_to.map(Timestamp::as_millisecond),
+            verified_at_ms: self.verified_at.map(Timestamp::as_millisecond),
+            problem: self.problem,
+        }
+    }
+}
