@@ -52,6 +52,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
         ("quorate-lab", BTreeSet::from(["quorate-env"])),
         ("quorate-scenario", BTreeSet::from(["quorate-api", "quorate-env", "quorate-lab", "quorate-reflector"])),
         ("quorate-raft-store", BTreeSet::from(["quorate-env"])),
+        ("quorate-backup", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         ("quorate-raft-store-server", BTreeSet::from(["quorate-env", "quorate-raft-store"])),
         (
             "quorate-apiserver-encryption",
@@ -88,6 +89,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
                 "quorate-node",
                 "quorate-federation",
                 "quorate-console",
+                "quorate-backup",
                 "quorate-reflector",
                 "quorate-raft-store-server",
                 "quorate-apiserver-encryption",

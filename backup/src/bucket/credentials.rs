@@ -1,0 +1,106 @@
+//! The credentials of a bucket. A file is read for each request, so that it can be replaced while a member runs.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context, bail, ensure};
+use object_store::CredentialProvider;
+use object_store::aws::AwsCredential;
+use quorate_env::blocking;
+
+use crate::keys::read_private;
+
+const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+
+/// A file, or else the environment.
+#[derive(Clone, Debug)]
+pub(super) struct Source(Option<PathBuf>);
+
+impl Source {
+    pub(super) fn open(file: Option<PathBuf>) -> anyhow::Result<Self> {
+        let source = Self(file);
+        source.read()?;
+        Ok(source)
+    }
+
+    fn read(&self) -> anyhow::Result<AwsCredential> {
+        let Some(path) = &self.0 else {
+            return credential(|name| std::env::var(name).ok())
+                .context("the bucket needs credentials: pass --s3-credentials-file, or set them in the environment");
+        };
+        read_private(path)
+            .and_then(|text| parse(&text))
+            .with_context(|| format!("--s3-credentials-file {}", path.display()))
+    }
+}
+
+#[async_trait::async_trait]
+impl CredentialProvider for Source {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let source = self.clone();
+        let read = blocking(move || source.read()).await;
+        read.map(Arc::new)
+            .map_err(|error| object_store::Error::Generic { store: "S3", source: format!("{error:#}").into() })
+    }
+}
+
+/// The profile `default` of the AWS CLI's file, or lines of `NAME=VALUE` without a profile.
+fn parse(text: &str) -> anyhow::Result<AwsCredential> {
+    let (mut values, mut is_default) = (BTreeMap::new(), true);
+    let lines = (1..).zip(text.lines().map(str::trim));
+    for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';'])) {
+        if let Some((profile, _comment)) = line.strip_prefix('[').and_then(|line| line.split_once(']')) {
+            is_default = profile.trim() == "default";
+            continue;
+        }
+        let Some((name, value)) = line.split_once('=') else { bail!("line {number}: expected NAME = VALUE") };
+        let name = name.trim_start_matches("export ").trim().to_ascii_uppercase();
+        let is_repeated = is_default && values.insert(name, value.trim().trim_matches(['"', '\''])).is_some();
+        ensure!(!is_repeated, "line {number} repeats a setting");
+    }
+    credential(|name| values.get(name).map(|value| (*value).to_owned())).context("in the profile [default]")
+}
+
+fn credential(value_of: impl Fn(&str) -> Option<String>) -> anyhow::Result<AwsCredential> {
+    let [key_id, secret_key, token] = NAMES.map(|name| {
+        let value = value_of(name).filter(|value| !value.is_empty());
+        // Two of them go into headers.
+        let is_plain = value.iter().flat_map(|value| value.chars()).all(|c| c.is_ascii_graphic());
+        ensure!(is_plain, "{name} has a space or a character that is not ASCII");
+        Ok(value)
+    });
+    let required = |value: Option<String>, name| value.with_context(|| format!("{name} is not set"));
+    Ok(AwsCredential {
+        key_id: required(key_id?, NAMES[0])?,
+        secret_key: required(secret_key?, NAMES[1])?,
+        token: token?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> String {
+        let found = parse(text).map(|found| format!("{} {} {:?}", found.key_id, found.secret_key, found.token));
+        found.unwrap_or_else(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn the_default_profile_is_read_and_errors_show_no_secret() {
+        let profiles =
+            "[other]\naws_access_key_id = x\n[default]\r\naws_access_key_id = a\r\naws_secret_access_key=b=\n";
+        assert_eq!(read(profiles), "a b= None");
+        assert_eq!(
+            read("export AWS_ACCESS_KEY_ID='a'\nAWS_SECRET_ACCESS_KEY=b\nAWS_SESSION_TOKEN=c"),
+            "a b Some(\"c\")"
+        );
+        assert_eq!(read("aws_access_key_id = a"), "in the profile [default]: AWS_SECRET_ACCESS_KEY is not set");
+        assert_eq!(read("# keys\nhunter2"), "line 2: expected NAME = VALUE");
+        assert_eq!(read("aws_access_key_id = a\naws_access_key_id = b"), "line 2 repeats a setting");
+        assert!(read("aws_access_key_id = a # mine\naws_secret_access_key = b").ends_with("not ASCII"));
+    }
+}

@@ -1,0 +1,353 @@
+//! A running member's backups: in its data directory always, and in the bucket while it leads.
+
+mod past;
+mod shipper;
+mod snapshots;
+mod status;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use quorate_env::{Backoff, Env, Scope, blocking};
+use quorate_raft_store::backup::{self, LogMark};
+use quorate_raft_store::{Consistency, Store};
+use tokio::sync::watch;
+
+pub use self::past::Past;
+use self::shipper::{Shipped, Shipper};
+use self::snapshots::Snapshots;
+pub use self::status::Notice;
+use self::status::Status;
+use crate::bucket::{Bucket, BucketSettings};
+use crate::catalog::{Backup, Chunk, Series};
+use crate::directory::{self, Usage};
+use crate::keys::{Keys, UnknownKey};
+use crate::local_keys::LocalKeys;
+use crate::manifest::Setup;
+use crate::place::Place;
+use crate::{DIRECTORY, Damaged};
+
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Between two reports, and two checks of the store's key.
+const REPORT_EVERY: Duration = Duration::from_millis(500);
+const SCRATCH: &str = "backups.scratch";
+
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    pub data_dir: PathBuf,
+    /// Of the data directory's disk; with 0 nothing is written there.
+    pub disk_percent: u8,
+    pub interval: Duration,
+    /// How many snapshots are kept, with the log from the first of them on.
+    pub keep: usize,
+    pub upload: Option<Upload>,
+    pub setup: Setup,
+}
+
+impl Config {
+    pub fn new(
+        data_dir: PathBuf,
+        disk_percent: u8,
+        interval: Duration,
+        keep: usize,
+        upload: Option<Upload>,
+        setup: Setup,
+    ) -> Self {
+        Self { data_dir, disk_percent, interval, keep, upload, setup }
+    }
+}
+
+/// A bucket and its recovery keys.
+#[derive(Clone, Debug)]
+pub struct Upload {
+    pub(crate) bucket: Bucket,
+    pub(crate) keys: Keys,
+}
+
+impl Upload {
+    /// Checks the settings; sends nothing.
+    pub fn new(settings: &BucketSettings, keys: Keys, env: &Env) -> anyhow::Result<Self> {
+        Ok(Self { bucket: Bucket::open(settings, &env.clock)?, keys })
+    }
+}
+
+/// What all destinations of a member share.
+#[derive(Debug)]
+pub struct Backups {
+    config: Config,
+    store: Store,
+    env: Env,
+    local_keys: Mutex<LocalKeys>,
+    /// Held by the one trial restore that may run.
+    scratch: tokio::sync::Mutex<()>,
+    /// The same for a restore that answers a query, and the places of those that wait for it.
+    querying: tokio::sync::Mutex<()>,
+    queries: tokio::sync::Semaphore,
+    /// The first entry that the local backups lack.
+    copied: watch::Sender<u64>,
+}
+
+impl Backups {
+    /// Runs until `scope` is cancelled. `notify` is called when a destination begins or ceases to fail.
+    pub fn start(
+        config: Config,
+        store: Store,
+        env: Env,
+        notify: impl Fn(Notice) + Send + 'static,
+        scope: &Scope,
+    ) -> Arc<Self> {
+        let root = config.data_dir.join(DIRECTORY);
+        let local_keys = Mutex::new(LocalKeys::new(root.clone(), env.random.clone()));
+        let backups = Arc::new(Self {
+            config,
+            store,
+            env,
+            local_keys,
+            scratch: tokio::sync::Mutex::default(),
+            querying: tokio::sync::Mutex::default(),
+            queries: tokio::sync::Semaphore::new(past::MAX_QUERIES),
+            copied: watch::Sender::new(0),
+        });
+        let local = (backups.config.disk_percent > 0).then_some((Place::Directory(root), None));
+        let remote = backups.config.upload.clone().map(|upload| (Place::Bucket(upload.bucket), Some(upload.keys)));
+        let mut keepers = Vec::new();
+        for (place, recovery_keys) in local.into_iter().chain(remote) {
+            let keeper =
+                Arc::new(Keeper { backups: Arc::clone(&backups), place, recovery_keys, status: Mutex::default() });
+            scope.spawn_until_cancelled("backups", Box::pin(Arc::clone(&keeper).run()));
+            keepers.push(keeper);
+        }
+        scope.spawn_until_cancelled("backup-reports", Arc::clone(&backups).report(keepers, notify));
+        scope.spawn_until_cancelled("backup-keys", Arc::clone(&backups).follow_keys());
+        backups
+    }
+
+    fn root(&self) -> PathBuf {
+        self.config.data_dir.join(DIRECTORY)
+    }
+
+    fn scratch_path(&self) -> PathBuf {
+        self.config.data_dir.join(SCRATCH)
+    }
+
+    async fn local_keys(self: &Arc<Self>) -> anyhow::Result<Keys> {
+        let this = Arc::clone(self);
+        blocking(move || this.local_keys.lock().follow(&this.store.sealing())).await
+    }
+
+    /// Also where local backups are paused or turned off: those that exist must stay as encrypted as the store is.
+    async fn follow_keys(self: Arc<Self>) {
+        let (mut followed, mut has_warned) = (None, false);
+        loop {
+            let key = self.store.sealing().rules.iter().find_map(|rule| rule.sealer.as_ref().map(|sealer| sealer.id()));
+            if followed != Some(key) {
+                let outcome = if self.root().exists() { self.local_keys().await.map(drop) } else { Ok(()) };
+                match outcome {
+                    Ok(()) => (followed, has_warned) = (Some(key), false),
+                    Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                        tracing::error!("the local backups still need the store's former key; keep it: {error:#}");
+                    }
+                    Err(_logged) => {}
+                }
+            }
+            self.env.clock.sleep(REPORT_EVERY).await;
+        }
+    }
+
+    async fn report(self: Arc<Self>, keepers: Vec<Arc<Keeper>>, notify: impl Fn(Notice)) {
+        // Of a member that was killed.
+        let (turn, scratch) = ((self.scratch.lock().await, self.querying.lock().await), self.scratch_path());
+        if let Err(error) = blocking(move || directory::remove(&scratch)).await {
+            tracing::warn!("cannot remove a scratch directory: {error:#}");
+        }
+        drop(turn);
+        while !keepers.is_empty() {
+            let (mut reports, mut held) = (Vec::new(), None);
+            for keeper in &keepers {
+                let mut status = keeper.status.lock();
+                let Some((report, notice)) = status.report(keeper.place.to_string(), self.env.clock.now()) else {
+                    continue;
+                };
+                held = held.into_iter().chain(status.held).min();
+                reports.push(report);
+                if let Some(notice) = notice {
+                    notice.log();
+                    notify(notice);
+                }
+            }
+            self.store.report_backups(reports);
+            self.store.hold_log(held);
+            self.env.clock.sleep(REPORT_EVERY).await;
+        }
+    }
+}
+
+/// Keeps the backups of one destination.
+struct Keeper {
+    backups: Arc<Backups>,
+    place: Place,
+    /// None for the data directory.
+    recovery_keys: Option<Keys>,
+    status: Mutex<Status>,
+}
+
+/// Where a keeper starts to write.
+struct Start {
+    series: Series,
+    /// The next entry of the log to copy.
+    next: u64,
+    /// Of the log after the latest snapshot.
+    log_bytes: u64,
+    /// The latest snapshot lacks this member's PKI, flags or key.
+    is_outdated: bool,
+}
+
+impl Keeper {
+    async fn run(self: Arc<Self>) {
+        if matches!(self.place, Place::Directory(_)) {
+            return self.keep().await;
+        }
+        let mut leadership = self.backups.store.leadership();
+        while leadership.wait_for(|now| now.is_self).await.is_ok() {
+            tokio::select! {
+                () = self.keep() => {}
+                () = async { drop(leadership.wait_for(|now| !now.is_self).await) } => {}
+            }
+            *self.status.lock() = Status::default();
+        }
+    }
+
+    /// One series after another.
+    async fn keep(&self) {
+        let Backups { config, env, .. } = &*self.backups;
+        // Each series costs a snapshot, so series that keep ending come ever more seldom.
+        let mut between = Backoff::new(RETRY_FIRST, config.interval, env.random.clone());
+        let mut may_resume = true;
+        loop {
+            let start = self.start(may_resume).await;
+            let shipped = watch::Sender::new(Shipped::at(start.next, start.log_bytes));
+            let mut snapshots = Snapshots::new(self, &start, shipped.subscribe());
+            let why = tokio::select! {
+                why = snapshots.run() => why,
+                never = Shipper::new(self, &start.series, &shipped).run() => match never {},
+            };
+            tracing::warn!(destination = %self.place, "a new series of backups begins: {why}");
+            self.status.lock().end_series(why);
+            if snapshots.has_verified() {
+                between.reset();
+            }
+            env.clock.sleep(between.next_delay()).await;
+            may_resume = false;
+        }
+    }
+
+    async fn start(&self, may_resume: bool) -> Start {
+        let Backups { store, env, .. } = &*self.backups;
+        let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX, env.random.clone());
+        loop {
+            // After a restart the state may be behind what was backed up. A lost quorum is reported elsewhere.
+            let is_current = store.is_ready() && store.confirm(Consistency::Linearizable).await.is_ok();
+            let Some(cluster) = store.status().cluster_id.filter(|_| is_current) else {
+                env.clock.sleep(REPORT_EVERY / 5).await;
+                continue;
+            };
+            self.status.lock().begin(env.clock.now());
+            match self.find_start(cluster, may_resume).await {
+                Ok(start) => return start,
+                Err(error) => self.status.lock().log_failed(&error),
+            }
+            env.clock.sleep(backoff.next_delay()).await;
+        }
+    }
+
+    async fn find_start(&self, cluster: String, may_resume: bool) -> anyhow::Result<Start> {
+        let all = self.place.series().await?;
+        if all.is_empty() {
+            // A small disk gets not even a folder.
+            self.expect_room(0).await?;
+        }
+        if let Some(series) = all.iter().rev().find(|series| series.cluster == cluster).filter(|_| may_resume) {
+            match self.resume(series).await {
+                Ok(Some(start)) => return Ok(start),
+                Err(error) if error.is::<UnknownKey>() && self.recovery_keys.is_some() => {
+                    return Err(error.context(
+                        "wrong recovery key: give all members the same keys, a new one above the old ones; if the old one is \
+                         lost, choose another --backup-url",
+                    ));
+                }
+                Err(error) if !error.is::<UnknownKey>() && !error.is::<Damaged>() => return Err(error),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        let number = all.last().map_or(1, |last| last.number + 1);
+        let random = u32::try_from(self.backups.env.random.below(1 << 32))?;
+        // With the last entry that is applied, so that the series can be resumed even if nothing else is written.
+        let log = self.backups.store.committed_log();
+        let next = log.start.max(log.end - 1);
+        Ok(Start { series: Series { number, cluster, random }, next, log_bytes: 0, is_outdated: false })
+    }
+
+    /// None unless the series' log ends with an entry that this member has too.
+    async fn resume(&self, series: &Series) -> anyhow::Result<Option<Start>> {
+        let Some(latest) = self.place.complete(series).await?.pop() else { return Ok(None) };
+        let keys = self.keys().await?;
+        let (manifest, is_current) = self.place.manifest(&latest, &keys).await?;
+        let Some((end, log_bytes)) = self.log_end(&latest, &keys).await? else { return Ok(None) };
+        let own = self.backups.store.log_excerpt(end.index..end.index.saturating_add(1), &keys.writer).await?;
+        let is_outdated = !is_current || !manifest.setup.is_like(&self.setup());
+        let start = |_| Start { series: series.clone(), next: end.index + 1, log_bytes, is_outdated };
+        Ok(own.filter(|own| own.last == end).map(start))
+    }
+
+    /// The last entry of a series' log, and the log's size after `latest`.
+    async fn log_end(&self, latest: &Backup, keys: &Keys) -> anyhow::Result<Option<(LogMark, u64)>> {
+        let files = self.place.log_from(&latest.series, latest.position.index).await?;
+        let bytes = files.iter().map(|file| file.bytes).sum();
+        let end = match &self.place {
+            Place::Bucket(_) => files.last().and_then(|file| Chunk::parse(&file.name)).map(|chunk| chunk.last),
+            Place::Directory(root) => {
+                let (folder, keys) = (root.join(latest.series.log()), keys.clone());
+                blocking(move || {
+                    for (first, file) in directory::segments(&folder)?.into_iter().rev().take(2) {
+                        match backup::reach(&folder, first, u64::MAX, &|id, _| keys.find(id)).last {
+                            Some(last) => return Ok(Some(last)),
+                            // A crash came before its first entry was on the disk.
+                            None => directory::remove(&folder.join(file.name))?,
+                        }
+                    }
+                    anyhow::Ok(None)
+                })
+                .await?
+            }
+        };
+        Ok(end.map(|end| (end, bytes)))
+    }
+
+    /// The data directory gets no copy of keys that its operator may keep elsewhere.
+    fn setup(&self) -> Setup {
+        self.recovery_keys.as_ref().map(|_| self.backups.config.setup.clone()).unwrap_or_default()
+    }
+
+    async fn keys(&self) -> anyhow::Result<Keys> {
+        match &self.recovery_keys {
+            Some(keys) => Ok(keys.clone()),
+            None => self.backups.local_keys().await.context("cannot keep the keys of the backups"),
+        }
+    }
+
+    /// None for a bucket.
+    async fn usage(&self) -> anyhow::Result<Option<Usage>> {
+        let Place::Directory(root) = self.place.clone() else { return Ok(None) };
+        let (scratch, percent) = (self.backups.scratch_path(), self.backups.config.disk_percent);
+        blocking(move || Usage::of(&root, &scratch, percent).map(Some)).await
+    }
+
+    async fn expect_room(&self, bytes: u64) -> anyhow::Result<()> {
+        Ok(self.usage().await?.map_or(Ok(()), |usage| usage.expect_room(bytes))?)
+    }
+}

@@ -1,0 +1,77 @@
+//! Answers queries about the past from a member's local backups.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use jiff::Timestamp;
+use quorate_env::blocking;
+use quorate_raft_store::Consistency;
+use quorate_raft_store::backup::{Until, Version};
+
+use super::Backups;
+use crate::query::{Query, When};
+use crate::repository::{Repository, choose};
+use crate::scratch::{Job, ScratchDir};
+
+/// One runs, and the others wait.
+pub(super) const MAX_QUERIES: usize = 4;
+/// How long a query waits for the latest writes to reach the backups.
+const COPY_LIMIT: Duration = Duration::from_secs(5);
+
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Past {
+    /// The time that was asked for, or the later one at which the backups begin.
+    pub from: Timestamp,
+    pub versions: Vec<Version>,
+}
+
+impl Backups {
+    pub async fn query(self: Arc<Self>, query: Query) -> anyhow::Result<Past> {
+        let time = query.when.time();
+        ensure!(self.config.disk_percent > 0, "this member keeps no local backups (--backup-disk-percent is 0)");
+        ensure!(time <= self.env.clock.wall(), "{time} is in the future");
+        let _place = self.queries.try_acquire().context("other requests are reading the backups; try again later")?;
+        let _turn = self.querying.lock().await;
+        self.store.confirm(Consistency::Linearizable).await?;
+        let (end, mut copied) = (self.store.committed_log().end, self.copied.subscribe());
+        let copied = async { copied.wait_for(|next| *next >= end).await.is_ok() };
+        let is_current = self.env.clock.timeout(COPY_LIMIT, copied).await == Ok(true);
+        let repository = Repository::directory(self.root());
+        let (all, cluster) = (repository.list().await?, self.store.status().cluster_id);
+        let last = all.last().filter(|last| Some(last.latest.cluster()) == cluster.as_deref());
+        let last = last.context("this member has no backups yet; `quorate status` says why")?;
+        let (series, from, until) = match query.when {
+            When::Since(_) => {
+                ensure!(is_current, "this member's backups lack the latest writes; `quorate status` says why");
+                (last, time.max(last.first().position.taken_at), Until::End)
+            }
+            // The log has all writes up to now, however long ago the last one was.
+            When::At(_) if is_current && last.latest.position.taken_at <= time => (last, time, Until::End),
+            When::At(_) => (choose(&all, Until::Time(time), cluster.as_deref())?, time, Until::Time(time)),
+        };
+        let start = series.backups().rfind(|backup| backup.position.taken_at <= from).unwrap_or(&series.latest);
+        let log = repository.0.log_from(&start.series, start.position.index).await?;
+        // History is compacted during a replay, so a long log does not add up.
+        let bytes = start.bytes + log.iter().map(|file| file.bytes).sum::<u64>().min(series.latest.bytes);
+        let (path, keys) = (self.scratch_path().join("query"), self.local_keys().await?);
+        let scratch = blocking(move || ScratchDir::for_restore(path, bytes)).await?;
+        let found = repository.prepare_from(series, Until::Time(from), until, &keys, scratch.path()).await?;
+        let job = Job {
+            snapshot: found.snapshot,
+            sha256: found.sha256,
+            log: found.log.folder,
+            through: found.log.through,
+            scratch: scratch.path().to_owned(),
+            secrets: keys.secrets,
+            query: Some(query),
+        };
+        let (_digest, found) = job.run(&self.env.clock).await?;
+        blocking(move || {
+            drop(scratch);
+            Ok(Past { from, versions: found.into_iter().map(Version::try_from).collect::<anyhow::Result<_>>()? })
+        })
+        .await
+    }
+}

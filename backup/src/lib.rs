@@ -1,0 +1,52 @@
+//! Continuous backups of a store: snapshots and the log after them, encrypted, in the data directory and in an S3 bucket.
+//!
+//! It knows the store's public interface, and nothing of Kubernetes or of what the flags in a [`Setup`] mean.
+//!
+//! Start at [`Backups`] for a running member, and at [`Repository`] for a restore. `catalog` has the names of all files.
+//! docs/decisions/0074-continuous-backups.md has the reasons.
+//!
+//! Flow: `keeper` resumes or begins a series. In it, `keeper::shipper` copies the log every second, while
+//! `keeper::snapshots` takes snapshots, has each restored by a `scratch` process, and prunes. A restore: [`Repository::prepare`]
+//! chooses a series and a snapshot, and checks how far the log reaches; the store's crate then replays it. A [`Query`] about
+//! earlier values of keys is answered by a scratch process too.
+//!
+//! Invariants (`tests.rs`, and tests/backup for a real S3 server):
+//! - the log of a series is one history without a gap; after anything else a new series begins;
+//! - no file holds clear data, and whatever comes from a bucket is authenticated before it is used;
+//! - a snapshot is removed only after a later one was verified (`catalog::expendable`);
+//! - a restore never silently stops short of what was asked for;
+//! - the store waits for nothing here, and every failure is reported and tried again.
+//!
+//! Bounds: the share of the disk in `directory`, the size and time of a request in `bucket`, the time and priority of a
+//! trial restore in `scratch`, and its frequency in `keeper::snapshots`.
+
+mod bucket;
+mod catalog;
+mod directory;
+mod keeper;
+mod keys;
+mod local_keys;
+mod manifest;
+mod place;
+mod query;
+mod repository;
+pub mod scratch;
+#[cfg(test)]
+mod tests;
+
+pub use bucket::{BucketSettings, BucketUrl};
+pub use catalog::Backup;
+pub use keeper::{Backups, Config, Notice, Past, Upload};
+pub use keys::Keys;
+pub use manifest::Setup;
+pub use query::{Query, When};
+pub use repository::{Listed, Prepared, Repository};
+pub use scratch::ScratchDir;
+
+/// The folder of a data directory that holds its backups.
+pub const DIRECTORY: &str = "backups";
+
+/// A backup is not what was written, so trying again does not help.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Damaged(String);
