@@ -25,7 +25,7 @@ QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARG
 endef
 PEER_TIERS = peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-machine test-network test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
+  test-backup test-machine test-network test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
@@ -184,6 +184,9 @@ test-install: root dist ## Install from the package, from the tarball and by `ca
 test-upgrade: root programs ## Data directories, a snapshot and three running members of each release go on with this version (compiles each once)
 	tests/upgrade/run $(QUICK)/quorate
 	tests/node/paths $(QUICK)/quorate
+
+test-backup: root programs ## Backups in a real S3 server: its faults, bad input, all members destroyed; CASES='A B' picks some (needs micromamba)
+	tests/backup/run $(QUICK)/quorate $(CASES)
 
 test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld and a reboot; CASES='A B' picks some
 	tests/machine/run $(TARGET)/dist/quorate_*.deb $(CASES)

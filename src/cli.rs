@@ -29,9 +29,13 @@ pub(crate) enum Command {
     Server(Box<Server>),
     /// Run the store alone, for clients of etcd: etcd's flags, etcd's API.
     Store(Box<flags::store::Store>),
-    /// Save, inspect and restore snapshots of the store.
+    /// Save, list, inspect and restore snapshots and backups of the store.
     #[command(subcommand)]
     Snapshot(flags::backup::Snapshot),
+    /// List an object's versions, with time, field manager and what changed.
+    History(command::history::History),
+    /// Bring a namespace or one object back into the running cluster, as it was at an earlier time.
+    Restore(command::restore::Restore),
     /// Make a new cluster from the data directory of a stopped member whose quorum is lost for good.
     Recover(command::recover::Recover),
     /// Run a node: the agent that starts pods, the service proxy and the cluster DNS.

@@ -6,7 +6,7 @@
 //! # Module order
 //! A module imports only from the lines above its own.
 //! 1. `client`, `flags`
-//! 2. `migration`, `process`
+//! 2. `migration`, `process`, `undo`
 //! 3. `run`
 //! 4. `manifests`
 //! 5. `command`
@@ -20,6 +20,7 @@ mod manifests;
 mod migration;
 mod process;
 mod run;
+mod undo;
 
 use std::process::ExitCode;
 
@@ -52,6 +53,7 @@ fn main() -> ExitCode {
             return quorate_node::fencing::watchdog::main();
         }
         Some(word) if word == quorate_node::dns::standby::ARGUMENT => return quorate_node::dns::standby::main(),
+        Some(word) if word == quorate_backup::scratch::ARGUMENT => return quorate_backup::scratch::main(),
         _ => {}
     }
     let variables =
@@ -90,6 +92,8 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Store(flags) => command::store::run(&flags, notes),
         Command::Node(flags) => command::node::run(&flags),
         Command::Snapshot(flags) => command::snapshot::run(&flags),
+        Command::History(flags) => command::history::run(&flags),
+        Command::Restore(flags) => command::restore::run(&flags),
         Command::Recover(flags) => command::recover::run(&flags),
         Command::Doctor(flags) => command::doctor::run(&flags),
         Command::Reset(flags) => command::reset::run(&flags),

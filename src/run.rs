@@ -1,6 +1,7 @@
 //! Wires the crates into what runs: a member of the control plane, what only its leader runs, and a node.
 
 pub(crate) mod admin_kubeconfig;
+pub(crate) mod backups;
 mod client_metrics;
 pub(crate) mod control_plane;
 pub(crate) mod etcd_api;

@@ -3,20 +3,37 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, FromArgMatches};
 
 use crate::cli::{Cli, Command};
+use crate::flags::backup::continuous::Given;
 
 pub(crate) fn parse(arguments: Vec<OsString>) -> Cli {
     let mut command = crate::flags::tilde::in_paths(super::help::command());
     let matches = command.try_get_matches_from_mut(arguments).unwrap_or_else(|error| error.exit());
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    match &mut cli.command {
-        Command::Up(flags) => flags.api.told = told(&command, &matches),
-        Command::Server(flags) => flags.api.told = told(&command, &matches),
-        _ => {}
-    }
+    let api = match &mut cli.command {
+        Command::Up(flags) => &mut flags.api,
+        Command::Server(flags) => &mut flags.api,
+        _ => return cli,
+    };
+    (api.told, api.backup.continuous.given) = (told(&command, &matches), given(&command, &matches));
     cli
+}
+
+/// The command and its flags, without defaults: backups hold them.
+fn given(command: &clap::Command, matches: &ArgMatches) -> (String, Vec<Given>) {
+    let Some((name, matches)) = matches.subcommand() else { return Default::default() };
+    let entry = |flag: &clap::Arg| {
+        let id = flag.get_id().as_str();
+        let values = matches.try_get_raw(id).ok()??.map(OsStr::to_string_lossy).collect::<Vec<_>>();
+        let value_name = flag.get_value_names().and_then(<[_]>::first).map(ToString::to_string).unwrap_or_default();
+        let given = Given { name: flag.get_long()?.to_owned(), value: values.join(","), value_name };
+        (matches.value_source(id) == Some(ValueSource::CommandLine)).then_some(given)
+    };
+    let flags = command.find_subcommand(name).into_iter().flat_map(clap::Command::get_arguments);
+    (name.to_owned(), flags.filter_map(entry).collect())
 }
 
 /// A member is told its secrets by files, so no value is hidden.

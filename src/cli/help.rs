@@ -12,7 +12,7 @@ const LONG_RUNNING: [&str; 4] = ["up", "server", "node", "store"];
 /// A flag belongs to the first topic that has a prefix of its name, else to `GENERAL`.
 const TOPICS: [(&str, &[&str]); 9] = [
     ("Encryption at rest", &["seal", "unseal", "encryption-"]),
-    ("Backup", &["snapshot-", "archive-"]),
+    ("Backup", &["backup-", "recovery-", "s3-", "snapshot-", "archive-"]),
     ("Admission", &["admission-", "enable-admission", "disable-admission"]),
     ("The etcd API", &["etcd-"]),
     ("Members", &["initial-", "listen-peer", "peer-", "join", "witness", "replace-dead", "heartbeat-", "election-"]),

@@ -1,5 +1,9 @@
 //! `quorate snapshot`: the store in a file, and a store made of one.
 
+mod from_backups;
+mod list;
+mod source;
+
 use std::cell::RefCell;
 use std::path::Path;
 use std::sync::Arc;
@@ -43,6 +47,7 @@ pub(crate) fn run(flags: &Snapshot) -> anyhow::Result<()> {
                 Output::Json => format!("{}\n", json(&summary)),
             })?;
         }
+        Snapshot::List(flags) => command::print(&list::run(flags)?)?,
         Snapshot::Restore(flags) => command::print(&restore(flags)?)?,
         Snapshot::Export(flags) => {
             // The keyring of an export keeps its files here.
@@ -142,6 +147,10 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
     if !flags.mark_compacted {
         bail!("--mark-compacted=false: the snapshot holds no earlier revisions, so they cannot be read");
     }
+    let is_backups = source::Source::is_one(&flags.file);
+    if !is_backups {
+        flags.expect_no_backups()?;
+    }
     let (name, members) = flags.members()?;
     let data_dir = default_paths::data_dir(Some(&flags.data_dir))?;
     default_paths::create_private_dir(&data_dir)?;
@@ -154,29 +163,37 @@ fn restore(flags: &Restore) -> anyhow::Result<String> {
         bump_revision: flags.bump_revision,
         replay: flags.replay(),
     };
-    if etcd_snapshot::is_one(&flags.file) {
+    if !is_backups && etcd_snapshot::is_one(&flags.file) {
         return import::run(&wanted, flags);
     }
     let FromEtcd { target, skip_hash_check, drop_auth, skip_unconvertible } = flags.from_etcd;
     if target.is_some() || skip_hash_check || drop_auth || skip_unconvertible {
         let file = flags.file.display();
-        std::fs::File::open(&flags.file).with_context(|| file.to_string())?;
+        if !is_backups {
+            std::fs::File::open(&flags.file).with_context(|| file.to_string())?;
+        }
         bail!(
             "{file} is truncated or damaged, or is not an etcd snapshot; for a Quorate snapshot, leave out --for, \
              --skip-hash-check, --drop-auth and --skip-unconvertible"
         );
     }
+    if is_backups {
+        return from_backups::run(flags, &wanted, &data_dir);
+    }
     let made = with_keys(flags.encryption_provider_config.as_deref(), &data_dir, |find, sealing| {
         Ok(backup::restore_sealed(&wanted, find, sealing, &Env::real().random)?)
     })?;
-    Ok(format!(
-        "{}: member {name} has all up to revision {} ({}), and goes on at revision {}\n{}",
+    Ok(restored(&data_dir, &name, &made) + pki_hint(&data_dir))
+}
+
+fn restored(data_dir: &Path, name: &str, made: &backup::Restored) -> String {
+    format!(
+        "{}: member {name} has all up to revision {} ({}), and goes on at revision {}\n",
         data_dir.display(),
         made.from,
         made.as_of.strftime("%Y-%m-%dT%H:%M:%SZ"),
         made.revision,
-        pki_hint(&data_dir)
-    ))
+    )
 }
 
 fn with_keys<T>(

@@ -33,6 +33,8 @@ pub(crate) struct Status {
     /// What is wrong with where the members stand.
     #[serde(default)]
     warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    backups: Vec<Backup>,
     /// A store alone has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nodes: Option<Vec<NodeLine>>,
@@ -124,6 +126,17 @@ pub(crate) struct Figures {
     data_bytes: u64,
 }
 
+/// One destination of a member's continuous backups.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Backup {
+    member: String,
+    destination: String,
+    restorable_to: Option<String>,
+    verified_at: Option<String>,
+    problem: String,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 struct NodeLine {
     name: String,
@@ -201,6 +214,9 @@ fn render(status: &Status) -> String {
     if !seals.is_empty() {
         text = text + &seals + "\n";
     }
+    if !status.backups.is_empty() {
+        text = text + &status.backups.iter().map(backup).collect::<String>() + "\n";
+    }
     if let Some(why) = &status.nodes_unknown {
         let _written = writeln!(text, "nodes: not known: {why}");
         return text;
@@ -233,6 +249,18 @@ fn heard(silent_ms: Option<u64>) -> String {
 fn fence(member: &Member) -> String {
     let (name, reason) = (&member.name, member.fence.as_deref().unwrap_or("its log says why"));
     format!("{name} serves no requests because its state is corrupt: {reason}; its log says how to repair it\n\n")
+}
+
+/// A problem is among the warnings too.
+fn backup(Backup { member, destination, restorable_to, verified_at, problem }: &Backup) -> String {
+    let second = |time: &String| time.split_once('.').map_or_else(|| time.clone(), |(whole, _)| format!("{whole}Z"));
+    let state = match (restorable_to.as_ref().map(second), verified_at.as_ref().map(second)) {
+        (Some(time), Some(verified)) => format!("restorable to {time}, verified at {verified}"),
+        (Some(time), None) => format!("written up to {time}, and not yet verified by a trial restore"),
+        (None, _) if problem.is_empty() => "the first snapshot is being taken".to_owned(),
+        (None, _) => format!("no current backup: {problem}"),
+    };
+    format!("{member}: backups in {destination}: {state}\n")
 }
 
 /// Each member has keys of its own.
@@ -366,6 +394,7 @@ mod tests {
             feature_level: 1,
             members,
             warnings: Vec::new(),
+            backups: Vec::new(),
             nodes: Some(vec![NodeLine { name: "node-1".to_owned(), zone: "z".to_owned(), ready: true }]),
             nodes_unknown: None,
         }
@@ -406,6 +435,25 @@ mod tests {
         let last = Some(Sealing { key: Some("01ab".to_owned()), complete: true, resealed: 7 });
         let told = sealing(&Member { sealing: last, alive: false, ..member("a", Some(9000)) }).unwrap();
         assert_eq!(told, "a: encrypted with key 01ab: last known state; keep all keys until it is back\n");
+    }
+
+    #[test]
+    fn only_a_verified_backup_is_called_restorable() {
+        let line = |is_written: bool, is_verified: bool, problem: &str| {
+            let time = |is_there: bool| is_there.then(|| "2026-01-02T03:04:05.6Z".to_owned());
+            let (member, destination, problem) = ("a".to_owned(), "s3://b".to_owned(), problem.to_owned());
+            backup(&Backup {
+                member,
+                destination,
+                restorable_to: time(is_written),
+                verified_at: time(is_verified),
+                problem,
+            })
+        };
+        let wanted = "a: backups in s3://b: restorable to 2026-01-02T03:04:05Z, verified at 2026-01-02T03:04:05Z\n";
+        assert_eq!(line(true, true, ""), wanted);
+        assert!(!line(true, false, "").contains("restorable"));
+        assert!(line(false, false, "the bucket is full").ends_with("no current backup: the bucket is full\n"));
     }
 
     #[test]

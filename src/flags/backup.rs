@@ -1,6 +1,8 @@
 //! The flags of backups: where a running store keeps them, and those of `quorate snapshot`, by etcdctl's and etcdutl's names
 //! where they have them.
 
+pub(crate) mod continuous;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,13 +14,23 @@ use quorate_raft_store::Revision;
 use quorate_raft_store::backup::{Archive, BUMP_REVISION, Replay, Schedule, Until};
 use quorate_raft_store_server::Url;
 
+use self::continuous::{Continuous, S3};
 use crate::flags::commands::Output;
 use crate::flags::endpoints::Endpoints;
 use crate::flags::{self, default_paths};
 
-/// What a running store does about backups by itself; the member that leads does it for all.
+/// The backups of a member with an API server.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Backup {
+    #[command(flatten)]
+    pub continuous: Continuous,
+    #[command(flatten)]
+    pub directories: Directories,
+}
+
+/// Backups that the store itself writes into the operator's directories; the member that leads does it for all.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Directories {
     /// Take a snapshot of the store into this directory, which must exist, every --snapshot-interval.
     #[arg(long, value_name = "DIR")]
     pub snapshot_dir: Option<PathBuf>,
@@ -37,7 +49,7 @@ pub(crate) struct Backup {
     pub archive_retention: Duration,
 }
 
-impl Backup {
+impl Directories {
     pub(crate) fn archive(&self) -> anyhow::Result<Option<Archive>> {
         let Some(directory) = &self.archive_dir else { return Ok(None) };
         Ok(Some(Archive { directory: absolute("--archive-dir", directory)?, retention: self.archive_retention }))
@@ -70,10 +82,23 @@ pub(crate) enum Snapshot {
         #[arg(long, short, value_enum, default_value_t = Output::Text)]
         output: Output,
     },
-    /// Make a member's data directory from a snapshot, for a new cluster that goes on where the old one was.
+    /// List the backups in a data directory, under an s3:// URL, or in a --snapshot-dir.
+    List(Box<List>),
+    /// Make a member's data directory from a snapshot or from backups, for a new cluster that goes on where the old one was.
     Restore(Box<Restore>),
     /// Write a snapshot into an empty etcd; objects become kube-apiserver's /registry keys.
     Export(Box<Export>),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// A directory, or s3://BUCKET/PREFIX [default: the default data directory].
+    #[arg(value_name = "SOURCE")]
+    pub source: Option<PathBuf>,
+    #[command(flatten)]
+    pub s3: S3,
+    #[arg(long, short, value_enum, default_value_t = Output::Text)]
+    pub output: Output,
 }
 
 #[derive(Debug, Args)]
@@ -144,8 +169,8 @@ const MAX_BUMP_REVISION: u64 = 1_000_000_000_000_000;
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The snapshot.
-    #[arg(value_name = "FILE")]
+    /// The file of a snapshot; or backups: a data directory, or s3://BUCKET/PREFIX.
+    #[arg(value_name = "SOURCE")]
     pub file: PathBuf,
     /// Where the member is to keep its data: the --data-dir that it will be started with.
     #[arg(long, value_name = "DIR")]
@@ -171,14 +196,25 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "DIR")]
     pub archive: Option<PathBuf>,
     /// Go up to this revision of the old store.
-    #[arg(long, value_name = "REVISION", requires = "archive", conflicts_with = "to_time")]
+    #[arg(long, value_name = "REVISION", conflicts_with = "to_time")]
     pub to_revision: Option<u64>,
     /// Go up to this moment, as in 2026-01-02T15:04:05Z.
-    #[arg(long, value_name = "TIME", requires = "archive")]
+    #[arg(long, value_name = "TIME")]
     pub to_time: Option<Timestamp>,
     /// The EncryptionConfiguration that decrypts the backup, and that the member will be started with.
     #[arg(long, value_name = "FILE")]
     pub encryption_provider_config: Option<PathBuf>,
+    /// With backups: the --seal-key-file that decrypts those in a directory, and that the member will be started with.
+    #[arg(long, value_name = "FILE")]
+    pub seal_key_file: Option<PathBuf>,
+    /// The keys that decrypt backups in a bucket.
+    #[arg(long, value_name = "FILE")]
+    pub recovery_key_file: Option<PathBuf>,
+    /// With backups of several clusters: the beginning of the wanted one's id [default: the one that wrote last].
+    #[arg(long, value_name = "ID")]
+    pub cluster: Option<String>,
+    #[command(flatten)]
+    pub s3: S3,
     #[command(flatten)]
     pub from_etcd: FromEtcd,
     #[command(flatten)]
@@ -219,13 +255,32 @@ impl Restore {
         Ok((name, members))
     }
 
-    pub(crate) fn replay(&self) -> Option<Replay> {
-        let until = match (self.to_revision, self.to_time) {
+    pub(crate) fn until(&self) -> Until {
+        match (self.to_revision, self.to_time) {
             (Some(revision), _) => Until::Revision(Revision(revision)),
             (None, Some(time)) => Until::Time(time),
             (None, None) => Until::End,
-        };
-        self.archive.clone().map(|directory| Replay { directory, until })
+        }
+    }
+
+    pub(crate) fn replay(&self) -> Option<Replay> {
+        self.archive.clone().map(|directory| Replay { directory, until: self.until() })
+    }
+
+    /// For the file of a snapshot.
+    pub(crate) fn expect_no_backups(&self) -> anyhow::Result<()> {
+        if self.archive.is_none() && self.until() != Until::End {
+            bail!("--to-time and --to-revision need a log: pass --archive, or restore from a data directory or a URL");
+        }
+        let given = [
+            ("--seal-key-file", self.seal_key_file.is_some()),
+            ("--recovery-key-file", self.recovery_key_file.is_some()),
+            ("--cluster", self.cluster.is_some()),
+        ];
+        if let Some(flag) = flags::first_given(given) {
+            bail!("{flag} is for backups in a directory or under a URL, and {} is neither", self.file.display());
+        }
+        self.s3.expect_unused("an s3:// URL")
     }
 }
 
@@ -277,9 +332,10 @@ mod tests {
         assert_eq!(until(&["--archive", "a", "--to-revision", "7"]), Until::Revision(Revision(7)));
         let time = "2026-01-02T15:04:05Z";
         assert_eq!(until(&["--archive", "a", "--to-time", time]), Until::Time(time.parse().unwrap()));
-        for refused in [&["--to-revision", "7"][..], &["--to-time", time], &["--archive", "a", "--to-time", "noon"]] {
-            restore(refused).unwrap_err();
+        for refused in [["--to-revision", "7"], ["--to-time", time], ["--cluster", "0f"], ["--s3-region", "r"]] {
+            restore(&refused).unwrap().expect_no_backups().unwrap_err();
         }
+        restore(&["--archive", "a", "--to-time", "noon"]).unwrap_err();
     }
 
     #[test]

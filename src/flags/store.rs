@@ -130,7 +130,7 @@ pub(crate) struct Store {
     #[arg(long, value_name = "PREFIX", value_delimiter = ',', requires = "seal_key_file", conflicts_with = "unseal")]
     pub seal_prefixes: Vec<String>,
     #[command(flatten)]
-    pub backup: flags::backup::Backup,
+    pub backup: flags::backup::Directories,
     #[command(flatten)]
     pub unserved: Unserved,
     /// What to log: a level, or `target=level` pairs.

@@ -25,6 +25,7 @@ use crate::flags::commands::{ApiFlags, BindingGuards, Part, is_without};
 use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
 use crate::process::{open_files, shutdown, version};
+use crate::run::backups;
 use crate::run::etcd_api::EtcdApi;
 use crate::run::hub_role;
 use crate::run::leader_parts::{self, LeaderParts};
@@ -190,6 +191,7 @@ impl ControlPlane {
         default_paths::create_private_dir(&membership.data_dir)?;
         let (listeners, for_etcd) = (bind(&membership.listen).await?, flags.etcd.bind().await?);
         let pki = Arc::new(open_pki(flags, &membership, env)?);
+        let backups = backups::config(&flags.backup.continuous, &membership.data_dir, pki.dir(), env)?;
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
         let keyring = Keyring::open(flags.at_rest.settings(), &membership.data_dir, env).await?;
         let store = open_store(store_config(flags, &membership, &pki, &keyring)?, env, &store_scope).await?;
@@ -213,9 +215,10 @@ impl ControlPlane {
         keyring.follow(store.clone(), report_key_services(server.clone()), metrics, &api)?;
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
+        backups::start(backups, &server, &api);
         api.spawn_until_cancelled("ca-dates", report_ca_dates(Arc::clone(&pki), env.clone()));
         let (data_dir, snapshot_interval) =
-            (membership.data_dir.clone(), flags.backup.schedule()?.map(|own| own.every));
+            (membership.data_dir.clone(), flags.backup.directories.schedule()?.map(|own| own.every));
         Member { store: store.clone(), pki: Arc::clone(&pki), data_dir, snapshot_interval }.register(metrics, &api)?;
         crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
@@ -508,8 +511,8 @@ pub(crate) fn store_config(
         timers: Timers { compact_every: COMPACT_EVERY, ..membership.timers.clone() },
         peer_tls: peer_tls.transpose()?,
         sealing: keyring.sealing.clone(),
-        archive: flags.backup.archive()?,
-        snapshots: flags.backup.schedule()?,
+        archive: flags.backup.directories.archive()?,
+        snapshots: flags.backup.directories.schedule()?,
         ..StoreConfig::single(&membership.name, membership.data_dir.join("store"))
     })
 }

@@ -78,6 +78,18 @@ impl Member {
             )?;
             gauge("quorate_data_dir_available_bytes", "Its free space.", bytes(disk.blocks_available()))?;
         }
+        let labels = ["member", "destination"];
+        let restorable =
+            gauges("quorate_backup_restorable_timestamp_seconds", "The last write that a backup holds.", &labels)?;
+        let verified =
+            gauges("quorate_backup_verified_timestamp_seconds", "When a trial restore last succeeded.", &labels)?;
+        for (member, report) in self.store.backups() {
+            for (gauge, time) in [(&restorable, report.restorable_to), (&verified, report.verified_at)] {
+                gauge
+                    .with_label_values(&[&member, &report.destination])
+                    .set(time.map_or(0, jiff::Timestamp::as_second));
+            }
+        }
         let problems = self.store.backup_warnings().len() as u64;
         gauge("quorate_backup_problems", "Backups that a member is configured to make and cannot.", problems)?;
         if let Some(interval) = self.snapshot_interval {

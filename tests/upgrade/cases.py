@@ -145,7 +145,13 @@ def data_directory(*flags):
     member.process.wait()
     member.start(NEW).await_ready()
     assert stored() == before
+    until("a default backup", lambda: json.loads(sh(NEW, "snapshot", "list", member.directory, "-o", "json")))
     member.stop()
+    restored = Member(0, 1, *flags)
+    sh(NEW, "snapshot", "restore", member.directory, *restored.identity)
+    restored.start(NEW).await_ready()
+    assert stored() == before
+    restored.stop()
 
 
 def snapshot_and_archive():

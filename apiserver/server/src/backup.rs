@@ -1,6 +1,8 @@
 //! `GET /quorate/v1/snapshot`: the whole store, as a file to restore it from. Everybody's secrets are in it, so it is for
 //! those who may list everything.
 
+pub mod history;
+
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Response};
 use quorate_api::status::Status;

@@ -187,6 +187,14 @@ pub fn store_answer(store: &Store) -> Value {
     let (status, timings) = (store.status(), store.timings());
     let mut answer = status_answer(&status);
     answer["warnings"] = zone_warning(&status.members).into_iter().chain(store.backup_warnings()).collect();
+    let backups = store.backups().into_iter().map(|(member, report)| {
+        let [restorable_to, verified_at] = [report.restorable_to, report.verified_at].map(|at| Some(at?.to_string()));
+        json!({
+            "member": member, "destination": report.destination, "restorableTo": restorable_to, "verifiedAt": verified_at,
+            "problem": report.problem,
+        })
+    });
+    answer["backups"] = backups.collect();
     let micros = |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     for (place, member) in status.members.iter().enumerate() {
         let Some(timing) = timings.get(&member.id) else { continue };

@@ -47,6 +47,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         "openapi" => openapi::handle(call).await,
         "quorate" if path == join::STATUS_PATH => join::status(call),
         "quorate" if path == backup::SNAPSHOT_PATH => backup::snapshot(call).await,
+        "quorate" if path == backup::history::PATH => backup::history::handle(call).await,
         "quorate" if path == join::JOIN_PATH => join::join(call).await,
         "quorate" if path == join::MEMBERS_PATH && call.parts.method == http::Method::POST => {
             membership::change(call).await

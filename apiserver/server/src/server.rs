@@ -105,6 +105,7 @@ struct Shared {
     outbound: Outbound,
     aggregator: Aggregator,
     mount: OnceLock<Arc<Mount>>,
+    history: OnceLock<crate::backup::history::Source>,
     fairness: Arc<Fairness>,
     memory: Arc<Budget>,
     openapi: Documents,
@@ -172,6 +173,7 @@ impl Server {
             outbound,
             aggregator,
             mount: OnceLock::new(),
+            history: OnceLock::new(),
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
@@ -203,6 +205,15 @@ impl Server {
     /// Serves the subresources of one custom resource by a handler of the binary. Only the first call has an effect.
     pub fn mount(&self, mount: Mount) {
         self.0.mount.get_or_init(|| Arc::new(mount));
+    }
+
+    /// Serves earlier versions of objects from `source`. Only the first call has an effect.
+    pub fn serve_history(&self, source: crate::backup::history::Source) {
+        self.0.history.get_or_init(|| source);
+    }
+
+    pub(crate) fn history(&self) -> Option<&crate::backup::history::Source> {
+        self.0.history.get()
     }
 
     pub(crate) fn mounted(&self) -> Option<&Arc<Mount>> {

@@ -74,7 +74,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: A member cannot take snapshots or archive the log; `quorate status` names it and the cause.
+      summary: A member cannot write or verify its backups; `quorate status` names it and the cause.
   - alert: QuorateSnapshotOverdue
     # A member reports only the snapshots that it took since its start. Before the first, the oldest start counts.
     expr: |

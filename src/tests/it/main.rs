@@ -22,4 +22,5 @@ mod refused;
 mod sealing;
 mod simulated_nodes;
 mod time_zones;
+mod undo;
 mod witness;

@@ -1,0 +1,169 @@
+//! `GET /quorate/v1/history`: objects as they were, from the member's backups.
+//!
+//! `?group=&resource=&namespace=&name=` names one object, and `?namespace=` alone a namespace with all that was in it.
+//! `at=TIME` asks for the state at that time, and `since=TIME` for that of one object and its later versions.
+//!
+//! The caller needs the path, since an earlier namespace of the same name may have been another tenant's, and gets only
+//! objects that it may read today. The answer can take minutes, so it starts at once with white space and reports a failure
+//! in its field `error`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::header::CONTENT_TYPE;
+use http::{HeaderValue, Method, Response};
+use jiff::Timestamp;
+use quorate_api::status::Status;
+use quorate_apiserver_outbound::body::{Body, BodySender};
+use quorate_apiserver_pki::attributes::{Attributes, Decision};
+use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_storage::{Home, Stored};
+use quorate_env::blocking;
+use quorate_raft_store::backup::Version;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::server::Server;
+
+pub const PATH: &str = "/quorate/v1/history";
+/// White space keeps the connection open, and shows when the client has gone.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
+const ANY: &str = "*";
+
+/// What the backups are asked.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Question {
+    /// Keys of the store, in which `*` stands for anything between two slashes.
+    pub patterns: Vec<String>,
+    pub time: Timestamp,
+    /// The changes after `time` are wanted too.
+    pub with_changes: bool,
+}
+
+/// The time from which on the backups could answer, and the versions; or why they cannot.
+pub type Answer = BoxFuture<'static, Result<(Timestamp, Vec<Version>), String>>;
+
+/// The member's backups.
+pub struct Source(Box<dyn Fn(Question) -> Answer + Send + Sync>);
+
+impl Source {
+    pub fn new(ask: impl Fn(Question) -> Answer + Send + Sync + 'static) -> Self {
+        Self(Box::new(ask))
+    }
+}
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Source").finish_non_exhaustive()
+    }
+}
+
+/// What the caller is shown.
+struct Asked {
+    identity: Identity,
+    namespace: String,
+    /// The key of the one object, if it is about one.
+    key: Option<Bytes>,
+}
+
+pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
+    if call.parts.method != Method::GET {
+        return Err(crate::verb::not_allowed());
+    }
+    let source = call.server.history().ok_or_else(Status::unknown_resource)?;
+    let [group, resource, namespace, name, at, since] =
+        ["group", "resource", "namespace", "name", "at", "since"].map(|key| call.query.get(key));
+    let is_one = !resource.is_empty() && !name.is_empty();
+    let is_namespace = !namespace.is_empty() && [group, resource, name, since].concat().is_empty();
+    let is_plain = [group, resource, namespace].iter().all(|part| !part.contains(['/', '*'])) && !name.contains('/');
+    if !(is_one || is_namespace) || !is_plain || at.is_empty() == since.is_empty() {
+        return Err(Status::bad_request("expected resource and name with at or since, or a namespace with at"));
+    }
+    let time = [at, since].concat().parse::<Timestamp>();
+    let time = time.map_err(|_| Status::bad_request("expected a time such as 2026-01-02T15:04:05Z"))?;
+    let key = is_one.then(|| Home::new(group, resource).object(namespace, name));
+    let keys = match &key {
+        Some(key) => {
+            let right = Attributes { namespace, name, ..Attributes::resource(&call.identity, "get", group, resource) };
+            crate::paths::require(call, &right).await?;
+            vec![key.clone()]
+        }
+        None => vec![Home::new("", "namespaces").object("", namespace), Home::new(ANY, ANY).object(namespace, ANY)],
+    };
+    let patterns = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
+    let found = (source.0)(Question { patterns, time, with_changes: !since.is_empty() });
+    let (server, asked) =
+        (call.server.clone(), Asked { identity: call.identity.clone(), namespace: namespace.to_owned(), key });
+    let (sender, body) = Body::channel();
+    let clock = server.env().clock.clone();
+    let answer = async move { asked.answer(&server, found.await?).await }.boxed();
+    call.server.requests().spawn_until_cancelled("history", send(answer, sender, clock));
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(response)
+}
+
+async fn send(mut answer: BoxFuture<'static, Result<String, String>>, sender: BodySender, clock: quorate_env::Clock) {
+    let answer = loop {
+        match clock.timeout(KEEP_ALIVE, &mut answer).await {
+            Ok(answer) => break answer.unwrap_or_else(|error| json!({"error": error}).to_string()),
+            Err(_elapsed) if sender.send(Bytes::from_static(b"\n")).await.is_ok() => {}
+            Err(_elapsed) => return,
+        }
+    };
+    if sender.send(Bytes::from(answer)).await.is_ok() {
+        sender.end();
+    }
+}
+
+/// The group and the resource of an object's key; none for the server's own records.
+fn resource_of(key: &[u8]) -> Option<(String, String)> {
+    let mut parts = std::str::from_utf8(key).ok()?.split('/').skip(1);
+    let (group, resource) = (parts.next().filter(|group| *group != "-")?, parts.next()?);
+    Some((if group == "core" { String::new() } else { group.to_owned() }, resource.to_owned()))
+}
+
+impl Asked {
+    async fn answer(&self, server: &Server, (from, versions): (Timestamp, Vec<Version>)) -> Result<String, String> {
+        let (mut shown, mut decided) = (Vec::new(), BTreeMap::new());
+        for version in versions {
+            let Some(resource) = resource_of(&version.key) else { continue };
+            if self.key.is_none() && !decided.contains_key(&resource) {
+                decided.insert(resource.clone(), self.may_list(server, &resource.0, &resource.1).await);
+            }
+            if self.key.as_ref().map_or_else(|| decided[&resource], |key| *key == version.key) {
+                shown.push((resource, version));
+            }
+        }
+        // Judged by rights alone: whether anything was left out would tell what there was.
+        let is_complete = self.key.is_some() || self.may_list(server, ANY, ANY).await;
+        blocking(move || {
+            let items = shown.into_iter().map(|(resource, version)| Ok(item(resource, version)?.to_string()));
+            let items = items.collect::<Result<Vec<_>, String>>()?.join(",");
+            Ok(format!(r#"{{"from":"{from}","complete":{is_complete},"items":[{items}]}}"#))
+        })
+        .await
+    }
+
+    async fn may_list(&self, server: &Server, group: &str, resource: &str) -> bool {
+        let namespace = self.namespace.as_str();
+        let (verb, name) = if (group, resource) == ("", "namespaces") { ("get", namespace) } else { ("list", "") };
+        let right = Attributes { namespace, name, ..Attributes::resource(&self.identity, verb, group, resource) };
+        matches!(server.authorizer().authorize(&right).boxed().await, Decision::Allow)
+    }
+}
+
+fn item(
+    (group, resource): (String, String),
+    Version { key, value, revision, at, .. }: Version,
+) -> Result<Value, String> {
+    let object = value.map(|value| Stored::from_parts(key, value, revision)?.body_as::<Value>()).transpose();
+    let object = object.map_err(|error| error.to_string())?;
+    Ok(
+        json!({"group": group, "resource": resource, "revision": revision.0, "time": at.map(|at| at.to_string()), "object": object}),
+    )
+}

@@ -1,0 +1,176 @@
+//! `quorate snapshot restore` of continuous backups. From a bucket it also writes the PKI and a file of flags.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use quorate_apiserver::pki::write_private;
+use quorate_apiserver_encryption::{Keyring, Settings};
+use quorate_backup::{Keys, ScratchDir, Setup};
+use quorate_env::Env;
+use quorate_raft_store::backup::{self, BackupError};
+
+use super::source::Source;
+use crate::command;
+use crate::flags::backup::continuous::recovery_keys;
+use crate::flags::backup::{self as backup_flags, Restore};
+use crate::flags::commands::Server;
+use crate::run::backups::KEY_FILES;
+
+const CONFIG: &str = "restored.yaml";
+/// Holds the files that flags name.
+const FILES: &str = "restored";
+
+pub(super) fn run(flags: &Restore, wanted: &backup::Restore, data_dir: &Path) -> anyhow::Result<String> {
+    ensure!(
+        flags.archive.is_none(),
+        "--archive: these backups have their own log; it goes with the file of a snapshot"
+    );
+    if std::fs::read_dir(&wanted.data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(BackupError::Occupied { path: wanted.data_dir.clone() }.into());
+    }
+    let env = Env::real();
+    let source = Source::open(&flags.file, &flags.s3, &env)?;
+    let keys = keys(flags, &source, &env)?;
+    let scratch = ScratchDir::create(data_dir.join("restore.scratch"))?;
+    let prepare = source.repository.prepare(flags.until(), flags.cluster.as_deref(), &keys, scratch.path());
+    let prepared = command::block_on(prepare).with_context(|| flags.file.display().to_string())?;
+    let mut text = String::new();
+    for warning in &prepared.warnings {
+        writeln!(text, "warning: {warning}; an earlier one is used, with the log after it")?;
+    }
+    // Before the store: a member that finds one without its PKI refuses to start, and a restore refuses to be repeated.
+    let next = match source.directory {
+        Some(_) => super::pki_hint(data_dir).to_owned(),
+        None => write_setup(&prepared.setup, flags, wanted, data_dir, &env)?,
+    };
+    let (key_file, provider_config) = (flags.seal_key_file.clone(), flags.encryption_provider_config.clone());
+    let settings = Settings { key_file, provider_config, ..Settings::default() };
+    let sealing = command::block_on(Keyring::open(settings, data_dir, &env))?.sealing;
+    let wanted = backup::Restore { snapshot: prepared.snapshot, ..wanted.clone() };
+    let (made, _) = backup::restore_span(&wanted, &prepared.log, None, &|id, _| keys.find(id), &sealing, &env.random)?;
+    writeln!(
+        text,
+        "restored cluster {} from its snapshot of {} and the log",
+        prepared.cluster, prepared.position.taken_at
+    )?;
+    Ok(text + &super::restored(data_dir, &wanted.name, &made) + &next)
+}
+
+fn keys(flags: &Restore, source: &Source, env: &Env) -> anyhow::Result<Keys> {
+    let Some(root) = &source.directory else {
+        return recovery_keys(
+            flags.recovery_key_file.as_ref().context("backups in a bucket need --recovery-key-file")?,
+            env,
+        );
+    };
+    ensure!(
+        flags.recovery_key_file.is_none(),
+        "--recovery-key-file: backups in a directory are encrypted as their store was"
+    );
+    let (seal_key_file, encryption_provider_config) =
+        (flags.seal_key_file.clone(), flags.encryption_provider_config.clone());
+    let sealing =
+        backup_flags::Keys { seal_key_file, encryption_provider_config }.sealing(root.parent().unwrap_or(root), env)?;
+    Keys::of_directory(root, &sealing, &env.random)
+}
+
+/// Returns the next steps.
+fn write_setup(
+    setup: &Setup,
+    flags: &Restore,
+    wanted: &backup::Restore,
+    data_dir: &Path,
+    env: &Env,
+) -> anyhow::Result<String> {
+    write_pki(&data_dir.join("pki"), &setup.pki, env)?;
+    let mut values = setup.flags.clone();
+    for (flag, content) in &setup.files {
+        let path = write_into(&data_dir.join(FILES), flag, content, env)?;
+        values.insert(flag.clone(), path.display().to_string());
+    }
+    let given = [
+        &flags.encryption_provider_config,
+        &flags.recovery_key_file,
+        &flags.s3.s3_credentials_file,
+        &flags.seal_key_file,
+    ];
+    for (flag, path) in KEY_FILES.into_iter().zip(given).filter_map(|(flag, path)| Some((flag, path.as_ref()?))) {
+        values.insert(flag.to_owned(), std::path::absolute(path)?.display().to_string());
+    }
+    if flags.s3.s3_credentials_file.is_none() {
+        values.remove("s3-credentials-file");
+    }
+    values.insert("data-dir".to_owned(), data_dir.display().to_string());
+    let command = place_member(&mut values, setup, wanted);
+    let path = data_dir.join(CONFIG);
+    write_private(&path, config(&values, &setup.member_flags)?.as_bytes(), env)?;
+    let mut next = format!(
+        "wrote the PKI, and the old cluster's flags; check them, and start the member:\n  quorate {command} --config {}\n",
+        path.display()
+    );
+    let is_missing = |(_, value): &(&String, &String)| value.starts_with('/') && !Path::new(value).exists();
+    for (flag, value) in values.iter().filter(is_missing).filter(|(flag, _)| *flag != "audit-log-path") {
+        writeln!(next, "--{flag} names {value}, which is not in backups: put it there, or change the flag")?;
+    }
+    Ok(next)
+}
+
+/// Sets the flags that depend on the machine, as far as the restore knows them. Returns the command.
+fn place_member(values: &mut BTreeMap<String, String>, setup: &Setup, wanted: &backup::Restore) -> &'static str {
+    values.insert("name".to_owned(), wanted.name.clone());
+    let own = wanted.members.get(&wanted.name).filter(|address| !address.is_empty());
+    let listen = setup.member_flags.get("listen").and_then(|listen| listen.parse::<SocketAddr>().ok());
+    let peer = own.and_then(|address| address.parse::<SocketAddr>().ok());
+    // An address of the old machine becomes this one's, where that is known.
+    let moved = |listen: SocketAddr| match peer {
+        _ if listen.ip().is_unspecified() || listen.ip().is_loopback() => Some(listen),
+        peer => Some(SocketAddr::new(peer?.ip(), listen.port())),
+    };
+    values.extend(listen.and_then(moved).map(|listen| ("listen".to_owned(), listen.to_string())));
+    if own.is_none() && setup.command == "up" {
+        return "up";
+    }
+    if own.is_some() {
+        let members: Vec<String> = wanted.members.iter().map(|(name, address)| format!("{name}={address}")).collect();
+        values.insert("initial-members".to_owned(), members.join(","));
+        values.extend(peer.map(|peer| ("listen-peer".to_owned(), peer.to_string())));
+    }
+    // Without the flags of the node that `up` had.
+    let server = Server::augment_args(clap::Command::new("server"));
+    values.retain(|flag, _| server.get_arguments().any(|known| known.get_long() == Some(flag.as_str())));
+    "server"
+}
+
+fn config(values: &BTreeMap<String, String>, old: &BTreeMap<String, String>) -> anyhow::Result<String> {
+    let mut text = "# The flags of the cluster that was backed up.\n".to_owned();
+    for (flag, value) in values {
+        writeln!(text, "{flag}: {}", serde_json::to_string(value)?)?;
+    }
+    text.push_str("\n# The member that took the snapshot had these. Set those that this machine needs.\n");
+    for (flag, value) in old {
+        writeln!(text, "# {flag}: {}", serde_json::to_string(value)?)?;
+    }
+    Ok(text)
+}
+
+/// Never replaces a key.
+fn write_pki(directory: &Path, files: &BTreeMap<String, String>, env: &Env) -> anyhow::Result<()> {
+    for (name, content) in files {
+        let differs = std::fs::read_to_string(directory.join(name)).is_ok_and(|there| there != *content);
+        ensure!(!differs, "{} holds another {name} than the backup; move that directory away", directory.display());
+    }
+    files.iter().try_for_each(|(name, content)| write_into(directory, name, content, env).map(drop))
+}
+
+fn write_into(directory: &Path, name: &str, content: &str, env: &Env) -> anyhow::Result<PathBuf> {
+    use std::os::unix::fs::DirBuilderExt;
+    ensure!(Path::new(name).file_name().is_some_and(|plain| plain == name), "the backup names a file {name:?}");
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    created.with_context(|| directory.display().to_string())?;
+    write_private(&directory.join(name), content.as_bytes(), env)?;
+    Ok(directory.join(name))
+}

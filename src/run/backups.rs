@@ -1,0 +1,122 @@
+//! Starts a member's continuous backups, and connects them to its API server.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::Context;
+use futures::FutureExt;
+use k8s_openapi::api::core::v1::ObjectReference;
+use quorate_apiserver::Identity;
+use quorate_apiserver::backup::history::{Question, Source};
+use quorate_apiserver::server::Server;
+use quorate_backup::{Backups, Config, Notice, Query, Setup, When};
+use quorate_env::{Env, Scope};
+use quorate_reflector::client::Client;
+use quorate_reflector::events::{Event, Recorder, Severity};
+
+use crate::flags::backup::continuous::{Continuous, Given};
+use crate::flags::tilde;
+
+/// Flags that describe one machine or one start, and so do not carry over to a restored cluster.
+const OF_THE_MEMBER: [&str; 18] = [
+    "advertise",
+    "config",
+    "data-dir",
+    "etcd-advertise",
+    "etcd-cert-file",
+    "etcd-key-file",
+    "etcd-listen",
+    "etcd-trusted-ca-file",
+    "initial-members",
+    "join",
+    "kubeconfig",
+    "listen",
+    "listen-peer",
+    "name",
+    "node-address",
+    "pki-dir",
+    "replace-pki",
+    "zone",
+];
+/// Files that a restore needs to be given, or that an operator keeps apart from the data.
+pub(crate) const KEY_FILES: [&str; 4] =
+    ["encryption-provider-config", "recovery-key-file", "s3-credentials-file", "seal-key-file"];
+/// Files that are not configuration.
+const NOT_COPIED: [&str; 2] = ["audit-log-path", "image-archives"];
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// Checks the flags and reads the files that backups hold; sends and writes nothing.
+pub(crate) fn config(flags: &Continuous, data_dir: &Path, pki_dir: &Path, env: &Env) -> anyhow::Result<Config> {
+    let upload = flags.upload(env)?;
+    let setup = upload.as_ref().map(|_| setup(&flags.given, pki_dir)).transpose()?.unwrap_or_default();
+    let (disk_percent, interval, keep) = (flags.backup_disk_percent, flags.backup_interval, flags.backup_keep.into());
+    Ok(Config::new(data_dir.to_owned(), disk_percent, interval, keep, upload, setup))
+}
+
+fn setup((command, given): &(String, Vec<Given>), pki_dir: &Path) -> anyhow::Result<Setup> {
+    let pki = read_pki(pki_dir).with_context(|| format!("cannot back up {}", pki_dir.display()))?;
+    let mut setup = Setup::default();
+    (setup.pki, setup.command) = (pki, command.clone());
+    for Given { name, value, value_name } in given {
+        if OF_THE_MEMBER.contains(&name.as_str()) {
+            setup.member_flags.insert(name.clone(), value.clone());
+            continue;
+        }
+        let path = tilde::expand(value.into()).ok().filter(|_| matches!(value_name.as_str(), "FILE" | "DIR"));
+        let path = path.filter(|path| path.exists()).map(std::path::absolute).transpose()?;
+        let value = path.map_or_else(|| value.clone(), |path| path.display().to_string());
+        if value_name == "FILE" && !KEY_FILES.iter().chain(&NOT_COPIED).any(|other| other == name) {
+            setup.files.extend(read_small(Path::new(&value)).map(|text| (name.clone(), text)));
+        }
+        setup.flags.insert(name.clone(), value);
+    }
+    Ok(setup)
+}
+
+/// A restore names the files that it lacks.
+fn read_small(path: &Path) -> Option<String> {
+    path.metadata().ok().filter(|file| file.is_file() && file.len() <= MAX_FILE_BYTES)?;
+    std::fs::read_to_string(path).ok()
+}
+
+fn read_pki(directory: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        files.extend(entry.file_name().into_string().ok().zip(read_small(&entry.path())));
+    }
+    Ok(files)
+}
+
+/// A panic in backups is logged, and ends only them.
+pub(crate) fn start(config: Config, server: &Server, scope: &Scope) {
+    let (store, env, scope) = (server.storage().store().clone(), server.env().clone(), scope.part("backups"));
+    let client =
+        Client::new(kube::Client::new(server.in_process(Identity::api_server(), None), "default"), env.clone());
+    let events = Recorder::core(client, "quorate-backup").spawn("backup-events", &scope);
+    let member = ObjectReference {
+        kind: Some("Member".to_owned()),
+        namespace: Some("kube-system".to_owned()),
+        name: Some(store.status().name),
+        ..ObjectReference::default()
+    };
+    let notify = move |Notice { destination, problem, .. }| {
+        events.record(match problem {
+            Some(why) => {
+                Event::new(member.clone(), Severity::Warning, "BackupFailing", format!("{destination}: {why}"))
+            }
+            None => Event::new(
+                member.clone(),
+                Severity::Normal,
+                "BackupRecovered",
+                format!("{destination}: it works again"),
+            ),
+        });
+    };
+    let backups = Backups::start(config, store, env, notify, &scope);
+    server.serve_history(Source::new(move |Question { patterns, time, with_changes, .. }| {
+        let when = if with_changes { When::Since(time.as_millisecond()) } else { When::At(time.as_millisecond()) };
+        let past = backups.clone().query(Query::new(patterns, when));
+        past.map(|past| past.map(|past| (past.from, past.versions)).map_err(|error| format!("{error:#}"))).boxed()
+    }));
+}

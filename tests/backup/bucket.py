@@ -1,0 +1,106 @@
+"""An S3 server, and a proxy before it that records requests and injects faults."""
+
+import http.client
+import http.server
+import json
+import ssl
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+KEY, SECRET = "testkey", "testsecret"
+S3_PORT, FILER_PORT, PROXY_PORT, TLS_PORT = 8333, 8888, 9000, 9443
+# Returns None to pass a request on, "hang", "cut", or a status and an S3 error code.
+Fault = Callable[[str, str], None | str | tuple[int, str]]
+
+
+def filer(method: str, path: str, body: bytes | None = None) -> tuple[int, bytes]:
+    """The server's own interface to the same objects, which needs no signature."""
+    connection = http.client.HTTPConnection("127.0.0.1", FILER_PORT, timeout=60)
+    try:
+        connection.request(method, f"/buckets/{path}", body, {"Accept": "application/json"})
+        response = connection.getresponse()
+        return response.status, response.read()
+    finally:
+        connection.close()
+
+
+def objects(path: str) -> list[str]:
+    status, body = filer("GET", f"{path}/?limit=100000")
+    entries = (json.loads(body)["Entries"] or []) if status == 200 else []
+    names = [(entry["FullPath"].removeprefix("/buckets/"), entry["Mode"] >> 31) for entry in entries]
+    return sorted(found for name, is_folder in names for found in (objects(name) if is_folder else [name]))
+
+
+def start_server(weed: str) -> subprocess.Popen[bytes]:
+    identity = {"name": "test", "credentials": [{"accessKey": KEY, "secretKey": SECRET}], "actions": ["Read", "Write", "List"]}
+    Path("s3.json").write_text(json.dumps({"identities": [identity]}))
+    flags = ["-dir=/tmp", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.volumeSizeLimitMB=512"]
+    flags += ["-volume.max=200", "-filer", "-s3", "-s3.config=/proc/self/cwd/s3.json"]
+    # It puts sockets into /tmp, so it gets one of its own.
+    apart = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs tmpfs /tmp && exec "$@"', "sh"]
+    with open("weed.log", "w") as log:
+        return subprocess.Popen([*apart, weed, "server", *flags], stdout=log, stderr=log)
+
+
+class Proxy:
+    def __init__(self) -> None:
+        self.fault: Fault = lambda _method, _path: None
+        self.requests: list[tuple[str, str]] = []
+        subject = ["-subj", "/CN=s3", "-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
+        key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "s3.key"]
+        subprocess.run(["openssl", "req", "-x509", *key, *subject, "-out", "s3.crt"], check=True, capture_output=True)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain("s3.crt", "s3.key")
+        for port in (PROXY_PORT, TLS_PORT):
+            server = Server(("127.0.0.1", port), Handler)
+            server.proxy = self
+            if port == TLS_PORT:
+                server.socket = tls.wrap_socket(server.socket, server_side=True)
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    def heal(self) -> None:
+        self.fault = lambda _method, _path: None
+
+
+class Server(http.server.ThreadingHTTPServer):
+    proxy: Proxy
+    request_queue_size = 128
+
+    def handle_error(self, request: object, client_address: object) -> None:
+        """Clients are killed."""
+
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+    server: Server
+
+    def serve(self) -> None:
+        length = int(self.headers.get("Content-Length", 0))
+        body, proxy = self.rfile.read(length), self.server.proxy
+        if len(body) < length:
+            raise ConnectionError
+        proxy.requests.append((self.command, self.path))
+        while (fault := proxy.fault(self.command, self.path)) == "hang":
+            time.sleep(0.1)
+        if isinstance(fault, tuple):
+            status, headers, answer = fault[0], [], f"<Error><Code>{fault[1]}</Code></Error>".encode()
+        else:
+            connection = http.client.HTTPConnection("127.0.0.1", S3_PORT, timeout=60)
+            connection.request(self.command, self.path, body, dict(self.headers))
+            response = connection.getresponse()
+            status, headers, answer = response.status, response.getheaders(), response.read()
+            connection.close()
+        self.send_response_only(status)
+        for name, value in headers:
+            if name.lower() not in ("content-length", "transfer-encoding", "connection"):
+                self.send_header(name, value)
+        self.send_header("Content-Length", str(len(answer)))
+        self.end_headers()
+        self.wfile.write(answer[: len(answer) // 2] if fault == "cut" else answer)
+        self.close_connection = fault == "cut"
+
+    do_GET = do_PUT = do_DELETE = serve
