@@ -106,8 +106,18 @@ impl<'a> Snapshots<'a> {
     async fn look(&mut self) -> anyhow::Result<()> {
         self.refresh().await?;
         let now = self.now();
-        if let Some(latest) = self.latest.clone().filter(|_| self.verify_due.max(self.verify_rests_until) <= now) {
+        let (is_paused, has_failed) = {
+            let status = self.keeper.status.lock();
+            (status.is_paused, status.snapshot_problem.is_some())
+        };
+        let is_due = !is_paused && self.verify_due.max(self.verify_rests_until) <= now;
+        if let Some(latest) = self.latest.clone().filter(|_| is_due) {
             self.verify_step(&latest).await?;
+        }
+        if (is_paused || has_failed) && self.verify_rests_until <= self.now() && self.lacks_space().await? {
+            let verified = self.verify_without_log().await;
+            self.keeper.status.lock().verify_problem =
+                verified.err().map(|error| format!("cannot verify the latest snapshot: {error:#}"));
         }
         // A bucket that refuses deletes still gets snapshots.
         let pruned = self.prune().await.context("cannot remove old backups");
@@ -299,6 +309,36 @@ impl<'a> Snapshots<'a> {
             restored if restored.index < through => bail!(Damaged(format!("its log ends at entry {}", restored.index))),
             _ => bail!(Damaged(format!("after entry {through} its hash differs from the store's"))),
         }
+    }
+
+    /// While the log waits for disk space, no backup reaches the running store, and only a verified one frees space. So the
+    /// latest snapshot is restored alone, and compared with the hash in its manifest.
+    async fn verify_without_log(&mut self) -> anyhow::Result<()> {
+        let keeper = self.keeper;
+        let (place, backups) = (&keeper.place, &keeper.backups);
+        let mut latest = None;
+        for series in place.series().await? {
+            latest = place.complete(&series).await?.pop().or(latest);
+        }
+        let Some(latest) = latest.filter(|latest| latest.verified_at.is_none()) else { return Ok(()) };
+        let (_turn, keys) = (backups.scratch.lock().await, keeper.keys().await?);
+        let (path, bytes, started) = (backups.scratch_path().join("verify"), latest.bytes, self.now());
+        let scratch = blocking(move || ScratchDir::for_restore(path, bytes)).await?;
+        let (manifest, _is_current) = place.manifest(&latest, &keys).await?;
+        let job = Job {
+            snapshot: place.fetch_snapshot(&latest, manifest.bytes, scratch.path()).await?,
+            sha256: manifest.sha256,
+            log: scratch.path().join("log"),
+            through: latest.position.index,
+            scratch: scratch.path().to_owned(),
+            secrets: keys.secrets,
+            query: None,
+        };
+        let restored = job.run(&backups.env.clock).await;
+        blocking(move || drop(scratch)).await;
+        self.verify_rests_until = self.rest_after(started);
+        restored?;
+        place.put(&latest.file(VERIFIED), Bytes::new()).await
     }
 
     /// A deposed leader must not remove what its successor writes.
