@@ -226,7 +226,7 @@ impl Context<'_> {
             (Some(why), _) => step.action = Action::Skip(why),
             (None, Some(found)) => {
                 ensure!(!is_deleting(found), "{wanted} is still being deleted; wait until it is gone");
-                self.revert(&mut step, found);
+                Self::revert(&mut step, found);
             }
             (None, None) => self.create(&mut step),
         }
@@ -275,7 +275,7 @@ impl Context<'_> {
         }
     }
 
-    fn revert(&self, step: &mut Step, found: &Value) {
+    fn revert(step: &mut Step, found: &Value) {
         if step.wanted.volume().is_some_and(|volume| found["spec"]["volumeName"] != volume) {
             step.notes
                 .push("ITS DATA DOES NOT COME BACK: a newer claim has its name, and keeps its own volume".to_owned());
@@ -356,7 +356,8 @@ pub(crate) fn as_update(wanted: &Wanted, found: &Value) -> Value {
     match (group_of(text(found, "/apiVersion")), text(found, "/kind")) {
         ("apps", "Deployment") => copy(found, "/metadata/annotations", REVISION),
         ("", "Service") if wanted.object["spec"]["clusterIP"].is_string() => {
-            ["clusterIP", "clusterIPs"].into_iter().for_each(|key| copy(found, "/spec", key));
+            copy(found, "/spec", "clusterIP");
+            copy(found, "/spec", "clusterIPs");
         }
         _ => {}
     }

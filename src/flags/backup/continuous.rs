@@ -67,6 +67,7 @@ pub(crate) fn recovery_keys(path: &Path, env: &Env) -> anyhow::Result<Keys> {
 
 /// How to reach a bucket.
 #[derive(Debug, Clone, Args)]
+#[expect(clippy::struct_field_names, reason = "they are the names of the flags")]
 pub(crate) struct S3 {
     /// The bucket's server, as https://HOST[:PORT] [default: Amazon's, in --s3-region].
     #[arg(long, value_name = "URL")]
