@@ -2,6 +2,7 @@
 //! was in the way, because people and autoscalers read them.
 
 mod candidate;
+mod devices;
 pub mod interpod;
 pub mod node_affinity;
 pub mod node_name;
@@ -59,12 +60,13 @@ pub(crate) struct CycleState<'a> {
     spread: Vec<topology_spread::Count<'a>>,
     neighbours: interpod::Neighbours<'a>,
     volumes: volumes::Needs<'a>,
+    devices: Option<devices::Needs<'a>>,
 }
 
 type Filter = fn(&CycleState<'_>, &Candidate<'_>) -> Option<Status>;
 
 /// The first rule that rejects a node decides the reason, as upstream.
-const FILTERS: [Filter; 9] = [
+const FILTERS: [Filter; 10] = [
     unschedulable::filter,
     node_name::filter,
     taints::filter,
@@ -74,6 +76,7 @@ const FILTERS: [Filter; 9] = [
     volumes::filter,
     topology_spread::filter,
     interpod::filter,
+    devices::filter,
 ];
 
 /// Upstream's `FitError`: none of so many nodes will do, with the number of nodes for each reason.
@@ -136,6 +139,7 @@ impl<'a> CycleState<'a> {
             spread,
             neighbours: interpod::Neighbours::of(view, pod),
             volumes: volumes::Needs::of(view, pod),
+            devices: devices::Needs::of(view, pod),
         }
     }
 
@@ -158,9 +162,16 @@ impl<'a> CycleState<'a> {
         self.neighbours.change(self.view, self.pod, other, node, delta);
     }
 
-    /// What keeps the pod off every node, whatever they are like, and the rule that says so.
+    /// What keeps the pod off every node, whatever they are like, and the rule that says so. [`Rule`] is released and
+    /// cannot grow, so device claims count with volume claims here, and devices with resources on a node.
     pub(crate) fn pre_filter(&self) -> Option<(Rule, String)> {
-        Some((Rule::Volumes, volumes::missing(self.view, self.pod)?))
+        let of_devices = || self.devices.as_ref()?.demand.obstacle.clone();
+        Some((Rule::Volumes, volumes::missing(self.view, self.pod).or_else(of_devices)?))
+    }
+
+    /// What the filters have found so far that keeps the pod off every node.
+    pub(crate) fn error(&self) -> Option<&String> {
+        self.devices.as_ref()?.error.get()
     }
 
     /// What keeps the pod off the node, if anything.

@@ -18,6 +18,7 @@
 //! - a victim is evicted only if its claimant then fits, and would not fit beside it (`planner::tests`);
 //! - a pod waits in at most one place of the queue (`queue::tests`);
 //! - an assumed placement stands until the watch shows the binding or the API denies it (`run::tests`);
+//! - a device is never given to two claims, and a pod that leaves gives its devices back (`devices::tests`);
 //! - no event or condition holds up a decision (`run::tests::notes_that_hang_hold_nothing_up`).
 //!
 //! Tasks: [`serve`] owns the watches, the note writer, the requests in flight and the loop; all end with its scope. Bounds:
@@ -28,7 +29,7 @@
 //! 1. `constraint`, `metrics`, `resources`
 //! 2. `pod`
 //! 3. `api`, `gang`, `node`
-//! 4. `mirror`, `preemption_state`, `reservation`, `storage`
+//! 4. `devices`, `mirror`, `preemption_state`, `reservation`, `storage`
 //! 5. `link`, `view`
 //! 6. `filter`, `score`
 //! 7. `profile`, `queue`
@@ -46,6 +47,7 @@
 mod api;
 mod compat;
 pub mod constraint;
+mod devices;
 pub mod explain;
 pub mod filter;
 mod gang;

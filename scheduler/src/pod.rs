@@ -1,10 +1,13 @@
 //! What scheduling needs to know of a pod.
 
+mod devices;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::requests::{AmountError, HostPort, Resources, host_ports, pod_requests};
 use serde_json::{Map, Value};
 
+pub(crate) use self::devices::DEVICES;
 use crate::constraint::{PodAffinity, Spread, Term};
 use crate::resources::pod_assumed_requests;
 
@@ -95,7 +98,8 @@ impl PodInfo {
             spec: Map::new(),
         };
         let kept = ["nodeSelector", "affinity", "tolerations", "schedulingGroup"];
-        let spec = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone()))).collect();
+        let kept = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone())));
+        let spec = kept.chain(devices::read(pod, &info.requests).map(|own| (DEVICES.to_owned(), own))).collect();
         if info.key.1.is_empty() { Err(Unreadable::Lacks("name")) } else { Ok(Self { spec, ..info }) }
     }
 

@@ -25,6 +25,7 @@ use crate::storage::Kind;
 use crate::view::{Claim, OwnerKind, Source, View};
 
 mod bind;
+mod devices;
 mod gang;
 mod observe;
 mod preempt;
@@ -119,6 +120,8 @@ enum Done {
     Written(Box<volumes::Written>),
     Preempted(Option<Box<preempt::Failed>>),
     Gang(gang::Settled),
+    /// A claim was allocated ahead of its binding, or deallocated.
+    Allocated(Option<Box<devices::Refusal>>),
 }
 
 /// Schedules until the scope is cancelled.
@@ -143,6 +146,7 @@ fn run_loop(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()
         loop {
             bindings.extend(scheduler.review_waiting(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
             bindings.extend(scheduler.review_gangs());
+            bindings.extend(scheduler.review_devices(BINDINGS_IN_FLIGHT.saturating_sub(bindings.len())));
             let next_release = scheduler.queue.release(env.clock.now());
             let mut decisions = 0;
             while decisions < DECISIONS_PER_TURN && scheduler.may_decide(bindings.len()) {
@@ -165,7 +169,8 @@ fn run_loop(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()
                 Some(done) = bindings.next() => match done {
                     Done::Bound(bound) => scheduler.settle(*bound),
                     Done::Preempted(Some(failed)) => scheduler.settle_preemption(*failed),
-                    Done::Preempted(None) => {}
+                    Done::Allocated(Some(refusal)) => scheduler.settle_allocation(*refusal),
+                    Done::Preempted(None) | Done::Allocated(None) => {}
                     Done::Gang(settled) => scheduler.settle_gang(settled),
                     Done::Written(written) => scheduler.settle_writes(*written),
                 },
@@ -197,6 +202,7 @@ struct Scheduler {
     /// Assumed pods whose claims are being bound; bounded by [`ASSUMED_LIMIT`].
     waiting: BTreeMap<PodKey, volumes::Waiting>,
     awaits_budgets: bool,
+    devices: devices::DeviceState,
     profiles: Vec<Profile>,
     gangs: gang::Gangs,
     /// The number of decisions so far.
@@ -226,6 +232,7 @@ impl Scheduler {
             unlisted: BTreeSet::new(),
             waiting: BTreeMap::new(),
             awaits_budgets: false,
+            devices: devices::DeviceState::default(),
             gangs: gang::Gangs::default(),
             sequence: 0,
             tenancy: Tenancy::new(link.as_ref()),
@@ -255,10 +262,14 @@ impl Scheduler {
 
     fn await_lists(&mut self) {
         (self.unlisted, self.awaits_budgets) = (Kind::ALL.into(), true);
+        self.devices.unlisted = crate::devices::Kind::ALL.into();
     }
 
     fn is_listed(&self) -> bool {
-        self.listed.len() == Source::ALL.len() && self.unlisted.is_empty() && !self.awaits_budgets
+        self.listed.len() == Source::ALL.len()
+            && self.unlisted.is_empty()
+            && !self.awaits_budgets
+            && self.devices.unlisted.is_empty()
     }
 
     fn wake(&mut self, rules: RuleSet) {
@@ -334,7 +345,8 @@ impl Scheduler {
         if !pod.node_name.is_empty() {
             return self.learn_placed(pod);
         }
-        let ours = self.is_ours(&pod) && !pod.gated && !pod.finished && !pod.deleting;
+        let is_gated = pod.gated || pod.awaits_generated_claims();
+        let ours = self.is_ours(&pod) && !is_gated && !pod.finished && !pod.deleting;
         let assumed = self.assumed.contains_key(&pod.key);
         // No pod loses its node: this was told before the binding.
         if self.view.placed(&pod.key).is_some() && !assumed {
@@ -404,7 +416,7 @@ impl Scheduler {
         let (key, attempts) = self.queue.pop()?;
         let pod = self.pending.get(&key)?.clone();
         self.timing.begin_decision();
-        if self.waits_for_quota(&pod) {
+        if self.waits_for_claims(&pod) || self.waits_for_quota(&pod) {
             return None;
         }
         let pod = match self.decide_gang(pod, attempts) {
@@ -437,17 +449,17 @@ impl Scheduler {
         self.assumed.insert(pod.key.clone(), pod.uid.clone());
         self.timing.assumed(&pod.key);
         self.view.put_pod(PodInfo { node_name: node.clone(), ..pod.clone() });
-        if pod.claims.keys().any(|name| self.view.claim(pod.namespace(), name).is_some_and(|claim| !claim.bound)) {
+        if self.must_wait(&pod) {
             return self.bind_claims(pod, attempts, node);
         }
         Some(self.bind(pod, attempts, node))
     }
 
     fn bind(&self, pod: PodInfo, attempts: u32, node: String) -> BoxFuture<'static, Done> {
-        let client = self.client.clone();
+        let (client, claims) = (self.client.clone(), self.view.devices.writes([&pod]));
         let span = tracing::info_span!("schedule", pod = %pod.key.1, namespace = %pod.key.0, node);
         let binding = async move {
-            let outcome = bind::bind(&client, &pod, &node).await;
+            let outcome = bind::bind(&client, &pod, &node, claims).await;
             Done::Bound(Box::new(Bound { pod, attempts, node, outcome }))
         };
         Box::pin(binding.instrument(span))
@@ -456,6 +468,7 @@ impl Scheduler {
     fn refuse(&mut self, pod: PodInfo, attempts: u32, diagnosis: &Diagnosis) {
         self.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         self.timing.unschedulable(&pod);
+        self.suspect_claims_of(&pod, true);
         self.reporter.unschedulable(&pod, &format!("{diagnosis}{}", self.collection_note(None)));
         // A pod is often seen a moment before its claims, and a preemptor waits only for its victims: neither's first
         // attempt costs a back-off.
@@ -481,6 +494,10 @@ impl Scheduler {
                 self.metrics.attempts.with_label_values(&["error"]).inc();
                 self.timing.refused(&pod);
                 tracing::info!(pod = %pod.key.1, namespace = %pod.key.0, node, why, "binding refused, trying again");
+                // A quota or a policy may refuse its claims, which no other event would name.
+                if !self.view.devices.claims_of(&pod.key).is_empty() && self.assumed.contains_key(&pod.key) {
+                    self.reporter.unschedulable(&pod, &why);
+                }
                 if self.release_assumed(&pod) && self.pending.contains_key(&pod.key) {
                     // Bindings that were shed together must not all return together.
                     let jitter = self.env.random.jitter(INITIAL_BACKOFF, 0.5).saturating_sub(INITIAL_BACKOFF);
@@ -496,6 +513,7 @@ impl Scheduler {
             return false;
         }
         self.assumed.remove(&pod.key);
+        self.suspect_claims_of(pod, false);
         self.view.remove_pod(&pod.key);
         self.keep_promise(pod);
         self.wake_for_claims_of(pod);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 #[expect(deprecated, reason = "a released path")]
 pub use crate::compat::schedule;
-use crate::filter::{CycleState, RuleSet, Status, fit_error};
+use crate::filter::{CycleState, Rule, RuleSet, Status, fit_error};
 use crate::pod::PodInfo;
 use crate::profile::Profile;
 use crate::view::{NodeRef, View};
@@ -49,15 +49,7 @@ impl std::fmt::Display for Diagnosis {
 pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u64) -> Decision {
     let cycle = CycleState::new(view, pod);
     if let Some((rule, obstacle)) = cycle.pre_filter() {
-        let nodes = view.nodes().len();
-        return Decision::Unschedulable(Diagnosis {
-            nodes,
-            obstacle: Some(obstacle),
-            reasons: BTreeMap::new(),
-            // The nodes were not asked: any of them may be in the way too, once this is not.
-            rules: if nodes == 0 { RuleSet::ALL } else { RuleSet::of(&[rule]) },
-            preemption: Some(preemption::unresolvable_message(pod, nodes)),
-        });
+        return blocked(view, pod, obstacle, RuleSet::of(&[rule]));
     }
     let expected = view.preemption.nomination(&pod.key).or_else(|| sample::named_node(pod));
     if let Some(state) = expected.and_then(|name| view.node_ref(name)).filter(|state| cycle.filter(*state).is_none()) {
@@ -74,10 +66,25 @@ pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u6
             break;
         }
     }
+    if let Some(error) = cycle.error() {
+        return blocked(view, pod, error.clone(), RuleSet::of(&[Rule::Volumes]));
+    }
     match best(&profile.score(view, pod, &feasible), &feasible, profile.fit.packs, sequence) {
         Some(state) => Decision::Bind { node: state.node.name.clone() },
         None => Decision::Unschedulable(diagnose(&cycle, &refused)),
     }
+}
+
+fn blocked(view: &View, pod: &PodInfo, obstacle: String, rules: RuleSet) -> Decision {
+    let nodes = view.nodes().len();
+    Decision::Unschedulable(Diagnosis {
+        nodes,
+        obstacle: Some(obstacle),
+        reasons: BTreeMap::new(),
+        // The nodes were not asked: any of them may be in the way too, once this is not.
+        rules: if nodes == 0 { RuleSet::ALL } else { rules },
+        preemption: Some(preemption::unresolvable_message(pod, nodes)),
+    })
 }
 
 fn diagnose(cycle: &CycleState<'_>, refused: &[(NodeRef<'_>, Status)]) -> Diagnosis {

@@ -1,5 +1,6 @@
 //! How well a node suits a pod: each rule gives 0 to [`MAX_SCORE`], weighted as upstream's default plugins.
 
+mod devices;
 pub mod image_locality;
 pub mod interpod;
 pub mod node_affinity;
@@ -25,7 +26,7 @@ pub(crate) struct Plugin {
     pub(crate) score: fn(&View, &PodInfo, &[NodeRef<'_>]) -> Vec<i64>,
 }
 
-pub(crate) const PLUGINS: [Plugin; 7] = [
+pub(crate) const PLUGINS: [Plugin; 8] = [
     Plugin { name: "TaintToleration", weight: 3, score: taints::score },
     Plugin { name: "NodeAffinity", weight: 2, score: node_affinity::score },
     Plugin { name: "PodTopologySpread", weight: 2, score: spread::score },
@@ -33,6 +34,7 @@ pub(crate) const PLUGINS: [Plugin; 7] = [
     Plugin { name: RESOURCES_FIT, weight: 1, score: resources::least_allocated },
     Plugin { name: "NodeResourcesBalancedAllocation", weight: 1, score: resources::balanced },
     Plugin { name: "ImageLocality", weight: 1, score: image_locality::score },
+    Plugin { name: "DynamicResources", weight: 2, score: devices::score },
 ];
 
 /// Scales raw values so that the largest becomes [`MAX_SCORE`]; `reverse` prefers small ones (upstream's

@@ -17,8 +17,9 @@ use self::row::{Names, Row, image_name};
 use self::selection::{Selection, Selections};
 use self::tally::{Held, Index, Place, Query, Tally};
 use crate::constraint::selector;
+use crate::devices::Devices;
 use crate::node::NodeInfo;
-use crate::pod::{Owner, PodInfo, PodKey, string_map};
+use crate::pod::{DEVICES, Owner, PodInfo, PodKey, string_map};
 use crate::preemption_state::PreemptionState;
 use crate::storage::{Storage, class_of};
 
@@ -112,6 +113,7 @@ pub struct View {
     owners: BTreeMap<(OwnerKind, PodKey), LabelSelector>,
     /// What it takes to bind claims to volumes.
     pub(crate) storage: Storage,
+    pub(crate) devices: Devices,
 }
 
 /// A volume claim as pods see it.
@@ -282,10 +284,20 @@ impl View {
         }
     }
 
-    /// Records what a pod occupies: nothing once it has finished or before it has a node.
+    /// Records what a pod occupies: nothing once it has finished or before it has a node. A pending pod that is
+    /// given a node here also takes devices there.
     pub fn put_pod(&mut self, pod: PodInfo) {
-        self.remove_pod(&pod.key);
-        if pod.node_name.is_empty() || pod.finished {
+        self.take_pod(&pod.key);
+        let occupies = !pod.node_name.is_empty() && !pod.finished;
+        if occupies && pod.spec.contains_key(DEVICES) {
+            let nominees = self.preemption.nominees(&pod.node_name);
+            let nominees: Vec<_> = nominees.filter(|own| own.priority >= pod.priority && own.key != pod.key).collect();
+            let node = self.nodes.get(&pod.node_name).map(|slot| &self.slots[*slot].node);
+            self.devices.put_pod(&pod, node, &nominees);
+        } else {
+            self.devices.remove_pod(&pod.key);
+        }
+        if !occupies {
             return;
         }
         self.places.insert(pod.key.clone(), pod.node_name.clone());
@@ -307,6 +319,11 @@ impl View {
     }
 
     pub fn remove_pod(&mut self, key: &PodKey) -> Option<PodInfo> {
+        self.devices.remove_pod(key);
+        self.take_pod(key)
+    }
+
+    fn take_pod(&mut self, key: &PodKey) -> Option<PodInfo> {
         let place = self.places.remove(key)?;
         self.affine.remove(key);
         match self.nodes.get(&place) {

@@ -5,7 +5,6 @@ use quorate_apiserver_registry::display::{items, text_at};
 use quorate_apiserver_registry::kinds;
 use serde_json::Value;
 
-const NO_DEVICES: &str = "Quorate does not implement dynamic resource allocation, so no device is allocated";
 const NO_SELINUX: &str = "Quorate's nodes do not apply SELinux labels";
 const NO_PLUGIN: &str = "Quorate's nodes have no in-tree plugin for it; use a CSI driver";
 const REFUSED: &str = "Quorate's nodes refuse pods that ask for it";
@@ -36,9 +35,6 @@ const IN_TREE_VOLUMES: [&str; 19] = [
 pub(crate) fn warnings(object: &Object) -> Vec<String> {
     let (api_version, kind) = (text_at(object, "/apiVersion"), text_at(object, "/kind"));
     let group = api_version.split_once('/').map_or("", |(group, _version)| group);
-    if group == "resource.k8s.io" {
-        return vec![format!("{kind} is stored but not acted on: {NO_DEVICES}")];
-    }
     if (group, kind) == ("", "PersistentVolume") {
         let source = object.get("/spec").and_then(in_tree);
         return source.map(|source| format!("spec.{source}: not acted on: {NO_PLUGIN}")).into_iter().collect();
@@ -79,7 +75,6 @@ fn of_pod(spec: &Value, place: &str) -> Vec<String> {
             "containers[*].volumeMounts[*].recursiveReadOnly",
             REFUSED,
         ),
-        (!items(spec.get("resourceClaims")).is_empty(), "resourceClaims", NO_DEVICES),
         (sets_selinux(spec), "securityContext.seLinuxOptions", NO_SELINUX),
         (in_any("initContainers"), "initContainers[*].securityContext.seLinuxOptions", NO_SELINUX),
         (in_any("containers"), "containers[*].securityContext.seLinuxOptions", NO_SELINUX),

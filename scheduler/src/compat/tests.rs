@@ -61,7 +61,7 @@ fn scores_are_those_of_the_plugins() {
     assert_eq!(totals(&view, &pod, &states), profile::DEFAULT.score(&view, &pod, &nodes));
     assert_eq!(
         SCORES.map(|own| (own.name, own.weight, (own.rate)(&view, &pod, &states))),
-        PLUGINS.map(|own| (own.name, own.weight, (own.score)(&view, &pod, &nodes)))
+        PLUGINS.map(|own| (own.name, own.weight, (own.score)(&view, &pod, &nodes)))[..SCORES.len()]
     );
 }
 

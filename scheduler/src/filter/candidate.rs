@@ -13,8 +13,8 @@ pub(crate) struct Candidate<'a> {
     pub(super) slot: Option<usize>,
     pub(super) free: Amounts,
     pub(super) free_pods: i64,
-    added: Vec<&'a PodInfo>,
-    removed: Vec<&'a PodInfo>,
+    pub(super) added: Vec<&'a PodInfo>,
+    pub(super) removed: Vec<&'a PodInfo>,
 }
 
 impl<'a> Candidate<'a> {

@@ -35,7 +35,8 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
     };
     check(CPU, common.cpu, candidate.free.cpu, whole.cpu);
     check(MEMORY, common.memory, candidate.free.memory, whole.memory);
-    for (name, wanted) in others {
+    let is_claimed = |name| cycle.devices.as_ref().is_some_and(|own| own.demand.provides(name, candidate.node()));
+    for (name, wanted) in others.iter().filter(|(name, _)| !is_claimed(name)) {
         check(name, *wanted, candidate.free_of(name), candidate.node().allocatable.get(name));
     }
     (!status.reasons.is_empty()).then_some(status)

@@ -21,7 +21,7 @@ fn profiles_override_the_defaults() {
     let mut both = config(&json!([{"schedulerName": "default-scheduler"}, pack[0]]));
     both["percentageOfNodesToScore"] = json!(20);
     let fit = Fit { packs: true, resources: vec![("example.com/gpu".to_owned(), 5)] };
-    let pack = Profile { name: "pack".to_owned(), weights: [0, 0, 0, 0, 3, 0, 0], fit, percentage: Some(100) };
+    let pack = Profile { name: "pack".to_owned(), weights: [0, 0, 0, 0, 3, 0, 0, 0], fit, percentage: Some(100) };
     assert_eq!(read(&both).unwrap(), [Profile { percentage: Some(20), ..Profile::default() }, pack]);
 }
 

@@ -218,7 +218,9 @@ impl Facts {
         if items(spec, "/volumes").iter().any(is_local) {
             return Some("it has a node-local volume");
         }
-        if spec["schedulingGroup"].is_object() || !items(spec, "/resourceClaims").is_empty() {
+        let has_claim =
+            !items(spec, "/resourceClaims").is_empty() || pod["status"]["extendedResourceClaimStatus"].is_object();
+        if spec["schedulingGroup"].is_object() || has_claim {
             return Some("it is in a PodGroup or has a resource claim");
         }
         let known = OWNERS.iter().find(|own| owner["kind"] == *own.kind && owner["apiVersion"] == *own.api_version)?;

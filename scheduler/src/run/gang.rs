@@ -321,7 +321,7 @@ impl Scheduler {
             self.assumed.insert(pod.key.clone(), pod.uid.clone());
             self.timing.assumed(&pod.key);
             self.view.put_pod(pod.clone());
-            if pod.claims.keys().any(|name| self.view.claim(pod.namespace(), name).is_some_and(|claim| !claim.bound)) {
+            if self.must_wait(pod) {
                 let writes = self.bind_claims(pod.clone(), count, pod.node_name.clone());
                 self.gangs.work.extend(writes);
             }
@@ -338,7 +338,8 @@ impl Scheduler {
                 broken.push((key.clone(), format!("pod {} is gone, or its claims could not be bound", lost.key.1)));
             } else if !attempt.placements.iter().any(|pod| self.waiting.contains_key(&pod.key)) {
                 attempt.is_sent = true;
-                self.gangs.work.push(api::bind(&self.client, key, &attempt.placements));
+                let claims = self.view.devices.writes(&attempt.placements);
+                self.gangs.work.push(api::bind(&self.client, key, &attempt.placements, claims));
             }
         }
         for (key, why) in broken {

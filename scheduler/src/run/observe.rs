@@ -6,17 +6,22 @@ use k8s_openapi::api::core::v1::{
     Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, ReplicationController, Service,
 };
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::runtime::watcher::{self, Event};
 use quorate_env::{Backoff, Env, Scope};
+use quorate_reflector::Decoder;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
 use super::Cause;
+use super::devices::Update as DeviceUpdate;
 use super::preempt::Observed;
+use crate::api;
+use crate::devices::Kind as DeviceKind;
 use crate::node::NodeInfo;
 use crate::pod::{PodInfo, PodKey, Unreadable, string_map};
 use crate::preemption_state::Budget;
@@ -27,11 +32,12 @@ const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// One event of a watch. Claims and classes concern both the view and its storage, which must change together.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Input {
     pub(super) cause: Option<Cause>,
     pub(super) storage: Option<Update>,
     pub(super) preemption: Option<Observed>,
+    pub(super) devices: Option<DeviceUpdate>,
 }
 
 /// One watch per resource, until the scope is cancelled.
@@ -52,6 +58,15 @@ pub(super) fn start(client: &kube::Client, inputs: &mpsc::Sender<Input>, env: &E
     ];
     for (resource, source, kind) in sources.into_iter().chain(storage) {
         let watch = watch(Api::all_with(client.clone(), &resource), source, kind, inputs.clone(), env.clone());
+        scope.spawn_until_cancelled(&format!("watch-{}", resource.plural), watch);
+    }
+    for (kind, resource) in [
+        (DeviceKind::Classes, ApiResource::erase::<DeviceClass>(&())),
+        (DeviceKind::Slices, ApiResource::erase::<ResourceSlice>(&())),
+        (DeviceKind::TaintRules, ApiResource::erase::<DeviceTaintRule>(&())),
+        (DeviceKind::Claims, ApiResource::erase::<ResourceClaim>(&())),
+    ] {
+        let watch = watch_devices(Api::all_with(client.clone(), &resource), kind, inputs.clone(), env.clone());
         scope.spawn_until_cancelled(&format!("watch-{}", resource.plural), watch);
     }
     scope.spawn_until_cancelled("watch-podgroups", super::gang::watch(client.clone(), inputs.clone(), env.clone()));
@@ -83,10 +98,51 @@ async fn watch_budgets(api: Api<DynamicObject>, inputs: mpsc::Sender<Input>, env
             }
         };
         backoff.reset();
-        if inputs.send(Input { cause: None, storage: None, preemption: Some(observed) }).await.is_err() {
+        if inputs.send(Input { preemption: Some(observed), ..Input::default() }).await.is_err() {
             return;
         }
     }
+}
+
+async fn watch_devices(api: Api<DynamicObject>, kind: DeviceKind, inputs: mpsc::Sender<Input>, env: Env) {
+    let decode: Decoder<Value> = |json| serde_json::from_slice(json);
+    let mut events = quorate_reflector::watcher_with(api, watcher::Config::default(), decode);
+    let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone());
+    let mut listed = BTreeSet::new();
+    while let Some(event) = events.next().await {
+        let update = match event {
+            Ok(Event::Init) => {
+                listed.clear();
+                continue;
+            }
+            Ok(Event::InitApply(object)) => {
+                listed.insert(api::key(&object));
+                DeviceUpdate::Put(kind, api::key(&object), object)
+            }
+            Ok(Event::InitDone) => DeviceUpdate::Listed(kind, std::mem::take(&mut listed)),
+            Ok(Event::Apply(object)) => DeviceUpdate::Put(kind, api::key(&object), object),
+            Ok(Event::Delete(object)) => DeviceUpdate::Gone(kind, api::key(&object)),
+            Err(error) => {
+                tracing::debug!(%error, ?kind, "watch interrupted");
+                env.clock.sleep(backoff.next_delay()).await;
+                if !is_refusal(&error) {
+                    continue;
+                }
+                DeviceUpdate::Refused(kind)
+            }
+        };
+        if !matches!(update, DeviceUpdate::Refused(_)) {
+            backoff.reset();
+        }
+        if inputs.send(Input { devices: Some(update), ..Input::default() }).await.is_err() {
+            return;
+        }
+    }
+}
+
+fn is_refusal(error: &watcher::Error) -> bool {
+    use watcher::Error::{InitialListFailed, WatchStartFailed};
+    matches!(error, InitialListFailed(kube::Error::Api(status)) | WatchStartFailed(kube::Error::Api(status)) if matches!(status.code, 403 | 404))
 }
 
 fn resource(source: Source) -> ApiResource {
@@ -174,14 +230,14 @@ fn translate(
             Some(Input {
                 cause: source.map(|source| Cause::Listed(source, std::mem::take(listed))),
                 storage,
-                preemption: None,
+                ..Input::default()
             })
         }
         Event::Apply(object) => applied(source, kind, object),
         Event::Delete(object) => Some(Input {
             cause: source.map(|source| Cause::Gone(source, key(&object))),
             storage: kind.map(|kind| Update::Gone(kind, key(&object))),
-            preemption: None,
+            ..Input::default()
         }),
     }
 }
@@ -199,7 +255,7 @@ fn applied(source: Option<Source>, kind: Option<Kind>, mut object: DynamicObject
             Some(Source::Nodes) => Some(Observed::images(&value)),
             _ => None,
         };
-        Ok(Input { cause, preemption, storage: kind.map(|kind| Update::Put(kind, key.clone(), value)) })
+        Ok(Input { cause, preemption, storage: kind.map(|kind| Update::Put(kind, key.clone(), value)), devices: None })
     });
     read.inspect_err(|error| tracing::error!(?source, ?key, %error, "an object is left out of the view")).ok()
 }

@@ -59,6 +59,7 @@ enum Outcome {
     /// For the same reason as before. Events are forgotten after a while.
     StillUnschedulable,
     Preempted,
+    AwaitsDevices,
 }
 
 struct Writer {
@@ -95,6 +96,10 @@ impl Reporter {
     pub(super) fn preempted(&self, victim: &PodInfo, preemptor: &PodInfo) {
         let text = format!("Preempted by pod {} on node {}", preemptor.uid, victim.node_name);
         self.tell(victim, Outcome::Preempted, text);
+    }
+
+    pub(super) fn awaits_devices(&self, pod: &PodInfo, node: &str) {
+        self.tell(pod, Outcome::AwaitsDevices, format!("waiting for binding conditions for device on node {node}"));
     }
 
     /// The condition once per message, the event again and again, but not at each attempt.
@@ -172,6 +177,10 @@ fn event(Note { key, uid, resource_version, scheduler_name, outcome, text }: Not
     match outcome {
         Outcome::Scheduled => {
             Event::new(pod, Severity::Normal, "Scheduled", text).action("Binding").reported_by(scheduler_name).unique()
+        }
+        Outcome::AwaitsDevices => {
+            let event = Event::new(pod, Severity::Normal, "BindingConditionsPending", text);
+            event.action("Scheduling").reported_by(scheduler_name).unique()
         }
         // A victim may belong to another scheduler.
         Outcome::Preempted => Event::new(pod, Severity::Normal, "Preempted", text).action("Preempting").unique(),

@@ -9,6 +9,7 @@ use quorate_api::requests::CPU;
 use serde_json::json;
 
 use super::*;
+use crate::devices::ClaimWrites;
 
 type Answer = Response<UnsyncBoxBody<bytes::Bytes, Infallible>>;
 
@@ -190,7 +191,7 @@ async fn an_unknown_fate_is_asked_for() {
         Some(json_answer(200, &found))
     });
     let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 1);
-    let outcome = bind::bind(&Client::new(client, env), &pod("x", "x", "", "1"), "n").await;
+    let outcome = bind::bind(&Client::new(client, env), &pod("x", "x", "", "1"), "n", ClaimWrites::default()).await;
     assert!(matches!(outcome, Outcome::Bound), "{outcome:?}");
     assert_eq!(*asked.lock().unwrap(), 2);
 }
@@ -209,7 +210,7 @@ async fn a_throttled_binding_waits_for_retry_after_but_an_eviction_that_a_budget
     let (pod, began) = (pod("x", "x", "", "1"), client.env().clock.now());
     let error = crate::api::evict(&client, &pod.key, &pod.uid, true).await.unwrap_err();
     assert_eq!((error.message(), client.env().clock.now()), ("needs 2 healthy pods", began));
-    assert!(matches!(bind::bind(&client, &pod, "n").await, Outcome::Refused(_)));
+    assert!(matches!(bind::bind(&client, &pod, "n", ClaimWrites::default()).await, Outcome::Refused(_)));
     assert!((10..=12).contains(&(client.env().clock.now() - began).as_secs()));
 }
 

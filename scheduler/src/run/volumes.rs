@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::bind::Outcome;
 use super::observe::Input;
-use super::{Bound, Done, Scheduler};
+use super::{Bound, Done, Scheduler, devices};
 use crate::api::VOLUMES;
 use crate::filter::volumes::{Choice, Needs};
 use crate::filter::{Rule, RuleSet};
@@ -22,11 +22,12 @@ use crate::storage::{SELECTED_NODE, Update};
 const BIND_LIMIT: Duration = Duration::from_secs(600);
 const CLAIMS: Resource = Resource::new("v1", "persistentvolumeclaims", "PersistentVolumeClaim");
 
-/// An assumed pod whose claims are being bound.
+/// An assumed pod whose claims are being bound, or whose devices are not ready.
 pub(super) struct Waiting {
-    pod: PodInfo,
+    pub(super) pod: PodInfo,
     attempts: u32,
-    node: String,
+    pub(super) node: String,
+    pub(super) devices: Option<devices::Wait>,
     deadline: Instant,
     /// The unbound claims, each with the volume that was reserved for it.
     claims: Vec<(PodKey, Choice)>,
@@ -46,7 +47,10 @@ pub(super) struct Written {
 }
 
 impl Scheduler {
-    pub(super) fn receive(&mut self, Input { cause, storage, preemption }: Input) {
+    pub(super) fn receive(&mut self, Input { cause, storage, preemption, devices }: Input) {
+        if let Some(update) = devices {
+            self.observe_devices(update);
+        }
         if let Some(cause) = cause {
             self.learn(cause);
         }
@@ -62,11 +66,18 @@ impl Scheduler {
         }
     }
 
-    /// A pod that leaves its node frees its ReadWriteOncePod claims and its attachments.
+    /// A pod that leaves its node frees its ReadWriteOncePod claims, its attachments, and its place in a shared
+    /// device claim.
     pub(super) fn wake_for_claims_of(&mut self, pod: &PodInfo) {
-        if !pod.claims.is_empty() {
+        if !pod.claims.is_empty() || pod.device_claims().any(|claim| !claim.is_generated) {
             self.wake(RuleSet::of(&[Rule::Volumes]));
         }
+    }
+
+    /// Whether an assumed pod goes through [`Self::bind_claims`] before its binding.
+    pub(super) fn must_wait(&self, pod: &PodInfo) -> bool {
+        pod.claims.keys().any(|name| self.view.claim(pod.namespace(), name).is_some_and(|claim| !claim.bound))
+            || self.device_wait(&pod.key).is_some()
     }
 
     /// Assumes a volume for each unbound claim of an assumed pod; the result writes what is not yet written.
@@ -85,7 +96,8 @@ impl Scheduler {
         let writes: Vec<Write> =
             claims.iter().filter_map(|(key, choice)| self.assume_choice(key, choice, &node)).collect();
         let (key, deadline) = (pod.key.clone(), self.env.clock.now() + BIND_LIMIT);
-        self.waiting.insert(key.clone(), Waiting { pod, attempts, node, deadline, claims });
+        let devices = self.device_wait(&key);
+        self.waiting.insert(key.clone(), Waiting { pod, attempts, node, devices, deadline, claims });
         let client = self.client.clone();
         Some(Box::pin(async move {
             let mut outcomes = Vec::new();
@@ -146,16 +158,17 @@ impl Scheduler {
             if verdict.is_ok() && bindings.len() == slots {
                 continue;
             }
-            let Some(Waiting { pod, attempts, node, .. }) = self.waiting.remove(&key) else { continue };
+            let Some(Waiting { pod, attempts, node, devices, .. }) = self.waiting.remove(&key) else { continue };
             if verdict.is_ok() {
                 self.timing.claims_bound(&key);
+            } else if let Some(wait) = &devices {
+                self.give_up_draining(wait);
             }
             match verdict {
                 _ if self.assumed.get(&key) != Some(&pod.uid) => {}
                 Ok(_) if self.gangs.binds(&key) => {}
                 Ok(_) => bindings.push(self.bind(pod, attempts, node)),
                 Err(why) => {
-                    let why = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}");
                     self.reporter.unschedulable(&pod, &why);
                     self.settle(Bound { pod, attempts, node, outcome: Outcome::Refused(why) });
                 }
@@ -165,6 +178,15 @@ impl Scheduler {
     }
 
     fn is_ready(&self, waiting: &Waiting) -> Result<bool, String> {
+        let has_volumes = self.are_volumes_ready(waiting);
+        let has_volumes =
+            has_volumes.map_err(|why| format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}"))?;
+        let has_devices =
+            waiting.devices.as_ref().map_or(Ok(true), |wait| self.are_devices_ready(&waiting.pod.key, wait));
+        Ok(has_devices.map_err(|why| format!("running PreBind plugin \"DynamicResources\": {why}"))? && has_volumes)
+    }
+
+    fn are_volumes_ready(&self, waiting: &Waiting) -> Result<bool, String> {
         let (storage, name) = (&self.view.storage, &waiting.node);
         if self.assumed.get(&waiting.pod.key) != Some(&waiting.pod.uid) {
             return Err("the pod is gone".to_owned());

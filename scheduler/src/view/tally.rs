@@ -16,7 +16,7 @@ use super::row::Row;
 use super::symbol::{Symbol, SymbolMap, Symbols};
 use crate::constraint::{Spread, Term};
 use crate::node::NodeInfo;
-use crate::pod::PodInfo;
+use crate::pod::{DEVICES, PodInfo};
 
 /// Every pod event is matched against each cached query, so their number is bounded. The least recently used one goes.
 const MAX_CACHED: usize = 256;
@@ -36,7 +36,10 @@ pub(crate) enum Query {
 
 impl Query {
     pub(crate) fn spread(constraint: &Spread, pod: &PodInfo, keys: Vec<String>) -> Self {
-        let (namespace, spec) = (pod.namespace().to_owned(), pod.spec.clone());
+        // The names of generated claims would keep replicas from sharing a tally.
+        let spec = pod.spec.iter().filter(|(field, _)| *field != DEVICES);
+        let spec = spec.map(|(field, value)| (field.clone(), value.clone())).collect();
+        let namespace = pod.namespace().to_owned();
         Self::Spread { constraint: constraint.clone(), namespace, keys, spec }
     }
 

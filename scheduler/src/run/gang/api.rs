@@ -9,15 +9,17 @@ use k8s_openapi::api::scheduling::v1beta1::PodGroup;
 use kube::api::{Api, ApiResource, DynamicObject};
 use kube::runtime::watcher::{self, Event};
 use quorate_env::{Backoff, Env};
-use quorate_reflector::client::{Client, Error, Request, Resource};
+use quorate_reflector::client::{Client, Error, Request};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::Settled;
 use super::groups::{Condition, Group, Update};
 use crate::api::{POD_GROUPS, patch_status};
+use crate::devices::ClaimWrites;
 use crate::pod::{PodInfo, PodKey};
 use crate::run::Done;
+use crate::run::bind::{binding, together};
 use crate::run::observe::Input;
 use crate::run::preempt::Observed;
 
@@ -28,7 +30,6 @@ const RETRY_MAX: Duration = Duration::from_secs(5);
 const WATCH_RETRY_MAX: Duration = Duration::from_secs(30);
 /// A binding whose outcome is unknown is sent so often. If the first was committed, the next is refused and the watch shows it.
 const BIND_ATTEMPTS: u32 = 6;
-const GANG_BINDINGS: Resource = Resource::new("guard.quorate.io/v1alpha1", "gangbindings", "GangBinding");
 
 pub(in crate::run) async fn watch(client: kube::Client, inputs: mpsc::Sender<Input>, env: Env) {
     let api: Api<DynamicObject> = Api::all_with(client, &ApiResource::erase::<PodGroup>(&()));
@@ -59,7 +60,7 @@ pub(in crate::run) async fn watch(client: kube::Client, inputs: mpsc::Sender<Inp
             }
         };
         backoff.reset();
-        let input = Input { cause: None, storage: None, preemption: Some(Observed::Groups(update)) };
+        let input = Input { preemption: Some(Observed::Groups(update)), ..Input::default() };
         if inputs.send(input).await.is_err() {
             return;
         }
@@ -67,20 +68,18 @@ pub(in crate::run) async fn watch(client: kube::Client, inputs: mpsc::Sender<Inp
 }
 
 /// `placements` are pods with the nodes that they are to get.
-pub(super) fn bind(client: &Client, group: &PodKey, placements: &[PodInfo]) -> BoxFuture<'static, Done> {
-    let binding = |pod: &PodInfo| {
-        json!({
-            "apiVersion": "v1", "kind": "Binding",
-            "metadata": {"name": pod.key.1, "uid": pod.uid},
-            "target": {"apiVersion": "v1", "kind": "Node", "name": pod.node_name},
-        })
-    };
-    let bindings: Vec<Value> = placements.iter().map(binding).collect();
-    let body = json!({"apiVersion": GANG_BINDINGS.api_version, "kind": GANG_BINDINGS.kind, "bindings": bindings});
-    let request = Request::post(&GANG_BINDINGS.collection(&group.0), &body).timeout(ANSWER_LIMIT);
+pub(super) fn bind(
+    client: &Client,
+    group: &PodKey,
+    placements: &[PodInfo],
+    claims: ClaimWrites,
+) -> BoxFuture<'static, Done> {
+    let bindings: Vec<Value> = placements.iter().map(|pod| binding(pod, &pod.node_name)).collect();
     let (client, group) = (client.clone(), group.clone());
     Box::pin(async move {
-        Done::Gang(match send(&client, &request).await {
+        let sent =
+            async { send(&client, &together(&client, &group.0, &bindings, claims).await?.timeout(ANSWER_LIMIT)).await };
+        Done::Gang(match sent.await {
             Err(error) if matches!(error.code(), Some(400 | 403 | 413 | 422)) => {
                 Settled::Denied(group, error.to_string())
             }

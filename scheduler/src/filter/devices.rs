@@ -1,0 +1,35 @@
+//! The pod's device claims must be usable on the node, or be allocated there.
+
+use std::sync::{Arc, OnceLock};
+
+use super::{Candidate, CycleState, Rule, Status};
+use crate::devices::{Budget, Demand, Failure, WhatIf};
+use crate::pod::PodInfo;
+use crate::view::View;
+
+#[derive(Clone, Debug)]
+pub(super) struct Needs<'a> {
+    pub(super) demand: Demand<'a>,
+    budget: Budget,
+    /// A selector that fails on one device keeps the pod off all nodes, so that the mistake is noticed.
+    pub(super) error: Arc<OnceLock<String>>,
+}
+
+impl<'a> Needs<'a> {
+    pub(super) fn of(view: &'a View, pod: &'a PodInfo) -> Option<Self> {
+        Some(Self { demand: Demand::of(&view.devices, pod)?, budget: Budget::default(), error: Arc::default() })
+    }
+}
+
+pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
+    let Needs { demand, budget, error } = cycle.devices.as_ref()?;
+    if let Some(why) = error.get() {
+        return Some(Status::unresolvable(Rule::Resources, why));
+    }
+    let what_if = WhatIf { removed: &candidate.removed, added: &candidate.added };
+    Some(match demand.check(candidate.node(), what_if, budget).err()? {
+        Failure::Invalid(why) => Status::unresolvable(Rule::Resources, error.get_or_init(|| why)),
+        failure @ Failure::Taken(_) => Status::unschedulable(Rule::Resources, &failure.to_string()),
+        failure => Status::unresolvable(Rule::Resources, &failure.to_string()),
+    })
+}
