@@ -108,7 +108,7 @@ class Api:
     def call(self, method: str, path: str, body: Json | None = None) -> Any:
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
         data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(f"{self.server}/api/v1/{path}", data, {"Content-Type": kind}, method=method)
+        request = urllib.request.Request(self.server + (path if path.startswith("/") else f"/api/v1/{path}"), data, {"Content-Type": kind}, method=method)
         with self.opener.open(request, timeout=DEADLINE_SECONDS) as response:
             return json.load(response)
 
@@ -165,7 +165,8 @@ def serve_extender(stack: ExitStack, passed: dict[str, set[str]]) -> int:
     return server.server_port
 
 
-def compare(stack: ExitStack, quorate: str, scheduler: str, seed: int) -> int:
+def serve(stack: ExitStack, quorate: str) -> tuple[Api, Path]:
+    """Starts an API server alone. Its kubeconfig is in a folder of its own."""
     home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
     kubeconfig = home / "kubeconfig"
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -175,6 +176,12 @@ def compare(stack: ExitStack, quorate: str, scheduler: str, seed: int) -> int:
     await_true("the kubeconfig", kubeconfig.read_text)
     api = Api(kubeconfig)
     await_true("the API", lambda: api.call("GET", "namespaces/default"))
+    return api, kubeconfig
+
+
+def compare(stack: ExitStack, quorate: str, scheduler: str, seed: int) -> int:
+    api, kubeconfig = serve(stack, quorate)
+    home = kubeconfig.parent
     probes = populate(api, random.Random(seed))
 
     # A pod that no node passes never reaches the extender.

@@ -70,7 +70,7 @@ pub(super) async fn run(flags: &Flags) -> Result<Report> {
     report.add("created to bound", count(pods) / elapsed, "/s");
     report.add("all bound", elapsed, "s");
     report.add("create p99", created.latencies.percentile(99), "ms");
-    if workload == Workload::Gangs {
+    if workload.has_gangs() {
         report.add("gangs bound in parts", count(split_gangs(&placed)), "");
     }
     if workload == Workload::Heartbeats {

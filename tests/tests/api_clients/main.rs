@@ -67,7 +67,8 @@ fn packaged() -> Vec<Suite> {
         ("kube-rs".into(), Body::Code(kube_rs::verbs_and_streams)),
         ("kube-rs failover".into(), Body::Code(kube_rs::failover)),
     ]);
-    let scripts = ["batch", "gangs"].map(|name| (format!("scheduling: {name}"), Body::Script(name, || Ok(Vec::new()))));
+    let scripts = ["batch", "device-claims", "gangs"]
+        .map(|name| (format!("scheduling: {name}"), Body::Script(name, || Ok(Vec::new()))));
     let mut scheduling = Vec::from(scripts);
     scheduling.extend(
         ["preemption-budget", "quota-pools", "rescheduler"]
@@ -125,6 +126,10 @@ fn compiled() -> Vec<Suite> {
             flags: &[],
             tests: vec![
                 ("four schedulers race".into(), race),
+                (
+                    "two schedulers race for devices".into(),
+                    Body::Script("device-race", || Ok(vec![peer::programs(&["kube-scheduler"])?])),
+                ),
                 ("60 gangs arrive interleaved".into(), Body::Script("gang-stream", || Ok(Vec::new()))),
             ],
         },

@@ -15,6 +15,9 @@ const VICTIMS_PER_NODE: usize = 4;
 pub(super) const GANG: usize = 500;
 const GANG_POD_BYTES: usize = 15 << 10;
 const FRAGMENTS_PER_NODE: usize = 20;
+const DEVICES_PER_NODE: usize = 8;
+const DRIVER: &str = "gpu.example.com";
+const RESOURCE_API: &str = "/apis/resource.k8s.io/v1";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Workload {
@@ -35,6 +38,10 @@ pub(super) enum Workload {
     Gangs,
     /// Pods of one ReplicaSet, created on their nodes so that each is five eighths full: the cluster for a plan of moves.
     Fragments,
+    /// Each pod claims one of a node's eight devices, by a selector.
+    Devices,
+    /// Pods in PodGroups of 500, each group in one zone, and each pod with all eight devices of a node.
+    DeviceGangs,
 }
 
 impl Workload {
@@ -50,7 +57,13 @@ impl Workload {
             Self::Heartbeats => "with heartbeats",
             Self::Gangs => "gangs of 500",
             Self::Fragments => "fragments",
+            Self::Devices => "device claims",
+            Self::DeviceGangs => "gangs of 500 with devices",
         }
+    }
+
+    pub(super) fn has_gangs(self) -> bool {
+        matches!(self, Self::Gangs | Self::DeviceGangs)
     }
 
     pub(super) fn millicores(self, number: usize) -> usize {
@@ -75,8 +88,16 @@ impl Workload {
             };
             send(pool, prepared(nodes * VICTIMS_PER_NODE, victim)?).await?;
         }
-        for gang in (0..pods.div_ceil(GANG)).filter(|_| self == Self::Gangs) {
-            let spec = json!({"schedulingPolicy": {"gang": {"minCount": GANG.min(pods - gang * GANG)}}});
+        match self {
+            Self::Devices => create_devices(pool, namespace, nodes, pods, 1).await?,
+            Self::DeviceGangs => create_devices(pool, namespace, nodes, pods, DEVICES_PER_NODE).await?,
+            _ => {}
+        }
+        for gang in (0..pods.div_ceil(GANG)).filter(|_| self.has_gangs()) {
+            let mut spec = json!({"schedulingPolicy": {"gang": {"minCount": GANG.min(pods - gang * GANG)}}});
+            if self == Self::DeviceGangs {
+                spec["schedulingConstraints"] = json!({"topology": [{"key": ZONE}]});
+            }
             let group = json!({"metadata": {"name": format!("gang-{gang}")}, "spec": spec});
             pool.ensure(&format!("/apis/scheduling.k8s.io/v1beta1/namespaces/{namespace}/podgroups"), &group).await?;
         }
@@ -100,8 +121,14 @@ impl Workload {
         let mut pod = pod("web", number, self.millicores(number), mebibytes);
         let selector = json!({"matchLabels": {"app": "web"}});
         let spread = |key: &str| json!([{"topologyKey": key, "labelSelector": selector, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}]);
+        if self.has_gangs() {
+            pod["spec"]["schedulingGroup"] = json!({"podGroupName": format!("gang-{}", number / GANG)});
+        }
         match self {
             Self::Alike | Self::Mixed | Self::Heartbeats => {}
+            Self::Devices | Self::DeviceGangs => {
+                pod["spec"]["resourceClaims"] = json!([{"name": "gpu", "resourceClaimName": format!("gpu-{number}")}]);
+            }
             Self::AntiAffinity => {
                 let terms = json!([{"topologyKey": HOST, "labelSelector": selector}]);
                 pod["spec"]["affinity"] =
@@ -110,10 +137,7 @@ impl Workload {
             Self::ZoneSpread => pod["spec"]["topologySpreadConstraints"] = spread(ZONE),
             Self::HostSpread => pod["spec"]["topologySpreadConstraints"] = spread(HOST),
             Self::Deployment => pod["metadata"]["ownerReferences"] = owners.clone(),
-            Self::Gangs => {
-                pod["spec"]["schedulingGroup"] = json!({"podGroupName": format!("gang-{}", number / GANG)});
-                pod["metadata"]["annotations"] = json!({"ballast": "x".repeat(GANG_POD_BYTES)});
-            }
+            Self::Gangs => pod["metadata"]["annotations"] = json!({"ballast": "x".repeat(GANG_POD_BYTES)}),
             Self::Fragments => {
                 pod["metadata"]["ownerReferences"] = owners.clone();
                 pod["spec"]["nodeName"] = json!(format!("node-{}", number / FRAGMENTS_PER_NODE));
@@ -122,6 +146,30 @@ impl Workload {
         }
         pod
     }
+}
+
+/// A class, a slice for each node, and a claim of `count` devices for each pod, since no controller runs to create them.
+async fn create_devices(pool: &Pool, namespace: &str, nodes: usize, pods: usize, count: usize) -> Result<()> {
+    let selectors = |expression: String| json!([{"cel": {"expression": expression}}]);
+    let class =
+        json!({"metadata": {"name": "gpu"}, "spec": {"selectors": selectors(format!("device.driver == '{DRIVER}'"))}});
+    pool.ensure(&format!("{RESOURCE_API}/deviceclasses"), &class).await?;
+    let device = |index| json!({"name": format!("gpu-{index}"), "attributes": {"model": {"string": "large"}}, "capacity": {"memory": {"value": "80Gi"}}});
+    let devices: Value = (0..DEVICES_PER_NODE).map(device).collect();
+    let slice = |number| {
+        let name = format!("node-{number}");
+        let whole = json!({"name": name, "generation": 1, "resourceSliceCount": 1});
+        let slice = json!({"metadata": {"name": name}, "spec": {"driver": DRIVER, "nodeName": name, "pool": whole, "devices": devices}});
+        pool.prepare(Method::POST, &format!("{RESOURCE_API}/resourceslices"), Some(&slice))
+    };
+    send(pool, prepared(nodes, slice)?).await?;
+    let large = selectors(format!("device.capacity['{DRIVER}'].memory.compareTo(quantity('40Gi')) >= 0"));
+    let requests = json!([{"name": "gpu", "exactly": {"deviceClassName": "gpu", "count": count, "selectors": large}}]);
+    let claim = |number| {
+        let claim = json!({"metadata": {"name": format!("gpu-{number}")}, "spec": {"devices": {"requests": requests}}});
+        pool.prepare(Method::POST, &format!("{RESOURCE_API}/namespaces/{namespace}/resourceclaims"), Some(&claim))
+    };
+    send(pool, prepared(pods, claim)?).await.map(drop)
 }
 
 /// Without a grace period, since no node agent confirms a deletion.
