@@ -23,6 +23,7 @@ pub(crate) const PODS: Resource = Resource::new("v1", "pods", "Pod");
 pub(crate) const VOLUMES: Resource = Resource::new("v1", "persistentvolumes", "PersistentVolume");
 pub(crate) const POD_GROUPS: Resource = Resource::new("scheduling.k8s.io/v1beta1", "podgroups", "PodGroup");
 pub(crate) const DEVICE_CLAIMS: Resource = Resource::new("resource.k8s.io/v1", "resourceclaims", "ResourceClaim");
+pub(crate) const DEVICE_CLASSES: Resource = Resource::new("resource.k8s.io/v1", "deviceclasses", "DeviceClass");
 pub(crate) const BUDGETS: Resource = Resource::new("policy/v1", "poddisruptionbudgets", "PodDisruptionBudget");
 
 /// A request that failed.

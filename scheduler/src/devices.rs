@@ -25,6 +25,7 @@ pub(crate) use self::allocator::{Budget, Failure};
 use self::claim::{Allocation, Class};
 pub(crate) use self::claim::{Claim, Readiness};
 pub(crate) use self::demand::{Demand, WhatIf};
+pub(crate) use self::extended::CLASS_PREFIX;
 use self::extended::ExtendedClaim;
 use self::pool::{Pools, TaintRule};
 use self::selector::Selectors;
@@ -230,6 +231,11 @@ impl Devices {
             }
             self.recount(key);
         }
+    }
+
+    /// Whether a pod on one node can take a device that a pod on another could have.
+    pub(crate) fn span_nodes(&self) -> bool {
+        self.pools.span_nodes()
     }
 
     /// The claims of a placed pod.

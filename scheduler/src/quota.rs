@@ -4,6 +4,7 @@
 //! limits into the pool's status, where the binding's transaction reads them; passes the admitted pods to the scheduler; and
 //! gives waiting pods their reason.
 
+mod devices;
 mod limits;
 mod memory;
 mod model;
@@ -55,6 +56,8 @@ struct Controller {
     budgets: Mirror<Budget>,
     /// Watched from the first pod that names one.
     groups: Option<Mirror<(String, Rules)>>,
+    /// Watched from the first pod that has one.
+    claims: Option<devices::Claims>,
     scope: Scope,
     /// By pool.
     memory: BTreeMap<String, Memory>,
@@ -82,6 +85,7 @@ pub(crate) async fn run(client: Client, link: Link, scope: Scope) {
             client: client.clone(),
             wake: Arc::clone(&wake),
             groups: None,
+            claims: None,
             scope: scope.clone(),
             memory: BTreeMap::new(),
         });
@@ -131,6 +135,13 @@ impl Controller {
     async fn plan(&mut self, pool: &Pool, spec: &Spec, link: &Link, memory: &mut Memory) -> Option<(Plan, bool)> {
         let mut pods =
             spec.tenants.iter().map(|tenant| self.pods.within(&tenant.namespace)).collect::<Option<Vec<_>>>()?;
+        for (tenant, pods) in spec.tenants.iter().zip(&mut pods) {
+            if pods.iter().any(|pod| !pod.claims.is_empty()) {
+                let claims =
+                    self.claims.get_or_insert_with(|| devices::Claims::start(&self.client, &self.scope, &self.wake));
+                claims.charge(&tenant.namespace, pods)?;
+            }
+        }
         let (groups, budgets) = (&self.groups(spec, &pods), &self.budgets.all()?.into_values().collect::<Vec<_>>());
         let (client, clock) = (&self.client, &self.client.env().clock);
         let (now, wall) = (clock.now(), clock.wall().as_second());

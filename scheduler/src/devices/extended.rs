@@ -11,7 +11,7 @@ use super::selector::Selectors;
 use crate::pod::{DEVICES, PodInfo};
 
 /// Before a class's name: the extended resource that every class is.
-const CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
+pub(crate) const CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 /// Leaves room in a claim's name for what follows the pod's.
 const MAX_POD_NAME: usize = 200;
 

@@ -162,6 +162,10 @@ impl Pools {
         pools
     }
 
+    pub(super) fn span_nodes(&self) -> bool {
+        !self.shared.is_empty() || self.by_id.values().any(|pool| pool.layout.reach.len() > 1)
+    }
+
     /// Whether one allocation may stand in the other's way.
     pub(super) fn contend(&self, one: &Allocation, other: &Allocation) -> bool {
         let has_counters = |id: &String| self.by_id.get(id).is_some_and(|pool| !pool.layout.counters.is_empty());

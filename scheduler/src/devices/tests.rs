@@ -215,7 +215,7 @@ fn preemption_frees_devices_and_a_nominee_keeps_them() {
     }
     put_claim(&mut view, "high", &two, &Value::Null);
     let high = pod("high", "high", "", 9);
-    let plan = preemption::select_victims(&view, &high, 0, &|_| Vec::new()).unwrap();
+    let plan = preemption::select_victims(&view, &high, 0).unwrap();
     assert_eq!(plan.victims.len(), 1);
     view.preemption.nominate(&high, "n0");
     assert!(allocate(&mut view, "c", &one).contains("held for a nominated pod"));
@@ -223,7 +223,7 @@ fn preemption_frees_devices_and_a_nominee_keeps_them() {
     for name in ["a", "b"] {
         view.put_pod(pod(&format!("{name}2"), name, "n0", 10));
     }
-    assert_eq!(preemption::select_victims(&view, &high, 0, &|_| Vec::new()), None);
+    assert_eq!(preemption::select_victims(&view, &high, 0), None);
 }
 
 #[test]

@@ -162,7 +162,8 @@ impl<'v, 'p> Trial<'v, 'p> {
         }
         let reaches_beyond_node =
             |pod: &PodInfo| !pod.affinity.is_empty() || !pod.spread.is_empty() || !pod.claims.is_empty();
-        let are_entangled = self.placements.iter().any(reaches_beyond_node);
+        let are_entangled = self.placements.iter().any(reaches_beyond_node)
+            || (self.placements.iter().any(PodInfo::awaits_devices) && self.view.devices.span_nodes());
         let mut units = std::mem::take(&mut self.evicted);
         units.sort_by_cached_key(|unit| Reverse((self.rank(&unit[0]), unit.len())));
         let mut rechecks = 0;

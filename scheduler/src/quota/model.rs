@@ -153,6 +153,8 @@ pub(super) struct Pod {
     pub(super) key: PodKey,
     pub(super) uid: String,
     pub(super) requests: Resources,
+    /// The names of its device claims.
+    pub(super) claims: Vec<String>,
     pub(super) priority: i64,
     pub(super) never_preempts: bool,
     pub(super) created: String,
@@ -186,7 +188,11 @@ impl Pod {
         if phase == "Succeeded" && group.is_some() {
             return Some(Self { key: key(pod), succeeded: true, group, ..Self::default() });
         }
-        let is_held = deleting || !items(spec, "/schedulingGates").is_empty();
+        let named = items(spec, "/resourceClaims").iter().chain(items(pod, "/status/resourceClaimStatuses"));
+        let claims = named.filter_map(|own| Some(own["resourceClaimName"].as_str()?.to_owned())).collect();
+        let placement = if bound { None } else { PodInfo::from_json(pod).ok().map(Box::new) };
+        let lacks_claims = placement.as_ref().is_some_and(|own| own.awaits_generated_claims());
+        let is_held = deleting || lacks_claims || !items(spec, "/schedulingGates").is_empty();
         if matches!(phase, "Succeeded" | "Failed") || (!bound && is_held) {
             return None;
         }
@@ -199,6 +205,7 @@ impl Pod {
             key: key(pod),
             uid: text(pod, "/metadata/uid").to_owned(),
             requests,
+            claims,
             priority: spec["priority"].as_i64().unwrap_or(0),
             never_preempts: spec["preemptionPolicy"] == "Never",
             created: text(pod, "/metadata/creationTimestamp").to_owned(),
@@ -214,7 +221,7 @@ impl Pod {
             group,
             labels: (condition(pod, "Ready")["status"] == "True")
                 .then(|| serde_json::from_value(pod["metadata"]["labels"].clone()).unwrap_or_default()),
-            placement: if bound { None } else { PodInfo::from_json(pod).ok().map(Box::new) },
+            placement,
             nominated: !bound && !text(pod, "/status/nominatedNodeName").is_empty(),
             unschedulable: !bound && scheduled["reason"] == "Unschedulable",
             version: if bound { "" } else { text(pod, "/metadata/resourceVersion") }.to_owned(),
