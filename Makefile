@@ -213,6 +213,7 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 	tests/peers/snapshots $(BUILT)/quorate
 	tests/recovery $(BUILT)/quorate "$$(tests/peers/build --held kubectl)/kubectl"
 	python3 -B tests/peers/feasible.py $(BUILT)/quorate "$$(tests/peers/build kube-scheduler)/kube-scheduler"
+	python3 -B tests/peers/allocatable.py $(BUILT)/quorate "$$(tests/peers/build allocator-oracle)/allocator-oracle"
 	python3 -B tests/identity/play.py | diff tests/identity/transcript.txt -
 
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API

@@ -59,7 +59,7 @@ fn allowed_edges() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
             BTreeSet::from(["quorate-api", "quorate-env", "quorate-raft-store", LAYERS[0], LAYERS[1]]),
         ),
         ("quorate-cel", BTreeSet::from(["quorate-api"])),
-        ("quorate-scheduler", BTreeSet::from(leaf)),
+        ("quorate-scheduler", leaf.into_iter().chain(["quorate-cel"]).collect()),
         ("quorate-controllers", BTreeSet::from(leaf)),
         ("quorate-node", BTreeSet::from(leaf)),
         ("quorate-federation", BTreeSet::from(leaf)),
