@@ -1,10 +1,11 @@
 """Two nodes in a subnet that checks addresses: cloud_subnet.py QUORATE IMAGES [PROGRAM OF THE SECOND NODE] (as root)"""
 
 import re
+import signal
 import sys
 from pathlib import Path
 
-from lan import API, Machine, apply, condition, eventually, get, isolate, kubectl, lan
+from lan import API, Host, Machine, apply, condition, eventually, get, isolate, kubectl, lan
 
 LABEL = "quorate.io/vxlan"
 #: Three times as many as a fallback takes.
@@ -76,6 +77,22 @@ def main(quorate: str, other: str) -> None:
     )
     filter_port(two, "accept")
     eventually("the direct route works once the check is off", lambda: a.ask(b.addresses[0], 8080))
+    if quorate == other:
+        narrow_network(one, two, a)
+
+
+def narrow_network(one: Machine, two: Machine, a: Host) -> None:
+    """The settings for a network that drops the default VXLAN port, and has a low MTU."""
+    for machine in (one, two):
+        machine.stop(signal.SIGKILL)
+        machine.start("--pod-mtu=1400", *([f"--listen={API}"] if machine is one else []))
+        filter_port(machine, "udp dport 8472 drop; udp dport 4789 counter")
+    kubectl("label", "nodes", "--all", f"{LABEL}=always", "quorate.io/vxlan-port=4789")
+    c = two.pod("c", {})
+    assert "mtu 1400" in c.run("ip link show eth0")
+    eventually("the tunnel leaves room for its headers", lambda: "mtu 1350" in one.run("ip link show quorate-vxlan"))
+    eventually("a large request passes", lambda: a.ask(c.addresses[0], 8080, size=1 << 18))
+    assert "packets 0 " not in two.run("nft list table netdev fabric"), "it has used the other port"
 
 
 if __name__ == "__main__":
