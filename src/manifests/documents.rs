@@ -73,19 +73,33 @@ fn parse(line: usize, document: &str) -> Result<Vec<Value>, String> {
         }
         _ => {}
     }
-    let read = |text: &str| yaml::decode(text.as_bytes(), None, FieldValidation::Strict).map(|read| vec![read.value]);
+    let read = |text: &str| yaml::decode(text.as_bytes(), None, FieldValidation::Warn);
     // Read again behind empty lines, so that the error has the file's line numbers.
-    read(document).or_else(|_| read(&("\n".repeat(line - 1) + document))).map_err(|error| error.to_string())
+    let decoded = read(document).or_else(|_| read(&("\n".repeat(line - 1) + document)));
+    let decoded = decoded.map_err(|error| error.to_string())?;
+    // Charts repeat keys, and kubectl and helm take the last.
+    if !decoded.warnings.is_empty() {
+        let (kind, name) = (text(&decoded.value, "/kind"), text(&decoded.value, "/metadata/name"));
+        tracing::warn!(kind, name, line, "a manifest's document repeats a key; the last value counts");
+    }
+    Ok(vec![decoded.value])
 }
 
 fn collect(mut value: Value, objects: &mut Vec<Value>) -> Result<(), String> {
     if value.is_null() {
         return Ok(());
     }
-    if text(&value, "/kind").ends_with("List")
-        && let Some(items) = value.get_mut("items").and_then(Value::as_array_mut)
+    if let Some(kind) = text(&value, "/kind").strip_suffix("List").map(str::to_owned)
+        && let Some(items) = value.get_mut("items").and_then(Value::as_array_mut).map(std::mem::take)
     {
-        return std::mem::take(items).into_iter().try_for_each(|item| collect(item, objects));
+        return items.into_iter().try_for_each(|mut item| {
+            // The items of a typed list, as the API prints them, have neither field.
+            if let Some(fields) = item.as_object_mut().filter(|fields| !fields.contains_key("kind")) {
+                fields.insert("kind".to_owned(), kind.as_str().into());
+                fields.entry("apiVersion").or_insert_with(|| value["apiVersion"].clone());
+            }
+            collect(item, objects)
+        });
     }
     let required = ["/apiVersion", "/kind", "/metadata/name"];
     if let Some(missing) = required.iter().find(|pointer| text(&value, pointer).is_empty()) {
@@ -123,6 +137,8 @@ mod tests {
             format!("%YAML 1.1\n---\n{b}...\n--- {a}"),
             format!("{}\n{a}\n", json("Secret", "b")),
             format!("{{kind: List, items: [{}, {a}]}}", json("Secret", "b")),
+            format!("{b}metadata:\n  name: b\n---\n{a}").replacen("name: b", "name: earlier", 1),
+            format!("{{apiVersion: v1, kind: SecretList, items: [{{metadata: {{name: b}}}}]}}\n---\n{a}"),
             stream,
         ] {
             assert_eq!(names(text.as_bytes()).as_deref(), Ok("ab"), "{text:?}");
@@ -133,7 +149,7 @@ mod tests {
     #[test]
     fn errors_name_the_line_of_the_file() {
         let refusal = |rest: &str| names(format!("{}\n---\n{rest}", json("Pod", "a")).as_bytes()).unwrap_err();
-        assert!(refusal("a: 1\na: 2\n").contains("line 4"), "{}", refusal("a: 1\na: 2\n"));
+        assert!(refusal("a: 1\nb: c: d\n").contains("line 4"), "{}", refusal("a: 1\nb: c: d\n"));
         assert_eq!(refusal("apiVersion: v1\nkind: Pod\n"), "the document at line 2 needs a string in metadata.name");
         assert!(refusal("{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: 1}}").ends_with("in quotes"));
         assert!(refusal(&format!("{}\n{{\"kind\": ", json("Pod", "b"))).starts_with("invalid JSON"));
@@ -141,7 +157,7 @@ mod tests {
 
     #[test]
     fn errors_quote_nothing_from_a_file_with_a_secret() {
-        for value in ["*hunter2", "!!int hunter2", "{hunter2: 1, hunter2: 2}", "\"hunter2"] {
+        for value in ["*hunter2", "!!int hunter2", "\"hunter2"] {
             let refusal = names(format!("kind: Secret\nstringData:\n  password: {value}\n").as_bytes()).unwrap_err();
             assert!(refusal.starts_with("the document at line 1 cannot") && !refusal.contains("hunter2"), "{refusal}");
         }
