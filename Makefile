@@ -25,7 +25,7 @@ QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARG
 endef
 PEER_TIERS = peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-backup test-machine test-network test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
+  test-backup test-machine test-network test-arm64 test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
@@ -43,8 +43,17 @@ setup: ## Install the Debian packages that building, demo and tests need (as roo
 build: setup ## Build what users run, optimised: quorate and quorate-chaos
 	$(CARGO) build --release $(FEATURES) -p quorate -p quorate-chaos --bins
 
-dist: build ## Pack a tarball and a Debian package into dist/ of the target directory
+# Other builds export ARCH too, so only the command line's counts.
+CROSS = $(if $(findstring command,$(origin ARCH)),$(filter-out $(shell dpkg --print-architecture),$(ARCH)))
+dist: $(if $(CROSS),setup,build) ## Pack a tarball and a Debian package into dist/ of the target directory; ARCH=arm64 cross-builds them
+ifeq ($(CROSS),)
 	src/package $(BUILT) $(TARGET)/dist
+else ifeq ($(CROSS),arm64)
+	src/cross $(CARGO) build --release $(FEATURES) -p quorate -p quorate-chaos --bins
+	src/package $(TARGET)/aarch64-unknown-linux-gnu/release $(TARGET)/dist
+else
+	$(error ARCH=$(ARCH): only arm64 can be cross-built)
+endif
 
 image: build ## Pack quorate as a container image, for the federation agent, into dist/ of the target directory
 	src/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
@@ -177,8 +186,8 @@ deny: ## Bans, licences and sources of the dependencies (compiles cargo-deny onc
 	$(CARGO) deny check bans licenses sources
 
 test-install: root dist ## Install from the package, from the tarball and by `cargo install`, and run the main job (compiles everything again)
-	tests/install package $(TARGET)/dist/quorate_*.deb
-	tests/install tarball $(TARGET)/dist/quorate-*-linux-*.tar.gz
+	tests/install package $(TARGET)/dist/quorate_*_$$(dpkg --print-architecture).deb
+	tests/install tarball $(TARGET)/dist/quorate-*-linux-$$(dpkg --print-architecture).tar.gz
 	tests/install cargo
 
 test-upgrade: root programs ## Data directories, a snapshot and three running members of each release go on with this version (compiles each once)
@@ -189,7 +198,11 @@ test-backup: root programs ## Backups in a real S3 server: its faults, bad input
 	tests/backup/run $(QUICK)/quorate $(CASES)
 
 test-machine: root dist ## The package on Debian 13 under qemu, with Docker, ufw, firewalld and a reboot; CASES='A B' picks some
-	tests/machine/run $(TARGET)/dist/quorate_*.deb $(CASES)
+	tests/machine/run $(TARGET)/dist/quorate_*_amd64.deb $(CASES)
+
+test-arm64: root ## Cross-build for arm64 (compiles everything again), and run the control plane with a simulated node under qemu-user
+	$(MAKE) dist ARCH=arm64
+	tests/arm64 $(TARGET)/dist/quorate-*-linux-arm64.tar.gz
 
 test-network: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
 test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, and policies on another plugin (needs kubectl)

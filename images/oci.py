@@ -12,7 +12,7 @@ import platform
 import sys
 import tarfile
 
-ARCHITECTURE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
+ARCHITECTURE = os.environ.get("IMAGE_ARCHITECTURE") or {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 
 
 def layer(root):
