@@ -171,6 +171,9 @@ pub fn run_agent(
             Err(AgentError::Part(failure)) if !has_yielded => {
                 tracing::error!(failure, "a part of the node has failed: the agent exits, and pods keep running");
                 leave(&scopes).await;
+                if let Some(paths) = paths.filter(|_| held.pods.is_none()) {
+                    paths.release_unless_used().await;
+                }
             }
             Ok(()) | Err(_) => {
                 Box::pin(stop(&scopes, held)).await;

@@ -246,7 +246,22 @@ def other_pod_network_alone(machine):
     assert field("pod/web", ".status.podIP").startswith("10.244.200.")
     await_services()
     await_field("node/one", ".status.allocatable.pods", "500")
-    assert "FAIL  policies" in machine.doctor("--without", "pod-network")
+    assert "ok    policies" in machine.doctor("--without", "pod-network")
+
+
+def refusals(machine):
+    """A start that is refused leaves no mount, and a pod whose name is too long for its logs is forgotten."""
+    words = [machine.quorate, "node", "--name=one", f"--join={ADDRESS}:6443", f"--data-dir={DATA}", f"--token={machine.token}"]
+    assert not succeeds(*words, "--system-reserved=memory=1000Ti")
+    assert "/var/lib/kubelet/" not in Path("/proc/self/mountinfo").read_text()
+    machine.node()
+    name = ".".join(["x" * 57] * 4)
+    sh("kubectl", "run", name, "--image=busybox:1", "--labels=app=long", "--overrides", json.dumps({"spec": pod_spec("true")}))
+    await_event(f"pod/{name}", "File name too long")
+    sh("kubectl", "delete", "pod", name)
+    pod("later", "exec sleep 3", restartPolicy="Never")
+    await_field("pod/later", ".status.phase", "Succeeded")
+    assert not any("work on a pod failed" in log.read_text() for log in machine.logs.glob("node-*.log"))
 
 
 def other_proxy_or_no_policy(machine):
@@ -419,7 +434,8 @@ def own_containerd_2(machine):
 
 
 CASES = {case.__name__: case for case in (reserved, runtime_handlers, cluster_domain, other_network, other_pod_network_alone,
-                                          other_proxy_or_no_policy, credential_providers, containerd_1, containerd_2, own_containerd_2)}
+                                          other_proxy_or_no_policy, credential_providers, containerd_1, containerd_2, own_containerd_2,
+                                          refusals)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:

@@ -78,10 +78,19 @@ async fn retry(root: PathBuf, lock: Arc<MachineLock>, env: Env) {
 impl ServedPaths {
     /// After an orderly stop. Pods of an external runtime go on, and drivers and log shippers among them need the paths.
     pub(super) async fn release(&self) {
-        let (root, has_own_runtime) = (self.root.clone(), self.has_own_runtime);
+        self.release_if(self.has_own_runtime).await;
+    }
+
+    /// After a start that has failed. The pods of an earlier run go on.
+    pub(super) async fn release_unless_used(&self) {
+        self.release_if(false).await;
+    }
+
+    async fn release_if(&self, have_pods_stopped: bool) {
+        let root = self.root.clone();
         let released = blocking(move || {
             let has_pods = std::fs::read_dir(root.join("pods")).is_ok_and(|mut pods| pods.next().is_some());
-            if has_own_runtime || !has_pods { links::release(&root) } else { Ok(()) }
+            if have_pods_stopped || !has_pods { links::release(&root) } else { Ok(()) }
         });
         if let Err(error) = released.await {
             tracing::warn!(%error, "cannot remove a mount; `quorate reset` tries again");

@@ -537,8 +537,9 @@ impl PodRunner {
                 return Outcome::Failed { message: error.to_string() };
             }
             let logs = config::log_directory(&self.config.pod_logs_dir(), &key);
+            // A directory whose name is too long was never made.
             if let Err(error) = tokio::fs::remove_dir_all(&logs).await
-                && error.kind() != std::io::ErrorKind::NotFound
+                && !matches!(error.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::InvalidFilename)
             {
                 return Outcome::Failed { message: format!("{}: {error}", logs.display()) };
             }
