@@ -263,7 +263,7 @@ impl ControlPlane {
                 reach::start(reach::Config { address, pod_cidr, service_cidr }, &client, env, &self.api)
             }
             (IpAddr::V6(address), IpNet::V6(pod_cidr), IpNet::V6(service_cidr)) => {
-                reach::ipv6::start(reach::ipv6::Config { address, pod_cidr, service_cidr }, &client, env, &self.api)
+                reach::ipv6::start(address, pod_cidr, service_cidr, &client, env, &self.api)
             }
             _ => {
                 tracing::warn!(

@@ -20,11 +20,10 @@ use crate::proxy::family::Family;
 use crate::proxy::nft;
 
 #[derive(Debug, Clone, Copy)]
-pub struct Config {
-    /// Of this machine.
-    pub address: Ipv6Addr,
-    pub pod_cidr: Ipv6Net,
-    pub service_cidr: Ipv6Net,
+struct Config {
+    address: Ipv6Addr,
+    pod_cidr: Ipv6Net,
+    service_cidr: Ipv6Net,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -34,8 +33,16 @@ struct Plan {
     port: u16,
 }
 
-/// Keeps the routes until `scope` is cancelled, and takes them away then.
-pub fn start(config: Config, client: &Client, env: &Env, scope: &Scope) -> Result<(), NetlinkError> {
+/// Keeps the routes of the machine at `address` until `scope` is cancelled, and takes them away then.
+pub fn start(
+    address: Ipv6Addr,
+    pod_cidr: Ipv6Net,
+    service_cidr: Ipv6Net,
+    client: &Client,
+    env: &Env,
+    scope: &Scope,
+) -> Result<(), NetlinkError> {
+    let config = Config { address, pod_cidr, service_cidr };
     let (connection, handle, _) = rtnetlink::new_connection().map_err(NetlinkError::Open)?;
     let (nodes, clock, ending) = (feed::member_updates(client, env, scope), env.clock.clone(), scope.token());
     let work = async move {
