@@ -113,4 +113,4 @@ pub use status::{Figures, Leadership, MemberId, MemberStatus, MemberTiming, Role
 pub use store::Store;
 
 /// What this version can do; members agree on the lowest among them.
-pub const FEATURE_LEVEL: u32 = 7;
+pub const FEATURE_LEVEL: u32 = 8;

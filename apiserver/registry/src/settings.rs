@@ -60,7 +60,7 @@ impl Settings {
         }
     }
 
-    /// The range that Quorate's nodes are configured with: they proxy IPv4 only.
+    /// The range that Quorate's nodes are configured with: the IPv4 one if there is one.
     pub fn service_cidr_of_nodes(&self) -> IpNet {
         self.secondary_service_cidr.filter(|range| range.addr().is_ipv4()).unwrap_or(self.service_cidr)
     }

@@ -1,7 +1,8 @@
-//! What the API server stores from feature level 7 on: a directory of the level before is upgraded, and one of this level opens.
+//! What the API server stores from feature level 7 on: a directory of the level before is upgraded, and one of each level opens.
 //!
 //! `tests/golden/level-7` is what [`write`] leaves: the mark of a federation hub, the anchors and version counters of the
-//! binding guards, and a PodGroup. Left out are RocksDB's own logs and option files, and files without content.
+//! binding guards, and a PodGroup. `tests/golden/level-8` is a cluster that was bootstrapped with
+//! [`ipv6_only`], and has one Node. Left out are RocksDB's own logs and option files, and files without content.
 
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use quorate_raft_store::{Config as StoreConfig, FEATURE_LEVEL, Store};
 use serde_json::json;
 
 use crate::binding_guards::{avoiding, bind, pod};
-use crate::world::World;
+use crate::world::{World, configured};
 
 /// To keep what this version writes, run the tests with this set to a directory.
 const KEEP: &str = "QUORATE_TEST_GOLDEN";
@@ -30,9 +31,13 @@ fn copy(from: &Path, to: &Path) {
 
 async fn open(golden: &str, directory: &Path) -> World {
     copy(Path::new(golden), directory);
-    let (env, scope) = (Env::real(), Scope::root("test"));
+    start(ServerConfig::default(), directory, &Scope::root("test")).await
+}
+
+async fn start(config: ServerConfig, directory: &Path, scope: &Scope) -> World {
+    let env = Env::real();
     let store = Store::open(StoreConfig::single("a", directory), env.clone(), scope.child("store")).await.unwrap();
-    let world = World::of(Server::start(ServerConfig::default(), store.clone(), env, scope.child("api")).unwrap());
+    let world = World::of(Server::start(config, store.clone(), env, scope.child("api")).unwrap());
     world.await_field("/version", "", |_| store.is_ready() && store.feature_level() == FEATURE_LEVEL).await;
     world
 }
@@ -63,7 +68,7 @@ async fn a_directory_of_level_6_rises_to_the_guards_and_gangs() {
     expect_whole(&world).await;
     world.server.storage().store().clone().close().await;
     if let Some(place) = std::env::var_os(KEEP) {
-        copy(directory.path(), Path::new(&place));
+        copy(directory.path(), &Path::new(&place).join("level-7"));
     }
 }
 
@@ -72,5 +77,49 @@ async fn a_directory_of_level_7_opens_whole() {
     let directory = tempfile::tempdir().unwrap();
     let world = open("tests/golden/level-7", directory.path()).await;
     expect_whole(&world).await;
+    world.server.storage().store().clone().close().await;
+}
+
+fn ipv6_only() -> ServerConfig {
+    configured(|config| {
+        (config.ipv6_pod_network, config.ipv6_only) = ("fd00:10:244::/56".parse().ok(), true);
+        config.cluster.pod_network.cidr = "240.0.0.0/16".parse().unwrap();
+        config.cluster.service_cidr = "fd00:10:96::/112".parse().unwrap();
+        config.cluster.cluster_dns = "fd00:10:96::a".parse().unwrap();
+        "corp.example".clone_into(&mut config.cluster.cluster_domain);
+    })
+}
+
+async fn expect_ipv6_only(world: &World) {
+    let storage = world.server.storage();
+    assert_eq!(founding::ipv6_only(storage).await.unwrap(), ipv6_only().ipv6_pod_network);
+    assert_eq!(founding::cluster_domain(storage).await.unwrap().as_deref(), Some("corp.example"));
+    founding::check(storage, &ipv6_only().cluster, None).await.unwrap();
+    assert_eq!(world.get("/api/v1/nodes/n0").await.field("/spec/podCIDRs"), json!(["fd00:10:244::/64"]));
+    let taken = json!({"metadata": {"name": "n1"}, "spec": {"podCIDR": "fd00:10:244::/64"}});
+    let refusal = world.post("/api/v1/nodes", &taken).await.expect(403).message();
+    assert!(refusal.ends_with("pod CIDR fd00:10:244::/64 belongs to node \"n0\""), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_records_its_domain_and_that_it_is_ipv6_only() {
+    let (directory, scope) = (tempfile::tempdir().unwrap(), Scope::root("test"));
+    let world = start(ipv6_only(), directory.path(), &scope).await;
+    quorate_apiserver::bootstrap::start(&world.server, &scope);
+    world.await_field("/version", "", |_| world.server.ready()).await;
+    world.post("/api/v1/nodes", &json!({"metadata": {"name": "n0"}})).await.expect(201);
+    expect_ipv6_only(&world).await;
+    world.server.storage().store().clone().close().await;
+    if let Some(place) = std::env::var_os(KEEP) {
+        copy(directory.path(), &Path::new(&place).join("level-8"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_of_level_8_opens_whole() {
+    let directory = tempfile::tempdir().unwrap();
+    copy(Path::new("tests/golden/level-8"), directory.path());
+    let world = start(ipv6_only(), directory.path(), &Scope::root("test")).await;
+    expect_ipv6_only(&world).await;
     world.server.storage().store().clone().close().await;
 }
