@@ -18,7 +18,7 @@ spec:
 ---
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 ";
-const MISSPELT: &str = "{apiVersion: v1, kind: Secret, metadata: {name: typo}, strnigData: {}}\n---\n";
+const MISSPELT: &str = "{apiVersion: v1, kind: ConfigMap, metadata: {name: typo}, binrayData: {}}\n---\n";
 const SETTINGS: &str = "/api/v1/namespaces/default/configmaps/settings";
 
 fn settings(data: &str) -> String {
@@ -50,7 +50,7 @@ async fn files_are_applied_in_any_order_and_beside_refused_ones() {
     write("settings.yaml", &format!("{MISSPELT}{}", settings("{old: a}")));
     write("z-definitions.yaml", DEFINITIONS);
     await_event(&client, "ManifestRefused", "broken.yaml: Refused: ").await;
-    await_event(&client, "ManifestRefused", "strnigData").await;
+    await_event(&client, "ManifestRefused", "binrayData").await;
     await_event(&client, "ManifestApplied", "a-widget.yaml").await;
     assert_eq!(get(&client, SETTINGS).await.unwrap()["data"].to_string(), r#"{"old":"a"}"#);
 
