@@ -232,8 +232,9 @@ peer-servers: root build ## Of these: kube-apiserver and etcdctl on our store, e
 peer-clients: root build ## Of these: kubectl, client-go, kube-controller-manager and kube-scheduler on our API
 	$(TEST_OPTIMISED) --test api_clients -- --peers
 
-peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd; Prometheus; other CNI plugins, kube-proxy and containerd 2
+peer-node: root build ## Of these: the same pods on the kubelet and on our node; a kubelet while its cluster moves from etcd; Prometheus; other CNI plugins, kube-proxy and containerd 2; devices
 	tests/node/run settings $(BUILT)/quorate
+	tests/node/run devices $(BUILT)/quorate
 	tests/node/run differential $(BUILT)/quorate
 	tests/node/run migration $(BUILT)/quorate
 	tests/node/run monitoring $(BUILT)/quorate

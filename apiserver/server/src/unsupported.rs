@@ -66,10 +66,7 @@ fn of_pod(spec: &Value, place: &str) -> Vec<String> {
             .flat_map(|own| items(spec.get(own)))
             .flat_map(move |own| items(own.get(list)))
     };
-    let is_huge =
-        |volume: &Value| volume["emptyDir"]["medium"].as_str().is_some_and(|medium| medium.starts_with("HugePages"));
     let uses = [
-        (volumes.iter().any(is_huge), "volumes[*].emptyDir.medium", REFUSED),
         (
             of_containers("volumeMounts").any(|own| own["recursiveReadOnly"] == "Enabled"),
             "containers[*].volumeMounts[*].recursiveReadOnly",
@@ -107,7 +104,6 @@ mod tests {
             },
         });
         let wanted = [
-            "spec.volumes[*].emptyDir.medium",
             "spec.containers[*].volumeMounts[*].recursiveReadOnly",
             "spec.volumes[*].iscsi",
             "annotation kubernetes.io/egress-bandwidth",
