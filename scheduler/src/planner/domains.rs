@@ -57,8 +57,7 @@ pub(super) fn worth_trying(
     }
     let mut shapes: Vec<&PodInfo> = Vec::new();
     for pod in members {
-        if shapes.len() <= MAX_SHAPES && !shapes.iter().any(|own| own.spec == pod.spec && own.requests == pod.requests)
-        {
+        if shapes.len() <= MAX_SHAPES && !shapes.iter().any(|own| is_alike(own, pod)) {
             shapes.push(pod);
         }
     }
@@ -98,4 +97,17 @@ pub(super) fn worth_trying(
     let roomy = order.iter().filter(|(_, (now, at_all))| *(if evicts { at_all } else { now }) >= needed);
     let domains: Vec<String> = roomy.take(MAX_DOMAINS).map(|(domain, _)| (*domain).to_owned()).collect();
     if domains.is_empty() { order.iter().take(1).map(|(domain, _)| (*domain).to_owned()).collect() } else { domains }
+}
+
+/// Whether both fit on the same nodes. Claims that are made from one template differ only in their names.
+fn is_alike(one: &PodInfo, other: &PodInfo) -> bool {
+    let are_replicas = one.controller.is_some()
+        && one.controller == other.controller
+        && one.device_claims().all(|claim| claim.is_generated);
+    one.requests == other.requests
+        && ["nodeSelector", "affinity", "tolerations"]
+            .iter()
+            .all(|field| one.spec.get(*field) == other.spec.get(*field))
+        && one.claims == other.claims
+        && (one.spec == other.spec || are_replicas)
 }
