@@ -5,6 +5,7 @@
 //!   snapshots/INDEX-REVISION-TIME.snapshot        in a bucket: .snapshot.0, .snapshot.1, …
 //!   snapshots/INDEX-REVISION-TIME.manifest
 //!   snapshots/INDEX-REVISION-TIME.verified        empty; written after each successful trial restore
+//!   snapshots/INDEX-REVISION-TIME.damaged         empty; written after a trial restore that found damage
 //!   log/FIRST-0.log                               in a directory: a segment, which grows
 //!   log/LAST-FIRST-CHECKSUM.log                   in a bucket: about a second of the log
 //! ```
@@ -19,6 +20,7 @@ use quorate_raft_store::backup::{LogMark, SnapshotPosition};
 pub(crate) const SNAPSHOT: &str = "snapshot";
 pub(crate) const MANIFEST: &str = "manifest";
 pub(crate) const VERIFIED: &str = "verified";
+pub(crate) const DAMAGED: &str = "damaged";
 const CLUSTER_DIGITS: usize = 32;
 
 /// A file in a folder, or an object under a prefix.
@@ -90,6 +92,10 @@ pub struct Backup {
 impl Backup {
     pub fn cluster(&self) -> &str {
         &self.series.cluster
+    }
+
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.files.iter().any(|name| name.ends_with(DAMAGED))
     }
 
     pub(crate) fn file(&self, extension: &str) -> String {

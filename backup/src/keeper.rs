@@ -314,8 +314,11 @@ impl Keeper {
                 let (folder, keys) = (root.join(latest.series.log()), keys.clone());
                 blocking(move || {
                     for (first, file) in directory::segments(&folder)?.into_iter().rev().take(2) {
-                        match backup::reach(&folder, first, u64::MAX, &|id, _| keys.find(id)).last {
+                        let reach = backup::reach(&folder, first, u64::MAX, &|id, _| keys.find(id));
+                        match reach.last {
                             Some(last) => return Ok(Some(last)),
+                            // It may be readable later or with another key, so it stays, and a new series begins.
+                            None if reach.broken.is_some() => break,
                             // A crash came before its first entry was on the disk.
                             None => directory::remove(&folder.join(file.name))?,
                         }

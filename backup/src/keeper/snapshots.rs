@@ -20,6 +20,8 @@ use crate::manifest::{Manifest, hex};
 use crate::place::Place;
 use crate::scratch::{Job, ScratchDir};
 
+/// How long after their last verification the backups of an earlier cluster stay in the data directory.
+const OTHER_CLUSTER_KEPT: jiff::SignedDuration = jiff::SignedDuration::from_hours(7 * 24);
 /// Between two looks at the destination, unless the interval is short.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 /// A snapshot is first verified after so many looks, so that a start stays cheap and some log is verified with it.
@@ -274,6 +276,9 @@ impl<'a> Snapshots<'a> {
                 if let Err(error) = self.keeper.place.delete(&latest.file(VERIFIED)).await {
                     tracing::warn!("a damaged backup is still listed as verified: {error:#}");
                 }
+                if let Err(error) = self.keeper.place.put(&latest.file(catalog::DAMAGED), Bytes::new()).await {
+                    tracing::warn!("a damaged backup is not marked as such: {error:#}");
+                }
                 Err(error)
             }
             Err(error) => {
@@ -320,7 +325,9 @@ impl<'a> Snapshots<'a> {
         for series in place.series().await? {
             latest = place.complete(&series).await?.pop().or(latest);
         }
-        let Some(latest) = latest.filter(|latest| latest.verified_at.is_none()) else { return Ok(()) };
+        let Some(latest) = latest.filter(|latest| latest.verified_at.is_none() && !latest.is_damaged()) else {
+            return Ok(());
+        };
         let (_turn, keys) = (backups.scratch.lock().await, keeper.keys().await?);
         let (path, bytes, started) = (backups.scratch_path().join("verify"), latest.bytes, self.now());
         let scratch = blocking(move || ScratchDir::for_restore(path, bytes)).await?;
@@ -374,6 +381,13 @@ impl<'a> Snapshots<'a> {
         for series in &series {
             all.extend(place.backups(series).await?);
         }
+        // This cluster may be the empty one that a member has created after it lost its store.
+        let since = self.keeper.backups.env.clock.wall() - OTHER_CLUSTER_KEPT;
+        let is_spared =
+            |it: &&Backup| it.cluster() != self.series.cluster && it.verified_at.is_some_and(|at| at > since);
+        let spared: Vec<Series> = all.iter().filter(is_spared).map(|backup| backup.series.clone()).collect();
+        all.retain(|backup| !spared.contains(&backup.series));
+        series.retain(|series| !spared.contains(series));
         let mut kept = &all[..];
         for backup in catalog::expendable(&all) {
             let complete = kept.iter().filter(|backup| backup.completed_at.is_some()).count();
