@@ -177,10 +177,7 @@ pub(crate) fn plan(wanted: &[Wanted], live: &Live) -> anyhow::Result<Plan> {
     for (former, found) in successors.filter(|(_, found)| !is_deleting(found)) {
         uids.insert(former.clone(), text(found, "/metadata/uid").to_owned());
     }
-    // An owner that cannot be read is taken to be what it was.
-    let references = wanted.iter().flat_map(|wanted| owners(&wanted.object)).map(|owner| text(owner, "/uid"));
-    let unknown = references.filter(|uid| !by_uid.contains_key(uid) && !live.owners.contains_key(*uid));
-    uids.extend(unknown.map(|uid| (uid.to_owned(), uid.to_owned())));
+    // An owner that cannot be read gets no reference: if it is gone, the garbage collector would delete the object.
     let context = Context { by_uid, live, uids };
     let mut steps = wanted.iter().map(|wanted| context.step(wanted)).collect::<anyhow::Result<Vec<_>>>()?;
     steps.sort_by_key(|step| step.stage);
@@ -240,11 +237,15 @@ impl Context<'_> {
         for owner in owners(&step.wanted.object) {
             if !self.uids.contains_key(&uid(owner)) && !self.by_uid.contains_key(uid(owner).as_str()) {
                 let (kind, name) = (text(owner, "/kind"), text(owner, "/name"));
-                step.notes.push(format!("its owner {kind} {name} is gone, so it comes back without that owner"));
+                let fate = if self.live.owners.contains_key(&uid(owner)) { "is gone" } else { "cannot be read" };
+                step.notes.push(format!("its owner {kind} {name} {fate}, so it comes back without that owner"));
             }
         }
         if step.wanted.object["type"] == "kubernetes.io/service-account-token" {
             step.notes.push("it gets a new token".to_owned());
+        }
+        if step.wanted.kind() == ("", "PersistentVolume") {
+            step.notes.push("it comes back with the reclaim policy Retain, so that its disk is not deleted".to_owned());
         }
         if let Some(name) = step.wanted.volume().map(str::to_owned) {
             self.claim(step, &name);
@@ -325,6 +326,11 @@ fn as_new(wanted: &Wanted) -> Value {
     match wanted.kind() {
         ("", "Pod") => remove(&mut body, "/spec", &["nodeName", "ephemeralContainers"]),
         ("", "PersistentVolumeClaim") => remove(&mut body, "/metadata/annotations", &CLAIM_ANNOTATIONS),
+        ("", "PersistentVolume") => {
+            // With the uid of a claim that is gone, it would be released at once.
+            remove(&mut body, "/spec/claimRef", &["uid", "resourceVersion"]);
+            body["spec"]["persistentVolumeReclaimPolicy"] = "Retain".into();
+        }
         ("", "Secret") if body["type"] == "kubernetes.io/service-account-token" => {
             remove(&mut body, "/metadata/annotations", &["kubernetes.io/service-account.uid"]);
             remove(&mut body, "", &["data"]);
@@ -411,6 +417,16 @@ mod tests {
         let created: Vec<&str> = actions(&plan).into_iter().filter_map(|(name, is)| is.then_some(name)).collect();
         assert_eq!(created, ["password", "set", "web", "quota"]);
         assert!(plan.steps.iter().all(|step| owners(&step.body).is_empty()), "the collector would delete it");
+    }
+
+    #[test]
+    fn nothing_comes_back_in_a_state_that_gets_it_deleted() {
+        let spec =
+            json!({"spec": {"persistentVolumeReclaimPolicy": "Delete", "claimRef": {"name": "c", "uid": "gone"}}});
+        let plan = plan(&[wanted("v1", "PersistentVolume", "v", Some("unread"), spec)], &Live::default()).unwrap();
+        let body = &plan.steps[0].body;
+        assert_eq!(body["spec"], json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": {"name": "c"}}));
+        assert!(owners(body).is_empty() && plan.uids.is_empty());
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! in its field `error`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,6 +25,7 @@ use quorate_apiserver_storage::{Home, Stored};
 use quorate_env::blocking;
 use quorate_raft_store::backup::Version;
 use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::call::Call;
 use crate::server::Server;
@@ -32,6 +34,8 @@ pub const PATH: &str = "/quorate/v1/history";
 /// White space keeps the connection open, and shows when the client has gone.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 const ANY: &str = "*";
+/// Answers that are being made or sent. Each can take hundreds of megabytes.
+const ANSWERS_MAX: usize = 2;
 
 /// What the backups are asked.
 #[derive(Clone, Debug)]
@@ -48,11 +52,14 @@ pub struct Question {
 pub type Answer = BoxFuture<'static, Result<(Timestamp, Vec<Version>), String>>;
 
 /// The member's backups.
-pub struct Source(Box<dyn Fn(Question) -> Answer + Send + Sync>);
+pub struct Source {
+    ask: Box<dyn Fn(Question) -> Answer + Send + Sync>,
+    answers: Arc<Semaphore>,
+}
 
 impl Source {
     pub fn new(ask: impl Fn(Question) -> Answer + Send + Sync + 'static) -> Self {
-        Self(Box::new(ask))
+        Self { ask: Box::new(ask), answers: Arc::new(Semaphore::new(ANSWERS_MAX)) }
     }
 }
 
@@ -83,6 +90,10 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
     if !(is_one || is_namespace) || !is_plain || at.is_empty() == since.is_empty() {
         return Err(Status::bad_request("expected resource and name with at or since, or a namespace with at"));
     }
+    // Its keys are those of the group "", whose rights would not be checked.
+    if group == "core" {
+        return Err(Status::bad_request("the core group has the empty name; leave out group"));
+    }
     let time = [at, since].concat().parse::<Timestamp>();
     let time = time.map_err(|_| Status::bad_request("expected a time such as 2026-01-02T15:04:05Z"))?;
     let key = is_one.then(|| Home::new(group, resource).object(namespace, name));
@@ -95,19 +106,29 @@ pub(crate) async fn handle(call: &Call) -> Result<Response<Body>, Status> {
         None => vec![Home::new("", "namespaces").object("", namespace), Home::new(ANY, ANY).object(namespace, ANY)],
     };
     let patterns = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
-    let found = (source.0)(Question { patterns, time, with_changes: !since.is_empty() });
+    let permit = source
+        .answers
+        .clone()
+        .try_acquire_owned()
+        .map_err(|_busy| Status::too_many_requests("other requests for history are being answered", 1))?;
+    let found = (source.ask)(Question { patterns, time, with_changes: !since.is_empty() });
     let (server, asked) =
         (call.server.clone(), Asked { identity: call.identity.clone(), namespace: namespace.to_owned(), key });
     let (sender, body) = Body::channel();
     let clock = server.env().clock.clone();
     let answer = async move { asked.answer(&server, found.await?).await }.boxed();
-    call.server.requests().spawn_until_cancelled("history", send(answer, sender, clock));
+    call.server.requests().spawn_until_cancelled("history", send(answer, sender, permit, clock));
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
 }
 
-async fn send(mut answer: BoxFuture<'static, Result<String, String>>, sender: BodySender, clock: quorate_env::Clock) {
+async fn send(
+    mut answer: BoxFuture<'static, Result<String, String>>,
+    sender: BodySender,
+    permit: OwnedSemaphorePermit,
+    clock: quorate_env::Clock,
+) {
     let answer = loop {
         match clock.timeout(KEEP_ALIVE, &mut answer).await {
             Ok(answer) => break answer.unwrap_or_else(|error| json!({"error": error}).to_string()),
@@ -115,7 +136,7 @@ async fn send(mut answer: BoxFuture<'static, Result<String, String>>, sender: Bo
             Err(_elapsed) => return,
         }
     };
-    if sender.send(Bytes::from(answer)).await.is_ok() {
+    if sender.send(crate::memory::attach(Bytes::from(answer), permit)).await.is_ok() {
         sender.end();
     }
 }
