@@ -5,7 +5,18 @@ import signal
 import sys
 from pathlib import Path
 
-from lan import API, Host, Machine, apply, condition, eventually, get, isolate, kubectl, lan
+from lan import (
+    API,
+    Host,
+    Machine,
+    apply,
+    condition,
+    eventually,
+    get,
+    isolate,
+    kubectl,
+    lan,
+)
 
 LABEL = "quorate.io/vxlan"
 #: Three times as many as a fallback takes.

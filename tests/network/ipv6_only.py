@@ -8,7 +8,18 @@ from functools import partial
 from pathlib import Path
 
 from dual_stack import PROTOCOLS, dropped, reaches, resolves, service
-from lan import Host, Machine, apply, condition, eventually, get, isolate, kubectl, lan, run
+from lan import (
+    Host,
+    Machine,
+    apply,
+    condition,
+    eventually,
+    get,
+    isolate,
+    kubectl,
+    lan,
+    run,
+)
 
 RANGES = ["--cluster-cidr=fd00:10:244::/56", "--service-cidr=fd00:10:96::/112"]
 
