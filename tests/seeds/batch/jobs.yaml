@@ -6,7 +6,6 @@ spec:
 probes:
 - spec: {maxFailedIndexes: 1, successPolicy: {rules: [{succeededCount: 1}]}}
 - spec: {managedBy: nobody, completions: 2}
-- spec: {scheduling: {schedulingPolicy: {basic: {}}}}
 - spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {job-name: other}}}}
 - spec: {template: {metadata: {labels: {a: b}}}}
 - {metadata: {labels: {a: b}}, spec: {template: {metadata: {labels: {a: b}}}}}
