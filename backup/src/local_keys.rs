@@ -43,7 +43,7 @@ impl LocalKeys {
             files.push(file.clone());
             secrets.splice(..0, keys.secrets.iter().copied());
         }
-        // Whoever has the former key and an old copy of the disk must not be able to read later backups.
+        // The former key and an old copy of the disk must not be enough to read later backups.
         if files != [name.clone()] {
             let mut fresh = Secret::default();
             self.random.fill(&mut fresh);

@@ -82,7 +82,7 @@ impl Job {
         check_snapshot(&self.snapshot, &self.sha256).context("the snapshot")?;
         let random = Random::from_os();
         let keys = Keys::new(self.secrets.clone(), &random)?;
-        // Nobody keeps this key, so what a killed process leaves on the disk cannot be read.
+        // This key is not stored, so what a killed process leaves on the disk cannot be read.
         let mut secret = Secret::default();
         random.fill(&mut secret);
         let sealing = Sealing::with_keys(vec![SealKey::lasting(&secret, Vec::new())?], vec![Vec::new()]);

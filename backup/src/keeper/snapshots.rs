@@ -130,7 +130,7 @@ impl<'a> Snapshots<'a> {
         pruned.map(|()| self.keeper.status.lock().prune_problem = None)
     }
 
-    /// Reads the series, which somebody may have removed.
+    /// Reads the series, which an administrator may have removed.
     async fn refresh(&mut self) -> anyhow::Result<()> {
         let complete = self.keeper.place.complete(self.series).await?;
         let is_there = |known: &Backup| complete.iter().find(|backup| backup.position == known.position);
