@@ -44,7 +44,7 @@ impl Place {
     }
 
     async fn backup(&self, client: &Client) -> Value {
-        get(client, "/quorate/v1/status").await["backups"][0].take()
+        get(client, "/quorate/v1/status").await["backups"][0].clone()
     }
 }
 
