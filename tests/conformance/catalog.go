@@ -153,13 +153,13 @@ func annotate(all []test, table string, set func(*test, string) error) error {
 }
 
 // divide makes one share of the tests that can run side by side or must follow those, and up to `spare` of about equal length of the others.
-// Those that burn CPU get a share of their own, and so do those that need a dual-stack cluster or the CSI mock driver.
+// Those that burn CPU get a share of their own, and so do those that need a dual-stack cluster, the CSI mock driver or CDI.
 // The longest come first; the rest are mixed, since neighbours in the list are all busy or all idle.
 func divide(tests []test, spare int) [][]test {
 	tests = slices.SortedFunc(slices.Values(tests), func(a, b test) int {
 		return cmp.Or(cmp.Compare(b.Waits, a.Waits), cmp.Compare(digest([]byte(a.Name)), digest([]byte(b.Name))))
 	})
-	shares, lengths := make([][]test, spare+4), make([]time.Duration, spare)
+	shares, lengths := make([][]test, spare+5), make([]time.Duration, spare)
 	for _, test := range tests {
 		index := spare
 		if test.Burns > 0 {
@@ -168,6 +168,8 @@ func divide(tests []test, spare int) [][]test {
 			index = spare + 2
 		} else if test.isCSIMock() {
 			index = spare + 3
+		} else if test.isDRA() {
+			index = spare + 4
 		} else if test.isSerial() && !test.Crowds && spare > 0 {
 			index = slices.Index(lengths, slices.Min(lengths))
 			lengths[index] += test.Waits + usualTime

@@ -153,6 +153,11 @@ func startCluster(share share, nodes int) error {
 	if share.Tests[0].isDualStack() {
 		command.Args = append(command.Args, "--dual-stack")
 	}
+	if share.Tests[0].isDRA() {
+		if command.Env, err = draEnvironment(); err != nil {
+			return err
+		}
+	}
 	command.Args = append(command.Args, "--", os.Args[0], besideCluster)
 	command.Stdin, command.Stdout, command.Stderr = bytes.NewReader(told), os.Stdout, os.Stderr
 	return command.Run()
