@@ -6,15 +6,17 @@
 //!
 //! Locks are taken in this order: a pod's, then that of one resource or one claim.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use parking_lot::Mutex;
 use quorate_env::{Env, blocking};
 use quorate_reflector::client::{self, Client};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::claims::Freshness;
@@ -39,6 +41,10 @@ pub(crate) use record::{Edits, RESOURCES_FILE};
 pub(crate) use view::ContainerDevices;
 
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// Between attempts to unprepare the claims of a pod that was deleted by force, unless a driver registers.
+const DELETED_RETRY: Duration = Duration::from_secs(60);
+/// After this time, such a pod's claims are forgotten if their driver is not running.
+const ABANDON_AFTER: Duration = Duration::from_secs(3600);
 
 /// The messages appear in a pod's events.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +55,8 @@ pub(crate) enum DeviceError {
         "the pod needs more devices of {resource} than the {free} that are healthy and not in use; waiting for them"
     )]
     Shortage { resource: String, free: usize },
+    #[error("the record of the pod with uid {0} is damaged, so it may hold any device; delete that pod")]
+    UnknownHolder(String),
     #[error("device plugin for {resource}: {cause}")]
     Plugin { resource: String, cause: CallError },
     #[error("device plugin for {0}: Allocate returned no result for the container")]
@@ -80,7 +88,14 @@ impl DeviceError {
     }
 
     pub(crate) fn is_about_plugin(&self) -> bool {
-        matches!(self, Self::NoPlugin(_) | Self::Shortage { .. } | Self::Plugin { .. } | Self::EmptyAllocation(_))
+        matches!(
+            self,
+            Self::NoPlugin(_)
+                | Self::Shortage { .. }
+                | Self::Plugin { .. }
+                | Self::EmptyAllocation(_)
+                | Self::UnknownHolder(_)
+        )
     }
 }
 
@@ -97,6 +112,10 @@ pub(crate) struct Devices {
     drivers: Mutex<Drivers>,
     /// By pod uid.
     records: Mutex<BTreeMap<String, Record>>,
+    /// The uids of pods whose record could not be read.
+    unknown: Mutex<BTreeSet<String>>,
+    /// By uid, since when the object of a pod with prepared claims is gone.
+    deleted: Mutex<BTreeMap<String, Instant>>,
     locks: Locks,
     /// A plugin's devices have changed, which the Node's status shows.
     listed: watch::Sender<()>,
@@ -117,6 +136,8 @@ impl Devices {
             inventory: Mutex::new(Inventory::new()),
             drivers: Mutex::default(),
             records: Mutex::default(),
+            unknown: Mutex::default(),
+            deleted: Mutex::default(),
             locks: Locks::new(),
             listed: watch::Sender::new(()),
             changed: watch::Sender::new(()),
@@ -127,10 +148,10 @@ impl Devices {
     pub(crate) async fn restored(self, root: PathBuf) -> Arc<Self> {
         let directory = root.clone();
         let (stored, boot_id) = blocking(move || (record::load(&directory), std::fs::read_to_string(BOOT_ID))).await;
-        for why in stored.unreadable {
+        for why in stored.unreadable.values() {
             self.warn(
                 "UnreadableDeviceRecord",
-                format!("{why}; the devices that it names count as free, so delete the pod"),
+                format!("{why}; no device of a plugin is assigned anew until you delete that pod"),
             );
         }
         let assigned = stored.pods.values().flat_map(|record| &record.assignments).map(|own| own.resource.clone());
@@ -139,6 +160,7 @@ impl Devices {
             root: Some(root),
             boot_id: boot_id.unwrap_or_default(),
             records: Mutex::new(stored.pods),
+            unknown: Mutex::new(stored.unreadable.into_keys().collect()),
             ..self
         })
     }
@@ -185,12 +207,38 @@ impl Devices {
 
     /// Once no container of the pod runs or will run. A plugin's devices become free even if a driver fails.
     pub(crate) async fn release(&self, uid: &str) -> Result<(), DeviceError> {
+        if self.unknown.lock().remove(uid) {
+            self.changed.send_replace(());
+        }
         if !self.records.lock().contains_key(uid) {
             return Ok(());
         }
         let _alone = self.locks.lock(uid).await;
         self.update(uid, |record| record.assignments.clear()).await?;
-        Box::pin(self.unprepare_claims(uid)).await
+        let is_overdue =
+            self.deleted.lock().get(uid).is_some_and(|since| self.env.clock.now() >= *since + ABANDON_AFTER);
+        match Box::pin(self.unprepare_claims(uid)).await {
+            Err(error @ DeviceError::NoDriver(_)) if is_overdue => {
+                self.update(uid, |record| record.claims.clear()).await?;
+                self.warn("AbandonedClaims", format!("the claims of the deleted pod {uid} stay prepared: {error}"));
+            }
+            outcome => outcome?,
+        }
+        self.deleted.lock().remove(uid);
+        Ok(())
+    }
+
+    pub(crate) fn note_deleted(&self, uid: &str) {
+        if self.holds_claims(uid) {
+            self.deleted.lock().entry(uid.to_owned()).or_insert_with(|| self.env.clock.now());
+        }
+    }
+
+    /// After a failed release. No user waits for a pod that was deleted by force, so its next attempt can wait.
+    pub(crate) async fn await_retry(&self, uid: &str, mut changes: watch::Receiver<()>) {
+        if self.deleted.lock().contains_key(uid) {
+            let _either_is_a_reason = self.env.clock.timeout(DELETED_RETRY, changes.changed()).await;
+        }
     }
 
     /// Whether a driver may still have something prepared for the pod.

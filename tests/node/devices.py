@@ -217,6 +217,23 @@ def claims(machine: Machine) -> None:
     until("no slice", lambda: not field("resourceslices", ".items[*].spec.driver"), 1)
 
 
+def claims_at_shutdown(machine: Machine) -> None:
+    """A pod that the shutdown fails keeps its claim until the driver has unprepared it."""
+    use_containerd_2()
+    machine.node(shutdown_grace_period="4s")
+    driver = Driver("old.sock")
+    pod_with_claim("job", "sleep 1000")
+    await_running("job")
+    driver.failing.add("NodeUnprepareResources")
+    machine.agent.terminate()
+    machine.agent.wait()
+    assert "NodeUnprepareResources" in driver.calls and field("pod/job", ".status.phase") == "Running"
+    driver.failing.clear()
+    machine.node()
+    await_field("pod/job", ".status.phase", "Failed")
+    assert not list(CDI.iterdir())
+
+
 def claims_of_upstream_driver(machine: Machine) -> None:
     use_containerd_2()
     machine.node()
@@ -227,8 +244,15 @@ def claims_of_upstream_driver(machine: Machine) -> None:
     await_running("user")
     assert run_in("user", "echo $claim_user_gpu") == "true"
     assert Message(Message(resources_of("user").get(5)).get(4)).text(4) == "device-00"
+    # Only a pod's status names the claim from its template, and the one for its extended resources.
+    apply("DeviceClass", "gpu", RESOURCE_API, spec={"extendedResourceName": GPU})
+    apply("ResourceClaimTemplate", "gpu", RESOURCE_API, spec={"spec": {"devices": {"requests": [{"name": "gpu", "exactly": {"deviceClassName": "gpu"}}]}}})
+    pod("generated", container={"resources": {"claims": [{"name": "own"}]}}, resourceClaims=[{"name": "own", "resourceClaimTemplateName": "gpu"}])
+    pod("extended", container=wanting(GPU))
+    await_running("generated", "extended")
+    assert all("claim_" in run_in(name, "env") for name in ("generated", "extended"))
     machine.node()
-    sh("kubectl", "delete", "pod", "user", "--timeout=60s")
+    sh("kubectl", "delete", "pod", "user", "generated", "extended", "--timeout=60s")
     until("no prepared claim", lambda: not list(CDI.iterdir()))
     # Its sockets stay behind.
     driver.kill()
@@ -275,7 +299,7 @@ def by_hand_and_simulated(machine: Machine) -> None:
 
 
 CASES = {case.__name__: case for case in (sample_plugin, sample_plugin_with_cdi, runtime_without_cdi, faulty_plugins, claims,
-                                          claims_of_upstream_driver, huge_pages, by_hand_and_simulated)}
+                                          claims_at_shutdown, claims_of_upstream_driver, huge_pages, by_hand_and_simulated)}
 
 if __name__ == "__main__":
     if len(sys.argv) == 1:

@@ -60,6 +60,10 @@ fn checked(object: Option<&Value>, pod: &PodKey, name: &str, must_own: bool) -> 
         name: name.to_owned(),
         uid: text(object, "/metadata/uid").to_owned(),
         drivers: results.iter().map(|result| text(result, "/driver").to_owned()).collect(),
+        allocated: results
+            .iter()
+            .map(|own| ["/driver", "/pool", "/device"].map(|at| text(own, at)).join("/"))
+            .collect(),
         devices: None,
         is_fresh: false,
     })
@@ -146,6 +150,10 @@ impl Devices {
         let others = self.held_by_others(uid, &claim);
         if let Some(old) = others.iter().find(|other| other.uid != claim.uid) {
             return Err(DeviceError::Replaced { name: old.name.clone(), uid: old.uid.clone() });
+        }
+        if others.iter().any(|other| other.allocated != claim.allocated) {
+            let state = "is still prepared with other devices, for a pod that was deleted by force";
+            return Err(DeviceError::NotReady { claim: claim.name, state });
         }
         if let Some(shared) = others.into_iter().find(|other| other.is_fresh) {
             return self.update(uid, |record| record.set_claim(shared)).await;

@@ -76,6 +76,9 @@ pub(crate) struct Claim {
     pub name: String,
     pub uid: String,
     pub drivers: BTreeSet<String>,
+    /// Its allocation, as `DRIVER/POOL/DEVICE`. A claim that was deallocated may come back with another.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub allocated: BTreeSet<String>,
     /// Set once all drivers have prepared it.
     pub devices: Option<Vec<ClaimDevice>>,
     /// This agent has prepared it, and has not begun to unprepare it.
@@ -100,8 +103,8 @@ pub(super) struct Stored {
     pub resources: Vec<String>,
     /// By uid.
     pub pods: BTreeMap<String, Record>,
-    /// The pods' files that cannot be read, each with the cause.
-    pub unreadable: Vec<String>,
+    /// By uid, why a pod's file cannot be read.
+    pub unreadable: BTreeMap<String, String>,
 }
 
 pub(super) fn load(root: &Path) -> Stored {
@@ -111,12 +114,10 @@ pub(super) fn load(root: &Path) -> Stored {
     });
     let mut stored = Stored { resources: resources.unwrap_or_default(), ..Stored::default() };
     for pod in std::fs::read_dir(root.join("pods")).into_iter().flatten().flatten() {
-        let path = pod.path().join(POD_FILE);
+        let (uid, path) = (pod.file_name().to_string_lossy().into_owned(), pod.path().join(POD_FILE));
         match read(&path) {
-            Ok(record) => {
-                stored.pods.extend(record.map(|record| (pod.file_name().to_string_lossy().into_owned(), record)));
-            }
-            Err(error) => stored.unreadable.push(format!("cannot read {}: {error}", path.display())),
+            Ok(record) => stored.pods.extend(record.map(|record| (uid, record))),
+            Err(error) => drop(stored.unreadable.insert(uid, format!("cannot read {}: {error}", path.display()))),
         }
     }
     stored
@@ -168,7 +169,7 @@ mod tests {
     fn the_records_of_version_1_open_whole() {
         let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/devices-1");
         let stored = load(&golden);
-        assert_eq!((stored.resources.len(), stored.pods.len(), stored.unreadable), (1, 2, Vec::new()));
+        assert_eq!((stored.resources.len(), stored.pods.len(), stored.unreadable.len()), (1, 2, 0));
         let copy = tempfile::tempdir().unwrap();
         for (uid, record) in &stored.pods {
             save(copy.path(), uid, record).unwrap();
@@ -183,7 +184,7 @@ mod tests {
         std::fs::create_dir_all(root.path().join("pods/u")).unwrap();
         std::fs::write(root.path().join("pods/u").join(POD_FILE), r#"{"version":2,"data":1}"#).unwrap();
         assert!(
-            load(root.path()).unreadable[0].ends_with("pods/u/devices.json: a later release wrote it, in version 2")
+            load(root.path()).unreadable["u"].ends_with("pods/u/devices.json: a later release wrote it, in version 2")
         );
     }
 }

@@ -492,3 +492,47 @@ async fn an_extended_resource_that_a_claim_serves_is_not_taken_from_a_plugin() {
     );
     assert_eq!(rig.health(&user)[0]["name"], "claim:made/one");
 }
+
+#[tokio::test]
+async fn no_device_is_assigned_anew_while_a_pod_with_a_damaged_record_runs() {
+    let (rig, plugin) = (Rig::new().await, FakePlugin::new("ABC"));
+    rig.serve(GPU, &plugin).await;
+    assert_eq!([rig.run(&gpu_pod("p", 1)).await, rig.run(&gpu_pod("q", 1)).await], ["a", "b"]);
+    std::fs::write(rig.root.path().join("pods/p/devices.json"), "{").unwrap();
+    let rig = rig.restart("boot-1").await;
+    rig.serve(GPU, &plugin).await;
+    assert_eq!(rig.run(&gpu_pod("q", 1)).await, "b");
+    assert!(rig.prepare(&gpu_pod("r", 1)).await.unwrap_err().contains("the pod with uid p is damaged"));
+    rig.devices.release("p").await.unwrap();
+    assert_eq!(rig.run(&gpu_pod("r", 1)).await, "a");
+}
+
+#[tokio::test]
+async fn the_claims_of_a_deleted_pod_are_forgotten_when_their_driver_stays_away() {
+    let rig = Rig::new().await;
+    rig.driver("v1", &Calls::default()).await;
+    rig.allocate_claim("c1");
+    rig.prepare(&claim_pod("p", None)).await.unwrap();
+    let rig = rig.restart("boot-1").await;
+    rig.devices.note_deleted("p");
+    rig.devices.release("p").await.unwrap_err();
+    tokio::time::pause();
+    tokio::time::advance(ABANDON_AFTER).await;
+    tokio::time::resume();
+    rig.devices.release("p").await.unwrap();
+    assert!(!rig.devices.holds_claims("p"));
+    rig.until_event("stay prepared").await;
+}
+
+#[tokio::test]
+async fn a_claim_that_is_allocated_again_does_not_get_its_former_devices() {
+    let (rig, calls, new) = (Rig::new().await, Calls::default(), claim_pod("q", None));
+    rig.driver("v1", &calls).await;
+    rig.allocate_claim("c1");
+    rig.prepare(&claim_pod("p", None)).await.unwrap();
+    rig.claim.lock()["status"]["allocation"]["devices"]["results"][0]["device"] = json!("another");
+    assert!(rig.prepare(&new).await.unwrap_err().contains("still prepared with other devices"));
+    rig.devices.release("p").await.unwrap();
+    rig.prepare(&new).await.unwrap();
+    assert_eq!(calls.take(), ["v1 Prepare c1", "v1 Unprepare c1", "v1 Prepare c1"]);
+}

@@ -171,8 +171,10 @@ impl PodRunner {
         let outcome = match action {
             Action::MountVolumes => self.mount_volumes(&at).await,
             Action::UnmountVolumes => {
+                let changes = self.devices.changes();
                 let released = Box::pin(self.release_devices(&at)).await;
                 let unmounted = self.unmount_volumes(&at).await;
+                self.devices.await_retry(&at.key().uid, changes).await;
                 released.err().unwrap_or(unmounted)
             }
             Action::CreateSandbox { attempt } => self.create_sandbox(&at, attempt).await,

@@ -257,7 +257,7 @@ impl Worker {
         let course = course(&input, &views);
         let decision = step(&input);
         let mut shown = status(&input, &Host { addresses: self.runner.config.addresses.clone() });
-        self.report_devices(&pod, &mut shown);
+        self.report_devices(&pod, desired.gone, &mut shown);
         self.follow(course, &pod, observed, now);
         let at = Situation { pod: pod.clone(), observed: observed.clone(), ending: self.ending.clone() };
         let nothing_to_do = decision.actions.is_empty();

@@ -144,8 +144,11 @@ impl Devices {
         let free = self.free_devices(uid, &plugin);
         let is_kept =
             held.len() == needs.len() && held.iter().flat_map(|own| own.devices.keys()).all(|id| free.contains(id));
+        let unknown = self.unknown.lock().iter().find(|other| *other != uid).cloned();
         let chosen = if is_kept {
             held.iter().map(|own| own.devices.keys().cloned().collect()).collect()
+        } else if let Some(other) = unknown {
+            return Err(DeviceError::UnknownHolder(other));
         } else {
             self.choose(&mut plugin, needs, free).await?
         };

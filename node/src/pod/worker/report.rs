@@ -29,7 +29,13 @@ impl Worker {
         let conditions = reported.conditions.iter().flatten().filter(|condition| own(&condition.type_));
         let others = seen.conditions.iter().flatten().filter(|condition| !own(&condition.type_));
         let conditions = conditions.chain(others).cloned().collect();
-        pod.status = Some(PodStatus { conditions: Some(conditions), qos_class: seen.qos_class, ..reported.clone() });
+        pod.status = Some(PodStatus {
+            conditions: Some(conditions),
+            qos_class: seen.qos_class,
+            resource_claim_statuses: seen.resource_claim_statuses,
+            extended_resource_claim_status: seen.extended_resource_claim_status,
+            ..reported.clone()
+        });
         pod
     }
 
