@@ -115,7 +115,10 @@ async fn pod_guards(request: GuardRequest<'_>) -> Result<Guards, Status> {
                 let bounds = if binds { bounds(&request, &node, &amounts, &mut guards).await? } else { Amounts::new() };
                 if let (true, Some(pod)) = (binds, request.new.as_deref()) {
                     let (caches, namespace) = (Caches::of(request.storage)?, pod.namespace().unwrap_or_default());
-                    caches.shares.debit(&request, namespace, Demand::Pod(&amounts), &mut guards).await?;
+                    caches
+                        .shares
+                        .debit(&request, namespace, Demand::Pod(&share::unclaimed(pod, amounts.clone())), &mut guards)
+                        .await?;
                     let binding = reservation::Binding { pod, node: &node, amounts: &amounts, bounds: &bounds };
                     reservation::claim(&caches.reservations, &request, binding, &mut guards).await?;
                 }
@@ -183,12 +186,16 @@ async fn bounds(
         }
     }
     // The pod gets these through a claim, whose devices have their own guard.
-    let claimed =
-        request.new.as_deref().map(|pod| items_at(pod, "/status/extendedResourceClaimStatus/requestMappings"));
-    for mapping in claimed.unwrap_or_default() {
-        bounds.remove(field(mapping, "resourceName"));
+    for name in request.new.as_deref().into_iter().flat_map(claimed_resources) {
+        bounds.remove(name);
     }
     Ok(bounds)
+}
+
+/// The extended resources that the pod gets through a claim.
+fn claimed_resources(pod: &Object) -> impl Iterator<Item = &str> {
+    let mappings = items_at(pod, "/status/extendedResourceClaimStatus/requestMappings");
+    mappings.iter().map(|mapping| field(mapping, "resourceName"))
 }
 
 /// A single address can be taken once. Beside a port that is taken whole there is room for nothing.

@@ -86,6 +86,14 @@ async fn members_that_race_hand_out_no_more_than_there_is() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_device_with_shares_is_not_allocated_whole() {
+    let world = cluster(World::new().await, 2).await;
+    set(&world, 0, allocation("nic")).await.expect(200);
+    let whole = json!({"devices": {"results": [{"request": "r", "driver": "d", "pool": "p", "device": "nic"}]}});
+    set(&world, 1, whole).await.expect(409);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_gang_gets_all_its_devices_or_none() {
     let world = cluster(World::new().await, 3).await;
     set(&world, 2, allocation("one")).await.expect(200);

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
-use quorate_api::quota::claiming_pod;
 use quorate_api::status::{Cause, Status};
 use quorate_apiserver_storage::{Home, Storage, key, read_status};
 use quorate_env::Clock;
@@ -119,8 +118,7 @@ pub fn refusal(claim: &Object, why: &str) -> Status {
     Status::conflict(&GroupResource::new(GROUP, CLAIMS), claim.name(), message).with_cause(cause)
 }
 
-/// The number of allocated devices by DeviceClass, as a QuotaPool counts them. Admin access takes no device, and a pod
-/// pays for the claim that stands for its extended resources.
+/// The number of allocated devices by DeviceClass, as a QuotaPool counts them. Admin access takes no device.
 pub(super) fn by_class(claim: &Object) -> Amounts {
     let named = |list: &'_ [Value], name: &str| list.iter().position(|own| field(own, "name") == name);
     let requests = items_at(claim, "/spec/devices/requests");
@@ -132,11 +130,9 @@ pub(super) fn by_class(claim: &Object) -> Amounts {
         Some(field(named(choices, choice).map_or(&request["exactly"], |at| &choices[at]), "deviceClassName"))
     };
     let mut counts = Amounts::new();
-    if claiming_pod(claim).is_none() {
-        let results = items_at(claim, "/status/allocation/devices/results").iter();
-        for class in results.filter(|result| result["adminAccess"] != true).filter_map(class_of) {
-            *counts.entry(class.to_owned()).or_default() += 1;
-        }
+    let results = items_at(claim, "/status/allocation/devices/results").iter();
+    for class in results.filter(|result| result["adminAccess"] != true).filter_map(class_of) {
+        *counts.entry(class.to_owned()).or_default() += 1;
     }
     counts
 }

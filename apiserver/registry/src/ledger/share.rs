@@ -5,7 +5,8 @@
 //! free then. So bindings that race on any members cannot exceed the limit together, and there is no state to build when a
 //! pool is created, and none that can drift.
 //!
-//! The devices of a claim count from its allocation on, under each extended resource name of their DeviceClass.
+//! The devices of a claim count from its allocation on, under each extended resource name of their DeviceClass. A pod
+//! does not pay again for the extended resources that it gets through a claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_api::name::GroupResource;
+use quorate_api::object::Object;
 use quorate_api::requests::Resources;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::by_namespace::ByNamespace;
@@ -21,8 +23,8 @@ use quorate_raft_store::{Delta, Op, Revision};
 use serde_json::Value;
 
 use super::follower::{Follower, Projection, Target};
-use super::{Amounts, GROUP, LEVEL, charge, devices, uncounted};
-use crate::display::text_at;
+use super::{Amounts, GROUP, LEVEL, charge, claimed_resources, devices, uncounted};
+use crate::display::{field, items_at, text_at};
 use crate::guard::{GuardRequest, Guards};
 
 const PLURAL: &str = "quotapools";
@@ -64,6 +66,10 @@ struct Usage {
     objects: BTreeMap<Bytes, Amounts>,
     /// The Unix second after which each terminating pod counts no more: it is on a lost node.
     overdue: BTreeMap<Bytes, i64>,
+    /// The pods for which that time has passed.
+    lost: BTreeSet<Bytes>,
+    /// Of each claim, its namespace and the keys of its pods.
+    consumers: BTreeMap<Bytes, (String, Vec<Bytes>)>,
     measure: Measure,
 }
 
@@ -107,11 +113,11 @@ impl Shares {
             let counters = found.remove(&key).unwrap_or_default();
             let target =
                 Target { storage, clock: &request.env.clock, home: &pods_home, namespaces: &namespaces, revision };
-            let sums = &Box::pin(Usage::at(of_pods, target, of_pod)).await?.sums;
-            let mut allocated = &BTreeMap::new();
+            let Usage { sums, lost, .. } = Box::pin(Usage::at(of_pods, target, of_pod)).await?;
+            let mut allocated = BTreeMap::new();
             if !classes.is_empty() {
-                allocated =
-                    &Box::pin(Usage::at(of_claims, Target { home: &claims_home, ..target }, of_claim)).await?.sums;
+                let target = Target { home: &claims_home, ..target };
+                allocated = Box::pin(Usage::at(of_claims, target, of_claim)).await?.without_claims_of(lost);
             }
             let counted = || pool.limits.keys().filter(|own| tenant.is_empty() || *own == tenant);
             let mut deltas = Vec::new();
@@ -196,15 +202,40 @@ impl Usage {
     ) -> Result<&'a Self, Status> {
         slot.take_if(|kept| !kept.state.sums.keys().eq(target.namespaces));
         let sums = || target.namespaces.iter().map(|name| ((*name).to_owned(), Amounts::new())).collect();
-        let empty = || Self { sums: sums(), objects: BTreeMap::new(), overdue: BTreeMap::new(), measure };
+        let empty = || Self {
+            sums: sums(),
+            objects: BTreeMap::new(),
+            overdue: BTreeMap::new(),
+            lost: BTreeSet::new(),
+            consumers: BTreeMap::new(),
+            measure,
+        };
         Follower::at(slot, target, empty).await?;
         let usage = &mut slot.as_mut().ok_or_else(|| Status::internal("a pool's usage was not read"))?.state;
         let now = target.clock.wall().as_second();
         let lost: Vec<Bytes> = usage.overdue.extract_if(.., |_, at| *at < now).map(|(key, _)| key).collect();
         for key in lost {
             usage.put(&key, None)?;
+            usage.lost.insert(key);
         }
         Ok(usage)
+    }
+
+    /// The sums, less the claims that only `lost` pods have.
+    fn without_claims_of(&self, lost: &BTreeSet<Bytes>) -> BTreeMap<String, Amounts> {
+        let mut sums = self.sums.clone();
+        if lost.is_empty() {
+            return sums;
+        }
+        for (key, (namespace, _)) in self.consumers.iter().filter(|(_, own)| own.1.iter().all(|pod| lost.contains(pod)))
+        {
+            for (class, count) in self.objects.get(key).into_iter().flatten() {
+                if let Some(sum) = sums.get_mut(namespace).and_then(|sums| sums.get_mut(class)) {
+                    *sum -= count;
+                }
+            }
+        }
+        sums
     }
 }
 
@@ -213,6 +244,8 @@ impl Projection for Usage {
         let namespace = key.rsplit(|byte| *byte == b'/').nth(1).and_then(|name| std::str::from_utf8(name).ok());
         let Some(sums) = namespace.and_then(|name| self.sums.get_mut(name)) else { return Ok(()) };
         self.overdue.remove(key);
+        self.lost.remove(key);
+        self.consumers.remove(key);
         for (name, amount) in self.objects.remove(key).unwrap_or_default() {
             sums.entry(name).and_modify(|sum| *sum = sum.saturating_sub(amount));
         }
@@ -223,6 +256,7 @@ impl Projection for Usage {
             }
             self.objects.insert(Bytes::copy_from_slice(key), amounts);
             self.overdue.extend(object.and_then(overdue_at).map(|at| (Bytes::copy_from_slice(key), at)));
+            self.consumers.extend(object.and_then(consumers).map(|pods| (Bytes::copy_from_slice(key), pods)));
         }
         Ok(())
     }
@@ -235,12 +269,29 @@ fn overdue_at(stored: &Stored) -> Option<i64> {
     Some(pod.deletion_timestamp()?.timestamp().as_second().saturating_add(pod.deletion_grace_period_seconds()?))
 }
 
+/// None for a pod, and for a claim that no pod has reserved.
+fn consumers(stored: &Stored) -> Option<(String, Vec<Bytes>)> {
+    let claim = stored.field("spec.nodeName").is_none().then(|| stored.object().ok())??;
+    let (namespace, pods) = (claim.namespace()?, Home::new("", "pods"));
+    let reserved = items_at(&claim, "/status/reservedFor");
+    let keys = reserved.iter().map(|pod| pods.object(namespace, field(pod, "name"))).collect();
+    (!reserved.is_empty()).then(|| (namespace.to_owned(), keys))
+}
+
+/// What a pool charges a pod itself of its `amounts`.
+pub(super) fn unclaimed(pod: &Object, mut amounts: Amounts) -> Amounts {
+    for name in claimed_resources(pod) {
+        amounts.remove(name);
+    }
+    amounts
+}
+
 fn of_pod(pod: &Stored) -> Result<Option<Amounts>, Status> {
     if pod.field("spec.nodeName") == Some("") {
         return Ok(None);
     }
     let pod = pod.object().map_err(stored_status)?;
-    Ok(charge(&pod).map_err(|error| uncounted(&pod, &error))?.map(|(_, amounts)| amounts))
+    Ok(charge(&pod).map_err(|error| uncounted(&pod, &error))?.map(|(_, amounts)| unclaimed(&pod, amounts)))
 }
 
 fn of_claim(claim: &Stored) -> Result<Option<Amounts>, Status> {

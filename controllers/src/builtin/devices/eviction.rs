@@ -248,7 +248,7 @@ pub(super) fn deadline(device: &AllocatedDevice, taint: &DeviceTaint) -> Option<
     });
     let limits: Option<Vec<i64>> = tolerating.map(|own| own.toleration_seconds).collect();
     let added = taint.time_added.as_ref().map_or(0, |time| time.0.as_second());
-    Some(limits?.into_iter().min().map_or(0, |seconds| added.saturating_add(seconds.max(0))))
+    Some(limits?.into_iter().min().map_or(added, |seconds| added.saturating_add(seconds.max(0))))
 }
 
 fn running_pods(cache: &Cache, claim: &ResourceClaim) -> Vec<Arc<Pod>> {
