@@ -238,6 +238,15 @@ impl Devices {
         self.pools.span_nodes()
     }
 
+    /// The placed pods with a device that other nodes may reach too.
+    pub(crate) fn distant_holders(&self) -> impl Iterator<Item = &PodKey> {
+        let spans = |key: &ClaimKey| {
+            let allocation = self.claims.get(key).and_then(|tracked| tracked.counted.as_ref());
+            allocation.is_some_and(|own| own.takes.iter().any(|take| self.pools.spans(&take.pool)))
+        };
+        self.placed.iter().filter(move |(_, placed)| placed.claims.iter().any(spans)).map(|(key, _)| key)
+    }
+
     /// The claims of a placed pod.
     pub(crate) fn claims_of(&self, pod: &PodKey) -> &[ClaimKey] {
         self.placed.get(pod).map_or(&[], |placed| &placed.claims)

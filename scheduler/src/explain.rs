@@ -2,7 +2,7 @@
 
 pub(crate) mod recorded;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use quorate_api::requests::{CPU, MEMORY, PODS};
@@ -76,7 +76,12 @@ fn reasons(refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
 /// For each rule that rejects a node, what to change on the node that is closest to passing it.
 fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
     let mut closest: BTreeMap<u8, (&NodeState, Rule)> = BTreeMap::new();
+    let mut for_devices = BTreeSet::new();
     for (state, status) in refused {
+        if let Some(remedy) = status.reasons.iter().find_map(|reason| recorded::device_remedy(reason)) {
+            for_devices.insert(remedy.to_owned());
+            continue;
+        }
         let best = closest.entry(status.rule as u8).or_insert((state.state, status.rule));
         if status.rule == Rule::Resources && missing_permille(pod, state) < missing_permille(pod, best.0) {
             best.0 = state.state;
@@ -84,11 +89,12 @@ fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Ve
     }
     let is_too_small =
         |state: &NodeState| pod.requests.iter().any(|(name, wanted)| wanted > state.node.allocatable.get(name));
-    if view.nodes().all(is_too_small) && !refused.is_empty() {
+    if view.nodes().all(is_too_small) && !refused.is_empty() && for_devices.is_empty() {
         return vec!["add a larger node, or request less: it exceeds every node, even an empty one".to_owned()];
     }
     // Rules run in order, so a node that fails a later one has passed more.
-    let mut remedies: Vec<String> = closest.into_values().rev().map(|(state, rule)| remedy(pod, state, rule)).collect();
+    let others = closest.into_values().rev().map(|(state, rule)| remedy(pod, state, rule));
+    let mut remedies: Vec<String> = for_devices.into_iter().chain(others).collect();
     if let Some(plan) = preemption::select_victims(view, pod, 0).filter(|_| !pod.is_in_group()) {
         let victims: Vec<String> = plan.victims.iter().map(|(namespace, name)| format!("{namespace}/{name}")).collect();
         remedies.insert(0, format!("wait: the scheduler preempts {} on node {}", victims.join(", "), plan.node));

@@ -70,12 +70,16 @@ pub(crate) enum Verdict {
     Reserved { nodes: BTreeMap<PodKey, String>, victims: BTreeSet<PodKey> },
     /// Pods that it may not evict stand in its way.
     Blocked,
-    /// It would not fit even if the nodes were empty.
+    /// It would not fit even if the nodes were empty, or its binding would be denied.
     Unfit,
 }
 
 /// Taken by the loop that answers.
 type Question = Arc<Mutex<Option<(Reclaim, oneshot::Sender<Verdict>)>>>;
+
+/// By claim, the request that each device served in a binding that was refused. Only the allocator knows which alternative a
+/// claim gets, and how many devices are all.
+pub(crate) type Tried = Arc<Mutex<BTreeMap<PodKey, Vec<String>>>>;
 
 impl Admission {
     /// Whether a pool keeps `victim` from being preempted by `pod`: the victim's replacement would reclaim its place.
@@ -95,6 +99,7 @@ pub(crate) struct State {
     pub(crate) admission: Option<Arc<Admission>>,
     pub(crate) reservations: Option<Arc<Reservations>>,
     pub(crate) question: Question,
+    pub(crate) tried: Tried,
 }
 
 /// Give one clone to [`crate::tenancy::run`] and one to the scheduler.
@@ -115,6 +120,10 @@ impl Link {
         let (reply, verdict) = oneshot::channel();
         self.0.send_modify(|state| *state.question.lock() = Some((request, reply)));
         verdict.await.ok()
+    }
+
+    pub(crate) fn tried(&self) -> Tried {
+        Arc::clone(&self.0.borrow().tried)
     }
 
     /// Lets the scheduler start on what is known.

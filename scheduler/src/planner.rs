@@ -109,6 +109,7 @@ pub(crate) fn confirm(view: &mut View, placements: &[PodInfo], policy: &Policy<'
     let mut trial = Trial::new(view, Some(policy.clone()));
     for placed in placements {
         trial.clear_leaving(&placed.node_name);
+        trial.clear_distant_holders(placed, false);
         trial.place(placed.clone());
     }
     trial.finish()
@@ -148,7 +149,7 @@ fn place(
                 if first.rules != rules {
                     first.rules = RuleSet::ALL;
                 }
-                make_room(&mut trial, pod)
+                make_room(&mut trial, pod, choose)
             }
         };
         failed = node.is_none().then_some(pod);
@@ -161,7 +162,24 @@ fn place(
     plan.ok_or(Shortfall { placed: need.count - left.count, diagnosis, domain: None })
 }
 
-fn make_room(trial: &mut Trial<'_, '_>, pod: &PodInfo) -> Option<String> {
+/// Victims on the pod's own node come before those that hold its devices on other nodes.
+fn make_room(trial: &mut Trial<'_, '_>, pod: &PodInfo, choose: Choose<'_>) -> Option<String> {
+    trial.policy.as_ref()?;
+    for evicts in [false, true] {
+        let has_changed = trial.clear_distant_holders(pod, evicts);
+        if has_changed && let Decision::Bind { node } = choose(trial.view, pod) {
+            return Some(node);
+        }
+        if (has_changed || !evicts)
+            && let Some(node) = evict_on_one_node(trial, pod)
+        {
+            return Some(node);
+        }
+    }
+    None
+}
+
+fn evict_on_one_node(trial: &mut Trial<'_, '_>, pod: &PodInfo) -> Option<String> {
     let sequence = trial.view.preemption.victims.len() + trial.placed();
     let found = victims::select(trial.view, pod, sequence as u64, trial.policy.as_ref()?)?;
     found.victims.iter().for_each(|key| trial.evict(key));

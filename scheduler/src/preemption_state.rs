@@ -96,6 +96,11 @@ impl PreemptionState {
         self.nominees.get(node).into_iter().flat_map(BTreeMap::values)
     }
 
+    /// Each with its node.
+    pub(crate) fn all_nominated(&self) -> impl Iterator<Item = (&PodInfo, &str)> {
+        self.nominees.iter().flat_map(|(node, pods)| pods.values().map(move |pod| (pod, node.as_str())))
+    }
+
     pub(crate) fn nominate(&mut self, pod: &PodInfo, node: &str) {
         self.withdraw(&pod.key);
         self.nominations.insert(pod.key.clone(), node.to_owned());

@@ -135,20 +135,19 @@ impl Controller {
     async fn plan(&mut self, pool: &Pool, spec: &Spec, link: &Link, memory: &mut Memory) -> Option<(Plan, bool)> {
         let mut pods =
             spec.tenants.iter().map(|tenant| self.pods.within(&tenant.namespace)).collect::<Option<Vec<_>>>()?;
+        let clock = &self.client.env().clock;
+        let (now, wall) = (clock.now(), clock.wall().as_second());
         for (tenant, pods) in spec.tenants.iter().zip(&mut pods) {
-            if pods.iter().any(|pod| !pod.claims.is_empty()) {
-                let claims =
-                    self.claims.get_or_insert_with(|| devices::Claims::start(&self.client, &self.scope, &self.wake));
-                claims.charge(&tenant.namespace, pods)?;
+            pods.retain(|pod| pod.overdue_at.is_none_or(|overdue| wall <= overdue));
+            if devices::are_needed(spec, pods) {
+                let claims = self
+                    .claims
+                    .get_or_insert_with(|| devices::Claims::start(&self.client, &self.scope, &self.wake, link.tried()));
+                claims.charge(&tenant.namespace, pods, &memory.evicted)?;
             }
         }
         let (groups, budgets) = (&self.groups(spec, &pods), &self.budgets.all()?.into_values().collect::<Vec<_>>());
-        let (client, clock) = (&self.client, &self.client.env().clock);
-        let (now, wall) = (clock.now(), clock.wall().as_second());
-        for own in &mut pods {
-            own.retain(|pod| pod.overdue_at.is_none_or(|overdue| wall <= overdue));
-        }
-        let (pool, evicted) = (&pool.key.1, Vec::new());
+        let (client, pool, evicted) = (&self.client, &pool.key.1, Vec::new());
         let (plan, is_due) =
             Round { client, link, pool, spec, pods: &pods, groups, budgets, memory, now, evicted }.run().await;
         memory.note_admitted(&plan, now);

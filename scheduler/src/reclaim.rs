@@ -38,13 +38,17 @@ pub(crate) fn prove(
         }
         let amounts = |key: &PodKey| loans.get(key).map_or(&[][..], |(_, _, amounts)| *amounts);
         let companions = |key: &PodKey| request.loans[loans.get(key)?.0].companions.as_ref();
+        let on_offer = request.loans.iter().zip(&offered).filter(|(_, is_offered)| **is_offered).map(|(loan, _)| loan);
+        // These may have borrowed nothing themselves.
+        let following: BTreeSet<&PodKey> = on_offer.clone().flat_map(|loan| loan.companions.iter().flatten()).collect();
         let rank = |pod: &PodInfo| match loans.get(&pod.key) {
             _ if leaving.contains(&pod.key) => Some(LEAVING),
-            Some((at, uid, _)) if offered[*at] && *uid == pod.uid => Some(pod.priority),
+            Some((at, uid, _)) if (offered[*at] || following.contains(&pod.key)) && *uid == pod.uid => {
+                Some(pod.priority)
+            }
             _ => None,
         };
-        let spare = request.loans.iter().zip(&offered).filter(|(_, is_offered)| **is_offered);
-        let spare = spare.filter_map(|(loan, _)| Some(&loan.pods.first()?.0)).collect();
+        let spare = on_offer.filter_map(|loan| Some(&loan.pods.first()?.0)).collect();
         let quota = Quota { amounts: &amounts, allowance: allowance.clone(), deficit: request.deficit.clone(), spare };
         let policy = Policy { rank: &rank, companions: &companions, spends_budgets: true, quota: Some(quota) };
         let confirmed = earlier.as_ref().and_then(|earlier| planner::confirm(view, earlier, &policy));

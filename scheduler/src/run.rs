@@ -118,6 +118,8 @@ struct Bound {
 enum Done {
     Bound(Box<Bound>),
     Written(Box<volumes::Written>),
+    /// The dry run of a preemptor's binding.
+    Tried(Box<preempt::Preemption>, Result<(), String>),
     Preempted(Option<Box<preempt::Failed>>),
     Gang(gang::Settled),
     /// A claim was allocated ahead of its binding, or deallocated.
@@ -153,6 +155,7 @@ fn run_loop(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()
                 bindings.extend(scheduler.decide());
                 decisions += 1;
             }
+            bindings.extend(scheduler.tenancy.take_answer());
             scheduler.count_queue();
             let idle = env.clock.now() + IDLE;
             let wake = next_release.map_or(idle, |next| next.min(idle));
@@ -168,6 +171,7 @@ fn run_loop(settings: Settings, env: Env, scope: Scope) -> BoxFuture<'static, ()
                 }
                 Some(done) = bindings.next() => match done {
                     Done::Bound(bound) => scheduler.settle(*bound),
+                    Done::Tried(preemption, outcome) => bindings.extend(scheduler.settle_dry_run(*preemption, outcome)),
                     Done::Preempted(Some(failed)) => scheduler.settle_preemption(*failed),
                     Done::Allocated(Some(refusal)) => scheduler.settle_allocation(*refusal),
                     Done::Preempted(None) | Done::Allocated(None) => {}
@@ -514,6 +518,7 @@ impl Scheduler {
         }
         self.assumed.remove(&pod.key);
         self.suspect_claims_of(pod, false);
+        self.note_tried_devices(pod);
         self.view.remove_pod(&pod.key);
         self.keep_promise(pod);
         self.wake_for_claims_of(pod);

@@ -4,10 +4,10 @@
 //! the remaining requests can be matched to distinct devices at all, and its work is bounded.
 
 use std::borrow::Cow;
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use super::capacity::{self, Quantities};
 use super::claim::{Choice, Class, Spec};
@@ -24,10 +24,16 @@ const FREE_BACKTRACKS: usize = 8;
 /// Device checks in pruning searches: on one node, and in one decision.
 const MAX_WORK_ON_NODE: usize = 200_000;
 const MAX_WORK: usize = 2_000_000;
+/// CEL cost units of all selectors in one decision. Their results are kept, so the next decision gets further.
+const MAX_SELECTOR_COST: u64 = 2_000_000;
 
-/// The work that one decision has spent on searches that backtrack. Clones share it.
+/// What one decision has spent. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Budget(Arc<AtomicUsize>);
+pub(crate) struct Budget {
+    /// On searches that backtrack.
+    work: Arc<AtomicUsize>,
+    selectors: Arc<AtomicU64>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
@@ -79,6 +85,9 @@ struct Want<'a> {
     position: usize,
     choice: &'a Choice,
     candidates: OnceCell<Vec<Candidate<'a>>>,
+    budget: &'a Budget,
+    /// The budget ended before all devices were matched.
+    is_cut_short: Cell<bool>,
 }
 
 struct Candidate<'a> {
@@ -101,22 +110,42 @@ struct Search<'a> {
 }
 
 impl<'a> Problem<'a> {
-    pub(super) fn solve(self, budget: &Budget) -> Result<Vec<Pick>, Failure> {
+    fn wants(&self, budget: &'a Budget) -> Vec<Want<'a>> {
         let mut wants = Vec::new();
         for (claim, (_, spec)) in self.claims.iter().enumerate() {
             for (request, choices) in spec.requests.iter().enumerate() {
-                let want = |(position, choice)| Want { claim, request, position, choice, candidates: OnceCell::new() };
+                let want = |(position, choice)| Want {
+                    claim,
+                    request,
+                    position,
+                    choice,
+                    candidates: OnceCell::new(),
+                    budget,
+                    is_cut_short: Cell::new(false),
+                };
                 wants.extend(choices.iter().enumerate().map(want));
             }
         }
-        let max_work = MAX_WORK.saturating_sub(budget.0.load(Ordering::Relaxed)).min(MAX_WORK_ON_NODE);
+        wants
+    }
+
+    /// The offer and position of each free device that some request could have.
+    pub(super) fn wanted(self, budget: &'a Budget) -> BTreeSet<(usize, usize)> {
+        self.wants(budget).iter().flat_map(|want| self.matching(want, true)).map(|own| own.id).collect()
+    }
+
+    pub(super) fn solve(self, budget: &'a Budget) -> Result<Vec<Pick>, Failure> {
+        let wants = self.wants(budget);
+        let max_work = MAX_WORK.saturating_sub(budget.work.load(Ordering::Relaxed)).min(MAX_WORK_ON_NODE);
         let counters = self.offers.iter().map(|_| OnceCell::new()).collect();
         let mut search = Search { problem: self, counters, picks: Vec::new(), backtracks: 0, work: 0, max_work };
         let found = search.requests(&wants);
-        budget.0.fetch_add(search.work, Ordering::Relaxed);
-        if !found? {
-            return Err(self.shortage(&wants));
+        budget.work.fetch_add(search.work, Ordering::Relaxed);
+        let shortage = (!found?).then(|| self.shortage(&wants));
+        if wants.iter().any(|want| want.is_cut_short.get()) {
+            return Err(Failure::Lacking("its selectors are too costly for so many devices; simplify them".to_owned()));
         }
+        shortage.map_or(Ok(()), Err)?;
         let pick = |(want, candidate): &(&Want<'_>, &Candidate<'_>)| Pick {
             claim: want.claim,
             request: want.request,
@@ -138,14 +167,21 @@ impl<'a> Problem<'a> {
         for (at, offer) in self.offers.iter().enumerate() {
             let (layout, results) = (offer.layout, OnceCell::<Vec<Results>>::new());
             for (index, device) in layout.devices.iter().enumerate() {
-                let is_held = !choice.is_admin && offer.usage.of(device).is_some_and(|used| used.holders > 0);
+                // A driver may stop sharing a device whose shares are still allocated.
+                let is_held = !choice.is_admin
+                    && offer.usage.of(device).is_some_and(|used| used.holders > 0 || !device.is_shareable);
                 if (only_available && is_held) || !device.reach.includes(self.node) {
                     continue;
                 }
                 let results = results
                     .get_or_init(|| selectors().map(|own| layout.memo.results(own, layout.devices.len())).collect());
+                let spent = &want.budget.selectors;
+                if spent.load(Ordering::Relaxed) > MAX_SELECTOR_COST {
+                    want.is_cut_short.set(true);
+                    return found;
+                }
                 let verdicts = selectors().zip(results).map(|(selector, results)| {
-                    results[index].get_or_init(|| selector.matches(&layout.driver, &device.json))
+                    results[index].get_or_init(|| selector.matches(&layout.driver, &device.json, spent))
                 });
                 let consumed = match verdicts.enumerate().find(|(_, verdict)| **verdict != Ok(true)) {
                     Some((_, Ok(_))) => None,

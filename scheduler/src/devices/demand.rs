@@ -30,6 +30,8 @@ pub(crate) struct Demand<'a> {
     resources: Vec<(&'a str, &'a str)>,
     /// For a node that has none of them by itself.
     extended: Option<Arc<ExtendedClaim>>,
+    /// Nominated pods that it does not outrank, with their nodes, if pools span nodes.
+    pub(crate) nominees: Vec<(&'a PodInfo, &'a NodeInfo)>,
 }
 
 /// The pods that are imagined to have left the node, and to have come to it.
@@ -54,7 +56,8 @@ impl<'a> Demand<'a> {
             requested.filter_map(|(name, _)| Some((name, class_of(&devices.classes, name)?))).collect();
         let extended = (!resources.is_empty()).then(|| Arc::new(ExtendedClaim::new(pod, &resources)));
         let (allocated, unallocated) = (Vec::new(), Vec::new());
-        let mut demand = Self { devices, pod, obstacle: None, allocated, unallocated, resources, extended };
+        let mut demand =
+            Self { devices, pod, obstacle: None, allocated, unallocated, resources, extended, nominees: Vec::new() };
         demand.obstacle = demand.look_up_claims().err();
         (demand.extended.is_some() || pod.device_claims().next().is_some()).then_some(demand)
     }
@@ -148,12 +151,21 @@ impl<'a> Demand<'a> {
     ) -> Result<T, Failure> {
         let extended = self.extended_on(node);
         let open = self.open_on(node, extended.as_deref())?;
-        let mut offers = if open.is_empty() { Vec::new() } else { self.offers(node) };
+        // A pod that joins an allocated claim would keep it from the nominee for which its other pods are evicted.
+        let is_contested = !self.allocated.is_empty() && what_if.added.len() + self.nominees.len() > 0;
+        let mut offers = if open.is_empty() && !is_contested { Vec::new() } else { self.offers(node) };
         if !offers.is_empty() {
             self.release(&mut offers, what_if.removed);
             let mut seen: BTreeSet<ClaimKey> = BTreeSet::new();
             for nominee in what_if.added.iter().filter_map(|pod| Demand::of(self.devices, pod)) {
                 nominee.reserve(node, &mut offers, budget, |key| !self.has(key) && seen.insert(key.clone()))?;
+            }
+            for (pod, other) in self.nominees.iter().filter(|(_, other)| other.name != node.name) {
+                let Some(nominee) = Demand::of(self.devices, pod) else { continue };
+                let reserved = nominee.reserve_from_afar(other, &mut offers, budget, |key| !self.has(key));
+                if self.allocated.iter().any(|(_, own)| own.is_available_on(other)) {
+                    reserved?;
+                }
             }
         }
         let claims: Vec<(&str, &Spec)> = open.iter().map(|(key, _, spec)| (key.1.as_str(), *spec)).collect();
@@ -227,6 +239,27 @@ impl<'a> Demand<'a> {
             offer.usage.to_mut().count(&offer.layout.devices[pick.device].name, pick.share.as_ref(), 1);
         }
         Ok(())
+    }
+
+    /// The same for a pod that is nominated to another `node`. While its victims still have some devices, the free ones
+    /// that it could use are held.
+    fn reserve_from_afar(
+        &self,
+        node: &NodeInfo,
+        offers: &mut [Offer<'_>],
+        budget: &Budget,
+        is_own: impl Fn(&ClaimKey) -> bool,
+    ) -> Result<(), Failure> {
+        let Err(failure) = self.reserve(node, offers, budget, &is_own) else { return Ok(()) };
+        let extended = self.extended_on(node);
+        let open = self.open_on(node, extended.as_deref()).unwrap_or_default();
+        let claims: Vec<_> = open.iter().map(|(key, _, spec)| (key.1.as_str(), *spec)).collect();
+        let wanted = Problem { node, classes: &self.devices.classes, offers, claims: &claims }.wanted(budget);
+        for (offer, device) in wanted {
+            let offer = &mut offers[offer];
+            offer.usage.to_mut().count(&offer.layout.devices[device].name, None, 1);
+        }
+        Err(failure)
     }
 }
 

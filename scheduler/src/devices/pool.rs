@@ -162,6 +162,10 @@ impl Pools {
         pools
     }
 
+    pub(super) fn spans(&self, id: &str) -> bool {
+        self.shared.contains(id) || self.by_id.get(id).is_some_and(|pool| pool.layout.reach.len() > 1)
+    }
+
     pub(super) fn span_nodes(&self) -> bool {
         !self.shared.is_empty() || self.by_id.values().any(|pool| pool.layout.reach.len() > 1)
     }

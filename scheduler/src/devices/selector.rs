@@ -1,7 +1,7 @@
 //! CEL selectors: compiled once for all claims that have the same text, and evaluated once for each device.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use parking_lot::Mutex;
@@ -61,7 +61,8 @@ impl Selectors {
 }
 
 impl Selector {
-    pub(super) fn matches(&self, driver: &str, device: &Value) -> Result<bool, Box<str>> {
+    /// Adds its cost to `spent`.
+    pub(super) fn matches(&self, driver: &str, device: &Value, spent: &AtomicU64) -> Result<bool, Box<str>> {
         let too_costly =
             || format!("too costly: it exceeds the limit of {MAX_COST} CEL cost units for a device; simplify it");
         if self.is_too_costly.load(Ordering::Relaxed) {
@@ -71,6 +72,7 @@ impl Selector {
         let program = program.as_ref().map_err(|why| format!("CEL compile error: {why}"))?;
         let device = quorate_cel::Value::device(driver, device).map_err(|why| format!("CEL runtime error: {why}"))?;
         let outcome = program.eval(&mut Bindings::new().with("device", device));
+        spent.fetch_add(outcome.cost, Ordering::Relaxed);
         if outcome.cost > MAX_COST || matches!(outcome.value, Err(quorate_cel::Error::CostLimit)) {
             self.is_too_costly.store(true, Ordering::Relaxed);
             return Err(too_costly().into());

@@ -3,8 +3,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::schedule::{Decision, schedule_with};
+use crate::victims::Policy;
 use crate::view::View;
-use crate::{preemption, profile};
+use crate::{planner, preemption, profile};
 
 fn key(name: &str) -> PodKey {
     ("a".to_owned(), name.to_owned())
@@ -224,6 +225,87 @@ fn preemption_frees_devices_and_a_nominee_keeps_them() {
         view.put_pod(pod(&format!("{name}2"), name, "n0", 10));
     }
     assert_eq!(preemption::select_victims(&view, &high, 0), None);
+}
+
+#[test]
+fn a_nominee_keeps_the_devices_that_other_nodes_reach_too() {
+    let (mut view, one) = (cluster(&[json!([]), json!([])]), requests(&[json!({})]));
+    let slice =
+        json!({"driver": "d", "allNodes": true, "pool": {"name": "all", "resourceSliceCount": 1}, "devices": gpus(2)});
+    put_cluster_object(&mut view, Kind::Slices, "all", &slice);
+    allocate(&mut view, "victim", &one);
+    put_claim(&mut view, "high", &requests(&[json!({"count": 2})]), &Value::Null);
+    view.preemption.nominate(&pod("high", "high", "", 9), "n0");
+    assert!(allocate(&mut view, "low", &one).starts_with("0/2 nodes"));
+    view.remove_pod(&key("victim"));
+    assert!(allocate(&mut view, "low", &one).starts_with("0/2 nodes"));
+    view.preemption.withdraw(&key("high"));
+    assert_eq!(allocate(&mut view, "low", &one), "all/g0");
+}
+
+#[test]
+fn no_pod_joins_the_claim_that_a_nominee_waits_for() {
+    let (mut view, two) = (cluster(&[gpus(2)]), requests(&[json!({"count": 2})]));
+    allocate(&mut view, "a", &two);
+    confirm(&mut view, "a", &two);
+    put_claim(&mut view, "high", &two, &Value::Null);
+    view.preemption.nominate(&pod("high", "high", "", 9), "n0");
+    assert!(assume(&mut view, &pod("replacement", "a", "", 0)).unwrap_err().contains("held for a nominated pod"));
+}
+
+#[test]
+fn a_device_that_all_nodes_reach_is_freed_on_another_node() {
+    let (mut view, one) = (cluster(&[json!([]), json!([]), json!([])]), requests(&[json!({})]));
+    let slice =
+        json!({"driver": "d", "allNodes": true, "pool": {"name": "all", "resourceSliceCount": 1}, "devices": gpus(3)});
+    put_cluster_object(&mut view, Kind::Slices, "all", &slice);
+    for name in ["a", "b", "c"] {
+        allocate(&mut view, name, &one);
+        confirm(&mut view, name, &one);
+    }
+    put_claim(&mut view, "high", &requests(&[json!({"count": 2})]), &Value::Null);
+    let (high, rank) = ([pod("high", "high", "", 9)], |other: &PodInfo| (other.priority < 9).then_some(0));
+    assert_eq!(preemption::select_victims(&view, &high[0], 0), None);
+    let mut choose = |view: &View, pod: &PodInfo| schedule_with(&profile::DEFAULT, view, pod, 0);
+    let plan = planner::plan(&mut view, &planner::Claim::all_of(&high), &mut choose, Some(&Policy::ranking(&rank)));
+    assert_eq!(plan.unwrap().victims.len(), 2);
+    assert!(allocate(&mut view, "low", &one).contains("too few devices are free"));
+}
+
+#[test]
+fn a_gang_that_shares_a_claim_tries_each_node() {
+    let mut view = cluster(&[gpus(1), gpus(1), gpus(1)]);
+    for (name, pods) in [("n0", "2"), ("n1", "2"), ("n2", "4")] {
+        let metadata = json!({"name": name, "labels": {"kubernetes.io/hostname": name}});
+        view.put_node(
+            NodeInfo::from_json(&json!({"metadata": metadata, "status": {"allocatable": {"pods": pods}}})).unwrap(),
+        );
+    }
+    view.put_pod(pod("other", "absent", "n2", 0));
+    put_claim(&mut view, "shared", &requests(&[json!({})]), &Value::Null);
+    let members = ["a", "b", "c"].map(|name| pod(name, "shared", "", 0));
+    let topology = planner::Topology::implied_by(&view, &members);
+    let mut choose = |view: &View, pod: &PodInfo| schedule_with(&profile::DEFAULT, view, pod, 0);
+    let plan =
+        planner::plan(&mut view, &planner::Claim { topology, ..planner::Claim::all_of(&members) }, &mut choose, None);
+    assert!(plan.unwrap().placements.iter().all(|pod| pod.node_name == "n2"));
+}
+
+#[test]
+fn why_names_what_helps_a_claim() {
+    let mut view = cluster(&[gpus(1)]);
+    put_claim(&mut view, "a", &requests(&[json!({"count": 2})]), &Value::Null);
+    assert!(crate::explain::explain(&view, &pod("a", "a", "", 0)).ends_with("`kubectl get resourceslices -o yaml`\n"));
+}
+
+#[test]
+fn many_selectors_below_the_limit_are_bounded_together() {
+    let ten = "[0, 1, 2, 3, 4, 5, 6, 7, 8, 9]";
+    let costly =
+        |at: i64| json!({"cel": {"expression": format!("{ten}.all(a, {ten}.all(b, {ten}.all(c, c > {at})))")}});
+    let all: Vec<Value> = (-31..0).map(costly).chain([json!({"cel": {"expression": "false"}})]).collect();
+    let why = allocate(&mut cluster(&[gpus(128)]), "a", &requests(&[json!({"selectors": all})]));
+    assert!(why.contains("too costly for so many devices"), "{why}");
 }
 
 #[test]

@@ -42,7 +42,7 @@ const GANG: Remedies = &[
     ("pods (minCount)", "create the missing pods, remove their scheduling gates, or lower the PodGroup's minCount"),
     ("pods of the role", "create the pods of that role, or correct their label scheduling.quorate.io/role"),
     ("It collects", "wait: the gang starts when the pods on the nodes that it holds have ended"),
-    ("pods at once", "lower the PodGroup's minCount or its pods' requests, or add nodes"),
+    ("at once", "lower the PodGroup's minCount or its pods' requests, or add nodes"),
     ("at once in one", "choose a wider topology key, or add nodes to one domain"),
     ("no node has that label", "correct the key in the PodGroup's schedulingConstraints"),
     ("binding the gang", "correct what the refusal names; the gang is then tried again"),
@@ -60,12 +60,6 @@ const NODE: Remedies = &[
         "create the claim, or correct its name; `kubectl describe pvc` shows why one is not bound",
     ),
     ("volume", "provide volumes for its claims that a node can reach"),
-    ("resourceclaim", "create the ResourceClaim or its template, or correct its name"),
-    (
-        "device",
-        "correct the claim's device class and selectors, request fewer devices, or wait for devices to be freed",
-    ),
-    ("allocate all claims", "relax the claim's selectors, request fewer devices, or wait for devices to be freed"),
     ("untolerated taint", "tolerate the nodes' taints, if the pod belongs there"),
     ("were unschedulable", "wait, or ask an administrator to uncordon the nodes"),
     ("node affinity/selector", "relax the pod's nodeSelector and node affinity"),
@@ -73,20 +67,54 @@ const NODE: Remedies = &[
     ("topology spread", "raise maxSkew, or use whenUnsatisfiable: ScheduleAnyway"),
     ("affinity rules", "make the pod (anti-)affinity preferred instead of required"),
 ];
+const COMPARE: &str = "compare the claim's class, selectors and count with `kubectl get resourceslices -o yaml`";
+const DEVICES: Remedies = &[
+    ("resourceclaim \"", "create the ResourceClaim, or correct its name"),
+    ("device class", "correct the claim's deviceClassName, or ask an administrator for that DeviceClass"),
+    ("no device matches", COMPARE),
+    ("too few devices match", COMPARE),
+    ("at most 32 devices", "split the claim"),
+    ("too few devices are free", "wait for devices to be freed, request fewer, or raise the pod's priority"),
+    ("free devices do not meet", "wait for devices to be freed, or relax the claim's constraints"),
+    ("held for a nominated pod", "wait: the free devices are held for a pod that has evicted others"),
+    ("devices have a taint", "tolerate the devices' taint; `kubectl get devicetaintrules` may show it"),
+    ("too costly", "simplify the claim's selectors"),
+    ("CEL ", "correct the selector"),
+    ("search gave up", "split the claim, or narrow its selectors"),
+    (
+        "resourceclaim not available",
+        "make room on a node that reaches the claim's devices, or give the pod a claim of its own",
+    ),
+];
 
-fn remedies(tables: &[Remedies], message: &str) -> String {
+fn matching<'a>(tables: &[Remedies], message: &str) -> Vec<&'a str> {
     let message = message.to_lowercase();
     let found = tables.iter().copied().flatten().filter(|(words, _)| message.contains(&words.to_lowercase()));
-    let lines: Vec<String> = found.map(|(_, remedy)| format!("\n  - {remedy}")).collect();
+    let mut found: Vec<&str> = found.map(|(_, remedy)| *remedy).collect();
+    found.dedup();
+    found
+}
+
+/// None for a reason that is not about the devices of claims.
+pub(super) fn device_remedy(reason: &str) -> Option<&'static str> {
+    matching(&[DEVICES], reason).first().copied()
+}
+
+fn remedies(tables: &[Remedies], message: &str) -> String {
+    let lines: Vec<String> = matching(tables, message).into_iter().map(|remedy| format!("\n  - {remedy}")).collect();
     if lines.is_empty() { String::new() } else { format!("\nWhat would help:{}", lines.concat()) }
 }
 
 /// `more` are further remedies for a gang.
-fn cause(wait: Wait<'_>, more: Remedies) -> Option<String> {
+fn cause(wait: Wait<'_>, more: &[Remedies]) -> Option<String> {
     Some(match wait {
         Wait::Quota(why) => format!("It waits for quota: {why}.{}", remedies(&[QUOTA], why)),
         Wait::Gang(_, Some(why)) => {
-            format!("It is bound with its PodGroup: {}.{}", why.trim_end_matches('.'), remedies(&[GANG, more], why))
+            format!(
+                "It is bound with its PodGroup: {}.{}",
+                why.trim_end_matches('.'),
+                remedies(&[&[GANG], more].concat(), why)
+            )
         }
         Wait::Gang(name, None) => format!("It is bound with its PodGroup: see `kubectl describe podgroup {name}`."),
         Wait::Node(_) => return None,
@@ -112,11 +140,16 @@ pub(crate) fn alone(pod: &PodInfo, nominated: Option<&str>, wait: Wait<'_>) -> S
     }
     let mut lines = vec![format!("pod {namespace}/{name} is pending.")];
     lines.extend(nominated.map(|node| format!("Room is being made for it on node {node}.")));
-    lines.push(cause(wait, NODE).unwrap_or_else(|| match wait {
+    let recorded = cause(wait, &[NODE, DEVICES]).filter(|_| !pod.awaits_generated_claims());
+    lines.push(recorded.unwrap_or_else(|| match wait {
         _ if pod.gated => {
             "It has scheduling gates: no scheduler considers it until spec.schedulingGates is empty.".to_owned()
         }
-        Wait::Node(Some(why)) => format!("{why}{}", remedies(&[NODE], why)),
+        _ if pod.awaits_generated_claims() => format!(
+            "Its ResourceClaim has not been created from its template.\nWhat would help:\n  - create the template, or raise the \
+             ResourceQuota; `kubectl events --for pod/{name}` says which"
+        ),
+        Wait::Node(Some(why)) => format!("{why}{}", remedies(&[NODE, DEVICES], why)),
         _ => format!("The scheduler {:?} has recorded nothing on it; check that it is running.", pod.scheduler_name),
     }));
     lines.push(

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::{Candidate, CycleState, Rule, Status};
 use crate::devices::{Budget, Demand, Failure, WhatIf};
-use crate::pod::PodInfo;
+use crate::pod::{DEVICES, PodInfo};
 use crate::view::View;
 
 #[derive(Clone, Debug)]
@@ -17,7 +17,16 @@ pub(super) struct Needs<'a> {
 
 impl<'a> Needs<'a> {
     pub(super) fn of(view: &'a View, pod: &'a PodInfo) -> Option<Self> {
-        Some(Self { demand: Demand::of(&view.devices, pod)?, budget: Budget::default(), error: Arc::default() })
+        let mut demand = Demand::of(&view.devices, pod)?;
+        let holds = |other: &PodInfo| {
+            other.priority >= pod.priority && other.key != pod.key && other.spec.contains_key(DEVICES)
+        };
+        let nominees = view.preemption.all_nominated().filter(|(other, _)| holds(other));
+        demand.nominees = nominees.filter_map(|(other, node)| Some((other, &view.node(node)?.node))).collect();
+        if !demand.nominees.is_empty() && !view.devices.span_nodes() {
+            demand.nominees.clear();
+        }
+        Some(Self { demand, budget: Budget::default(), error: Arc::default() })
     }
 }
 

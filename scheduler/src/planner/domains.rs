@@ -1,6 +1,6 @@
 //! The zones or racks in which a gang that must stay in one is tried.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_api::requests::PODS;
 use serde_json::json;
@@ -13,6 +13,7 @@ use crate::view::{NodeRef, View};
 const MAX_DOMAINS: usize = 256;
 /// With more kinds of members than this, a node is counted without asking the filters.
 const MAX_SHAPES: usize = 8;
+const HOST: &str = "kubernetes.io/hostname";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Topology {
@@ -20,17 +21,25 @@ pub(crate) struct Topology {
     pub(crate) key: String,
     /// Its value where members stand already.
     pub(crate) domain: Option<String>,
-    /// False where only the members' affinity to each other suggests it.
+    /// False where only the members' affinity to each other, or a claim that they share, suggests it.
     pub(crate) is_required: bool,
 }
 
 impl Topology {
     /// The first member of such a gang fits anywhere, and may choose a domain that is too small for the rest.
     pub(crate) fn implied_by(view: &View, members: &[PodInfo]) -> Option<Self> {
+        let mut seen = BTreeSet::new();
+        let mut claims = members.iter().flat_map(|pod| pod.device_claims().filter_map(|claim| claim.key(pod)));
+        let by_claim = claims.any(|key| !seen.insert(key)).then(|| HOST.to_owned());
+        let key = Self::key_of_affinity(view, members).or(by_claim)?;
+        Some(Self { key, domain: None, is_required: false })
+    }
+
+    fn key_of_affinity(view: &View, members: &[PodInfo]) -> Option<String> {
         let pod = members.iter().find(|pod| !pod.affinity.required.is_empty())?;
         let labels = view.namespace_labels(pod.namespace());
         let term = pod.affinity.required.iter().find(|term| members.iter().any(|other| term.selects(other, labels)))?;
-        Some(Self { key: term.topology_key.clone(), domain: None, is_required: false })
+        Some(term.topology_key.clone())
     }
 }
 

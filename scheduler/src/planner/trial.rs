@@ -12,6 +12,8 @@ use crate::view::View;
 
 /// Placements that are filtered again in search of victims that are not needed.
 const MAX_RECHECKS: usize = 50_000;
+/// Pods on any nodes that are tried as victims for devices that span nodes.
+const MAX_DISTANT_VICTIMS: usize = 1024;
 
 pub(super) struct Trial<'v, 'p> {
     pub(super) view: &'v mut View,
@@ -73,6 +75,25 @@ impl<'v, 'p> Trial<'v, 'p> {
         for key in &keys {
             self.evict(key);
         }
+    }
+
+    /// Takes the holders of devices that span nodes off the view: those that leave anyway, and with `evicts` the least important
+    /// of the others, of which [`Self::finish`] puts back the needless ones. Returns whether there were any.
+    pub(super) fn clear_distant_holders(&mut self, pod: &PodInfo, evicts: bool) -> bool {
+        if !pod.awaits_devices() || !self.view.devices.span_nodes() {
+            return false;
+        }
+        let ranked = |key: &PodKey| Some((self.rank(self.view.placed(key)?)?, key.clone()));
+        let mut holders: Vec<(i64, PodKey)> = self.view.devices.distant_holders().filter_map(ranked).collect();
+        holders.retain(|(rank, key)| (evicts || *rank == LEAVING) && self.placements.iter().all(|own| own.key != *key));
+        holders.sort();
+        for (rank, key) in holders.iter().take(MAX_DISTANT_VICTIMS) {
+            let (Some(policy), Some(holder)) = (&self.policy, self.view.placed(key)) else { continue };
+            if *rank == LEAVING || policy.allows(&policy.whole(self.view, &[holder])) {
+                self.evict(key);
+            }
+        }
+        !holders.is_empty()
     }
 
     /// Takes the pod and its companions off the view, and spends their budgets so that the next choice sees that.

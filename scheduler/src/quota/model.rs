@@ -155,6 +155,8 @@ pub(super) struct Pod {
     pub(super) requests: Resources,
     /// The names of its device claims.
     pub(super) claims: Vec<String>,
+    /// The UID of the pod that is charged for a claim that it shares.
+    pub(super) payer: Option<String>,
     pub(super) priority: i64,
     pub(super) never_preempts: bool,
     pub(super) created: String,
@@ -206,6 +208,7 @@ impl Pod {
             uid: text(pod, "/metadata/uid").to_owned(),
             requests,
             claims,
+            payer: None,
             priority: spec["priority"].as_i64().unwrap_or(0),
             never_preempts: spec["preemptionPolicy"] == "Never",
             created: text(pod, "/metadata/creationTimestamp").to_owned(),

@@ -40,7 +40,7 @@ pub(super) enum Outlook {
 pub(super) struct Unit {
     pub(super) tenant: usize,
     pub(super) pods: Pods,
-    /// Further pods of a gang. Pending ones wait with it; bound ones are also units of their own, and leave if it does.
+    /// Further pods of a gang, or of a claim. Pending ones wait with it; bound ones are also units of their own, and leave if it does.
     pub(super) followers: Pods,
     pub(super) amounts: Amounts,
     pub(super) bound: bool,
@@ -98,10 +98,14 @@ pub(super) fn cut(spec: &Spec, tenant: usize, observed: &Observed<'_>, idle: &[i
     let mut live: Vec<&Arc<Pod>> = live.collect();
     live.sort_by_key(|pod| (!pod.bound, &pod.created, &pod.key));
     let (mut cut, mut parts, mut gangs) = (Cut::default(), Vec::new(), BTreeMap::<&String, Pods>::new());
+    let mut sharers = sharers(&live);
     for pod in live {
         match &pod.group {
             Some((group, _)) => gangs.entry(group).or_default().push(Arc::clone(pod)),
-            None => parts.push((vec![Arc::clone(pod)], Vec::new())),
+            None if !pod.bound && pod.payer.as_ref().is_some_and(|payer| sharers.contains_key(payer)) => {}
+            None => {
+                parts.push((vec![Arc::clone(pod)], sharers.get_mut(&pod.uid).map(std::mem::take).unwrap_or_default()));
+            }
         }
     }
     for (name, pods) in gangs {
@@ -127,6 +131,21 @@ pub(super) fn cut(spec: &Spec, tenant: usize, observed: &Observed<'_>, idle: &[i
     cut.units = parts.into_iter().filter(|(pods, _)| !pods.is_empty()).map(unit).collect();
     order(&mut cut.units, idle.to_vec());
     cut
+}
+
+/// By the UID of a pod that pays for a claim, the others that have it. Evicting the payer alone would free nothing.
+fn sharers<'a>(live: &[&'a Arc<Pod>]) -> BTreeMap<&'a String, Pods> {
+    let mut sharers = BTreeMap::<&String, Pods>::new();
+    for pod in live.iter().filter(|pod| pod.group.is_none()) {
+        if let Some(payer) = &pod.payer {
+            sharers.entry(payer).or_default().push(Arc::clone(pod));
+        }
+    }
+    if !sharers.is_empty() {
+        let alone: BTreeSet<&String> = live.iter().filter(|pod| pod.group.is_none()).map(|pod| &pod.uid).collect();
+        sharers.retain(|payer, _| alone.contains(payer));
+    }
+    sharers
 }
 
 impl Cut {

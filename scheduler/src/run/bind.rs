@@ -14,6 +14,8 @@ use crate::pod::PodInfo;
 /// How often the pod is read while its fate is unknown.
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(5);
+/// Shorter than a pool waits for its verdict.
+const DRY_RUN_LIMIT: Duration = Duration::from_secs(25);
 /// Claims for the extended resources of one gang that are created at once.
 const CREATIONS_IN_FLIGHT: usize = 32;
 const GANG_BINDINGS: Resource = Resource::new("guard.quorate.io/v1alpha1", "gangbindings", "GangBinding");
@@ -50,11 +52,28 @@ pub(super) async fn together(
             entry["uid"] = claim["metadata"]["uid"].clone();
         }
     }
-    let mut body = json!({"apiVersion": GANG_BINDINGS.api_version, "kind": GANG_BINDINGS.kind, "bindings": bindings});
+    let mut body = gang_binding(bindings);
     if !claims.is_empty() {
         body["claims"] = claims.into_values().collect();
     }
     Ok(Request::post(&GANG_BINDINGS.collection(namespace), &body))
+}
+
+/// Sends the bindings of `placements` as a dry run, which meets admission but not the guards. The error is for the pods'
+/// conditions.
+pub(super) async fn dry_run(client: &Client, placements: &[PodInfo]) -> Result<(), String> {
+    let mut bindings: Vec<Value> = placements.iter().map(|pod| binding(pod, &pod.node_name)).collect();
+    let (path, body) = match placements {
+        [] => return Ok(()),
+        [pod] => (format!("{}/binding", PODS.path(&pod.key.0, &pod.key.1)), bindings.remove(0)),
+        [pod, ..] => (GANG_BINDINGS.collection(pod.namespace()), gang_binding(&bindings)),
+    };
+    let answer = client.request(&Request::post(&format!("{path}?dryRun=All"), &body).timeout(DRY_RUN_LIMIT)).await;
+    answer.map(drop).map_err(|error| format!("nothing is evicted for it, because its binding would fail: {error}"))
+}
+
+fn gang_binding(bindings: &[Value]) -> Value {
+    json!({"apiVersion": GANG_BINDINGS.api_version, "kind": GANG_BINDINGS.kind, "bindings": bindings})
 }
 
 /// An earlier attempt may have created it.

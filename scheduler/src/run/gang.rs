@@ -29,6 +29,8 @@ pub(super) use api::watch;
 pub(super) use groups::Update;
 use groups::{Condition, Groups, Phase};
 
+const UNMATCHED: &str = "didn't match Pod's";
+
 /// What the loop knows of gangs.
 #[derive(Default)]
 pub(super) struct Gangs {
@@ -289,7 +291,8 @@ impl Scheduler {
     }
 
     fn describe(&self, key: &PodKey, claim: &Claim<'_>, shortfall: &Shortfall) -> String {
-        let mut why = format!("PodGroup {:?} needs {} pods at once", key.1, claim.need.count);
+        let count = claim.need.count;
+        let mut why = format!("PodGroup {:?} needs {count} pod{} at once", key.1, if count == 1 { "" } else { "s" });
         if !claim.need.roles.is_empty() {
             let role = |(role, count): (&String, &usize)| match role.as_str() {
                 "" => format!("{count} without a controller"),
@@ -307,6 +310,10 @@ impl Scheduler {
             _ => format!("{why}, and only {} fit", shortfall.placed),
         };
         let cause = shortfall.diagnosis.as_ref().map(|diagnosis| format!(": {diagnosis}")).unwrap_or_default();
+        // A domain is tried as a node selector.
+        let outside =
+            if shortfall.domain.is_some() { "are in another domain or didn't match Pod's" } else { UNMATCHED };
+        let cause = cause.replace(UNMATCHED, outside);
         format!("{why}{cause}{}", self.collection_note(Some(key)))
     }
 

@@ -1,4 +1,4 @@
-//! Carries out a preemption: nominate the nodes, then mark and delete the victims.
+//! Carries out a preemption: try the binding as a dry run, nominate the nodes, then mark and delete the victims.
 //!
 //! The nomination keeps the freed room from pods of equal or lower priority, and survives a change of leader in the pod's status.
 
@@ -12,7 +12,7 @@ use quorate_reflector::client::{Client, Error, Request};
 use serde_json::{Value, json};
 
 use super::report::Reporter;
-use super::{Done, Scheduler};
+use super::{Done, Scheduler, bind};
 use crate::api::{self, PODS};
 use crate::filter::RuleSet;
 use crate::gang::{Lifetime, Member};
@@ -72,6 +72,14 @@ impl Observed {
     }
 }
 
+/// A plan whose nodes are held in memory, and whose victims still run.
+pub(super) struct Preemption {
+    plan: Plan,
+    /// Pods that have lost their nominations.
+    dropped: Vec<PodInfo>,
+    attempts: u32,
+}
+
 /// A preemption whose victims could not all be deleted.
 pub(super) struct Failed {
     pod: PodInfo,
@@ -127,10 +135,13 @@ impl Scheduler {
             return None;
         }
         let members = std::slice::from_ref(pod);
-        // The diagnosis has a word on preemption only where that would not help.
+        // The diagnosis has a word on preemption only where that would not help, but it looks at one node at a time.
         let mut choose = |_: &_, _: &_| Decision::Unschedulable(diagnosis.clone());
-        let plan =
-            diagnosis.preemption.is_none().then(|| self.plan_preemption(&Claim::all_of(members), Some(&mut choose)));
+        let plan = if pod.awaits_devices() && diagnosis.obstacle.is_none() && self.view.devices.span_nodes() {
+            Some(self.plan_preemption(&Claim::all_of(members), None))
+        } else {
+            diagnosis.preemption.is_none().then(|| self.plan_preemption(&Claim::all_of(members), Some(&mut choose)))
+        };
         self.carry_out(members, plan.flatten().unwrap_or_default(), attempts)
     }
 
@@ -152,37 +163,78 @@ impl Scheduler {
         }
     }
 
-    /// Nominates the plan's nodes and evicts its victims. The members that it does not place lose their nominations.
+    /// Holds the plan's nodes, and evicts its victims if admission would let the bindings pass. The members that it does not
+    /// place lose their nominations.
     pub(super) fn carry_out(
         &mut self,
         members: &[PodInfo],
         plan: Plan,
         attempts: u32,
     ) -> Option<BoxFuture<'static, Done>> {
-        let (Plan { placements, victims }, state) = (plan, &self.view.preemption);
         let is_dropped = |pod: &&PodInfo| {
-            state.nomination(&pod.key).is_some() && !placements.iter().any(|placed| placed.key == pod.key)
+            self.view.preemption.nomination(&pod.key).is_some()
+                && !plan.placements.iter().any(|placed| placed.key == pod.key)
         };
-        let mut dropped: Vec<PodInfo> = members.iter().filter(is_dropped).cloned().collect();
-        for placed in &placements {
-            dropped
-                .extend(state.nominated(&placed.node_name).filter(|other| other.priority < placed.priority).cloned());
-        }
-        if placements.is_empty() && dropped.is_empty() {
-            return None;
-        }
+        let dropped: Vec<PodInfo> = members.iter().filter(is_dropped).cloned().collect();
         for pod in &dropped {
             self.withdraw_nomination(&pod.key);
         }
-        for victim in &victims {
+        for victim in &plan.victims {
             self.view.preemption.mark_victim(victim);
-            self.gangs.report_disruption(&victim.key);
         }
-        for placed in &placements {
+        for placed in &plan.placements {
             if self.view.preemption.nomination(&placed.key) != Some(&placed.node_name) {
                 self.withdraw_nomination(&placed.key);
             }
             self.view.preemption.nominate(&PodInfo { node_name: String::new(), ..placed.clone() }, &placed.node_name);
+        }
+        let preemption = Preemption { plan, dropped, attempts };
+        if preemption.plan.victims.is_empty() {
+            return self.evict_for(preemption);
+        }
+        let client = self.client.clone();
+        Some(Box::pin(async move {
+            let outcome = bind::dry_run(&client, &preemption.plan.placements).await;
+            Done::Tried(Box::new(preemption), outcome)
+        }))
+    }
+
+    pub(super) fn settle_dry_run(
+        &mut self,
+        preemption: Preemption,
+        outcome: Result<(), String>,
+    ) -> Option<BoxFuture<'static, Done>> {
+        let Preemption { plan: Plan { placements, victims }, attempts, .. } = &preemption;
+        let is_nominated = |pod: &PodInfo| self.view.preemption.nomination(&pod.key) == Some(&pod.node_name);
+        if outcome.is_ok() && placements.iter().all(is_nominated) {
+            return self.evict_for(preemption);
+        }
+        let waiting: Vec<&PodInfo> = placements.iter().filter(|pod| is_nominated(pod)).collect();
+        for pod in waiting {
+            self.withdraw_nomination(&pod.key);
+            if let (Err(why), Some(pending)) = (&outcome, self.pending.get(&pod.key)) {
+                self.reporter.unschedulable(pending, why);
+            }
+        }
+        let victims = victims.iter().map(|victim| victim.key.clone()).collect();
+        self.settle_preemption(Failed { pod: placements.first()?.clone(), attempts: *attempts, victims });
+        None
+    }
+
+    fn evict_for(&mut self, preemption: Preemption) -> Option<BoxFuture<'static, Done>> {
+        let Preemption { plan: Plan { placements, victims }, mut dropped, attempts } = preemption;
+        for placed in &placements {
+            let others = self.view.preemption.nominated(&placed.node_name);
+            for lower in others.filter(|other| other.priority < placed.priority).cloned().collect::<Vec<_>>() {
+                self.withdraw_nomination(&lower.key);
+                dropped.push(lower);
+            }
+        }
+        if placements.is_empty() && dropped.is_empty() {
+            return None;
+        }
+        for victim in &victims {
+            self.gangs.report_disruption(&victim.key);
         }
         let keys = victims.iter().map(|victim| victim.key.clone()).collect();
         let failed = placements.first().map(|pod| Failed { pod: pod.clone(), attempts, victims: keys });

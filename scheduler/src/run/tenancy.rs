@@ -9,9 +9,10 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tokio::sync::watch;
+use quorate_reflector::client::{items, text};
+use tokio::sync::{oneshot, watch};
 
-use super::{Done, Scheduler};
+use super::{Done, Scheduler, bind};
 use crate::filter::{CycleState, RuleSet};
 use crate::gang::Need;
 use crate::link::{Link, Reclaim, Reservations, Standing, State, Verdict};
@@ -31,6 +32,8 @@ pub(super) struct Tenancy {
     claims: BTreeMap<PodKey, PodKey>,
     /// The claimants of reclaims, each on its node.
     promised: BTreeMap<PodKey, PodInfo>,
+    /// Sends a verdict after its dry run. The loop has yet to start it.
+    answer: Option<BoxFuture<'static, Done>>,
 }
 
 impl Tenancy {
@@ -52,6 +55,10 @@ impl Tenancy {
             return;
         }
         std::future::pending::<()>().await;
+    }
+
+    pub(super) fn take_answer(&mut self) -> Option<BoxFuture<'static, Done>> {
+        self.answer.take()
     }
 
     pub(super) fn holds_back(&self, pod: &PodInfo) -> bool {
@@ -96,8 +103,33 @@ impl Scheduler {
             && self.is_listed()
             && (self.gangs.is_listed() || !request.members.iter().any(PodInfo::is_in_group))
         {
-            let _the_pool_may_be_gone = reply.send(self.reserve(&request));
+            let verdict = self.reserve(&request);
+            self.answer(request.members, verdict, reply);
         }
+    }
+
+    /// A verdict with victims stands only if admission would let the claimant be bound. That of another scheduler's pod cannot
+    /// be tried, since admission may depend on the user.
+    fn answer(&mut self, members: Vec<PodInfo>, verdict: Verdict, reply: oneshot::Sender<Verdict>) {
+        let placements: Vec<PodInfo> = match &verdict {
+            Verdict::Reserved { nodes, victims } if !victims.is_empty() => (members.into_iter())
+                .filter(|pod| self.is_ours(pod))
+                .filter_map(|pod| Some(PodInfo { node_name: nodes.get(&pod.key)?.clone(), ..pod }))
+                .collect(),
+            _ => {
+                let _the_pool_may_be_gone = reply.send(verdict);
+                return;
+            }
+        };
+        let (client, reporter) = (self.client.clone(), self.reporter.clone());
+        self.tenancy.answer = Some(Box::pin(async move {
+            let refusal = bind::dry_run(&client, &placements).await.err();
+            for (pod, why) in placements.iter().zip(refusal.iter().cycle()) {
+                reporter.unschedulable(pod, why);
+            }
+            let _the_pool_may_be_gone = reply.send(refusal.map_or(verdict, |_| Verdict::Unfit));
+            Done::Preempted(None)
+        }));
     }
 
     /// Proves a reclaim, and holds the claimant's nodes.
@@ -134,6 +166,23 @@ impl Scheduler {
             self.keep_promise(&pod);
         }
         Verdict::Reserved { nodes, victims: plan.victims.into_iter().map(|pod| pod.key).collect() }
+    }
+
+    /// Lets the pod's pool count the devices that it was assumed with.
+    pub(super) fn note_tried_devices(&self, pod: &PodInfo) {
+        let admission = self.tenancy.state.admission.as_ref();
+        if admission.is_none_or(|own| !own.namespaces.contains_key(pod.namespace())) {
+            return;
+        }
+        for (name, claim) in self.view.devices.writes([pod]).claims {
+            let results = items(&claim, "/allocation/devices/results");
+            let requests: Vec<String> = results.iter().map(|result| text(result, "/request").to_owned()).collect();
+            self.tenancy
+                .state
+                .tried
+                .lock()
+                .extend((!requests.is_empty()).then(|| ((pod.key.0.clone(), name), requests)));
+        }
     }
 
     /// Nominates the pod if a reclaim has made room for it.
