@@ -5,6 +5,7 @@ mod batch;
 mod claims;
 mod converged;
 pub(crate) mod coverage;
+mod devices;
 mod disruption;
 mod instances;
 mod limits;
@@ -70,6 +71,8 @@ pub enum Check {
     Stages,
     /// Every reclaim ends in its claimant's binding, unless the claimant or its node went away.
     Reclaim,
+    /// No device is allocated to two claims at once.
+    Devices,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +91,7 @@ impl fmt::Display for Violation {
 type OfCluster = fn(&Cluster) -> Vec<String>;
 type OfHistory = fn(&History) -> Vec<String>;
 
-const OF_EACH_CLUSTER: [(Check, OfCluster); 13] = [
+const OF_EACH_CLUSTER: [(Check, OfCluster); 14] = [
     (Check::Linearizable, api::registers),
     (Check::Linearizable, api::lists),
     (Check::Watch, api::watches),
@@ -101,6 +104,7 @@ const OF_EACH_CLUSTER: [(Check, OfCluster); 13] = [
     (Check::CronSlot, batch::cron_slots),
     (Check::Quota, limits::quota),
     (Check::Reclaim, reclaims::in_vain),
+    (Check::Devices, devices::allocated_twice),
     (Check::Owners, owners::collected_too_early),
 ];
 

@@ -20,6 +20,7 @@ pub(crate) const CONFIG_MAPS: &str = "core/configmaps";
 pub(crate) const DATABASES: &str = "example.com/databases";
 pub(crate) const DECISIONS: &str = "federation.quorate.io/placementdecisions";
 pub(crate) const DEPLOYMENTS: &str = "apps/deployments";
+pub(crate) const DEVICE_CLAIMS: &str = "resource.k8s.io/resourceclaims";
 pub(crate) const JOBS: &str = "batch/jobs";
 pub(crate) const LEASES: &str = "coordination.k8s.io/leases";
 pub(crate) const NODES: &str = "core/nodes";

@@ -14,6 +14,8 @@ pub(crate) const NODE_GRACE: Duration = Duration::from_secs(20);
 const FEDERATED_EVERY: u64 = 5;
 /// One seed in this many has a QuotaPool.
 const RECLAIMS_EVERY: u64 = 3;
+/// One seed in this many has device claims.
+const DEVICES_EVERY: u64 = 4;
 const FAULTS_MIN: u64 = 4;
 const FAULTS_MAX: u64 = 9;
 /// A fault lasts at least for one of these, and up to the spread longer.
@@ -81,6 +83,8 @@ pub enum Workload {
     Stages,
     /// A tenant of a QuotaPool takes back what another has borrowed.
     Reclaims,
+    /// Two schedulers allocate the devices of one pool.
+    Devices,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -229,6 +233,7 @@ impl Plan {
         } else {
             workloads.extend(Workload::OPTIONAL.into_iter().filter(|_| random.below(2) == 0));
             workloads.extend(seed.is_multiple_of(RECLAIMS_EVERY).then_some(Workload::Reclaims));
+            workloads.extend((seed % DEVICES_EVERY == 1).then_some(Workload::Devices));
         }
         let mut drawn = Vec::from(FaultKind::ALL);
         drawn.retain(|kind| *kind != FaultKind::IsolateCluster);

@@ -1,6 +1,7 @@
 //! What users deploy before the faults, and what they do while the faults last.
 
 mod claims;
+mod devices;
 mod manifests;
 pub(crate) mod moves;
 pub(crate) mod reclaims;
@@ -79,7 +80,7 @@ impl<'a> Users<'a> {
         if plan.workloads.contains(&Workload::Claims) {
             self.managed.iter().for_each(|cluster| claims::start_operator(cluster, self.context));
         }
-        if plan.workloads.contains(&Workload::Packing) {
+        if plan.workloads.contains(&Workload::Packing) || plan.workloads.contains(&Workload::Devices) {
             self.start_second_scheduler(plan.random("second scheduler"))?;
         }
         while !crate::check::has_converged(&self.context.recorder.history()) {
@@ -167,6 +168,7 @@ impl<'a> Users<'a> {
             Workload::Moves => moves::act(self, round, random).await?,
             Workload::Stages => stages::act(self, round).await?,
             Workload::Reclaims => reclaims::act(self, round).await?,
+            Workload::Devices => devices::act(self, round).await?,
             Workload::Claims => claims::act(self, round, random).await?,
             _ => {}
         }
@@ -247,6 +249,7 @@ fn initial_objects(workload: Workload, random: &Random) -> Vec<Value> {
         Workload::Moves => moves::initial_objects(random),
         Workload::Stages => stages::initial_objects(),
         Workload::Reclaims => reclaims::initial_objects(),
+        Workload::Devices => devices::initial_objects(),
         Workload::Claims => claims::initial_objects(),
         Workload::Packing | Workload::Gang | Workload::Job | Workload::CronJob | Workload::Owners => Vec::new(),
     }

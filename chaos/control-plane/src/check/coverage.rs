@@ -3,14 +3,14 @@
 use quorate_federation::fencing::WORKLOAD_ANNOTATION;
 use serde_json::Value;
 
-use super::{claims, moves, nodes, reclaims, restore, stages};
-use crate::history::{Cluster, History, JOBS, Outcome, PLACEMENTS, PODS, REPLICA_SETS};
+use super::{claims, devices, moves, nodes, reclaims, restore, stages};
+use crate::history::{Cluster, DEVICE_CLAIMS, History, JOBS, Outcome, PLACEMENTS, PODS, REPLICA_SETS};
 use crate::object::{condition, name, namespace, node_name, owners, phase};
 
 type Count = fn(&Cluster) -> usize;
 type CountOfTheWhole = fn(&History) -> usize;
 
-const CASES: [(&str, Count); 13] = [
+const CASES: [(&str, Count); 14] = [
     ("CompareAndSwap", |it| swaps(it, |outcome| matches!(outcome, Outcome::Answered { .. }))),
     ("RefusedSwap", |it| swaps(it, |outcome| *outcome == Outcome::Conflict)),
     ("ResumedWatch", |it| {
@@ -23,6 +23,7 @@ const CASES: [(&str, Count); 13] = [
         became(it, PODS, |pod| pod["spec"]["schedulingGroup"].is_object() && !node_name(pod).is_empty())
     }),
     ("Reclaim", |it| became(it, PODS, reclaims::is_reclaimed)),
+    ("DeviceAllocated", |it| became(it, DEVICE_CLAIMS, |claim| !devices::of(claim).is_empty())),
     ("CompleteJob", |it| became(it, JOBS, |job| condition(job, "Complete").is_some())),
     ("CronSlot", |it| became(it, JOBS, |job| owners(job).next().is_some())),
     ("PodUnderQuota", |it| became(it, PODS, |pod| namespace(pod) == crate::workload::LIMITED)),

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::history::{
-    CLAIMS, CONFIG_MAPS, Container, DATABASES, DEPLOYMENTS, Deletion, Event, EventKind, HUB, JOBS, LEASES, List, NODES,
-    Operation, Outcome, PLACEMENTS, PODS, QUOTAS, REPLICA_SETS, Restore, Source, VOLUMES, Watch,
+    CLAIMS, CONFIG_MAPS, Container, DATABASES, DEPLOYMENTS, DEVICE_CLAIMS, Deletion, Event, EventKind, HUB, JOBS,
+    LEASES, List, NODES, Operation, Outcome, PLACEMENTS, PODS, QUOTAS, REPLICA_SETS, Restore, Source, VOLUMES, Watch,
 };
 use crate::object::key;
 
@@ -505,4 +505,16 @@ fn an_eviction_needs_a_claimant_that_is_then_bound() {
     assert_names(after(&[claimant(&[])]), "loses its nomination");
     assert_names(after(&[]), "is never bound");
     assert_names(reclaims::in_vain(&log(vec![evicted()])), "for no claimant");
+}
+
+#[test]
+fn a_device_has_one_claim_at_a_time() {
+    let holding = |name: &str, device: &str| {
+        let results = json!([{"driver": "d", "pool": "p", "device": device}]);
+        (DEVICE_CLAIMS, object(name, &[("/status/allocation/devices/results", results)]))
+    };
+    let after = |between| devices::allocated_twice(&log(vec![holding("a", "0"), between, holding("b", "0")]));
+    assert_eq!(after((DEVICE_CLAIMS, object("a", &[]))), NOTHING);
+    assert_eq!(after((DEVICE_CLAIMS, deleted("a"))), NOTHING);
+    assert_names(after(holding("a", "0")), "d/p/0 is allocated to n/a and to n/b");
 }

@@ -14,7 +14,8 @@ pub(super) fn collection(object: &Value) -> String {
         "v1" => "/api/v1".to_owned(),
         grouped => format!("/apis/{grouped}"),
     };
-    let plural = text(&object["kind"]).to_lowercase() + "s";
+    let kind = text(&object["kind"]).to_lowercase();
+    let plural = format!("{kind}{}", if kind.ends_with('s') { "es" } else { "s" });
     match object::namespace(object) {
         "" => format!("{root}/{plural}"),
         namespace => format!("{root}/namespaces/{namespace}/{plural}"),
