@@ -205,10 +205,10 @@ test-arm64: root ## Cross-build for arm64 (compiles everything again), and run t
 	tests/arm64 $(TARGET)/dist/quorate-*-linux-arm64.tar.gz
 
 test-network: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
-test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, and policies on another plugin (needs kubectl)
+test-network: root programs ## Nodes in a subnet that checks addresses, dual-stack and IPv6-only clusters, policies on another plugin, and --virtual-ip (needs kubectl)
 	images/build $(IMAGES)
 	[ -x /usr/lib/cni/bridge ] || apt-get install -y --no-install-recommends containernetworking-plugins
-	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
+	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin virtual_ip; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
 
 test-browser: root programs ## The console and a scenario's report in headless Chromium, which it installs; CASES='A B' picks cases of the console
 	tests/browser/run $(QUICK) $(CASES)

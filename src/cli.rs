@@ -46,6 +46,8 @@ pub(crate) enum Command {
     Reset(command::reset::Reset),
     /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
     Status(Box<Status>),
+    /// Collect what a bug report needs into one text file, without secrets.
+    SupportBundle(command::support_bundle::SupportBundle),
     /// Serve a live, read-only web page of the cluster or hub, on loopback.
     Console(command::console::Console),
     /// Explain why a pod is pending or was placed where it is, and what would make it fit.

@@ -20,6 +20,7 @@ pub(crate) mod simulated_nodes;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod store;
+pub(crate) mod support_bundle;
 pub(crate) mod token;
 pub(crate) mod up;
 pub(crate) mod why;

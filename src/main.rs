@@ -98,6 +98,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Doctor(flags) => command::doctor::run(&flags),
         Command::Reset(flags) => command::reset::run(&flags),
         Command::Status(flags) => command::status::run(&flags),
+        Command::SupportBundle(flags) => command::support_bundle::run(&flags),
         Command::Member(member) => command::member::run(&member),
         Command::Federation(federation) => command::federation::run(&federation),
         Command::Kubeconfig(flags) => command::kubeconfig::run(&flags),

@@ -28,13 +28,14 @@ const readiness = derived(['Node', 'Pod', 'Cluster', ...WORKLOADS], () => {
 });
 
 /** The state of the control plane in a few words, and its colour. */
-export function verdict({ lost, refusal, members, hasQuorum, leader }) {
+export function verdict({ lost, refusal, members, hasQuorum, leader, warnings }) {
   const down = members.filter((member) => isTrouble(member.state));
   if (lost) return ['bad', 'No member answers'];
   if (refusal) return ['idle', 'Members not shown'];
   if (!hasQuorum) return ['bad', 'No quorum'];
   if (!members.some((member) => member.name === leader && member.state === 'leader')) return ['bad', 'No leader in reach'];
   if (down.length > 0) return ['warn', down.length === 1 ? `Member ${down[0].name} is ${down[0].state}` : `${down.length} members are down`];
+  if (warnings.length > 0) return ['warn', `Quorum is healthy, with ${warnings.length === 1 ? 'a warning' : `${warnings.length} warnings`}`];
   return ['good', 'Quorum is healthy'];
 }
 

@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use quorate_env::Env;
 
+pub use self::ask::post;
 use self::ask::{Credential, FirstContact};
 pub use self::membership::Membership;
 use self::membership::{FILE, Record, Standing};

@@ -27,6 +27,7 @@ use crate::view::{Claim, OwnerKind, Source, View};
 mod bind;
 mod devices;
 mod gang;
+mod loss;
 mod observe;
 mod preempt;
 pub mod report;
@@ -39,6 +40,7 @@ mod volumes;
 mod why;
 
 use bind::Outcome;
+pub use loss::{Loss, loss};
 use report::Reporter;
 use requests::Requests;
 use tenancy::Tenancy;

@@ -1,9 +1,11 @@
 //! `quorate member`: who the members of the control plane are, shown and changed.
 
+mod token;
+
 use std::net::SocketAddr;
 
 use anyhow::{Context, bail};
-use quorate_env::Clock;
+use quorate_env::{Clock, Env};
 use serde_json::{Value, json};
 
 use crate::command::status::{self, Member, Status};
@@ -25,6 +27,10 @@ pub(crate) fn run(words: &Words) -> anyhow::Result<()> {
                 }
             }
             Words::Add { client, name, peer, learner } => add(client, name, peer, *learner).await?,
+            Words::Token { kubeconfig } => {
+                token::create(&Client { kubeconfig: kubeconfig.clone(), output: Output::Text }, &Env::real()).await?
+            }
+            Words::Join(flags) => token::join(flags, &Env::real()).await?,
             Words::Promote { client, name } => {
                 change(client, &json!({"action": "promote", "name": name})).await?;
                 format!("member {name} is now a voting member\n")

@@ -61,6 +61,7 @@ fn check_witness(flags: &Server) -> anyhow::Result<()> {
         ("--kubeconfig", flags.kubeconfig.is_some()),
         ("--advertise", flags.advertise.is_some()),
         ("--manifests", flags.api.manifests.is_some()),
+        ("--virtual-ip", flags.api.virtual_ip.is_some()),
         ("--tls-san", !flags.api.tls_san.is_empty()),
         ("--unverified-node-addresses", !flags.api.unverified_node_addresses.is_empty()),
     ];

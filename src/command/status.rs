@@ -1,5 +1,7 @@
 //! `quorate status`: the members as one of them sees them, and the nodes.
 
+mod can_lose;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -7,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
-use quorate_env::Clock;
+use quorate_env::{Clock, Env};
 use serde::{Deserialize, Serialize};
 
 use crate::command;
@@ -35,6 +37,8 @@ pub(crate) struct Status {
     warnings: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     backups: Vec<Backup>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    nearest_expiry: Option<Expiry>,
     /// A store alone has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nodes: Option<Vec<NodeLine>>,
@@ -76,6 +80,24 @@ pub(crate) struct Member {
     /// None from earlier versions.
     #[serde(default)]
     pub(crate) timing: Option<Timing>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) machine: Option<Machine>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Machine {
+    version: String,
+    /// Of its data directory's file system.
+    free_bytes: Option<u64>,
+    /// Against the member that answered.
+    clock_skew_ms: i64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Expiry {
+    what: String,
+    at: String,
 }
 
 /// What a member measures and the timers that it uses, in microseconds, and how far it is.
@@ -149,7 +171,11 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
         let clock = Clock::real();
         let status = if flags.store.is_empty() {
             let (client, _ca) = command::token::connect(&flags.client).await?;
-            ask(&client, &clock).await?
+            let status = ask(&client, &clock).await?;
+            if !flags.can_lose.is_empty() {
+                return can_lose::answer(client, &status, &flags.can_lose, Env::real()).await;
+            }
+            status
         } else {
             flags.store.first(async |url| ask_member(&flags.store.client(url)?, &clock).await).await?
         };
@@ -203,6 +229,7 @@ fn render(status: &Status) -> String {
     text.push('\n');
     render_timings(&mut text, &status.members);
     render_figures(&mut text, &status.members);
+    render_machines(&mut text, status);
     if let Some(warning) = quorum_warning(status) {
         text.push_str(&warning);
     }
@@ -344,6 +371,22 @@ fn render_figures(text: &mut String, members: &[Member]) {
     }
 }
 
+fn render_machines(text: &mut String, status: &Status) {
+    let row = |member: &Member| {
+        let Machine { version, free_bytes, clock_skew_ms } = member.machine.as_ref()?;
+        let free = free_bytes.map_or_else(|| "-".to_owned(), |bytes| format!("{} MB", bytes / 1_000_000));
+        Some([member.name.clone(), version.clone(), free, format!("{clock_skew_ms} ms")])
+    };
+    let rows: Vec<_> = status.members.iter().filter_map(row).collect();
+    if !rows.is_empty() {
+        super::table(text, ["MACHINE", "VERSION", "FREE DISK", "CLOCK SKEW"], rows);
+        text.push('\n');
+    }
+    if let Some(Expiry { what, at }) = &status.nearest_expiry {
+        let _written = writeln!(text, "nearest expiry: {what}, at {at}\n");
+    }
+}
+
 fn milliseconds(microseconds: u64) -> String {
     match microseconds {
         0 => "-".to_owned(),
@@ -395,6 +438,7 @@ mod tests {
             members,
             warnings: Vec::new(),
             backups: Vec::new(),
+            nearest_expiry: None,
             nodes: Some(vec![NodeLine { name: "node-1".to_owned(), zone: "z".to_owned(), ready: true }]),
             nodes_unknown: None,
         }

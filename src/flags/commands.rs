@@ -89,6 +89,9 @@ pub(crate) struct ApiFlags {
     /// The API server's address; `up` also listens on the node's address, for its pods.
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443")]
     pub listen: SocketAddr,
+    /// An unused IPv4 address of the members' LAN, at which the leader serves the API too; the same on all members.
+    #[arg(long, value_name = "ADDR", help_heading = "Networking")]
+    pub virtual_ip: Option<std::net::Ipv4Addr>,
     /// Further names or addresses for the serving certificate.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub tls_san: Vec<String>,
@@ -333,6 +336,37 @@ pub(crate) struct Status {
     pub client: Client,
     #[command(flatten)]
     pub store: crate::flags::endpoints::Endpoints,
+    /// Exit with 0 only if quorum, disruption budgets and capacity would survive the loss of these members, nodes or zones.
+    #[arg(long, value_name = "[KIND/]NAME", value_delimiter = ',', conflicts_with_all = ["endpoints", "output"])]
+    pub can_lose: Vec<String>,
+}
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct MemberJoin {
+    /// The API of any member.
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub server: String,
+    /// What `quorate member token` printed.
+    #[arg(long, env = "QUORATE_TOKEN", hide_env_values = true)]
+    pub token: String,
+    /// The new member's address for Raft traffic.
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub peer: SocketAddr,
+    /// Its API address [default: the address of --peer, with the port of --server].
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub listen: Option<SocketAddr>,
+    /// Its name [default: the host name].
+    #[arg(long)]
+    pub name: Option<String>,
+    /// Its zone.
+    #[arg(long, default_value = NO_ZONE)]
+    pub zone: String,
+    /// Its data directory [default: /var/lib/quorate as root, else $XDG_DATA_HOME/quorate].
+    #[arg(long, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
+    /// Where to write its flags, for `quorate server --config` [default: DATA-DIR/server.yaml].
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -386,6 +420,14 @@ pub(crate) enum Member {
         #[arg(long)]
         learner: bool,
     },
+    /// Print a token with which one machine can join as a member within an hour. It hands out the keys of the CAs.
+    Token {
+        /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+        #[arg(long, value_name = "FILE")]
+        kubeconfig: Option<PathBuf>,
+    },
+    /// On the new machine: add it as a member, and write its PKI and its flags.
+    Join(Box<MemberJoin>),
     /// Give a learner that has caught up its vote.
     Promote {
         #[command(flatten)]

@@ -18,7 +18,7 @@ use crate::flags::backup::continuous::{Continuous, Given};
 use crate::flags::tilde;
 
 /// Flags that describe one machine or one start, and so do not carry over to a restored cluster.
-const OF_THE_MEMBER: [&str; 18] = [
+pub(super) const OF_THE_MEMBER: [&str; 18] = [
     "advertise",
     "config",
     "data-dir",
@@ -79,7 +79,7 @@ fn read_small(path: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok()
 }
 
-fn read_pki(directory: &Path) -> anyhow::Result<BTreeMap<String, String>> {
+pub(super) fn read_pki(directory: &Path) -> anyhow::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;

@@ -27,9 +27,10 @@ use crate::flags::{self, default_paths};
 use crate::process::{open_files, shutdown, version};
 use crate::run::backups;
 use crate::run::etcd_api::EtcdApi;
-use crate::run::hub_role;
 use crate::run::leader_parts::{self, LeaderParts};
 use crate::run::member_metrics::Member;
+use crate::run::virtual_ip::VirtualIp;
+use crate::run::{health, hub_role};
 
 /// The tenth address of the service network is DNS's, by custom.
 const DNS_HOST: u32 = 10;
@@ -189,7 +190,8 @@ impl ControlPlane {
         let audit = flags.audit.config()?;
         check_pki_is_there(flags, &membership)?;
         default_paths::create_private_dir(&membership.data_dir)?;
-        let (listeners, for_etcd) = (bind(&membership.listen).await?, flags.etcd.bind().await?);
+        let virtual_ip = flags.virtual_ip.map(VirtualIp::open).transpose()?;
+        let (listeners, for_etcd) = (bind(&membership.listen, virtual_ip.as_ref()).await?, flags.etcd.bind().await?);
         let pki = Arc::new(open_pki(flags, &membership, env)?);
         let backups = backups::config(&flags.backup.continuous, &membership.data_dir, pki.dir(), env)?;
         let (store_scope, api) = (Scope::root("store"), Scope::root("api"));
@@ -216,13 +218,11 @@ impl ControlPlane {
         hub_role::bootstrap(&server, flags.hub, &api);
         start_optional_parts(&server, flags, &api);
         backups::start(backups, &server, &api);
-        api.spawn_until_cancelled("ca-dates", report_ca_dates(Arc::clone(&pki), env.clone()));
-        let (data_dir, snapshot_interval) =
-            (membership.data_dir.clone(), flags.backup.directories.schedule()?.map(|own| own.every));
-        Member { store: store.clone(), pki: Arc::clone(&pki), data_dir, snapshot_interval }.register(metrics, &api)?;
+        start_monitoring(flags, &server, &pki, &membership.data_dir, &api)?;
         crate::process::memory::keep_returning(&api, env.clock.clone());
         let serving = Scope::root("serving");
         serve(&server, &pki, &cluster, &server.settings().served_names, listeners, &serving)?;
+        virtual_ip.map_or(Ok(()), |own| own.follow(&store, env, &api))?;
         let etcd = EtcdApi::serve(for_etcd, &store, env)?;
         let leader = leader_parts::start(flags, &server, &store, &pki, metrics, env)?;
         tracing::info!(name = membership.name, zone = membership.zone, listen = ?membership.listen, "member started");
@@ -350,6 +350,24 @@ fn start_optional_parts(server: &Server, flags: &ApiFlags, scope: &Scope) {
     }
 }
 
+fn start_monitoring(
+    flags: &ApiFlags,
+    server: &Server,
+    pki: &Arc<Pki>,
+    data_dir: &Path,
+    scope: &Scope,
+) -> anyhow::Result<()> {
+    scope.spawn_until_cancelled("ca-dates", report_ca_dates(Arc::clone(pki), server.env().clone()));
+    let member = Member {
+        store: server.storage().store().clone(),
+        pki: Arc::clone(pki),
+        data_dir: data_dir.to_owned(),
+        snapshot_interval: flags.backup.directories.schedule()?.map(|own| own.every),
+        health: health::start(flags, server, pki, data_dir, scope),
+    };
+    Ok(member.register(&server.settings().metrics, scope)?)
+}
+
 /// A CA may expire while the member runs, or turn out to be from the future when the clock is set.
 async fn report_ca_dates(pki: Arc<Pki>, env: Env) {
     let mut reported = None;
@@ -385,7 +403,7 @@ pub(crate) fn report_unfinished(tasks: Vec<String>) {
     }
 }
 
-async fn bind(addresses: &[SocketAddr]) -> anyhow::Result<Vec<TcpListener>> {
+async fn bind(addresses: &[SocketAddr], virtual_ip: Option<&VirtualIp>) -> anyhow::Result<Vec<TcpListener>> {
     let mut listeners = Vec::new();
     for address in addresses {
         let listener = TcpListener::bind(address).await;
@@ -396,6 +414,9 @@ async fn bind(addresses: &[SocketAddr]) -> anyhow::Result<Vec<TcpListener>> {
         };
         listeners
             .push(listener.with_context(|| format!("cannot listen on {address}; {hint} (--listen chooses another)"))?);
+    }
+    if let (Some(virtual_ip), Some(first)) = (virtual_ip, addresses.first().filter(|own| !own.ip().is_unspecified())) {
+        listeners.push(virtual_ip.listen(first.port())?);
     }
     Ok(listeners)
 }
@@ -529,6 +550,7 @@ fn served_names(flags: &ApiFlags, membership: &Membership) -> Vec<String> {
     names.push(membership.name.clone());
     let domain = cluster_domain(&flags.cluster_domain).ok().filter(|own| *own != Settings::default().cluster_domain);
     names.extend(domain.map(|domain| format!("kubernetes.default.svc.{domain}")));
+    names.extend(flags.virtual_ip.map(|address| address.to_string()));
     names.extend(flags.tls_san.iter().cloned());
     names.sort();
     names.dedup();

@@ -10,15 +10,19 @@ use prometheus::{IntGaugeVec, Opts, Registry};
 use quorate_apiserver::pki::{Pki, client_certificate};
 use quorate_env::Scope;
 use quorate_raft_store::{Role, Store};
+use tokio::sync::watch;
+
+use super::health::{REASONS, Summary};
 
 const MEMBER_ALIVE: &str = "quorate_member_alive";
 
 /// Read at each scrape, so that a removed member leaves no series behind.
-pub(crate) struct Member {
+pub(super) struct Member {
     pub store: Store,
     pub pki: Arc<Pki>,
     pub data_dir: PathBuf,
     pub snapshot_interval: Option<Duration>,
+    pub health: watch::Receiver<Summary>,
 }
 
 /// The registry knows a collector by its descriptions.
@@ -27,7 +31,7 @@ struct Registered(Arc<Member>, Desc);
 
 impl Member {
     /// Until the scope ends: the registry outlives the store.
-    pub(crate) fn register(self, registry: &Registry, scope: &Scope) -> prometheus::Result<()> {
+    pub(super) fn register(self, registry: &Registry, scope: &Scope) -> prometheus::Result<()> {
         let description = prometheus::core::Describer::describe(&Opts::new(MEMBER_ALIVE, "A member's state."))?;
         let (collector, registry, own) = (Registered(Arc::new(self), description), registry.clone(), scope.clone());
         registry.register(Box::new(collector.clone()))?;
@@ -89,6 +93,12 @@ impl Member {
                     .with_label_values(&[&member, &report.destination])
                     .set(time.map_or(0, jiff::Timestamp::as_second));
             }
+        }
+        let warnings =
+            gauges("quorate_warnings", "Warnings of `quorate status`, but for backups and zones.", &["reason"])?;
+        for reason in REASONS {
+            let count = self.health.borrow().findings.iter().filter(|own| own.reason == reason).map(|_| 1).sum();
+            warnings.with_label_values(&[reason]).set(count);
         }
         let problems = self.store.backup_warnings().len() as u64;
         gauge("quorate_backup_problems", "Backups that a member is configured to make and cannot.", problems)?;

@@ -1,5 +1,6 @@
 //! How machines become nodes, and how nodes find the members: the two endpoints under `/quorate/v1`.
 
+pub(crate) mod member;
 mod proof;
 mod reserved;
 pub(crate) mod returning;
@@ -25,6 +26,7 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::ipv6_ranges::Ipv6Ranges;
 use crate::respond;
+pub use member::MemberHooks;
 use reserved::Reserved;
 
 pub const JOIN_PATH: &str = "/quorate/v1/join";
@@ -51,6 +53,9 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
         crate::paths::require(call, &Attributes { subresource: "nodeclient", ..requests }).await?;
     }
     let body = call.read_body().await?;
+    if let Ok(request) = serde_json::from_slice(&body) {
+        return Box::pin(member::join(call, request)).await;
+    }
     let request: JoinRequest = serde_json::from_slice(&body).map_err(|_other| {
         Status::bad_request("the body must be a JSON object with the texts node, clientCsr and servingCsr")
     })?;
@@ -179,7 +184,11 @@ pub(crate) fn status(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method != http::Method::GET {
         return Err(crate::verb::not_allowed());
     }
-    Ok(respond::json(StatusCode::OK, &store_answer(call.server.storage().store())))
+    let mut answer = store_answer(call.server.storage().store());
+    if let Some(hooks) = call.server.member_hooks() {
+        (hooks.describe)(&mut answer);
+    }
+    Ok(respond::json(StatusCode::OK, &answer))
 }
 
 /// [`status_answer`] with each member's round trips, timers (in microseconds) and progress. A `quorate store` answers the same.

@@ -4,6 +4,7 @@ use http::{Response, StatusCode};
 use quorate_api::status::{Reason, Status};
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_pki::attributes::Attributes;
+use quorate_apiserver_storage::Storage;
 use quorate_raft_store::{MemberError, MemberId, Role, Store};
 use serde::Deserialize;
 
@@ -19,6 +20,10 @@ enum Change {
         address: String,
         #[serde(default)]
         learner: bool,
+    },
+    /// Lets one machine join as a member, if it shows what has this SHA-256 digest.
+    Invite {
+        digest: String,
     },
     Promote {
         name: String,
@@ -51,14 +56,16 @@ pub(crate) async fn change(call: &mut Call) -> Result<Response<Body>, Status> {
         .map_err(|error| Status::bad_request(format!("the body must hold an action on a member: {error}")))?;
     let store = call.server.storage().store();
     tracing::info!(?change, by = call.identity.user, "the members are to change");
-    apply(store, change).await?;
+    apply(call.server.storage(), change).await?;
     Ok(respond::json(StatusCode::OK, &join::status_answer(&store.status())))
 }
 
-async fn apply(store: &Store, change: Change) -> Result<(), Status> {
+async fn apply(storage: &Storage, change: Change) -> Result<(), Status> {
+    let store = storage.store();
     let id = |name: &str| find(store, name);
     let changed = match &change {
         Change::Add { name, address, learner } => store.add_member(name, address, *learner).await.map(drop),
+        Change::Invite { digest } => return join::member::invite(storage, digest).await,
         Change::Promote { name } => store.promote_member(id(name)?).await,
         Change::Update { name, address } => store.move_member(id(name)?, address).await,
         Change::Remove { name, force } => store.remove_member(id(name)?, *force).await,
@@ -92,7 +99,7 @@ fn find(store: &Store, name: &str) -> Result<MemberId, Status> {
     Err(Status::failure(Reason::NotFound, format!("there is no member {name:?}; the members are {}", names.join(", "))))
 }
 
-fn refusal(error: MemberError) -> Status {
+pub(crate) fn refusal(error: MemberError) -> Status {
     match error {
         MemberError::NotFound => Status::failure(Reason::NotFound, error.to_string()),
         MemberError::Unavailable(_) => Status::service_unavailable(error.to_string()),

@@ -106,6 +106,7 @@ struct Shared {
     aggregator: Aggregator,
     mount: OnceLock<Arc<Mount>>,
     history: OnceLock<crate::backup::history::Source>,
+    member_hooks: OnceLock<crate::join::MemberHooks>,
     fairness: Arc<Fairness>,
     memory: Arc<Budget>,
     openapi: Documents,
@@ -174,6 +175,7 @@ impl Server {
             aggregator,
             mount: OnceLock::new(),
             history: OnceLock::new(),
+            member_hooks: OnceLock::new(),
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
@@ -210,6 +212,15 @@ impl Server {
     /// Serves earlier versions of objects from `source`. Only the first call has an effect.
     pub fn serve_history(&self, source: crate::backup::history::Source) {
         self.0.history.get_or_init(|| source);
+    }
+
+    /// Only the first call has an effect.
+    pub fn serve_member(&self, hooks: crate::join::MemberHooks) {
+        self.0.member_hooks.get_or_init(|| hooks);
+    }
+
+    pub(crate) fn member_hooks(&self) -> Option<&crate::join::MemberHooks> {
+        self.0.member_hooks.get()
     }
 
     pub(crate) fn history(&self) -> Option<&crate::backup::history::Source> {

@@ -14,6 +14,7 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, SanType};
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
@@ -28,6 +29,7 @@ const CONTACT_LIMIT: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX_BYTES: usize = 1 << 20;
+const JOIN_PATH: &str = "/quorate/v1/join";
 /// In a member's refusal of a revoked certificate. Any other 403, such as a webhook's, must not end the agent.
 const REVOKED: &str = "was deleted after its certificate was issued";
 
@@ -180,6 +182,24 @@ pub(super) async fn certify(
     })
 }
 
+/// One request to the join route of a member whose CA the token names. The token is sent to no other server.
+pub async fn post(member: &str, token: &Token, body: &Value, env: &Env) -> Result<Value, JoinError> {
+    let tls = Arc::new(Credential::Token(token, None).tls()?);
+    let message = http::Request::post(JOIN_PATH)
+        .header(http::header::AUTHORIZATION, format!("Bearer {}", token.bearer))
+        .header(http::header::CONTENT_TYPE, "application/json");
+    let unreachable = |why: String| Err(JoinError::Unreachable(ATTEMPT_LIMIT, why));
+    match env.clock.timeout(ATTEMPT_LIMIT, send(member, tls, message, body.to_string().into())).await {
+        Ok(Ok((status, bytes))) if status.is_success() => {
+            serde_json::from_slice(&bytes).map_err(|_| JoinError::Answer("body"))
+        }
+        Ok(Ok((status, bytes))) => Err(JoinError::Refused(message_of(status, &bytes))),
+        Ok(Err(AttemptError::Foreign)) => Err(JoinError::ForeignToken { members: member.to_owned() }),
+        Ok(Err(error)) => unreachable(error.to_string()),
+        Err(elapsed) => unreachable(elapsed.to_string()),
+    }
+}
+
 fn request(node: &str, addresses: &[IpAddr]) -> Result<(String, String), JoinError> {
     let key = KeyPair::generate()?;
     let mut parameters = CertificateParams::new(vec![node.to_owned()])?;
@@ -330,7 +350,7 @@ async fn send(
 }
 
 fn message_of(status: http::StatusCode, body: &[u8]) -> String {
-    let parsed = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
+    let parsed = serde_json::from_slice::<Value>(body).unwrap_or_default();
     parsed["message"].as_str().map_or_else(|| status.to_string(), str::to_owned)
 }
 
@@ -340,7 +360,7 @@ async fn ask(
     credential: Credential<'_>,
     body: Bytes,
 ) -> Result<Answer, AttemptError> {
-    let mut message = http::Request::post("/quorate/v1/join").header(http::header::CONTENT_TYPE, "application/json");
+    let mut message = http::Request::post(JOIN_PATH).header(http::header::CONTENT_TYPE, "application/json");
     if let Credential::Token(token, _) = credential {
         message = message.header(http::header::AUTHORIZATION, format!("Bearer {}", token.bearer));
     }

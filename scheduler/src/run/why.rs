@@ -22,7 +22,7 @@ use crate::quota;
 use crate::reservation::Reservation;
 use crate::view::View;
 
-const LIST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

@@ -10,6 +10,7 @@ mod config_files;
 mod deleted_node;
 mod etcd_certificates;
 mod etcd_listen;
+mod growth;
 mod hub;
 mod identity;
 mod key_service;

@@ -1,0 +1,106 @@
+//! A machine becomes a member by an invitation, which only an administrator can issue and which works once.
+//!
+//! The answer holds the keys of the CAs, so the bootstrap token that authenticates the request is not enough: any client that
+//! may write Secrets in `kube-system` can make one. The store keeps only a digest of the invitation, outside the API.
+
+use bytes::Bytes;
+use http::{Response, StatusCode};
+use quorate_api::status::{Reason, Status};
+use quorate_api::validate;
+use quorate_apiserver_auth::authenticate::bootstrap_token::{NAMESPACE, SECRET_PREFIX};
+use quorate_apiserver_outbound::body::Body;
+use quorate_apiserver_storage::{Home, Storage, key};
+use quorate_raft_store::{Compare, Op, Outcome, Seconds, Transaction};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::call::Call;
+use crate::{membership, respond};
+
+const LIFETIME: Seconds = Seconds(3600);
+
+/// What only the process around the API server knows of its member.
+pub struct MemberHooks {
+    pub(super) describe: Box<dyn Fn(&mut Value) + Send + Sync>,
+    setup: Box<dyn Fn() -> Result<Value, String> + Send + Sync>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Request {
+    member: String,
+    peer_address: String,
+    invitation: String,
+}
+
+impl MemberHooks {
+    /// `describe` adds to the answer of the status route. `setup` gives what a new member needs, and may block.
+    pub fn new(
+        describe: impl Fn(&mut Value) + Send + Sync + 'static,
+        setup: impl Fn() -> Result<Value, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self { describe: Box::new(describe), setup: Box::new(setup) }
+    }
+}
+
+impl std::fmt::Debug for MemberHooks {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("MemberHooks").finish_non_exhaustive()
+    }
+}
+
+fn key_of(digest: &str) -> Bytes {
+    key::internal("invitations", digest)
+}
+
+pub(crate) async fn invite(storage: &Storage, digest: &str) -> Result<(), Status> {
+    let put = Op::Put { key: key_of(digest), value: Bytes::from_static(b"member"), ttl: Some(LIFETIME) };
+    storage.commit(Transaction { then: vec![put], ..Transaction::default() }).await.map(drop)
+}
+
+pub(super) async fn join(call: &Call, request: Request) -> Result<Response<Body>, Status> {
+    let Request { member, peer_address, invitation } = request;
+    let wrong = validate::name_is_dns_subdomain(&member, false);
+    if !wrong.is_empty() {
+        return Err(Status::bad_request(format!("{member:?} is not a member's name: {}", wrong.join(", "))));
+    }
+    let (storage, digest) = (call.server.storage(), quorate_apiserver_pki::digest(invitation.as_bytes()));
+    let (compares, then) = (vec![Compare::Present { key: key_of(&digest) }], vec![Op::Delete { key: key_of(&digest) }]);
+    let used = storage.commit(Transaction { compares, then, ..Transaction::default() }).await?;
+    if !matches!(used, Outcome::Committed { .. }) {
+        let why = "the token is used up, has expired, or is a node's; create one with `quorate member token`";
+        return Err(Status::failure(Reason::Forbidden, why));
+    }
+    let setup = match add(call, &member, &peer_address).await {
+        Ok(setup) => setup,
+        Err(refusal) => {
+            invite(storage, &digest).await?;
+            return Err(refusal);
+        }
+    };
+    tracing::info!(member, peer_address, by = call.identity.user, "member added by a token");
+    if let Some(id) = call.identity.user.strip_prefix("system:bootstrap:") {
+        let key = Home::new("", "secrets").object(NAMESPACE, &format!("{SECRET_PREFIX}{id}"));
+        let deleted = storage.commit(Transaction { then: vec![Op::Delete { key }], ..Transaction::default() }).await;
+        if let Err(error) = deleted {
+            tracing::warn!(%error, id, "the member's bootstrap token lets nodes join until it expires");
+        }
+    }
+    let members = super::status_answer(&storage.store().status())["members"].take();
+    Ok(respond::json(StatusCode::OK, &json!({"members": members, "setup": setup})))
+}
+
+/// Returns what the new member needs.
+async fn add(call: &Call, name: &str, address: &str) -> Result<Value, Status> {
+    let server = call.server.clone();
+    let setup = quorate_env::blocking(move || server.member_hooks().map(|hooks| (hooks.setup)())).await;
+    let setup = setup.ok_or_else(|| Status::service_unavailable("this server cannot set up members"))?;
+    let (setup, store) = (setup.map_err(Status::internal)?, call.server.storage().store());
+    // The answer to an earlier attempt may have been lost.
+    let is_awaited =
+        store.status().members.iter().any(|own| own.name == name && own.peer_address == address && !own.joined);
+    if !is_awaited {
+        store.add_member(name, address, false).await.map_err(membership::refusal)?;
+    }
+    Ok(setup)
+}

@@ -1,0 +1,97 @@
+//! `quorate member token` and `quorate member join`: a new member gets the PKI and the shared flags by one token.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use quorate_apiserver::bootstrap::token::Token;
+use quorate_apiserver::pki::{self, write_private};
+use quorate_env::Env;
+use quorate_node::join::{self, JoinError};
+use quorate_reflector::client::{items, text};
+use serde_json::{Value, json};
+
+use crate::command;
+use crate::flags::commands::{Client, MemberJoin};
+use crate::flags::{self, default_paths};
+
+/// That of the invitation in the store.
+const LIFETIME: Duration = Duration::from_secs(3600);
+
+/// `ID.SECRET.HASH.INVITATION`: a node's token, and a part that no Secret holds.
+pub(super) async fn create(flags: &Client, env: &Env) -> anyhow::Result<String> {
+    let (api, ca_hash) = command::token::connect(flags).await?;
+    let invitation = format!("{:016x}{:016x}", env.random.u64(), env.random.u64());
+    super::change(flags, &json!({"action": "invite", "digest": pki::digest(invitation.as_bytes())})).await?;
+    let token = command::token::create(&api, &Token::generate(env), env, LIFETIME).await?;
+    Ok(format!("{}.{invitation}\n", token.with_ca_hash(&ca_hash)))
+}
+
+pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String> {
+    let parts = flags.token.trim().rsplit_once('.');
+    let Some((token, invitation)) = parts.and_then(|(token, rest)| Some((join::Token::parse(token).ok()?, rest)))
+    else {
+        bail!("--token: expected what `quorate member token` prints; a node's token cannot join a member");
+    };
+    let (name, server) = (default_paths::name(flags.name.as_deref())?, flags.server.trim_start_matches("https://"));
+    let server = flags::address("--server", server.trim_end_matches('/'))?;
+    flags::zone(&flags.zone)?;
+    flags::told_address("--peer", flags.peer.ip())?;
+    let data_dir = std::path::absolute(default_paths::data_dir(flags.data_dir.as_deref())?)?;
+    let out = flags.out.clone().unwrap_or_else(|| data_dir.join("server.yaml"));
+    for taken in [data_dir.join("store"), data_dir.join("pki"), out.clone()] {
+        ensure!(!taken.exists(), "{} exists; remove it, or choose another --data-dir or --out", taken.display());
+    }
+    default_paths::create_private_dir(&data_dir)?;
+    default_paths::check_writable("--out", &out, &data_dir)?;
+
+    let request = json!({"member": name, "peerAddress": flags.peer.to_string(), "invitation": invitation});
+    let answer = join::post(&server, &token, &request, env).await.map_err(|error| match error {
+        JoinError::Refused(why) if why.contains("Unauthorized") => {
+            anyhow!("the token is used up or has expired; create one with `quorate member token`")
+        }
+        JoinError::Refused(why) => anyhow!("the cluster refuses the member: {why}"),
+        JoinError::ForeignToken { .. } => anyhow!("the token belongs to another cluster than {server}"),
+        JoinError::Unreachable(_, why) => anyhow!("--server {server}: no answer: {why}"),
+        other => other.into(),
+    })?;
+
+    let port = server.rsplit(':').next().unwrap_or_default().parse()?;
+    let own = json!({
+        "name": name, "zone": flags.zone, "data-dir": data_dir, "listen-peer": flags.peer,
+        "listen": flags.listen.unwrap_or_else(|| SocketAddr::new(flags.peer.ip(), port)),
+    });
+    save(&answer, &own, &data_dir.join("pki"), &out, env)
+        .with_context(|| format!("member {name} is added, but not set up; join again with a new token"))?;
+    let others: Vec<String> =
+        items(&answer, "/setup/otherFlags").iter().map(|own| format!("--{}", text(own, ""))).collect();
+    let others = if others.is_empty() {
+        String::new()
+    } else {
+        format!("{server} also has {}; add what applies here\n", others.join(", "))
+    };
+    Ok(format!("{others}member {name} is added; start it with\n  quorate server --config {}\n", out.display()))
+}
+
+fn save(answer: &Value, own: &Value, pki_dir: &Path, out: &Path, env: &Env) -> anyhow::Result<()> {
+    let partial = pki_dir.with_extension("partial");
+    default_paths::create_private_dir(&partial)?;
+    let files: BTreeMap<PathBuf, String> = serde_json::from_value(answer["setup"]["pki"].clone())?;
+    for (name, content) in &files {
+        write_private(
+            &partial.join(name.file_name().context("a file of the PKI has no name")?),
+            content.as_bytes(),
+            env,
+        )?;
+    }
+    let members =
+        items(answer, "/members").iter().map(|own| format!("{}={}", text(own, "/name"), text(own, "/peerAddress")));
+    let membership = json!({"join": true, "initial-members": members.collect::<Vec<_>>()});
+    let all = [own, &membership, &answer["setup"]["flags"]].into_iter().filter_map(Value::as_object).flatten();
+    // JSON values are YAML too.
+    let lines: Vec<String> = all.map(|(name, value)| format!("{name}: {value}\n")).collect();
+    write_private(out, lines.concat().as_bytes(), env)?;
+    Ok(std::fs::rename(partial, pki_dir)?)
+}

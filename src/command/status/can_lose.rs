@@ -1,0 +1,80 @@
+//! `quorate status --can-lose`: whether the cluster could lose a member, a node or a zone now.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use anyhow::bail;
+use quorate_env::Env;
+
+use super::{Member, Role, Status};
+
+/// Lines of each kind that are printed; the rest are counted.
+const SHOWN: usize = 10;
+
+/// The text for a yes. A no is an error, so that its exit status stops a reboot tool as a failure to ask does.
+pub(super) async fn answer(
+    client: kube::Client,
+    status: &Status,
+    targets: &[String],
+    env: Env,
+) -> anyhow::Result<String> {
+    if let Some(why) = &status.nodes_unknown {
+        bail!("cannot tell, because the nodes are not known: {why}");
+    }
+    let (members, nodes) = resolve(status, targets)?;
+    let (mut objections, mut notes) = (Vec::from_iter(quorum_objection(status, &members)), Vec::new());
+    if !nodes.is_empty() {
+        let loss = quorate_scheduler::run::loss(client, nodes, env).await?;
+        objections.extend(loss.objections);
+        notes = loss.notes;
+    }
+    let what = targets.join(" and ");
+    if objections.is_empty() {
+        return Ok(format!("yes: the cluster can lose {what}{}\n", list("note: ", &notes)));
+    }
+    bail!("no: the cluster cannot lose {what}{}{}", list("", &objections), list("note: ", &notes))
+}
+
+fn list(prefix: &str, lines: &[String]) -> String {
+    let mut text = String::new();
+    let more = (lines.len() > SHOWN).then(|| format!("and {} more", lines.len() - SHOWN));
+    for line in lines.iter().take(SHOWN).chain(&more) {
+        let _written = write!(text, "\n  - {prefix}{line}");
+    }
+    text
+}
+
+/// The names of the members and of the nodes. A bare name stands for all that have it, as a machine's member and node do.
+fn resolve(status: &Status, targets: &[String]) -> anyhow::Result<(BTreeSet<String>, BTreeSet<String>)> {
+    let (mut members, mut nodes) = (BTreeSet::new(), BTreeSet::new());
+    for target in targets {
+        let (kind, name) = target.split_once('/').unwrap_or(("", target));
+        let is_meant = |own_kind: &str, own: &str, zone: &str| {
+            (own == name && ["", own_kind].contains(&kind))
+                || (zone == name && !name.is_empty() && ["", "zone"].contains(&kind))
+        };
+        let of_members =
+            status.members.iter().filter(|own| is_meant("member", &own.name, &own.zone)).map(|own| &own.name);
+        let of_nodes =
+            status.nodes.iter().flatten().filter(|own| is_meant("node", &own.name, &own.zone)).map(|own| &own.name);
+        if of_members.clone().chain(of_nodes.clone()).next().is_none() {
+            bail!(
+                "--can-lose {target}: no member, node or zone has that name (examples: a, member/a, node/n1, zone/z1)"
+            );
+        }
+        members.extend(of_members.cloned());
+        nodes.extend(of_nodes.cloned());
+    }
+    Ok((members, nodes))
+}
+
+fn quorum_objection(status: &Status, lost: &BTreeSet<String>) -> Option<String> {
+    let voters: Vec<&Member> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
+    let is_well =
+        |member: &Member| member.alive && !member.fenced && member.timing.as_ref().is_none_or(|own| own.ready);
+    let left: Vec<&&Member> = voters.iter().filter(|member| is_well(member) && !lost.contains(&member.name)).collect();
+    if left.len() * 2 <= voters.len() {
+        return Some(format!("{} of {} voting members would be left, which is no quorum", left.len(), voters.len()));
+    }
+    left.iter().all(|member| member.witness).then(|| "only witnesses would be left, and they serve no API".to_owned())
+}

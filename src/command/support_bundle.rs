@@ -1,0 +1,175 @@
+//! `quorate support-bundle`: what a bug report needs, as one text file that its sender can read first.
+//!
+//! It holds no Secret, ConfigMap or pod spec, and what looks like a credential in logs and messages is replaced. A part that
+//! cannot be had is named with its cause, since a bundle is wanted most when the cluster is down.
+
+use std::fmt::Write;
+use std::io::{Read, Seek, SeekFrom};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use quorate_apiserver::pki::write_private;
+use quorate_env::Env;
+use quorate_reflector::client::{Client, Request, items};
+use serde_json::{Value, json};
+
+use crate::command;
+use crate::flags::commands::{self, Output};
+use crate::process::version;
+
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const MAX_LOG_BYTES: u64 = 2 << 20;
+const PAGES: [&str; 4] = ["/quorate/v1/status", "/readyz?verbose", "/flagz", "/metrics"];
+/// Each list with the fields that are kept of its items.
+const LISTS: [(&str, &[&str]); 3] = [
+    (
+        "/api/v1/nodes?limit=500",
+        &["/metadata/name", "/spec", "/status/conditions", "/status/allocatable", "/status/nodeInfo"],
+    ),
+    (
+        "/api/v1/pods?limit=500&fieldSelector=status.phase!=Running,status.phase!=Succeeded",
+        &[
+            "/metadata/namespace",
+            "/metadata/name",
+            "/spec/nodeName",
+            "/status/phase",
+            "/status/reason",
+            "/status/conditions",
+        ],
+    ),
+    (
+        "/api/v1/events?limit=1000&fieldSelector=type=Warning",
+        &[
+            "/lastTimestamp",
+            "/involvedObject/kind",
+            "/involvedObject/name",
+            "/metadata/namespace",
+            "/reason",
+            "/message",
+            "/count",
+        ],
+    ),
+];
+const PROGRAMS: [&[&str]; 3] = [
+    &["uname", "-srm"],
+    &["df", "-h", "--local", "--exclude-type=tmpfs", "--exclude-type=overlay"],
+    &["journalctl", "--unit=quorate*", "--lines=5000", "--no-pager", "--output=short-iso"],
+];
+/// Their groups stay.
+const CREDENTIALS: [&str; 6] = [
+    r"(?s)(-----BEGIN [A-Z ]*PRIVATE KEY-----).*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
+    r"()eyJ[\w-]{8,}\.[\w-]{8,}\.[\w-]*",
+    r"(\b[a-z0-9]{6}\.)[a-z0-9]{16}\b[.a-f0-9]*",
+    r"(://)[^/\s:@]+:[^/\s@]+(@)",
+    r"(?i)(\b(?:bearer|basic) )[\w.~+/=-]{8,}",
+    r#"(?i)((?:password|passwd|token|secret|signature|secret[_-]?access[_-]?key|api[_-]?key)(?:=|\\?": ?)\\?"?)[^\s"\\,&]+"#,
+];
+
+#[derive(Debug, Args)]
+pub(crate) struct SupportBundle {
+    /// The file to write.
+    #[arg(long, value_name = "FILE", default_value = "quorate-support.txt")]
+    out: PathBuf,
+    /// Log files to add, beside the journal of the units quorate*; the last 2 MiB of each.
+    #[arg(long, value_name = "FILE")]
+    log: Vec<PathBuf>,
+    /// The cluster to ask [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+}
+
+type Part = (String, anyhow::Result<String>);
+
+pub(crate) fn run(flags: &SupportBundle) -> anyhow::Result<()> {
+    ensure!(!flags.out.exists(), "--out {}: it exists; remove it, or name another file", flags.out.display());
+    let (env, mut parts) = (Env::real(), vec![("quorate version".to_owned(), Ok(version::describe()))]);
+    for path in &flags.log {
+        parts.push((path.display().to_string(), Ok(tail(path).with_context(|| format!("--log {}", path.display()))?)));
+    }
+    parts.extend(PROGRAMS.map(|words| (words.join(" "), output(words))));
+    parts.extend(command::block_on(async { Ok(ask_cluster(flags, &env).await) })?);
+    let (mut text, missing) = (String::new(), parts.iter().filter(|(_, content)| content.is_err()).count());
+    for (title, content) in parts {
+        let content = content.unwrap_or_else(|error| format!("not available: {error:#}"));
+        writeln!(text, "==== {title}\n{}\n", content.trim_end())?;
+    }
+    write_private(&flags.out, redact(text)?.as_bytes(), &env)?;
+    let missing = if missing == 0 { String::new() } else { format!(" ({missing} parts are not available)") };
+    Ok(command::print(&format!(
+        "wrote {}{missing}; it has names and addresses, so read it before you share it\n",
+        flags.out.display()
+    ))?)
+}
+
+async fn ask_cluster(flags: &SupportBundle, env: &Env) -> Vec<Part> {
+    let cluster = commands::Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
+    let client = match command::token::connect(&cluster).await {
+        Ok((client, _ca)) => Client::new(client, env.clone()).with_timeout(ANSWER_LIMIT),
+        Err(error) => return vec![("the cluster".to_owned(), Err(error))],
+    };
+    let mut parts = Vec::new();
+    for path in PAGES {
+        let page = client.exchange(&Request::get(path)).await;
+        parts.push((
+            path.to_owned(),
+            page.map(|page| String::from_utf8_lossy(page.body()).into_owned()).map_err(Into::into),
+        ));
+    }
+    for (path, fields) in LISTS {
+        let line =
+            |item: &Value| json!(fields.iter().map(|field| item.pointer(field)).collect::<Vec<_>>()).to_string() + "\n";
+        let list = client.request(&Request::get(path)).await;
+        let lines = list.map(|list| items(&list, "/items").iter().map(line).collect());
+        parts.push((format!("{path}: {}", fields.join(" ")), lines.map_err(Into::into)));
+    }
+    parts
+}
+
+/// A dead mount can make `df` hang.
+fn output(words: &[&str]) -> anyhow::Result<String> {
+    let output = std::process::Command::new("timeout").args(["--signal=KILL", "20"]).args(words).output()?;
+    ensure!(output.status.success(), "{}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn tail(path: &Path) -> std::io::Result<String> {
+    let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+    file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(MAX_LOG_BYTES)))?;
+    file.take(MAX_LOG_BYTES).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn redact(mut text: String) -> anyhow::Result<String> {
+    for pattern in CREDENTIALS {
+        text = regex::Regex::new(pattern)?.replace_all(&text, "${1}[redacted]${2}").into_owned();
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_go_and_their_surroundings_stay() {
+        for (line, wanted) in [
+            ("--token abcdef.0123456789abcdef.00ff.11ee failed", "--token abcdef.[redacted] failed"),
+            ("Authorization: Bearer eyJhbGciOiJ.eyJzdWIiOiJ.c2ln ok", "Authorization: Bearer [redacted] ok"),
+            ("pull https://ann:hunter2@registry.example/a", "pull https://[redacted]@registry.example/a"),
+            (r#"{"password": "hunter2", "user": "ann"}"#, r#"{"password": "[redacted]", "user": "ann"}"#),
+            ("GET /a?X-Amz-Signature=00ff&b=1", "GET /a?X-Amz-Signature=[redacted]&b=1"),
+            (
+                "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\nb",
+                "-----BEGIN EC PRIVATE KEY-----[redacted]\nb",
+            ),
+            (
+                r#"secret "tls" not found on https://10.0.0.1:6443"#,
+                r#"secret "tls" not found on https://10.0.0.1:6443"#,
+            ),
+        ] {
+            assert_eq!(redact(line.to_owned()).unwrap(), wanted);
+        }
+    }
+}
