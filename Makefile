@@ -163,9 +163,9 @@ chaos: root build seeded-bugs scenarios ## The ready scenarios, then the same fo
 	  --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),10)) --seed $(or $(SEED),$$RANDOM)
 
 scenarios: root build ## The scenarios of examples/chaos/, with reports in the target directory; the upgrade is from UPGRADE_FROM=FILE
-	images/build "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
+	images/build "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images" pause probe busybox nginx redis
 	mkdir -p $(TARGET)/scenarios
-	for name in leader-loss split-brain node-loss zone-loss cluster-loss; do \
+	for name in leader-loss split-brain node-loss zone-loss cluster-loss redis; do \
 	  $(BUILT)/quorate-chaos scenario examples/chaos/$$name.yaml --report $(TARGET)/scenarios/$$name.html || exit; \
 	done
 	$(BUILT)/quorate-chaos scenario examples/chaos/rolling-upgrade.yaml --report $(TARGET)/scenarios/rolling-upgrade.html \

@@ -57,9 +57,9 @@ def scenario(file, code, *flags):
     return output
 
 
-def build_images():
+def build_images(*names):
     cache = os.environ.get("QUORATE_CACHE") or Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "quorate"
-    subprocess.run([ROOT / "images/build", Path(cache) / "images"], check=True)
+    subprocess.run([ROOT / "images/build", Path(cache) / "images", *names], check=True)
 
 
 def run_tests(*tests):

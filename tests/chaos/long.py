@@ -1,6 +1,9 @@
 """The faults that no ready scenario has, and runs that are interrupted or killed. As root: long.py PROGRAMS"""
 
+import json
 import signal
+import tempfile
+from pathlib import Path
 
 from harness import (
     EXAMPLES,
@@ -27,6 +30,27 @@ def hub_faults():
     scenario(HERE / "hub-faults.yaml", 0)
 
 
+def application_faults():
+    with tempfile.TemporaryDirectory() as folder:
+        report = Path(folder) / "report.json"
+        scenario(HERE / "application-faults.yaml", 0, "--report", report)
+        faults = json.loads(report.read_text())["faults"]
+    assert all(fault["recovery"] is not None for fault in faults), faults
+    assert any("httpd" in line for line in faults[-1]["excerpt"]), faults[-1]
+
+
+def redis_loses_writes_only_without_its_log():
+    build_images("redis")
+    scenario(EXAMPLES / "redis.yaml", 0)
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        (folder / "app").mkdir()
+        (folder / "redis.yaml").write_text((EXAMPLES / "redis.yaml").read_text())
+        manifest = (EXAMPLES / "app/redis.yaml").read_text()
+        (folder / "app/redis.yaml").write_text(manifest.replace(', --appendonly, "yes", --appendfsync, always', ""))
+        assert "FAIL  no acknowledged write" in scenario(folder / "redis.yaml", 1)
+
+
 def an_interrupted_run_cleans_up():
     process = start("scenario", EXAMPLES / "leader-loss.yaml")
     read_until(process, "pause leader for 6s: member-")
@@ -46,4 +70,12 @@ def clean_removes_a_killed_run():
 
 
 build_images()
-run_tests(machine_faults, pod_faults, hub_faults, an_interrupted_run_cleans_up, clean_removes_a_killed_run)
+run_tests(
+    machine_faults,
+    pod_faults,
+    hub_faults,
+    application_faults,
+    redis_loses_writes_only_without_its_log,
+    an_interrupted_run_cleans_up,
+    clean_removes_a_killed_run,
+)

@@ -1,11 +1,13 @@
 //! Runs the steps of a plan. Each fault is injected, held and healed by one function, which returns its evidence.
 
 mod clock;
+mod container;
 mod disk;
 pub(crate) mod drain;
 pub(crate) mod isolate;
 pub(crate) mod leadership;
 mod network;
+mod pod_network;
 pub(crate) mod pods;
 mod process;
 
@@ -17,25 +19,28 @@ use quorate_env::Random;
 use quorate_lab::await_until::await_until;
 use quorate_lab::interrupt;
 
+use crate::excerpt;
 use crate::halt::Guard;
 use crate::observe::{is_owned_by, ready_pods, sample_pods};
 use crate::plan::choose;
 use crate::recording::FaultRecord;
 use crate::spec::step::{Action, Fault, Step};
 use crate::spec::target::{self, Target};
-use crate::world::World;
+use crate::world::{World, on_each};
 
 /// A load is healthy once its requests have been good for this long.
 const HEALTHY_SECONDS: f64 = 1.0;
 
-/// Waits until every load is healthy and `pods` pods are ready.
-pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<()> {
+/// Waits until every load is healthy and `pods` pods are ready. Returns since when that is so.
+pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<f64> {
     // The last sample may be older than the fault.
     world.workload_clusters().for_each(|cluster| sample_pods(world, cluster));
     let since = world.now();
+    let mut healthy_since = since;
     await_until("a healthy application", world.scenario.settle_timeout, || {
         let ready = lasting_pods(world);
         if ready < pods {
+            healthy_since = world.now();
             bail!("{ready} of {pods} pods are ready");
         }
         let (recording, now) = (world.recording.lock(), world.now());
@@ -43,13 +48,14 @@ pub(crate) fn settle(world: &World<'_>, pods: usize) -> Result<()> {
             let recent = || load.requests.iter().rev().take_while(|request| request.start + request.latency >= since);
             let failure = recent().find(|request| request.error.is_some());
             let good_since = failure.map_or(since, |request| request.start + request.latency);
+            healthy_since = healthy_since.max(good_since);
             // A request that is going to time out is not recorded before it does.
             let window = HEALTHY_SECONDS.max(spec.timeout.as_secs_f64());
             if now < good_since + window || !recent().any(|request| request.start > good_since) {
                 bail!("{}: {}", load.name, failure.and_then(|request| request.error.as_deref()).unwrap_or("no answer"));
             }
         }
-        Ok(Some(()))
+        Ok(Some(healthy_since))
     })
 }
 
@@ -68,6 +74,7 @@ pub(crate) fn run(world: &World<'_>, guard: &Guard<'_>, steps: &[Step], healthy_
         if interrupt::check().is_err() || world.is_halted() {
             return;
         }
+        let first_fault = world.recording.lock().faults.len();
         match step {
             Step::Wait(duration) => drop(world.hold(*duration)),
             Step::Sequence(steps) | Step::Random { choices: steps, .. } => run(world, guard, steps, healthy_pods),
@@ -79,10 +86,16 @@ pub(crate) fn run(world: &World<'_>, guard: &Guard<'_>, steps: &[Step], healthy_
             Step::Fault(fault) => inject(world, fault),
         }
         match settles.filter(|_| interrupt::check().is_ok()).map(|pods| settle(world, pods)) {
-            Some(Ok(())) => world.progress("healthy"),
+            Some(Ok(since)) => {
+                world.progress("healthy");
+                for fault in world.recording.lock().faults.iter_mut().skip(first_fault) {
+                    fault.recovery = Some(since - fault.start);
+                }
+            }
             Some(Err(error)) if interrupt::check().is_ok() => not_recovered(world, &error),
-            _ => {}
+            _ => continue,
         }
+        excerpt::collect(world, first_fault);
     }
 }
 
@@ -103,6 +116,10 @@ fn inject(world: &World<'_>, fault: &Fault) {
     let evidence = match fault.action {
         Action::Pause if is_for_pods => pods::pause(&injection),
         Action::Kill | Action::Stop if is_for_pods => pods::remove(&injection),
+        Action::Crash => container::crash(&injection),
+        Action::Stress { cpus, bytes } => container::stress(&injection, cpus, bytes),
+        Action::FailDns => pod_network::impair(&injection),
+        action if action.is_network() && is_for_pods => pod_network::impair(&injection),
         Action::Kill | Action::Stop | Action::Pause => process::take_down(&injection),
         Action::Upgrade => process::upgrade(&injection),
         Action::Partition | Action::Cut | Action::Delay { .. } | Action::Loss(_) => network::impair(&injection),
@@ -204,13 +221,4 @@ impl Injection<'_> {
             self.world.halt(format_args!("`{}` has failed", self.fault));
         }
     }
-}
-
-/// Runs `work` on every item at once, and fails if any has failed.
-fn on_each<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> Result<T> + Sync) -> Result<Vec<T>> {
-    let outcomes: Vec<_> = std::thread::scope(|scope| {
-        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
-        threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect()
-    });
-    outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|_| Err(anyhow!("a thread panicked")))).collect()
 }

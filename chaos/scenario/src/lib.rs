@@ -20,6 +20,7 @@
 
 mod api;
 pub mod command;
+mod excerpt;
 mod existing;
 mod fault;
 mod halt;

@@ -4,39 +4,39 @@ mod socket;
 
 use std::collections::BTreeSet;
 use std::thread::Scope;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::AttachParams;
 use quorate_api::selector::LabelSelector;
 use quorate_env::Clock;
+use quorate_lab::interrupt;
 use quorate_reflector::client::{self, escape, text};
 use serde_json::json;
+use tokio::io::AsyncReadExt;
 
-use self::socket::Client;
+use self::socket::{Client, MAX_BODY_BYTES};
 use crate::api::Api;
 use crate::observe::{matches, ready_pods};
 use crate::recording::{LostWrite, Request, Writes};
-use crate::spec::load::{Load, Probe};
+use crate::spec::load::{ID, Load, Probe};
 use crate::validate::sources;
-use crate::world::{RUN_LABEL, World, seconds};
+use crate::world::{RUN_LABEL, World, on_each, seconds};
 
 /// A load that has sent this many stops, and fails the run.
 pub(crate) const MAX_REQUESTS: usize = 2_000_000;
+const READ_ATTEMPTS: usize = 3;
+const READ_PAUSE: Duration = Duration::from_millis(100);
+/// Threads that read the application's writes back.
+const READERS: usize = 8;
 
 pub(crate) fn start<'a>(world: &'a World<'_>, scope: &'a Scope<'a, '_>) -> Result<()> {
     // Writes begin at the leader, whose loss is the worst case for a client.
     let first =
         world.testbed.map(|testbed| anyhow::Ok(testbed.position(testbed.leader(0, world.apis)?))).transpose()?;
-    for (index, load) in world.scenario.load.iter().enumerate() {
-        let nodes = world.testbed.and_then(|testbed| sources(&testbed.topology, load.from.as_ref()).ok());
-        let sender = Sender {
-            world,
-            index,
-            load,
-            nodes: nodes.unwrap_or_default(),
-            api: world.apis[0].starting_at(first.unwrap_or(0)),
-        };
+    for index in 0..world.scenario.load.len() {
+        let sender = Sender::new(world, index, first.unwrap_or(0));
         scope.spawn(move || sender.run());
     }
     Ok(())
@@ -50,7 +50,13 @@ struct Sender<'a> {
     api: Api,
 }
 
-impl Sender<'_> {
+impl<'a> Sender<'a> {
+    fn new(world: &'a World<'a>, index: usize, member: usize) -> Self {
+        let load = &world.scenario.load[index];
+        let nodes = world.testbed.and_then(|testbed| sources(&testbed.topology, load.from.as_ref()).ok());
+        Self { world, index, load, nodes: nodes.unwrap_or_default(), api: world.apis[0].starting_at(member) }
+    }
+
     fn run(&self) {
         let (clock, interval) = (Clock::real(), self.load.interval());
         let mut due = clock.now();
@@ -79,24 +85,49 @@ impl Sender<'_> {
     }
 
     fn request(&self, number: usize) -> Result<()> {
-        let (namespace, timeout) = (self.world.scenario.namespace(), self.load.timeout);
-        match &self.load.probe {
-            Probe::Http { to, path, contains } => {
-                let body = match to.service(namespace).filter(|_| self.world.testbed.is_none()) {
-                    Some((name, namespace)) => {
-                        let (name, namespace) = (escape(name), escape(namespace));
-                        let proxy = format!("/api/v1/namespaces/{namespace}/services/{name}:{}/proxy{path}", to.port);
-                        self.api.send(&client::Request::get(&proxy).accepting_anything().timeout(timeout))?
-                    }
-                    None => self.on_a_node(number, |client| client.get(to, path, &self.api.handle))?,
-                };
-                ensure!(body.contains(contains), "the body lacks {contains:?}");
-                Ok(())
-            }
-            Probe::Tcp(to) => self.on_a_node(number, |client| client.connect(to).map(drop)),
-            Probe::Exec { pods, command } => self.exec(number, pods, command),
-            Probe::ApiWrites { each_member } => self.write(number, *each_member),
+        // The last letter keeps one id from being the beginning of another.
+        let id = format!("{}-{}-{number}x", self.world.run_id, self.index);
+        let (answer, contains) = (self.send(&self.load.probe, number, &id)?, self.load.contains.replace(ID, &id));
+        ensure!(answer.contains(&contains), "the body lacks {contains:?}");
+        if self.load.read_back.is_some() {
+            let now = self.world.now();
+            self.world.written.lock().push((self.index, id, now));
         }
+        Ok(())
+    }
+
+    /// Returns the body, or the command's output.
+    fn send(&self, probe: &Probe, number: usize, id: &str) -> Result<String> {
+        match probe {
+            Probe::Http(http) => match http.to.service(self.world.scenario.namespace()) {
+                Some((name, namespace)) if self.world.testbed.is_none() => {
+                    let (scheme, path) = (if http.has_tls { "https:" } else { "" }, http.path.replace(ID, id));
+                    let (name, namespace, port) = (escape(name), escape(namespace), http.to.port);
+                    let proxy = format!("/api/v1/namespaces/{namespace}/services/{scheme}{name}:{port}/proxy{path}");
+                    Ok(self.api.send(&client::Request::get(&proxy).accepting_anything().timeout(self.load.timeout))?)
+                }
+                _ => self.on_a_node(number, |client| client.send(http, id, &self.api.handle)),
+            },
+            Probe::Tcp(to) => self.on_a_node(number, |client| client.connect(to).map(|_| String::new())),
+            Probe::Exec { pods, command } => {
+                self.exec(number, pods, &command.iter().map(|word| word.replace(ID, id)).collect::<Vec<_>>())
+            }
+            Probe::ApiWrites { each_member } => self.write(number, *each_member).map(|()| String::new()),
+        }
+    }
+
+    /// Why the write of this id cannot be read, if it cannot. It is tried again, since a replica may lag.
+    fn misses(&self, id: &str) -> Option<String> {
+        let (probe, mut why) = (self.load.read_back.as_ref()?, String::new());
+        for attempt in 0..READ_ATTEMPTS {
+            std::thread::sleep(if attempt == 0 { Duration::ZERO } else { READ_PAUSE });
+            match self.send(probe, attempt, id) {
+                Ok(answer) if answer.contains(id) => return None,
+                Ok(answer) => why = format!("the read gave {:?}", answer.chars().take(60).collect::<String>()),
+                Err(error) => why = format!("{error:#}"),
+            }
+        }
+        Some(why)
     }
 
     /// Nodes take turns. Clients on a node that is down or cut off would say nothing about the application.
@@ -111,7 +142,7 @@ impl Sender<'_> {
         request(&client).with_context(|| format!("from {}", node.name))
     }
 
-    fn exec(&self, number: usize, selector: &LabelSelector, command: &[String]) -> Result<()> {
+    fn exec(&self, number: usize, selector: &LabelSelector, command: &[String]) -> Result<String> {
         let pods = ready_pods(self.world, |pod| matches(selector, pod));
         let (cluster, pod) =
             pods.get(number % pods.len().max(1)).with_context(|| format!("no ready pod matches {selector}"))?;
@@ -121,10 +152,12 @@ impl Sender<'_> {
             let options = AttachParams::default().container(text(pod, "/spec/containers/0/name")).stderr(false);
             let mut process = api.exec(name, command, &options).await?;
             let (status, mut output) = process.take_status().zip(process.stdout()).context("no streams")?;
+            let mut bytes = Vec::new();
+            (&mut output).take(MAX_BODY_BYTES as u64).read_to_end(&mut bytes).await?;
             tokio::io::copy(&mut output, &mut tokio::io::sink()).await?;
             let status = status.await.context("the connection closed before the command had exited")?;
             ensure!(status.status.as_deref() == Some("Success"), "{}", status.message.unwrap_or_default());
-            Ok(())
+            Ok(String::from_utf8_lossy(&bytes).into_owned())
         };
         let outcome = self.api.handle.block_on(Clock::real().timeout(self.load.timeout, exec));
         outcome
@@ -170,5 +203,20 @@ pub(crate) fn read_back(world: &World<'_>) -> Result<Writes> {
             member: member.clone(),
         }));
     }
+    let written = world.written.lock().clone();
+    writes.acknowledged += written.len();
+    writes.members = if acknowledged.is_empty() { 1 } else { writes.members };
+    writes.lost.extend(lost_by_application(world, &written)?);
     Ok(writes)
+}
+
+fn lost_by_application(world: &World<'_>, written: &[(usize, String, f64)]) -> Result<Vec<LostWrite>> {
+    let lost = |(index, id, time): &(usize, String, f64)| {
+        let why = interrupt::check().ok().and_then(|()| Sender::new(world, *index, 0).misses(id))?;
+        let name = format!("{id} of {} ({why})", world.scenario.load[*index].name);
+        Some(LostWrite { name, acknowledged: *time, member: String::new() })
+    };
+    let shares: Vec<_> = written.chunks(written.len().div_ceil(READERS).max(1)).collect();
+    let found = on_each(&shares, |share| Ok(share.iter().filter_map(lost).collect::<Vec<_>>()))?;
+    interrupt::check().map(|()| found.concat())
 }

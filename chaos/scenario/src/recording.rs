@@ -31,6 +31,10 @@ pub(crate) struct FaultRecord {
     pub(crate) took_effect: bool,
     /// The evidence, or why there is none.
     pub(crate) evidence: String,
+    /// Seconds from its start until the application was healthy again.
+    pub(crate) recovery: Option<f64>,
+    /// The application's events and log lines from that time.
+    pub(crate) excerpt: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, Serialize)]
@@ -87,6 +91,7 @@ pub(crate) struct Writes {
 pub(crate) struct LostWrite {
     pub(crate) name: String,
     pub(crate) acknowledged: f64,
+    /// Empty for a write to the application.
     pub(crate) member: String,
 }
 

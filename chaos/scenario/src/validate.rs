@@ -44,7 +44,8 @@ fn check_names(scenario: &Scenario) -> Checked<()> {
             return refuse(namespace.line, format!("namespace {} is named twice; remove one", namespace.value));
         }
     }
-    let has_writes = scenario.load.iter().any(|load| matches!(load.probe, Probe::ApiWrites { .. }));
+    let has_writes =
+        scenario.load.iter().any(|load| matches!(load.probe, Probe::ApiWrites { .. }) || load.read_back.is_some());
     for expectation in &scenario.expect {
         if let Some(name) = expectation.value.load().filter(|name| !names.contains(name)) {
             let next = if names.is_empty() {
@@ -55,7 +56,10 @@ fn check_names(scenario: &Scenario) -> Checked<()> {
             return refuse(expectation.line, format!("unknown load {name:?}; {next}"));
         }
         if expectation.value == Expectation::NoAcknowledgedWriteLost && !has_writes {
-            return refuse(expectation.line, "nothing writes; add the load `- apiWrites: failover`");
+            return refuse(
+                expectation.line,
+                "nothing writes; add the load `- apiWrites: failover`, or `readBack` to a load",
+            );
         }
     }
     Ok(())
@@ -90,7 +94,7 @@ fn check_own(scenario: &Scenario, topology: &Topology, has_upgrade_binary: bool)
             );
         }
     }
-    for load in scenario.load.iter().filter(|load| matches!(load.probe, Probe::Http { .. } | Probe::Tcp(_))) {
+    for load in scenario.load.iter().filter(|load| matches!(load.probe, Probe::Http(_) | Probe::Tcp(_))) {
         match sources(topology, load.from.as_ref()) {
             Ok(nodes) if nodes.is_empty() => {
                 return refuse(load.line, "no node can send this load; add one, or change `from`");
@@ -127,6 +131,9 @@ fn check_existing(scenario: &Scenario, allow_cluster_faults: bool) -> Checked<()
             _ if load.from.is_some() => "with --kubeconfig requests come from this machine; remove `from`",
             Probe::Tcp(to) if to.service("").is_some() => {
                 "this machine cannot connect to a Service by name; use its external address, or an http or exec load"
+            }
+            Probe::Http(http) if http.to.service("").is_some() && !http.is_plain_get() => {
+                "the API's proxy to a Service takes only a GET without headers here; use its external address"
             }
             Probe::ApiWrites { each_member: true } => "a kubeconfig names one server; use `apiWrites: failover`",
             _ => continue,

@@ -101,6 +101,16 @@ fn no_write_lost(writes: Option<&Writes>) -> Finding {
         return vacuous("no write was read back");
     };
     match writes.lost.iter().min_by(|one, other| one.acknowledged.total_cmp(&other.acknowledged)) {
+        Some(lost) if lost.member.is_empty() => Err(Counterexample(
+            Some(lost.acknowledged),
+            format!(
+                "{} of {} are lost; the first, {}, was acknowledged at {:.2} s",
+                writes.lost.len(),
+                writes.acknowledged,
+                lost.name,
+                lost.acknowledged
+            ),
+        )),
         Some(lost) => Err(Counterexample(
             Some(lost.acknowledged),
             format!(

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use parking_lot::Mutex;
 use quorate_env::clock::Instant;
 use quorate_env::{Clock, answer};
@@ -33,6 +33,8 @@ pub(crate) struct World<'a> {
     pub(crate) pods: Mutex<Vec<Vec<Value>>>,
     /// The name of each acknowledged write, and when it was acknowledged.
     pub(crate) acknowledged: Mutex<Vec<(String, f64)>>,
+    /// The same for the application: the load's index, and the request's id.
+    pub(crate) written: Mutex<Vec<(usize, String, f64)>>,
     origin: Mutex<Instant>,
     is_over: AtomicBool,
     /// What has failed the run beside the expectations and the evidence of faults.
@@ -51,6 +53,7 @@ impl<'a> World<'a> {
             recording: Mutex::new(Recording { loads: loads.collect(), ..Recording::default() }),
             pods: Mutex::new(vec![Vec::new(); apis.len()]),
             acknowledged: Mutex::default(),
+            written: Mutex::default(),
             origin: Mutex::new(Clock::real().now()),
             is_over: AtomicBool::new(false),
             errors: Mutex::default(),
@@ -134,4 +137,13 @@ pub(crate) fn seconds(duration: Duration) -> f64 {
 /// A closed standard output must not end a run before it has cleaned up. Text from a cluster must not steer the terminal.
 pub(crate) fn say(line: impl Display) {
     let _unread = answer::say(line.to_string().replace(|letter: char| letter.is_control() && letter != '\n', " "));
+}
+
+/// Runs `work` on every item at once, and fails if any has failed.
+pub(crate) fn on_each<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> Result<T> + Sync) -> Result<Vec<T>> {
+    let outcomes: Vec<_> = std::thread::scope(|scope| {
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(|| work(item))).collect();
+        threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect()
+    });
+    outcomes.into_iter().map(|outcome| outcome.unwrap_or_else(|_| Err(anyhow!("a thread panicked")))).collect()
 }

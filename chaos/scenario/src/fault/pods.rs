@@ -50,13 +50,19 @@ pub(crate) fn matching(world: &World<'_>, target: &Target) -> Result<Vec<Pod>> {
     Ok(pods)
 }
 
-fn begin(injection: &Injection<'_>) -> Result<Vec<Pod>> {
-    let mut pods = matching(injection.world, &injection.fault.target)?;
-    if matches!(injection.fault.target, Target::Pod(_)) {
+/// The pods that a target is at this moment.
+pub(super) fn choose_pods(injection: &Injection<'_>, target: &Target) -> Result<Vec<Pod>> {
+    let mut pods = matching(injection.world, target)?;
+    if matches!(target, Target::Pod(_)) {
         let chosen = choose(&pods, &injection.random).map(Pod::path);
         let position = pods.iter().position(|pod| Some(pod.path()) == chosen).unwrap_or(0);
         pods = vec![pods.swap_remove(position)];
     }
+    Ok(pods)
+}
+
+fn begin(injection: &Injection<'_>) -> Result<Vec<Pod>> {
+    let pods = choose_pods(injection, &injection.fault.target)?;
     injection.begin(pods.iter().map(Pod::title).collect());
     Ok(pods)
 }
@@ -104,7 +110,7 @@ impl Pod {
         format!("/api/v1/namespaces/{}/pods/{}", self.namespace(), text(&self.object, "/metadata/name"))
     }
 
-    fn processes(&self, testbed: &Testbed) -> Result<Vec<i32>> {
+    pub(super) fn processes(&self, testbed: &Testbed) -> Result<Vec<i32>> {
         let is_inside = |pid: &i32| {
             std::fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(self.uid()))
         };

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -12,17 +13,21 @@ use hickory_proto::rr::{Name, RecordType};
 use http::header;
 use http_body_util::{BodyExt, Limited};
 use hyper_util::rt::TokioIo;
+use kube::client::ConfigExt;
 use nix::sched::{CloneFlags, setns};
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
+use tokio_rustls::TlsConnector;
 
-use crate::spec::load::Endpoint;
+use crate::spec::load::{Endpoint, Http, ID};
 
 /// Its address in the default service range.
 const CLUSTER_DNS: (Ipv4Addr, u16) = (Ipv4Addr::new(10, 96, 0, 10), 53);
 const MAX_DNS_BYTES: usize = 4096;
-const MAX_BODY_BYTES: usize = 8 << 20;
+pub(super) const MAX_BODY_BYTES: usize = 8 << 20;
 
 pub(super) struct Client<'a> {
     /// Where Services without a namespace are.
@@ -86,25 +91,42 @@ impl<'a> Client<'a> {
         stream.map_err(|error| self.explain(error)).with_context(|| format!("connect to {address}"))
     }
 
-    /// The body of an answer with a status from 200 to 399, as for a kubelet's probe.
-    pub(super) fn get(&self, to: &Endpoint, path: &str, handle: &Handle) -> Result<String> {
-        let stream = self.connect(to)?;
+    /// The body of an answer with a status from 200 to 399. As for a kubelet's probe, no certificate is verified.
+    pub(super) fn send(&self, http: &Http, id: &str, handle: &Handle) -> Result<String> {
+        let (to, stream) = (&http.to, self.connect(&http.to)?);
         stream.set_nonblocking(true)?;
-        let host = if to.port == 80 { to.host.clone() } else { format!("{}:{}", to.host, to.port) };
-        let request = http::Request::get(path).header(header::HOST, host).header(header::CONNECTION, "close");
-        let exchange = async {
-            let io = TokioIo::new(tokio::net::TcpStream::from_std(stream)?);
-            let (mut sender, connection) = hyper::client::conn::http1::handshake(io).await?;
-            let answer = async move {
-                let (head, body) = sender.send_request(request.body(String::new())?).await?.into_parts();
-                let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(|error| anyhow!("{error}"))?;
-                ensure!((200..400).contains(&head.status.as_u16()), "HTTP {}", head.status);
-                Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
-            };
-            // A broken connection fails the answer, too.
-            tokio::join!(answer, connection).0
+        let is_default = to.port == if http.has_tls { 443 } else { 80 };
+        let host = if is_default { to.host.clone() } else { format!("{}:{}", to.host, to.port) };
+        let request = http::Request::builder().method(&http.method).uri(http.path.replace(ID, id));
+        let mut request =
+            request.header(header::HOST, host).header(header::CONNECTION, "close").body(http.body.replace(ID, id))?;
+        for (name, value) in &http.headers {
+            request.headers_mut().insert(name, value.replace(ID, id).parse()?);
+        }
+        let work = async {
+            let stream = tokio::net::TcpStream::from_std(stream)?;
+            if !http.has_tls {
+                return exchange(stream, request).await;
+            }
+            let mut config = kube::Config::new(http::Uri::default());
+            (config.accept_invalid_certs, config.root_cert) = (true, Some(Vec::new()));
+            let name = ServerName::try_from(to.host.trim_matches(['[', ']']).to_owned())?;
+            let connector = TlsConnector::from(Arc::new(config.rustls_client_config()?));
+            exchange(connector.connect(name, stream).await.context("TLS")?, request).await
         };
-        let outcome = handle.block_on(Clock::real().timeout(self.left(), exchange));
+        let outcome = handle.block_on(Clock::real().timeout(self.left(), work));
         outcome.unwrap_or_else(|_| Err(self.explain(ErrorKind::TimedOut.into())))
     }
+}
+
+async fn exchange(stream: impl AsyncRead + AsyncWrite + Unpin, request: http::Request<String>) -> Result<String> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let answer = async move {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(|error| anyhow!("{error}"))?;
+        ensure!((200..400).contains(&head.status.as_u16()), "HTTP {}", head.status);
+        Ok(String::from_utf8_lossy(&body.to_bytes()).into_owned())
+    };
+    // A broken connection fails the answer, too.
+    tokio::join!(answer, connection).0
 }

@@ -17,7 +17,7 @@ pub(super) fn render(report: &Report) -> String {
         report.verdicts.iter().partition(|at| at.kind == Kind::Fault);
     let (expectations, faults) =
         (verdicts(&expectations, "Measured, or first counterexample"), verdicts(&faults, "Evidence"));
-    let (legend, loads) = (timeline::legend(), loads(report));
+    let (legend, loads, excerpts) = (timeline::legend(), loads(report), excerpts(report));
     format!(
         r#"<!DOCTYPE html>
 <html lang="en">
@@ -39,6 +39,7 @@ pub(super) fn render(report: &Report) -> String {
 <section id="timeline"><h2>Timeline</h2><div class="scroll">{timeline}</div>{legend}</section>
 <section id="failovers"><h2>Failover times</h2><div class="scroll">{distribution}</div>{loads}</section>
 <section id="faults"><h2>Faults</h2>{faults}</section>
+<section id="excerpts"><h2>Recovery, events and logs</h2>{excerpts}</section>
 <section><h2>Repeat this run</h2><pre id="command">{command}</pre></section>
 </main>
 </body>
@@ -72,6 +73,16 @@ fn verdicts(verdicts: &[&Verdict], detail: &str) -> String {
         ]
     });
     table(&["Result", "Check", detail, "Line"], &rows.collect::<Vec<_>>())
+}
+
+fn excerpts(report: &Report) -> String {
+    let each = report.recording.faults.iter().zip(1..).map(|(fault, number)| {
+        let recovery =
+            fault.recovery.map_or("not seen healthy again".to_owned(), |own| format!("healthy after {}", time(own)));
+        let (title, lines) = (escape(&fault.title), escape(&fault.excerpt.join("\n")));
+        format!("<details><summary>Fault {number}, {title}: {recovery}</summary><pre>{lines}</pre></details>")
+    });
+    each.collect::<Vec<_>>().join("\n")
 }
 
 fn loads(report: &Report) -> String {

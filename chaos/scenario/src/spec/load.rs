@@ -2,13 +2,19 @@
 
 use std::time::Duration;
 
-use http::Uri;
+use http::{HeaderName, HeaderValue, Method, Uri};
 use quorate_api::selector::LabelSelector;
 
 use super::target::{self, Target};
-use crate::yaml::{Checked, Node, Typed, decimal};
+use crate::yaml::{Checked, Entry, Fields, Node, Typed, decimal};
 
 const KINDS: [&str; 4] = ["http", "tcp", "exec", "apiWrites"];
+/// Stands for a text that no other request of any run has.
+pub(crate) const ID: &str = "{id}";
+/// In the place of [`ID`] while a URL is checked, which has no braces.
+const ID_IN_URL: &str = "~~id~~";
+const OPTIONS: [&str; 10] =
+    ["name", "rate", "timeout", "from", "contains", "pods", "method", "headers", "body", "readBack"];
 const RATES: std::ops::RangeInclusive<f64> = 0.001..=200.0;
 const TIMEOUTS: std::ops::RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_secs(60);
 /// Each request in flight has a thread.
@@ -19,6 +25,10 @@ pub(crate) struct Load {
     pub(crate) line: usize,
     pub(crate) name: String,
     pub(crate) probe: Probe,
+    /// Finds the id of a good request again, if that was a write.
+    pub(crate) read_back: Option<Probe>,
+    /// Text that a good answer has.
+    pub(crate) contains: String,
     /// Requests a second.
     pub(crate) rate: f64,
     pub(crate) timeout: Duration,
@@ -34,11 +44,7 @@ impl Load {
 
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Probe {
-    Http {
-        to: Endpoint,
-        path: String,
-        contains: String,
-    },
+    Http(Http),
     Tcp(Endpoint),
     Exec {
         pods: LabelSelector,
@@ -48,6 +54,35 @@ pub(crate) enum Probe {
     ApiWrites {
         each_member: bool,
     },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Http {
+    pub(crate) to: Endpoint,
+    pub(crate) has_tls: bool,
+    pub(crate) path: String,
+    pub(crate) method: Method,
+    pub(crate) headers: Vec<(HeaderName, String)>,
+    pub(crate) body: String,
+}
+
+impl Http {
+    pub(crate) fn is_plain_get(&self) -> bool {
+        self.method == Method::GET && self.headers.is_empty() && self.body.is_empty()
+    }
+}
+
+impl Probe {
+    fn has_id(&self) -> bool {
+        match self {
+            Self::Http(http) => [&http.path, &http.body]
+                .into_iter()
+                .chain(http.headers.iter().map(|(_, value)| value))
+                .any(|own| own.contains(ID)),
+            Self::Exec { command, .. } => command.iter().any(|word| word.contains(ID)),
+            Self::Tcp(_) | Self::ApiWrites { .. } => false,
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -68,32 +103,26 @@ impl Endpoint {
 }
 
 pub(super) fn read(node: &Node) -> Checked<Load> {
-    let entry = node.kind("load", &KINDS, &["name", "rate", "timeout", "from", "contains", "pods"])?;
+    let entry = node.kind("load", &KINDS, &OPTIONS)?;
     let (own, default_rate, default_timeout): (&[&str], _, _) = match entry.key.as_str() {
-        "http" => (&["from", "contains"], 20.0, 1),
+        "http" => (&["from", "contains", "method", "headers", "body", "readBack"], 20.0, 1),
         "tcp" => (&["from"], 20.0, 1),
-        "exec" => (&["pods"], 1.0, 5),
+        "exec" => (&["pods", "contains", "readBack"], 1.0, 5),
         _ => (&[], 10.0, 1),
     };
     let fields = node.fields(&entry.key, &[&[entry.key.as_str(), "name", "rate", "timeout"], own].concat())?;
     let value = &entry.value;
     let probe = match entry.key.as_str() {
-        "http" => {
-            let (to, path) = read_url(value)?;
-            Probe::Http { to, path, contains: fields.or("contains", "", Node::text)?.to_owned() }
-        }
+        "http" => Probe::Http(read_http(value, fields)?),
         "tcp" => match value.text()?.rsplit_once(':').map(|(host, port)| (host, port.parse())) {
             Some((host, Ok(port))) if !host.is_empty() && !host.contains('/') => {
                 Probe::Tcp(Endpoint { host: host.to_owned(), port })
             }
             _ => return value.refuse("invalid address; write HOST:PORT, as in `tcp: db:5432`"),
         },
-        "exec" if value.is_scalar() || value.list()?.is_empty() => {
-            return value.refuse("write the command as a list of words, as in `exec: [cat, /data/ready]`");
-        }
         "exec" => {
-            let pods = fields.need("pods", "app=web")?;
-            Probe::Exec { pods: target::selector(pods, pods.text()?)?, command: value.texts()? }
+            let (command, pods) = (read_command(value)?, fields.need("pods", "app=web")?);
+            Probe::Exec { pods: target::selector(pods, pods.text()?)?, command }
         }
         _ => match value.text() {
             Ok("failover") => Probe::ApiWrites { each_member: false },
@@ -104,6 +133,8 @@ pub(super) fn read(node: &Node) -> Checked<Load> {
     let load = Load {
         line: node.line,
         name: fields.or("name", entry.key.to_ascii_lowercase(), |node| node.name(40))?,
+        read_back: fields.get("readBack").map(|node| read_back(node, &probe)).transpose()?,
+        contains: fields.or("contains", "", Node::text)?.to_owned(),
         probe,
         rate: fields.or("rate", default_rate, read_rate)?,
         timeout: fields.or("timeout", Duration::from_secs(default_timeout), |node| node.duration_in(TIMEOUTS))?,
@@ -114,6 +145,42 @@ pub(super) fn read(node: &Node) -> Checked<Load> {
             .refuse(format!("more than {MAX_IN_FLIGHT} requests could be in flight; lower the rate or the timeout"));
     }
     Ok(load)
+}
+
+fn read_command(node: &Node) -> Checked<Vec<String>> {
+    if node.is_scalar() || node.list()?.is_empty() {
+        return node.refuse("write the command as a list of words, as in `exec: [cat, /data/ready]`");
+    }
+    node.texts()
+}
+
+fn read_http(url: &Node, fields: Fields<'_>) -> Checked<Http> {
+    let mut http = read_url(url)?;
+    fields.or("body", "", Node::text)?.clone_into(&mut http.body);
+    let default = if http.body.is_empty() { Method::GET } else { Method::POST };
+    http.method = fields.or("method", default, |node| {
+        let method = node.text()?.trim().to_ascii_uppercase().parse();
+        method.or_else(|_| node.refuse("invalid method (examples: GET, POST, PUT)"))
+    })?;
+    for Entry { key, value, .. } in fields.or("headers", &[][..], Node::entries)? {
+        let (Ok(name), Ok(_)) = (key.parse(), HeaderValue::from_str(value.text()?)) else {
+            return value.refuse(format!("invalid header {key:?}; write one line, as in `Content-Type: text/plain`"));
+        };
+        http.headers.push((name, value.text()?.to_owned()));
+    }
+    Ok(http)
+}
+
+/// A GET with the write's headers, or a command in the same pods.
+fn read_back(node: &Node, write: &Probe) -> Checked<Probe> {
+    if !write.has_id() {
+        return node.refuse(format!("the load writes the same each time; put {ID} into its URL, body or command"));
+    }
+    Ok(match write {
+        Probe::Http(write) => Probe::Http(Http { headers: write.headers.clone(), ..read_url(node)? }),
+        Probe::Exec { pods, .. } => Probe::Exec { pods: pods.clone(), command: read_command(node)? },
+        other => other.clone(),
+    })
 }
 
 fn read_rate(node: &Node) -> Checked<f64> {
@@ -131,24 +198,21 @@ fn read_rate(node: &Node) -> Checked<f64> {
     )
 }
 
-fn read_url(node: &Node) -> Checked<(Endpoint, String)> {
+fn read_url(node: &Node) -> Checked<Http> {
     let text = node.text()?.trim();
-    let uri = text.parse::<Uri>().unwrap_or_default();
+    let uri = text.replace(ID, ID_IN_URL).parse::<Uri>().unwrap_or_default();
     // Anything else in the authority, such as a user or a port out of range, would be dropped silently.
     let is_plain = |host: &str| {
         let port = uri.port().map(|port| format!(":{}", port.as_str())).unwrap_or_default();
         !host.is_empty() && uri.authority().is_some_and(|all| all.as_str() == format!("{host}{port}"))
     };
     match (uri.scheme_str(), uri.host()) {
-        (Some("http"), Some(host)) if is_plain(host) => {
+        (Some(scheme @ ("http" | "https")), Some(host)) if is_plain(host) => {
             let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-            Ok((
-                Endpoint { host: host.to_owned(), port: uri.port_u16().unwrap_or(80) },
-                format!("{}{query}", uri.path()),
-            ))
-        }
-        (Some("https"), _) => {
-            node.refuse("https is not supported; use a tcp load, or an exec load with a client in a pod")
+            let has_tls = scheme == "https";
+            let to = Endpoint { host: host.to_owned(), port: uri.port_u16().unwrap_or(if has_tls { 443 } else { 80 }) };
+            let path = format!("{}{query}", uri.path()).replace(ID_IN_URL, ID);
+            Ok(Http { to, has_tls, path, method: Method::GET, headers: Vec::new(), body: String::new() })
         }
         _ => node.refuse(format!("invalid URL {text:?}; write one such as http://web:8080/healthz")),
     }

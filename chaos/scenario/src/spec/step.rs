@@ -3,17 +3,20 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_api::quantity::Quantity;
+
 use super::target::Target;
 use crate::yaml::{Checked, Entry, Fields, Node, Typed, percent};
 
 const MAX_PARALLEL: usize = 16;
 const MAX_DRAWS: usize = 1000;
+const MAX_BUSY_PROCESSES: usize = 64;
 const MILLISECOND: Duration = Duration::from_millis(1);
 const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The evidence of a clock jump is a timestamp in whole seconds.
 const MIN_JUMP_SECONDS: i64 = 5;
 /// Each kind of step with the keys that may stand beside it.
-const KINDS: [(&str, &[&str]); 18] = [
+const KINDS: [(&str, &[&str]); 21] = [
     ("kill", &["for"]),
     ("stop", &["for"]),
     ("pause", &["for"]),
@@ -28,6 +31,9 @@ const KINDS: [(&str, &[&str]); 18] = [
     ("moveLeader", &[]),
     ("drain", &["for"]),
     ("isolate", &["for"]),
+    ("crash", &["container"]),
+    ("stress", &["container", "cpu", "memory", "for"]),
+    ("failDns", &["for"]),
     ("wait", &[]),
     ("sequence", &[]),
     ("parallel", &[]),
@@ -52,6 +58,8 @@ pub(crate) struct Fault {
     pub(crate) target: Target,
     /// The other end of a network fault; by default every other machine.
     pub(crate) peer: Option<Target>,
+    /// By default a pod's first.
+    pub(crate) container: Option<String>,
     /// Zero for a fault that has nothing to heal.
     pub(crate) duration: Duration,
     /// Chooses among the target's candidates; set by `plan`.
@@ -82,6 +90,9 @@ pub(crate) enum Action {
     MoveLeader,
     Drain,
     Isolate,
+    Crash,
+    Stress { cpus: usize, bytes: i64 },
+    FailDns,
 }
 
 impl Action {
@@ -134,6 +145,10 @@ fn read_fault(entry: &Entry, fields: Fields<'_>) -> Checked<Fault> {
     let (target, action) = (Target::read(&entry.value)?, read_action(&entry.key, fields)?);
     let (takes_it, takes) = match action {
         Action::Kill | Action::Stop | Action::Pause => (true, ""),
+        _ if action.is_network() => (true, ""),
+        Action::Crash | Action::Stress { .. } | Action::FailDns => {
+            (target.selector().is_some(), "pod/SELECTOR or pods/SELECTOR")
+        }
         Action::MoveLeader => {
             (matches!(target, Target::Follower(None) | Target::Member(Some(_))), "follower or member/NAME")
         }
@@ -147,11 +162,19 @@ fn read_fault(entry: &Entry, fields: Fields<'_>) -> Checked<Fault> {
     let removes_pods = matches!(action, Action::Kill | Action::Stop) && target.selector().is_some();
     let duration = match fields.get("for") {
         Some(node) if removes_pods => return node.refuse("a deleted pod does not come back; remove `for`"),
-        None if removes_pods || matches!(action, Action::Upgrade | Action::MoveLeader) => Duration::ZERO,
+        None if removes_pods || matches!(action, Action::Upgrade | Action::MoveLeader | Action::Crash) => {
+            Duration::ZERO
+        }
         _ => fields.need("for", "5s")?.duration()?,
     };
     let peer = fields.get("from").or(fields.get("to")).map(Target::read).transpose()?;
-    Ok(Fault { line: entry.line, verb: entry.key.clone(), action, target, peer, duration, seed: 0 })
+    if let Some(peer) = peer.as_ref().filter(|peer| target.selector().is_some() && peer.selector().is_none()) {
+        return entry
+            .value
+            .refuse(format!("the other side of pods cannot be {peer}; use pods/SELECTOR, or leave it out"));
+    }
+    let container = fields.get("container").map(|node| node.name(63)).transpose()?;
+    Ok(Fault { line: entry.line, verb: entry.key.clone(), action, target, peer, container, duration, seed: 0 })
 }
 
 fn read_action(verb: &str, fields: Fields<'_>) -> Checked<Action> {
@@ -180,8 +203,22 @@ fn read_action(verb: &str, fields: Fields<'_>) -> Checked<Action> {
         "upgrade" => Action::Upgrade,
         "moveLeader" => Action::MoveLeader,
         "drain" => Action::Drain,
+        "crash" => Action::Crash,
+        "failDns" => Action::FailDns,
+        "stress" => {
+            let bytes = fields.or("memory", 0, read_bytes)?;
+            let cpu = if bytes == 0 { Some(fields.need("cpu", "2, or `memory: 256Mi`")?) } else { fields.get("cpu") };
+            Action::Stress { cpus: cpu.map_or(Ok(0), |node| node.number(1..=MAX_BUSY_PROCESSES))?, bytes }
+        }
         _ => Action::Isolate,
     })
+}
+
+fn read_bytes(node: &Node) -> Checked<i64> {
+    let text = node.text()?.trim();
+    let bytes =
+        Quantity::parse(text).ok().map(|amount| amount.value()).filter(|bytes| (1 << 20..=1 << 40).contains(bytes));
+    bytes.map_or_else(|| node.refuse(format!("invalid amount {text:?}; use 1Mi to 1Ti (examples: 256Mi, 2G)")), Ok)
 }
 
 impl fmt::Display for Fault {
@@ -195,7 +232,11 @@ impl fmt::Display for Fault {
             Action::Delay { by, .. } | Action::SlowDisk(by) => write!(out, " by {by:?}")?,
             Action::Loss(rate) => write!(out, " at {}", percent(rate, 1))?,
             Action::ClockJump { seconds } => write!(out, " by {seconds:+}s")?,
+            Action::Stress { cpus, bytes } => write!(out, " with {cpus} busy processes and {} MiB", bytes >> 20)?,
             _ => {}
+        }
+        if let Some(container) = &self.container {
+            write!(out, " in {container}")?;
         }
         if self.duration.is_zero() { Ok(()) } else { write!(out, " for {:?}", self.duration) }
     }

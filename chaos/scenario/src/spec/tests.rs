@@ -24,7 +24,7 @@ fn assert_refused(text: &str, mode: Mode, beginning: &str) {
 #[test]
 fn the_ready_scenarios_are_valid() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/chaos");
-    for name in ["leader-loss", "zone-loss", "node-loss", "split-brain", "cluster-loss", "rolling-upgrade"] {
+    for name in ["leader-loss", "zone-loss", "node-loss", "split-brain", "cluster-loss", "rolling-upgrade", "redis"] {
         let text = read_text(&folder.join(format!("{name}.yaml"))).unwrap();
         assert_eq!(checked(&text, Mode::Own { has_upgrade_binary: true }).unwrap().name, name);
     }
@@ -47,7 +47,9 @@ fn a_bad_fault_is_refused_with_its_line_and_the_next_step() {
         ("{kill: hub, for: 1s}", "3: the topology is a single cluster"),
         ("kill: pods/", "3: the label selector is empty"),
         ("{kill: pod/app=web, for: 1s}", "3: a deleted pod does not come back"),
-        ("{delay: pod/app=web, by: 1s, for: 1s}", "3: delay cannot target pod/app=web"),
+        ("{delay: pod/app=web, to: node, by: 1s, for: 1s}", "3: the other side of pods cannot be node"),
+        ("{stress: node, cpu: 1, for: 1s}", "3: stress cannot target node"),
+        ("{stress: pod/app=web, memory: 256m, for: 1s}", "3: invalid amount \"256m\""),
         ("{loss: leader, rate: 0.5, for: 1s}", "3: invalid percentage \"0.5\""),
         ("{partition: all, for: 1s}", "3: `partition all for 1s` leaves no machine on the other side"),
         ("{clockJump: leader, by: 1s, for: 1s}", "3: a jump this small cannot be confirmed"),
@@ -69,7 +71,8 @@ fn other_mistakes_are_refused_with_their_line() {
         ("expect:\n- recovery:\n  load: web", "5: \"load\" stands beside recovery"),
         ("load:\n- http: web", "4: invalid URL \"web\""),
         ("load:\n- http: http://web:99999/", "4: invalid URL"),
-        ("load:\n- http: https://web/", "4: https is not supported"),
+        ("load:\n- {http: http://web/, readBack: http://web/}", "4: the load writes the same each time"),
+        ("load:\n- {http: http://web/, headers: {a b: c}}", "4: invalid header \"a b\""),
         ("load:\n- tcp: db", "4: invalid address"),
         ("load:\n- {tcp: 'db:1', from: leader}", "4: a load cannot come from leader"),
         ("load:\n- tcp: a:1\n- tcp: b:1", "5: two loads are named \"tcp\""),

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use crate::spec::Scenario;
 use crate::spec::expectation::Expectation;
-use crate::spec::load::Probe;
+use crate::spec::load::{Http, Probe};
 use crate::spec::step::faults;
 use crate::yaml::{Checked, refuse};
 
@@ -39,7 +39,7 @@ pub(crate) fn check(scenario: &Scenario, objects: &[&Value]) -> Checked<()> {
         }
     }
     for load in &scenario.load {
-        let (Probe::Http { to, .. } | Probe::Tcp(to)) = &load.probe else { continue };
+        let (Probe::Http(Http { to, .. }) | Probe::Tcp(to)) = &load.probe else { continue };
         let Some((name, _)) = to.service("").filter(|(name, _)| *name != "kubernetes") else { continue };
         if !objects.iter().any(|object| text(object, "/kind") == "Service" && text(object, "/metadata/name") == name) {
             return refuse(load.line, format!("the manifests have no Service {name:?}; check the name"));
@@ -53,7 +53,9 @@ pub(crate) fn selectors(scenario: &Scenario) -> Vec<(usize, &LabelSelector)> {
         Probe::Exec { pods, .. } => Some((load.line, pods)),
         _ => None,
     });
-    let targets = faults(&scenario.faults).into_iter().filter_map(|fault| Some((fault.line, fault.target.selector()?)));
+    let targets = faults(&scenario.faults).into_iter().flat_map(|fault| {
+        [&fault.target].into_iter().chain(&fault.peer).filter_map(|target| Some((fault.line, target.selector()?)))
+    });
     let expectations = scenario.expect.iter().filter_map(|at| match &at.value {
         Expectation::ReadyReplicas { pods, .. } => Some((at.line, pods)),
         _ => None,

@@ -18,9 +18,10 @@ fn requests(pattern: &str) -> Vec<Request> {
 pub(crate) fn recording(pattern: &str) -> Recording {
     let (title, targets, evidence) = ("kill leader".to_owned(), vec!["member-1".to_owned()], "died".to_owned());
     let leader = |term, member: &str| Leadership { cluster: 0, term, member: member.to_owned(), seen: 2.0 };
+    let fault = FaultRecord { title, line: 1, targets, start: 1.0, end: 4.0, evidence, ..FaultRecord::default() };
     Recording {
         duration: 6.0,
-        faults: vec![FaultRecord { title, line: 1, targets, start: 1.0, end: 4.0, took_effect: true, evidence }],
+        faults: vec![FaultRecord { took_effect: true, ..fault }],
         loads: vec![LoadRecord { name: "web".to_owned(), requests: requests(pattern) }],
         ready_replicas: [("app=web".to_owned(), vec![(0.0, 3), (1.5, 2), (5.0, 3)])].into(),
         leaders: vec![leader(1, "member-1"), leader(2, "member-2")],
