@@ -34,6 +34,8 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 const FINALIZER_SECONDS: u64 = 15;
 /// How soon the API is asked again for what it could not tell.
 const ASK_AGAIN: Duration = Duration::from_secs(5);
+/// All but pods stay for so long. `kubectl delete -f` of a namespace and its content fails for what is already gone.
+const GRACE_SECONDS: i64 = 3;
 /// Objects of one resource that are looked at; the others are counted only.
 const LOOKED_AT: u32 = 500;
 /// Lists on their way at once.
@@ -131,7 +133,7 @@ impl Controller for NamespaceController {
             }
             let observed = self.observe(namespace.name()).await;
             if let Some(plan) = plan(&namespace, &observed, pass.now) {
-                return Ok(plan);
+                return Ok(with_grace(plan, &namespace, pass.now));
             }
             self.left().remove(namespace.name());
             let target = Target::cluster(Kind::Namespace.resource(), namespace.name());
@@ -247,6 +249,15 @@ pub(crate) fn plan(namespace: &Namespace, observed: &Observed, now: Timestamp) -
     let wait = LOOK_AGAIN + Duration::from_secs(slowest / 2);
     plan.look_again_in(if unknown { wait.max(ASK_AGAIN) } else { wait });
     Some(plan)
+}
+
+fn with_grace(mut plan: Plan, namespace: &Namespace, now: Timestamp) -> Plan {
+    let age = namespace.metadata.deletion_timestamp.as_ref().map(|since| now.as_second() - since.0.as_second());
+    if age.is_some_and(|age| (0..GRACE_SECONDS).contains(&age)) {
+        plan.actions.retain(|own| !matches!(own, Action::DeleteCollection { resource, .. } if !Kind::Pod.is(resource)));
+        plan.look_again_in(LOOK_AGAIN);
+    }
+    plan
 }
 
 fn conditions(namespace: &Namespace, observed: &Observed, now: Timestamp) -> Vec<Condition> {

@@ -32,6 +32,19 @@ fn pods_go_before_everything_else() {
 }
 
 #[test]
+fn the_client_that_deleted_the_namespace_has_time_to_delete_its_content() {
+    let deleted_at = |kind: Kind, now: &str| {
+        let (observed, now) =
+            (Observed { contents: vec![content(kind, 1)], ..Observed::default() }, now.parse().unwrap());
+        deleted(&with_grace(plan(&namespace(), &observed, now).unwrap(), &namespace(), now))
+    };
+    assert_eq!(deleted_at(Kind::Pod, "2026-01-01T00:00:00Z"), ["pods"]);
+    assert!(deleted_at(Kind::ConfigMap, "2026-01-01T00:00:02Z").is_empty());
+    assert_eq!(deleted_at(Kind::ConfigMap, "2026-01-01T00:00:03Z"), ["configmaps"]);
+    assert_eq!(deleted_at(Kind::ConfigMap, "2025-01-01T00:00:00Z"), ["configmaps"], "the clock went back");
+}
+
+#[test]
 fn an_unknown_content_keeps_the_namespace() {
     let blind = Observed { discovery_failure: Some("down".to_owned()), ..Observed::default() };
     let planned = plan(&namespace(), &blind, Timestamp::UNIX_EPOCH).unwrap();
