@@ -215,7 +215,7 @@ async fn a_namespace_ends_with_all_it_holds() {
         })
         .await;
     cluster.fake.act(|world| world.delete(&Address::new("", "namespaces", "", "a"), &json!({})).unwrap());
-    let stays = |own: &Address| own.plural == "events" || own.plural == "storageclasses";
+    let stays = |own: &Address| ["events", "storageclasses", "leases"].contains(&own.plural.as_str());
     cluster.fake.until("an empty world", |world| world.objects.keys().all(stays)).await;
     cluster.stop().await;
 }

@@ -11,6 +11,8 @@ const INITIAL_SECONDS: i64 = 10;
 const MAX_SECONDS: i64 = 600;
 /// More failures than these do not lengthen the delay.
 const REMEMBERED: usize = 7;
+/// Stands for the uid of every evicted pod of a PodGroup. Counted singly, one eviction of seven pods would hold the Job for 10 minutes.
+const DISRUPTION: &str = "disruption";
 
 /// A Job's failures since its last success. Seeing a pod twice changes nothing, and a new leader rebuilds the record from
 /// the failed pods that still exist.
@@ -33,7 +35,13 @@ impl Failures {
             if pods::has_succeeded(pod) {
                 record.succeeded = record.succeeded.max(Some(pods::finished_at(pod)));
             } else if pods::has_failed(job, pod) && !was_surplus {
-                record.failed.entry(pod.uid().to_owned()).or_insert_with(|| pods::finished_at(pod));
+                let second = pods::finished_at(pod);
+                if is_evicted_from_group(job, pod) {
+                    let last = record.failed.entry(DISRUPTION.to_owned()).or_insert(second);
+                    *last = second.max(*last);
+                } else {
+                    record.failed.entry(pod.uid().to_owned()).or_insert(second);
+                }
             }
         }
         let mut recent: Vec<(String, i64)> = std::mem::take(&mut record.failed).into_iter().collect();
@@ -49,6 +57,11 @@ impl Failures {
     }
 }
 
+fn is_evicted_from_group(job: &Job, pod: &Pod) -> bool {
+    (job.spec.scheduling.is_object() || job.spec.template["spec"]["schedulingGroup"].is_object())
+        && pod.status.conditions.iter().any(|own| own.kind == "DisruptionTarget" && own.status == "True")
+}
+
 /// With `backoffLimitPerIndex`, each index has its own delay, which its last failed pod carries.
 pub(super) fn retry_index_at(failed: &Pod) -> i64 {
     pods::finished_at(failed) + delay(pods::earlier_failures(failed) + 1)
@@ -62,4 +75,31 @@ pub(super) fn is_pending(second: i64, now: jiff::Timestamp) -> bool {
 
 fn delay(failures: usize) -> i64 {
     (INITIAL_SECONDS << (failures.clamp(1, REMEMBERED) - 1)).min(MAX_SECONDS)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn delay_after_eight_failures(spec: &Value, conditions: &Value) -> Option<i64> {
+        let job = serde_json::from_value(json!({"metadata": {"name": "job", "uid": "job"}, "spec": spec})).unwrap();
+        let pod = |number: usize| {
+            let metadata =
+                json!({"name": "pod", "uid": number.to_string(), "creationTimestamp": "1970-01-01T00:00:00Z"});
+            let status = json!({"phase": "Failed", "conditions": conditions});
+            Arc::new(serde_json::from_value(json!({"metadata": metadata, "status": status})).unwrap())
+        };
+        Failures::updated(None, &job, &(0..8).map(pod).collect::<Vec<_>>()).retry_at()
+    }
+
+    #[test]
+    fn the_eviction_of_a_gang_is_one_failure() {
+        let gang = json!({"scheduling": {"schedulingPolicy": {"gang": {}}}});
+        let evicted = json!([{"type": "DisruptionTarget", "status": "True"}]);
+        assert_eq!(delay_after_eight_failures(&gang, &evicted), Some(INITIAL_SECONDS));
+        assert_eq!(delay_after_eight_failures(&gang, &json!([])), Some(MAX_SECONDS));
+        assert_eq!(delay_after_eight_failures(&json!({}), &evicted), Some(MAX_SECONDS));
+    }
 }
