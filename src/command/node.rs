@@ -1,5 +1,7 @@
 //! `quorate node`: the agent of one machine.
 
+use std::path::{Path, PathBuf};
+
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
 use quorate_node::balancer;
@@ -58,8 +60,14 @@ fn joining(flags: &Node) -> anyhow::Result<Joining> {
         addresses: vec![node_agent::address(&flags.agent)],
         members: flags::addresses("--join", &flags.join)?,
         token: flags.token.clone(),
-        directory: default_paths::data_dir(flags.common.data_dir.as_deref())?,
+        directory: credentials(default_paths::data_dir(flags.common.data_dir.as_deref())?, flags.token.is_some()),
     })
+}
+
+/// `quorate up` keeps its node's credentials in a subdirectory, and a node that is split off from it goes on with them.
+fn credentials(data_dir: PathBuf, has_token: bool) -> PathBuf {
+    let (of_up, has_joined) = (data_dir.join("node"), |directory: &Path| directory.join("membership.json").exists());
+    if !has_token && !has_joined(&data_dir) && has_joined(&of_up) { of_up } else { data_dir }
 }
 
 async fn start(
@@ -77,7 +85,8 @@ async fn start(
     let client = membership.client(&balancer.address().to_string(), &env.random).await?;
     membership.follow_members(balancer, client.clone(), env, way);
     membership.keep_certified(env, way);
-    let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &joining.directory, without: &flags.without };
+    let data_dir = default_paths::data_dir(flags.common.data_dir.as_deref())?;
+    let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &data_dir, without: &flags.without };
     let mut config = node_agent::config(&flags.agent, &place, &membership)?;
     config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
     Ok(node_agent::start(config, client, env, agent))
