@@ -119,7 +119,8 @@ impl Devices {
     }
 
     fn count_failure(&self, resource: &str, error: &DeviceError) {
-        if let Some((endpoint, _)) = self.inventory.lock().serving(resource).filter(|_| !error.is_transient()) {
+        let is_the_plugins = matches!(error, DeviceError::Plugin { .. } | DeviceError::EmptyAllocation(_));
+        if let Some((endpoint, _)) = self.inventory.lock().serving(resource).filter(|_| is_the_plugins) {
             endpoint.failures.fetch_add(1, Ordering::Relaxed);
         }
     }
