@@ -34,7 +34,10 @@ async fn objects(client: &kube::Client) -> (Vec<Value>, u64) {
     let (mut found, mut newest) = (Vec::new(), 0);
     for path in KINDS {
         let mut list = get(client, path).await.unwrap();
-        for mut item in list["items"].take().as_array().unwrap().clone() {
+        let mut items = list["items"].take().as_array().unwrap().clone();
+        // A member creates this role a moment after it is ready.
+        items.retain(|item| item["metadata"]["name"] != "quorate:metrics-reader");
+        for mut item in items {
             newest = newest.max(revision(&item));
             item["metadata"].as_object_mut().unwrap().remove("resourceVersion");
             found.push(item);

@@ -44,8 +44,8 @@ fn a_toleration_delays_or_prevents_eviction() {
     let limited =
         |seconds: i64| json!({"key": "k", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds});
     for (tolerations, second) in [
-        (json!([]), Some(0)),
-        (json!([{"key": "k", "operator": "Exists", "effect": "NoSchedule"}]), Some(0)),
+        (json!([]), Some(100)),
+        (json!([{"key": "k", "operator": "Exists", "effect": "NoSchedule"}]), Some(100)),
         (json!([limited(60), limited(20)]), Some(120)),
         (json!([limited(60), {"operator": "Exists"}]), None),
     ] {
