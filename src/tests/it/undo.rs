@@ -61,6 +61,13 @@ async fn get(client: &Client, path: &str) -> Value {
     client.get(path).await.unwrap().unwrap_or_default()
 }
 
+/// A write in the same millisecond as the time of a restore counts as earlier.
+async fn past_moment() -> jiff::Timestamp {
+    let moment = now();
+    until("the next millisecond", async || now().as_millisecond() > moment.as_millisecond()).await;
+    moment
+}
+
 fn now() -> jiff::Timestamp {
     Env::real().clock.wall()
 }
@@ -70,7 +77,7 @@ async fn default_backups_are_verified_and_outlive_the_key_that_they_began_with()
     let place = Place(tempfile::tempdir().unwrap());
     let (running, client) = place.up("--runtime none --without scheduler,controllers --backup-interval 8s").await;
     client.create(SECRETS, &json!({"metadata": {"name": "old"}})).await.unwrap();
-    let (early, first) = (now(), std::fs::read_to_string(place.at("data/seal.keys")).unwrap());
+    let (early, first) = (past_moment().await, std::fs::read_to_string(place.at("data/seal.keys")).unwrap());
     let write_keys = |keys: &str| write_private(&place.at("data/seal.keys"), keys.as_bytes(), &Env::real()).unwrap();
     let key_files = || {
         let names = std::fs::read_dir(place.at("data/backups")).unwrap().map(|entry| entry.unwrap().file_name());
@@ -156,7 +163,7 @@ async fn a_deleted_namespace_comes_back_and_a_change_is_undone() {
     let place = Place(tempfile::tempdir().unwrap());
     let (_running, client) = place.up("--runtime none --without scheduler").await;
     fill_shop(&client).await;
-    let (wanted, time) = (contents(&client).await, now());
+    let (wanted, time) = (contents(&client).await, past_moment().await);
     let settings = format!("{SHOP}/configmaps/settings");
     client.patch(&format!("{settings}?fieldManager=mistake"), &json!({"data": {"colour": "red"}})).await.unwrap();
     let history = said(place.run("history cm/settings -n shop"));
