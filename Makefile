@@ -26,7 +26,7 @@ endef
 PEER_TIERS = peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
   test-backup test-machine test-network test-arm64 test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
-BENCHMARKS = bench bench-api bench-schedule bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
+BENCHMARKS = bench bench-api bench-schedule bench-scale bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
 
@@ -173,6 +173,7 @@ scenarios: root build ## The scenarios of examples/chaos/, with reports in the t
 
 scenarios-long: root programs ## Every other fault of scenarios, interrupted runs, and --kubeconfig
 	python3 -B tests/chaos/long.py $(QUICK)
+	unshare --net python3 -B tests/chaos/rehearsal.py $(QUICK)
 	$(QUICK)/quorate-cluster -- python3 -B tests/chaos/existing.py $(QUICK)
 
 chaos-federation: root build ## The long forms of the federation scenarios
@@ -193,6 +194,7 @@ test-install: root dist ## Install from the package, from the tarball and by `ca
 test-upgrade: root programs ## Data directories, a snapshot and three running members of each release go on with this version (compiles each once)
 	tests/upgrade/run $(QUICK)/quorate
 	tests/node/paths $(QUICK)/quorate
+	tests/upgrade/command $(QUICK)/quorate $(QUICK)/quorate-cluster
 
 test-backup: root programs ## Backups in a real S3 server: its faults, bad input, all members destroyed; CASES='A B' picks some (needs micromamba)
 	tests/backup/run $(QUICK)/quorate $(CASES)
@@ -264,6 +266,9 @@ bench-api: root tools ## The API server beside kube-apiserver and etcd (needs Go
 
 bench-schedule: root tools ## Created to bound, beside kube-scheduler: NODES=N scales all rows, ROWS='A B' picks some (needs Go)
 	bench/schedule
+
+bench-scale: root tools ## What up to 100,000 simulated nodes and their pods cost a member: ROWS='ACCESS:NODES:PODS:IDLE_SECONDS …'
+	bench/scale
 
 bench-jobs: root tools ## One-pod Jobs to completion on simulated nodes, beside upstream's control plane: JOBS=N, NODES=N (needs Go)
 	bench/jobs

@@ -46,6 +46,8 @@ pub(crate) enum Command {
     Reset(command::reset::Reset),
     /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
     Status(Box<Status>),
+    /// Upgrade the members and the nodes to another binary, one at a time.
+    Upgrade(command::upgrade::Upgrade),
     /// Collect what a bug report needs into one text file, without secrets.
     SupportBundle(command::support_bundle::SupportBundle),
     /// Serve a live, read-only web page of the cluster or hub, on loopback.

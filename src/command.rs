@@ -23,6 +23,7 @@ pub(crate) mod store;
 pub(crate) mod support_bundle;
 pub(crate) mod token;
 pub(crate) mod up;
+pub(crate) mod upgrade;
 pub(crate) mod why;
 pub(crate) mod witness;
 

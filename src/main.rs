@@ -29,7 +29,7 @@ use quorate_env::answer;
 use cli::config_file::{self, Expanded};
 use cli::{Command, flagz};
 use flags::origins::Origins;
-use process::open_files;
+use process::{open_files, replace};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -54,12 +54,16 @@ fn main() -> ExitCode {
         }
         Some(word) if word == quorate_node::dns::standby::ARGUMENT => return quorate_node::dns::standby::main(),
         Some(word) if word == quorate_backup::scratch::ARGUMENT => return quorate_backup::scratch::main(),
+        Some(word) if word == replace::ARGUMENT => return finish(replace::supervise(), &Origins::default()),
         _ => {}
     }
     let variables =
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     match config_file::expand(std::env::args_os().collect(), variables) {
-        Ok(Expanded { arguments, notes, origins }) => finish(run(flagz::parse(arguments).command, &notes), &origins),
+        Ok(Expanded { arguments, notes, origins }) => {
+            let outcome = run(flagz::parse(arguments).command, &notes);
+            finish(outcome.and_then(|()| replace::begin_if_requested()), &origins)
+        }
         Err(error) => finish(Err(error.into()), &Origins::default()),
     }
 }
@@ -86,6 +90,7 @@ fn causes(error: &anyhow::Error) -> String {
 /// `notes` are about where flags were found.
 fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
     open_files::raise()?;
+    replace::follow_supervisor()?;
     match command {
         Command::Up(flags) => command::up::run(&flags),
         Command::Server(flags) => command::server::run(&flags),
@@ -99,6 +104,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Reset(flags) => command::reset::run(&flags),
         Command::Status(flags) => command::status::run(&flags),
         Command::SupportBundle(flags) => command::support_bundle::run(&flags),
+        Command::Upgrade(flags) => command::upgrade::run(&flags),
         Command::Member(member) => command::member::run(&member),
         Command::Federation(federation) => command::federation::run(&federation),
         Command::Kubeconfig(flags) => command::kubeconfig::run(&flags),

@@ -4,6 +4,7 @@ pub(crate) mod logging;
 pub(crate) mod memory;
 pub(crate) mod memory_limit;
 pub(crate) mod open_files;
+pub(crate) mod replace;
 pub(crate) mod runtime;
 pub(crate) mod shutdown;
 pub(crate) mod version;

@@ -13,4 +13,5 @@ mod hub_routes;
 mod leader_parts;
 mod member_metrics;
 pub(crate) mod node_agent;
+pub(crate) mod upgrade;
 mod virtual_ip;

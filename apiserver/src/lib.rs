@@ -35,7 +35,7 @@ pub use quorate_apiserver_outbound::{self as outbound, body};
 pub use quorate_apiserver_pki::{self as pki, attributes, identity};
 pub use quorate_apiserver_registry::{self as registry, pod_cidr, table};
 pub use quorate_apiserver_server::{
-    audit, backup, call, join, metrics, mount, negotiate, resource_metrics, respond, review, server,
+    audit, backup, call, join, metrics, mount, negotiate, resource_metrics, respond, review, server, upgrade,
 };
 pub use quorate_apiserver_storage::{self as storage, fence};
 

@@ -14,6 +14,7 @@ mod list_pods;
 mod memory;
 mod overload;
 mod pods;
+mod scale;
 mod schedule;
 mod start;
 mod table;
@@ -60,6 +61,8 @@ enum Command {
     Trace(trace::Flags),
     /// Pods from creation to binding, on nodes that it creates.
     Schedule(schedule::Flags),
+    /// What idle nodes cost, and pods from creation to Running; it needs simulated nodes.
+    Scale(scale::Flags),
     /// Live nodes and endpoints through a stall and an overload of the server; it needs simulated nodes.
     Overload(overload::Flags),
     /// Server-side applies by many clients at once.
@@ -139,6 +142,7 @@ async fn measure(command: Command) -> Result<Report> {
         Command::Jobs(flags) => jobs::run(&flags).await,
         Command::Trace(flags) => trace::run(&flags).await,
         Command::Schedule(flags) => schedule::run(&flags).await,
+        Command::Scale(flags) => scale::run(&flags).await,
         Command::Overload(flags) => overload::run(&flags).await,
         Command::Applies(flags) => applies::run(&flags).await,
         Command::Guarded(flags) => guarded::run(&flags).await,

@@ -60,6 +60,8 @@ function summary(row, { address, version, usage }) {
       ['Nodes ready', `${row.readyNodes}/${row.nodes}`], ['Region', row.region], ['Mode', row.mode], ['Version', row.version],
     ];
   }
+  if (row.table === 'Service') return [['Type', row.type], ['Cluster IP', row.address], ['External', row.external], ['Ports', row.ports]];
+  if (row.table === 'PersistentVolumeClaim') return [['Size', row.size], ['Class', row.class], ['Access', row.modes], ['Volume', row.volume]];
   if (!WORKLOADS.includes(row.table)) return [['Strategy', row.strategy]];
   return [[row.schedule ? 'Schedule' : 'Ready', replicas(row)], ['Images', row.images], ['Controlled by', ownerLink(row)]];
 }
@@ -137,6 +139,11 @@ function extras({ conditions = [], labels, taints = [], containers = [] }) {
   ];
 }
 
+function manifest({ yaml }) {
+  const toggle = h('button.small', { 'aria-expanded': String(Boolean(chosen.yaml)), onclick: () => choose({ yaml: !chosen.yaml }) }, chosen.yaml ? 'Hide' : 'Show');
+  return yaml && section('yaml', [h('span.grow', 'YAML'), toggle], chosen.yaml && h('pre', { tabindex: 0 }, yaml));
+}
+
 function content(row) {
   const { value, error } = detailOf(row);
   const detail = value ?? {};
@@ -154,6 +161,7 @@ function content(row) {
     logs(own, detail.containerNames ?? []),
     eventList(row, isWorkload ? pods : [], detail),
     extras(detail),
+    manifest(detail),
   ];
 }
 

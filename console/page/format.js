@@ -29,7 +29,7 @@ export function age(timestamp) {
 const TONES = new Map(
   Object.entries({
     lead: ['leader'],
-    good: ['follower', 'witness', 'learner', 'Ready', 'Running', 'Applied', 'Existing'],
+    good: ['follower', 'witness', 'learner', 'Ready', 'Running', 'Applied', 'Existing', 'Active', 'Bound'],
     idle: ['not started', 'Completed', 'Complete', 'ScaledToZero', 'Scheduled', 'Suspended', 'Terminating', 'Retained', 'Unused', 'Normal', 'Empty'],
     warn: ['catching up', 'not ready', 'Pending', 'Waiting', 'ContainerCreating', 'PodInitializing', 'Updating', 'Degraded', 'Cordoned',
       'Drained', 'DeletionPending', 'MemoryPressure', 'DiskPressure', 'PIDPressure', 'Warning', 'Progressing', 'RollingOut', 'RolloutPending',

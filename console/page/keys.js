@@ -5,7 +5,7 @@ import { go, href, route, viewHref } from './route.js';
 import { toggleTheme } from './theme.js';
 
 const KEYS = [
-  ['1 – 5', 'Switch view'],
+  ['1 – 7', 'Switch view'],
   ['/', 'Filter the list'],
   ['↑ ↓ or k j', 'Move in the list; also Page Up, Page Down, Home and End'],
   ['Enter', 'Open the row'],

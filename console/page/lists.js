@@ -60,3 +60,19 @@ export const eventsView = table({
     quiet('Message', '5fr', (event) => event.message), plain('Count', '72px', 'count'),
   ],
 });
+
+export const servicesView = table({
+  noun: 'services', tables: ['Service'], rows: () => rows('Service'), sortBy: 'Status', target: openHref,
+  columns: [
+    NAME, STATUS, NAMESPACE, quiet('Type', '120px', (row) => row.type), plain('Cluster IP', '1.5fr', 'address'),
+    plain('External', '1.5fr', 'external'), quiet('Ports', '2fr', (row) => row.ports), since('created'),
+  ],
+});
+
+export const claimsView = table({
+  noun: 'claims', tables: ['PersistentVolumeClaim'], rows: () => rows('PersistentVolumeClaim'), sortBy: 'Status', target: openHref,
+  columns: [
+    NAME, STATUS, NAMESPACE, plain('Size', '80px', 'size'), quiet('Class', '1.3fr', (row) => row.class),
+    quiet('Access', '1.5fr', (row) => row.modes), quiet('Volume', '3fr', (row) => row.volume), since('created'),
+  ],
+});

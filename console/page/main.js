@@ -4,7 +4,7 @@ import { panel } from './detail.js';
 import { h, patch } from './dom.js';
 import { federation } from './federation.js';
 import { help, listen, showHelp } from './keys.js';
-import { eventsView, nodesView, podsView, workloadsView } from './lists.js';
+import { claimsView, eventsView, nodesView, podsView, servicesView, workloadsView } from './lists.js';
 import { overview, verdict } from './overview.js';
 import { route, viewHref } from './route.js';
 import { get, link, redraw, start } from './store.js';
@@ -13,8 +13,10 @@ import { empty } from './widgets.js';
 
 /** Ages advance even when nothing else does. */
 const TICK_MS = 1000;
-const CLUSTER_VIEWS = { overview, nodes: nodesView, workloads: workloadsView, pods: podsView, events: eventsView };
-const HUB_VIEWS = { overview, federation, workloads: workloadsView, events: eventsView };
+const CLUSTER_VIEWS = {
+  overview, nodes: nodesView, workloads: workloadsView, pods: podsView, events: eventsView, services: servicesView, claims: claimsView,
+};
+const HUB_VIEWS = { overview, federation, workloads: workloadsView, events: eventsView, services: servicesView };
 
 const views = () => (get('console', 'hub') ? HUB_VIEWS : CLUSTER_VIEWS);
 

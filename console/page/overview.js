@@ -12,7 +12,7 @@ import { zones } from './zones.js';
 const ENTRIES_SHOWN = 6;
 /** Seconds over which the rate of writes is averaged. */
 const RATE_WINDOW = 5;
-const JUDGED = ['Cluster', 'Node', 'Placement', 'ClusterPlacement', 'ServiceExport', ...WORKLOADS, 'Pod'];
+const JUDGED = ['Cluster', 'Node', 'Placement', 'ClusterPlacement', 'ServiceExport', ...WORKLOADS, 'Pod', 'Service', 'PersistentVolumeClaim'];
 
 const troubles = derived(JUDGED, () =>
   JUDGED.flatMap(rows).filter((row) => isTrouble(row.status)).sort((one, other) => severity(one.status) - severity(other.status)));

@@ -166,6 +166,43 @@ pub(crate) fn cron_job(object: &Value) -> Value {
     row
 }
 
+pub(crate) fn service(service: &Value) -> Value {
+    let port = |port: &Value| {
+        let on_nodes = port["nodePort"].as_u64().map(|number| format!(":{number}")).unwrap_or_default();
+        format!("{}{on_nodes}/{}", number(port, "/port"), text(port, "/protocol"))
+    };
+    let ports: Vec<String> = items(service, "/spec/ports").iter().map(port).collect();
+    let balancers = items(service, "/status/loadBalancer/ingress");
+    let external = balancers.iter().flat_map(|own| [&own["ip"], &own["hostname"]]);
+    let external = external.chain(items(service, "/spec/externalIPs")).chain([&service["spec"]["externalName"]]);
+    let kind = text(service, "/spec/type");
+    let status = match kind {
+        _ if service["metadata"]["deletionTimestamp"].is_string() => "Terminating",
+        "LoadBalancer" if balancers.is_empty() => "Pending",
+        _ => "Active",
+    };
+    let fields = json!({
+        "status": status, "type": kind, "address": text(service, "/spec/clusterIP"), "ports": ports.join(", "),
+        "external": external.filter_map(Value::as_str).collect::<Vec<_>>().join(", "),
+    });
+    row(service, fields)
+}
+
+pub(crate) fn claim(claim: &Value) -> Value {
+    let sizes = ["/status/capacity/storage", "/spec/resources/requests/storage"].map(|pointer| text(claim, pointer));
+    let modes: Vec<&str> = items(claim, "/spec/accessModes").iter().filter_map(Value::as_str).collect();
+    let status = match text(claim, "/status/phase") {
+        _ if claim["metadata"]["deletionTimestamp"].is_string() => "Terminating",
+        "" => "Pending",
+        phase => phase,
+    };
+    let fields = json!({
+        "status": status, "size": sizes.into_iter().find(|size| !size.is_empty()), "modes": modes.join(", "),
+        "volume": text(claim, "/spec/volumeName"), "class": text(claim, "/spec/storageClassName"),
+    });
+    row(claim, fields)
+}
+
 pub(crate) fn event(event: &Value) -> Value {
     let times = ["/series/lastObservedTime", "/lastTimestamp", "/eventTime", "/metadata/creationTimestamp"];
     let about = &event["involvedObject"];

@@ -41,7 +41,7 @@ const fn kind(
     Kind { name, api_version, plural, is_namespaced, row }
 }
 
-const EVERYWHERE: [Kind; 8] = [
+const EVERYWHERE: [Kind; 10] = [
     kind("Node", "v1", "nodes", false, rows::node),
     kind("Pod", "v1", "pods", true, rows::pod),
     kind("Event", "v1", "events", true, rows::event),
@@ -50,6 +50,8 @@ const EVERYWHERE: [Kind; 8] = [
     kind("DaemonSet", "apps/v1", "daemonsets", true, rows::daemon_set),
     kind("Job", "batch/v1", "jobs", true, rows::job),
     kind("CronJob", "batch/v1", "cronjobs", true, rows::cron_job),
+    kind("Service", "v1", "services", true, rows::service),
+    kind("PersistentVolumeClaim", "v1", "persistentvolumeclaims", true, rows::claim),
 ];
 
 const ON_A_HUB: [Kind; 6] = [

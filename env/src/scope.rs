@@ -107,7 +107,12 @@ impl Scope {
     fn descendant(&self, name: &str, failure: Arc<Failure>) -> Self {
         let child = Self::new(format!("{}/{name}", self.0.name), self.0.token.child_token(), failure);
         let mut children = lock(&self.0.children);
-        children.retain(|child| child.strong_count() > 0);
+        // Only before the list grows, so that a child costs the same however many there are.
+        if children.len() == children.capacity() {
+            children.retain(|child| child.strong_count() > 0);
+            let alive = children.len();
+            children.reserve(alive);
+        }
         children.push(Arc::downgrade(&child.0));
         child
     }

@@ -19,7 +19,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_env::{Env, Scope};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 pub use self::health::Probe;
 use self::pool::{Pool, Started};
@@ -31,6 +31,7 @@ pub mod splice;
 
 /// Connections at the same time; further ones are closed at once, so that clients see that there is no room.
 pub const MAX_CONNECTIONS: usize = 4096;
+const DEMAND_LINGER: Duration = Duration::from_secs(60);
 /// After a connection that could not be accepted: the reason (no file descriptor left) does not go away at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -58,6 +59,8 @@ pub struct Handle {
     pool: Arc<Mutex<Pool>>,
     scope: Scope,
     probe: Probe,
+    /// Members are probed while this is above zero. It counts the clients, if they are probed only on demand.
+    demand: watch::Sender<usize>,
     env: Env,
 }
 
@@ -71,6 +74,24 @@ pub struct MemberState {
 
 /// Start to listen; everything runs in `scope`.
 pub fn start<'a>(config: Config, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a, Result<Handle, BalancerError>> {
+    start_with(config, 1, env, scope)
+}
+
+/// As [`start`], but members are probed only while a client is connected, and for a minute after it.
+pub fn start_on_demand<'a>(
+    config: Config,
+    env: &'a Env,
+    scope: &'a Scope,
+) -> BoxFuture<'a, Result<Handle, BalancerError>> {
+    start_with(config, 0, env, scope)
+}
+
+fn start_with<'a>(
+    config: Config,
+    demand: usize,
+    env: &'a Env,
+    scope: &'a Scope,
+) -> BoxFuture<'a, Result<Handle, BalancerError>> {
     Box::pin(async move {
         if config.members.is_empty() {
             return Err(BalancerError::NoMember);
@@ -82,6 +103,7 @@ pub fn start<'a>(config: Config, env: &'a Env, scope: &'a Scope) -> BoxFuture<'a
             pool: Arc::default(),
             scope: scope.clone(),
             probe: config.probe,
+            demand: watch::Sender::new(demand),
             env: env.clone(),
         };
         let started = handle.pool.lock().configure(&config.members);
@@ -123,13 +145,16 @@ impl Handle {
 
     fn watch(&self, started: Vec<Started>) {
         for member in started {
-            let health = health::watch(
-                member.name.clone(),
-                member.known.clone(),
-                self.pool.clone(),
-                self.probe.clone(),
-                self.env.clone(),
-            );
+            let (Self { pool, probe, env, .. }, mut demand) = (self.clone(), self.demand.subscribe());
+            let (name, known) = (member.name, member.known.clone());
+            let health = async move {
+                while demand.wait_for(|clients| *clients > 0).await.is_ok() {
+                    tokio::select! {
+                        () = health::watch(name.clone(), known.clone(), pool.clone(), probe.clone(), env.clone()) => return,
+                        () = until_idle(&mut demand, &env.clock) => {}
+                    }
+                }
+            };
             let (scope, known) = (self.scope.clone(), member.known);
             self.scope.spawn("balancer-health", async move {
                 tokio::select! {
@@ -141,6 +166,10 @@ impl Handle {
         }
     }
 
+    pub(crate) fn pool(&self) -> Arc<Mutex<Pool>> {
+        Arc::clone(&self.pool)
+    }
+
     /// How many connections have reached a member since the start.
     pub fn connections_made(&self) -> u64 {
         self.pool.lock().made
@@ -148,6 +177,14 @@ impl Handle {
 
     pub fn members(&self) -> Vec<MemberState> {
         self.pool.lock().states()
+    }
+}
+
+async fn until_idle(demand: &mut watch::Receiver<usize>, clock: &quorate_env::Clock) {
+    while demand.wait_for(|clients| *clients == 0).await.is_ok() {
+        if clock.timeout(DEMAND_LINGER, demand.changed()).await.is_err() {
+            return;
+        }
     }
 }
 
@@ -172,9 +209,11 @@ async fn accept(listener: TcpListener, handle: Handle, most: usize) {
             tracing::warn!(most, "the balancer has no capacity for another connection");
             continue;
         };
-        let (pool, clock) = (handle.pool.clone(), handle.env.clock.clone());
+        let (pool, clock, demand) = (handle.pool.clone(), handle.env.clock.clone(), handle.demand.clone());
         connections.spawn_until_cancelled("connection", async move {
+            demand.send_modify(|clients| *clients += 1);
             splice::serve(client, &pool, &clock).await;
+            demand.send_modify(|clients| *clients -= 1);
             drop(place);
         });
     }
@@ -195,7 +234,8 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let pool = Arc::new(Mutex::new(Pool::default()));
         pool.lock().configure(&[member.local_addr().unwrap().to_string()]);
-        let handle = Handle { address, pool, scope: scope.clone(), probe: Probe::Connect, env: env.clone() };
+        let demand = watch::Sender::new(1);
+        let handle = Handle { address, pool, scope: scope.clone(), probe: Probe::Connect, demand, env: env.clone() };
         scope.spawn("accept", accept(listener, handle, 1));
         let mut first = TcpStream::connect(address).await.unwrap();
         first.write_all(b"x").await.unwrap();

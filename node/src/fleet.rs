@@ -1,8 +1,13 @@
 //! Many simulated nodes in one process, for scale tests.
 //!
-//! Each node runs the agent's own registration, admission, eviction and pod workers on a simulated runtime. They share
-//! one client and one watch each of nodes, pods and Services, so an idle node costs the API server its Lease renewals
-//! and nothing else. They have no address and no server, so that nothing tries to connect to them.
+//! Each node runs the agent's own registration, admission, eviction and pod workers on a simulated runtime. By default they
+//! share one client and one watch each of nodes, pods and Services, so an idle node costs the API server its Lease renewals
+//! and nothing else; [`Access`] has the other ways. They have no address and no server, so that nothing tries to connect
+//! to them.
+
+mod access;
+mod likeness;
+mod watches;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,15 +17,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::Api;
-use kube::runtime::reflector::Store;
-use kube::runtime::watcher::Event;
-use kube::runtime::{WatchStreamExt, reflector, watcher};
+use k8s_openapi::api::core::v1::Node;
 use quorate_env::{Env, Scope};
 use quorate_reflector::client::typed::keeping_retry_after;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
+use tower::BoxError;
 
+pub use self::access::Access;
+use self::access::limited;
+pub use self::likeness::stand_in_for;
+use self::watches::{Deliveries, Route};
 use crate::agent::AgentError;
 use crate::agent_config::AgentConfig;
 #[expect(deprecated, reason = "released path")]
@@ -32,6 +38,7 @@ use crate::fencing::Enforcement;
 use crate::images::Images;
 use crate::machine::NodeResources;
 use crate::objects::Objects;
+use crate::own_node::{self, OwnNode};
 use crate::pod::fields::Allocatable;
 use crate::pod::manager::{self, Feed};
 use crate::pod::run::PodRunner;
@@ -40,9 +47,9 @@ use crate::registration::Registration;
 use crate::runtime::{Runtime, RuntimeHealth, SimulatedRuntime};
 
 /// Nodes that register at once.
-const REGISTRATIONS_IN_FLIGHT: usize = 16;
-/// Heartbeats have their own share, so that pods cannot starve them.
-const HEARTBEATS_IN_FLIGHT: usize = 64;
+const REGISTRATIONS_IN_FLIGHT: usize = 64;
+/// Heartbeats have their own share, so that pods cannot starve them. Each waits for its batch.
+const HEARTBEATS_IN_FLIGHT: usize = 768;
 const POD_REQUESTS_IN_FLIGHT: usize = 128;
 /// Pod events that wait for one node; the shared watch waits when a node's queue is full.
 const QUEUED_EVENTS: usize = 64;
@@ -55,8 +62,6 @@ const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the po
                         unused nodes and then this one, or create the cluster with a larger --cluster-cidr or \
                         --node-cidr-mask-size";
 
-type Route = mpsc::Sender<Box<Event<Pod>>>;
-
 /// Runs one simulated node for each of `configs` until `scope` is cancelled. Their runtime, addresses and server
 /// settings are not used. `client` must be allowed to act for all of them.
 pub fn run_agents(
@@ -65,21 +70,48 @@ pub fn run_agents(
     scope: Scope,
     client: kube::Client,
 ) -> BoxFuture<'static, Result<(), AgentError>> {
+    run_agents_with(configs, Access::Shared, env, scope, client)
+}
+
+/// [`run_agents`] with a choice of how the nodes reach the API. `client` is an administrator's.
+pub fn run_agents_with(
+    configs: Vec<AgentConfig>,
+    access: Access,
+    env: Env,
+    scope: Scope,
+    client: kube::Client,
+) -> BoxFuture<'static, Result<(), AgentError>> {
     Box::pin(async move {
         let (parts, client) = (Scope::root("nodes"), keeping_retry_after(client));
         let life = async {
+            let is_connected = matches!(access, Access::Connected { .. });
+            let (mut publishers, mut nodes) = (BTreeMap::new(), BTreeMap::new());
+            for config in configs.iter().filter(|_| !is_connected) {
+                let (publisher, node) = watch::channel(None);
+                publishers.insert(config.node.name.clone(), publisher);
+                nodes.insert(config.node.name.clone(), node);
+            }
+            if !is_connected {
+                watches::route_nodes(&client, publishers, &parts);
+            }
             let pod_client = limited(&client, POD_REQUESTS_IN_FLIGHT);
             let fleet = Fleet {
                 objects: Objects::start(pod_client.clone(), &parts),
-                nodes: watch_nodes(&client, &parts),
                 heartbeat_client: limited(&client, HEARTBEATS_IN_FLIGHT),
-                pod_client,
-                env,
+                deliveries: Arc::default(),
                 scope: parts.clone(),
                 awaits_ranges: AtomicBool::new(true),
+                access,
+                nodes,
+                pod_client,
+                env,
             };
             let routes = Box::pin(fleet.start_all(configs)).await?;
-            route_pods(client, routes).await;
+            if is_connected {
+                fleet.deliveries.report(&fleet.env).await
+            } else {
+                watches::route_pods(client, routes).await
+            }
             Err(AgentError::Part("the watch of pods has ended".to_owned()))
         };
         // It holds the nodes' queues, so it must outlive their tasks.
@@ -99,14 +131,25 @@ pub fn run_agents(
 }
 
 struct Fleet {
+    access: Access,
     objects: Objects,
-    nodes: Store<Node>,
+    /// From the shared watch, by name.
+    nodes: BTreeMap<String, OwnNode>,
     heartbeat_client: kube::Client,
     pod_client: kube::Client,
+    deliveries: Arc<Deliveries>,
     env: Env,
     scope: Scope,
     /// Off once a Node has come with its range, or one wait was in vain.
     awaits_ranges: AtomicBool,
+}
+
+/// One node's way to the API.
+struct Clients {
+    heartbeats: kube::Client,
+    pods: kube::Client,
+    objects: Objects,
+    node: OwnNode,
 }
 
 impl Fleet {
@@ -124,7 +167,26 @@ impl Fleet {
         Ok(routes)
     }
 
-    async fn range(&self, registered: &Node, name: &str) -> Option<IpNet> {
+    async fn clients(&self, name: &str, scope: &Scope) -> Result<Clients, BoxError> {
+        let (heartbeats, pods) = match &self.access {
+            Access::Shared => (self.heartbeat_client.clone(), self.pod_client.clone()),
+            Access::Impersonated => {
+                (access::impersonating(&self.heartbeat_client, name)?, access::impersonating(&self.pod_client, name)?)
+            }
+            Access::Connected { servers, roots } => {
+                let own = access::connect(&self.pod_client, name, (servers, roots), &self.env, scope).await?;
+                let own = keeping_retry_after(own);
+                self.deliveries.add_node(name, &own, &self.env, scope);
+                let (objects, node) = (Objects::start(own.clone(), scope), own_node::follow(name, &own, scope));
+                objects.wait_for_services().await;
+                return Ok(Clients { heartbeats: own.clone(), pods: own, objects, node });
+            }
+        };
+        let node = self.nodes.get(name).ok_or("it is not one of the fleet")?.clone();
+        Ok(Clients { heartbeats, objects: self.objects.with_client(pods.clone()), pods, node })
+    }
+
+    async fn range(&self, registered: &Node, watched: &OwnNode) -> Option<IpNet> {
         let range = |node: &Node| node.spec.as_ref()?.pod_cidr.as_ref()?.parse::<IpNet>().ok();
         if let Some(range) = range(registered) {
             // One that was there before may have got its range late.
@@ -136,7 +198,7 @@ impl Fleet {
         let deadline = self.env.clock.now() + RANGE_LIMIT;
         while self.awaits_ranges.load(Ordering::Relaxed) && self.env.clock.now() < deadline {
             self.env.clock.sleep(RANGE_POLL).await;
-            if let Some(range) = self.nodes.get(&reflector::ObjectRef::new(name)).as_deref().and_then(range) {
+            if let Some(range) = watched.borrow().as_deref().and_then(range) {
                 return Some(range);
             }
         }
@@ -148,116 +210,59 @@ impl Fleet {
         let AgentConfig { node: mut config, eviction, drain_delay, fleet, .. } = settings;
         Box::pin(async move {
             (config.runtime, config.addresses, config.server.listen) = (RuntimeChoice::Simulated, Vec::new(), None);
-            let resources = NodeResources::measure(&config, fleet.reserved()).await?;
+            let resources = match fleet.simulated_allocatable.clone() {
+                Some(allocatable) => NodeResources::exactly(allocatable),
+                None => NodeResources::measure(&config, fleet.reserved()).await?,
+            };
             resources.check().map_err(AgentError::Part)?;
-            let events = Recorder::start(&config.name, self.pod_client.clone(), &self.env, &self.scope);
+            let scope = self.scope.child(&config.name);
+            let Clients { heartbeats, pods: client, objects, node: watched } =
+                Box::pin(self.clients(&config.name, &scope)).await.map_err(|error| {
+                    AgentError::Part(format!("simulated node {} gets no identity: {error}", config.name))
+                })?;
+            let events = Recorder::start(&config.name, client.clone(), &self.env, &scope);
             let registration = |config: &Arc<Config>, runtime: &Runtime| {
                 let seen = (runtime.clone(), Arc::new(RuntimeHealth::new(config)), resources.capacity.clone());
-                let (client, network_ready) = (self.heartbeat_client.clone(), watch::channel(true).1);
+                let (client, network_ready) = (heartbeats.clone(), watch::channel(true).1);
                 Registration::new(config.clone(), self.env.clone(), client, seen, events.clone(), network_ready)
                     .with_settings(&fleet, &resources)
-                    .in_fleet(self.nodes.clone())
+                    .watching(watched.clone())
+                    .in_fleet()
             };
             // The runtime needs the node's range, which comes with the registration. This one never runs a pod.
             let idle = Runtime::Simulated(SimulatedRuntime::new(self.env.clone(), IpNet::default()));
             let first = registration(&Arc::new(config.clone()), &idle);
             let node = first.register().await;
-            let Some(range) = self.range(&node, &config.name).await else {
+            let Some(range) = self.range(&node, &watched).await else {
                 events.record(node_reference(&config.name), Level::Warning, "CIDRNotAvailable", NO_RANGE.to_owned());
-                first.never_ready(NO_RANGE).start(node.status, &self.scope);
+                first.never_ready(NO_RANGE).start(node.status, &scope);
                 return Ok(None);
             };
             config.max_pods = config.max_pods.min(pods_that_fit(range));
-            let (config, shared) = (Arc::new(config), Arc::new(Shared::new(drain_delay)));
+            let (config, shared) = (Arc::new(config), Arc::new(Shared::new(drain_delay).in_fleet()));
             let runtime = Runtime::Simulated(SimulatedRuntime::new(self.env.clone(), range));
-            registration(&config, &runtime).with_pressure(shared.pressure.subscribe()).start(node.status, &self.scope);
+            registration(&config, &runtime).with_pressure(shared.pressure.subscribe()).start(node.status, &scope);
 
             let rest = resources.allocatable();
             let runner = PodRunner {
-                images: Images::new(runtime.clone(), self.objects.clone(), events.clone(), self.env.clone()),
-                devices: Arc::new(Devices::simulated(&config.name, self.pod_client.clone(), events.clone(), &self.env)),
+                images: Images::new(runtime.clone(), objects.clone(), events.clone(), self.env.clone()),
+                devices: Arc::new(Devices::simulated(&config.name, client.clone(), events.clone(), &self.env)),
                 config: config.clone(),
                 env: self.env.clone(),
-                client: self.pod_client.clone(),
+                client,
                 runtime,
-                objects: self.objects.clone(),
+                objects,
                 events,
                 host: None,
                 fencing: Enforcement::Unavailable,
                 foreign_pods: None,
                 node: Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes },
             };
-            let scope = self.scope.child(&config.name);
             crate::eviction::start(runner.clone(), shared.clone(), eviction, &scope).await?;
             let (route, pods) = mpsc::channel(QUEUED_EVENTS);
-            manager::spawn(runner, shared, Some(Feed { pods, nodes: self.nodes.clone() }), &scope);
+            let pods = Some(pods).filter(|_| !matches!(self.access, Access::Connected { .. }));
+            manager::spawn(runner, shared, Some(Feed { pods, node: watched }), &scope);
             Ok(Some((config.name.clone(), route)))
         })
-    }
-}
-
-/// The same client with at most `in_flight` requests that wait for the head of their response.
-fn limited(client: &kube::Client, in_flight: usize) -> kube::Client {
-    let (client, seats) = (client.clone(), Arc::new(Semaphore::new(in_flight)));
-    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-        let (client, seats) = (client.clone(), seats.clone());
-        async move {
-            let _seat = seats.acquire().await;
-            client.send(request).await
-        }
-    });
-    kube::Client::new(service, "default")
-}
-
-fn watch_nodes(client: &kube::Client, scope: &Scope) -> Store<Node> {
-    let (nodes, writer) = reflector::store();
-    let events = quorate_reflector::watcher(Api::<Node>::all(client.clone()), watcher::Config::default());
-    let events = events.backoff(crate::outage::watch_backoff()).modify(|node| node.metadata.managed_fields = None);
-    let reflect = reflector(writer, events).for_each(|event| {
-        if let Err(error) = event {
-            tracing::debug!(%error, "watch of nodes interrupted");
-        }
-        std::future::ready(())
-    });
-    scope.spawn_lasting_until_cancelled("nodes", reflect);
-    nodes
-}
-
-/// Gives each node the events of its own pods, and all of them the beginning and end of each list.
-async fn route_pods(client: kube::Client, routes: BTreeMap<String, Route>) {
-    let bound = watcher::Config::default().fields("spec.nodeName!=");
-    let mut events = std::pin::pin!(
-        quorate_reflector::watcher(Api::<Pod>::all(client), bound).backoff(crate::outage::watch_backoff())
-    );
-    while let Some(event) = events.next().await {
-        let mut event = match event {
-            Ok(event) => Box::new(event),
-            Err(error) => {
-                tracing::debug!(%error, "watch of pods interrupted");
-                continue;
-            }
-        };
-        let node = match &mut *event {
-            Event::Apply(pod) | Event::InitApply(pod) | Event::Delete(pod) => {
-                pod.metadata.managed_fields = None;
-                pod.spec.as_ref().and_then(|spec| spec.node_name.clone())
-            }
-            Event::Init | Event::InitDone => None,
-        };
-        match node.map(|node| routes.get(&node)) {
-            Some(Some(route)) => deliver(route, event).await,
-            Some(None) => {}
-            None => {
-                for route in routes.values() {
-                    deliver(route, event.clone()).await;
-                }
-            }
-        }
-    }
-}
-
-async fn deliver(route: &Route, event: Box<Event<Pod>>) {
-    if route.send(event).await.is_err() {
-        tracing::debug!("a simulated node exited");
     }
 }

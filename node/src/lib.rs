@@ -22,7 +22,7 @@
 //! # Module order
 //! A module imports only from the lines above its own.
 //! 1. `hex`, `instruments`, `proto`, `outage`, `events`, `thresholds`, `pod_spec`, `netlink`, `catalog`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`
-//! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `proxy`
+//! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `proxy`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `cni`, `dns`, `policy`, `csi`
 //! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`
 //! 5. `containerd`, `footprint`, `doctor`
@@ -66,6 +66,7 @@ mod netlink;
 pub mod network;
 pub mod objects;
 mod outage;
+mod own_node;
 mod plugins;
 pub mod pod;
 mod pod_resources;
@@ -81,6 +82,7 @@ pub mod server;
 mod stats;
 mod thresholds;
 mod trust;
+mod uplink;
 pub mod volumes;
 
 pub use agent::run_agent;

@@ -3,7 +3,7 @@
 //! Start reading at `Network::launch`, then [`dataplane`] (the one task that writes rules and routes) and [`pods`]
 //! (what a call of the CNI plugin does).
 //!
-//! Flow: watches of Services, EndpointSlices, Endpoints and Nodes ([`feed`]) → the owner task ([`dataplane`]) → the
+//! Flow: a member's feed of Services, EndpointSlices, Endpoints and Nodes ([`feed`]) → the owner task ([`dataplane`]) → the
 //! `catalog`, which DNS reads → plans of the touched services → one nftables transaction → [`dataplane::Progress`].
 //!
 //! NetworkPolicies have a task and a table of their own (`enforcer`), and so has encryption (`wireguard`).
@@ -51,6 +51,7 @@ pub mod ipam;
 pub(crate) mod ipv6;
 pub mod link;
 mod liveness;
+pub(crate) mod member_feed;
 pub(crate) mod nodes;
 mod path_check;
 mod paths;
@@ -63,6 +64,7 @@ mod tunnel_check;
 mod vxlan;
 mod watch;
 pub(crate) mod wireguard;
+mod witnesses;
 
 pub use crate::compat::network::{catalog, netlink};
 
@@ -282,6 +284,9 @@ impl Network {
             let device = wireguard::Parts { node, address, state_dir, settings, netlink: crate::netlink::open(scope)? };
             wireguard::start(device, tunnels.wireguard, client.clone(), env, scope);
         }
+        let report =
+            liveness::publish(config.node.clone(), kube::Api::all(client.clone()), tunnels.report, env.clock.clone());
+        scope.spawn_lasting_until_cancelled("unreachable-nodes", report);
         watch_paths(&config, own_dns, tunnels.paths, client, env, scope);
         let pods = PodNetwork { ipam, netlink, dataplane: dataplane.clone(), policy, mtu, source, has_ipv4 };
         serve_cni(config.cni, Arc::new(pods), env, scope).await?;

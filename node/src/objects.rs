@@ -9,7 +9,7 @@ use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, T
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::api::{Api, PostParams};
 use kube::runtime::reflector::Store;
-use kube::runtime::{WatchStreamExt, reflector, watcher};
+use kube::runtime::{WatchStreamExt, reflector};
 use quorate_env::Scope;
 use tokio::sync::Notify;
 
@@ -64,7 +64,7 @@ impl std::fmt::Debug for Objects {
 impl Objects {
     pub fn start(client: kube::Client, scope: &Scope) -> Self {
         let (services, writer) = reflector::store();
-        let stream = quorate_reflector::watcher(Api::<PlainService>::all(client.clone()), watcher::Config::default())
+        let stream = quorate_reflector::watcher(Api::<PlainService>::all(client.clone()), crate::outage::long_watch())
             .backoff(crate::outage::watch_backoff());
         let reflect = reflector(writer, stream);
         scope.spawn_lasting_until_cancelled("services", async move {
@@ -77,6 +77,11 @@ impl Objects {
         });
         let followed = Followed::new(client.clone(), scope.child("followed"));
         Self { client, services, followed }
+    }
+
+    /// The same Services, with other objects read through `client`.
+    pub(crate) fn with_client(&self, client: kube::Client) -> Self {
+        Self { client, ..self.clone() }
     }
 
     pub(crate) fn client(&self) -> kube::Client {

@@ -1,4 +1,4 @@
-//! The balancer logs an outage of the API once. The requests that fail meanwhile are not worth a warning each.
+//! The uplink logs an outage of the API once. The requests that fail meanwhile are not worth a warning each.
 
 use std::time::Duration;
 
@@ -13,6 +13,13 @@ const WATCH_RETRY_MAX: Duration = Duration::from_secs(30);
 const WATCH_RETRY_RESET: Duration = Duration::from_mins(2);
 const WRITE_RETRY_INITIAL: Duration = Duration::from_millis(500);
 const WRITE_RETRY_MAX: Duration = Duration::from_secs(4);
+
+/// Opening a watch costs a member more than half an hour of its bookmarks.
+const WATCH_SECONDS: u32 = 1800;
+
+pub(crate) fn long_watch() -> watcher::Config {
+    watcher::Config::default().timeout(WATCH_SECONDS)
+}
 
 /// The delays of kube's default back-off. That one seeds its jitter from the machine's clock, which no simulation can repeat.
 pub(crate) fn watch_backoff() -> impl Backoff {

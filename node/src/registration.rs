@@ -12,7 +12,6 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference, Time};
 use kube::api::{Api, Patch, PatchParams, PostParams};
-use kube::runtime::reflector::{ObjectRef, Store};
 use parking_lot::Mutex;
 use quorate_env::{Backoff, Env, Scope, blocking};
 use quorate_reflector::client::typed;
@@ -25,6 +24,7 @@ use crate::events::{Level, Recorder, node_reference};
 use crate::huge_pages;
 use crate::machine::{self, Capacity, Levels, NodeResources, Pressure};
 use crate::outage::lease_delay;
+use crate::own_node::OwnNode;
 use crate::runtime::cni_config;
 use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion};
 use crate::volumes::persistent::node_object;
@@ -35,6 +35,8 @@ mod status_patch;
 
 /// How often the node looks at itself.
 const STATUS_PERIOD: Duration = Duration::from_secs(10);
+/// The same in a fleet of simulated nodes, which also looks whenever its Node has changed.
+const FLEET_STATUS_PERIOD: Duration = Duration::from_secs(100);
 /// An unchanged status is written this often.
 const REPORT_PERIOD: SignedDuration = SignedDuration::from_mins(5);
 /// A report that takes longer is abandoned: its connection may have died while the node was cut off.
@@ -50,7 +52,7 @@ const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// The largest images are reported, this many.
 const IMAGES_MAX: usize = 50;
 /// The keys of the labels that the node was told to have, so that those it is no longer told of can be taken away.
-const ANNOTATION_LABELS: &str = "quorate.io/labels";
+pub(crate) const ANNOTATION_LABELS: &str = "quorate.io/labels";
 /// A node that was ready before its agent started again stays so in the API until its parts run, but no longer.
 const READY_CREDIT: Duration = Duration::from_secs(30);
 /// The API and kube-scheduler keep pods and resizes that need these features off nodes that do not declare them.
@@ -61,6 +63,7 @@ const DECLARED_FEATURES: [&str; 3] = [
 ];
 /// A plugin whose devices flap causes at most one report in this time.
 const DEVICES_SETTLE: Duration = Duration::from_millis(500);
+const CHANGES_SETTLE: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(7);
 
@@ -85,8 +88,8 @@ pub struct Registration {
     told: Mutex<Pressure>,
     /// The conditions as the eviction loop decides them. Without it, the hard thresholds alone do.
     evicting: Option<tokio::sync::watch::Receiver<Pressure>>,
-    /// The watch that simulated nodes share, which spares each its own reads.
-    fleet: Option<Store<Node>>,
+    watched: Option<OwnNode>,
+    is_in_fleet: bool,
     /// Why the node is not ready for good.
     never_ready: Option<&'static str>,
     claim: Option<Arc<Claim>>,
@@ -131,7 +134,8 @@ impl Registration {
             network_ready,
             told: Mutex::default(),
             evicting: None,
-            fleet: None,
+            watched: None,
+            is_in_fleet: false,
             never_ready: None,
             claim: None,
         }
@@ -160,8 +164,16 @@ impl Registration {
         Self { claim: Some(claim), ..self }
     }
 
-    pub(crate) fn in_fleet(self, nodes: Store<Node>) -> Self {
-        Self { fleet: Some(nodes), ..self }
+    pub(crate) fn watching(self, node: OwnNode) -> Self {
+        Self { watched: Some(node), ..self }
+    }
+
+    pub(crate) fn in_fleet(self) -> Self {
+        Self { is_in_fleet: true, ..self }
+    }
+
+    fn watched(&self) -> Option<Arc<Node>> {
+        self.watched.as_ref()?.borrow().clone()
     }
 
     pub(crate) fn never_ready(self, why: &'static str) -> Self {
@@ -170,9 +182,8 @@ impl Registration {
 
     /// The Node's status as the API has it; `None` if the Node is gone.
     async fn stored_status(&self, api: &Api<Node>, last: &Reported) -> Result<Option<NodeStatus>, kube::Error> {
-        let watched = self.fleet.as_ref().and_then(|nodes| nodes.get(&ObjectRef::new(&self.config.name)));
         // A watch may lag, so it can only confirm that nothing has changed.
-        match watched.and_then(|node| node.status.clone()).filter(|status| own_fields(status) == last.stored) {
+        match self.watched().and_then(|node| node.status.clone()).filter(|status| own_fields(status) == last.stored) {
             Some(status) => Ok(Some(status)),
             None => Ok(api.get_opt(&self.config.name).await?.map(|node| node.status.unwrap_or_default())),
         }
@@ -264,7 +275,7 @@ impl Registration {
         let told: Vec<&str> = self.config.labels.keys().map(String::as_str).collect();
         let mut annotations = BTreeMap::from([(ANNOTATION_LABELS.to_owned(), told.join(","))]);
         annotations
-            .extend(self.fleet.as_ref().map(|_| (node_object::VOLUMES_DIRECTORY.to_owned(), "/simulated".to_owned())));
+            .extend(self.is_in_fleet.then(|| (node_object::VOLUMES_DIRECTORY.to_owned(), "/simulated".to_owned())));
         let cidr = self.config.network.pod_cidr.map(|cidr| cidr.to_string());
         Node {
             metadata: ObjectMeta {
@@ -304,12 +315,15 @@ impl Registration {
         // As old as can be: it is written at once.
         let mut reported =
             known.map(|status| Reported { stored: own_fields(&status), status, at: Timestamp::UNIX_EPOCH });
-        let mut interval = self.env.clock.interval(STATUS_PERIOD);
+        let mut interval = self.env.clock.interval(if self.is_in_fleet { FLEET_STATUS_PERIOD } else { STATUS_PERIOD });
+        let mut changes = self.watched.clone().filter(|_| self.is_in_fleet);
         let mut pressure = self.evicting.clone();
         let mut listings = self.devices.as_ref().map(|devices| devices.listings());
         self.events.record(node_reference(&self.config.name), Level::Normal, "Starting", "Starting kubelet.".into());
         loop {
-            match self.env.clock.timeout(REPORT_LIMIT, Box::pin(self.report(&mut reported))).await {
+            let outcome = self.env.clock.timeout(REPORT_LIMIT, Box::pin(self.report(&mut reported))).await;
+            let has_failed = !matches!(outcome, Ok(Ok(())));
+            match outcome {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) if !crate::outage::explains(&error) => {
                     tracing::warn!(%error, "the node's status is not written");
@@ -327,6 +341,8 @@ impl Registration {
             };
             tokio::select! {
                 _ = interval.tick() => {}
+                () = self.env.clock.sleep(STATUS_PERIOD), if has_failed => {}
+                Some(()) = async { changes.as_mut()?.changed().await.ok() } => self.env.clock.sleep(CHANGES_SETTLE).await,
                 () = ready_changes => {}
                 Some(()) = async { pressure.as_mut()?.changed().await.ok() } => {}
                 Some(()) = async { listings.as_mut()?.changed().await.ok() } => self.env.clock.sleep(DEVICES_SETTLE).await,
@@ -354,7 +370,7 @@ impl Registration {
                 }
             }
         }
-        let watched = self.fleet.as_ref().and_then(|nodes| nodes.get(&ObjectRef::new(&self.config.name)));
+        let watched = self.watched().filter(|_| self.is_in_fleet);
         if let Some(answers) = watched.as_deref().and_then(node_object::all_deleted) {
             api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(answers)).await?;
         }
@@ -403,7 +419,7 @@ impl Registration {
             .map(|ip| NodeAddress { type_: "InternalIP".into(), address: ip.to_string() })
             .collect();
         // kube-apiserver would resolve and dial the name of a node that does not exist.
-        if self.fleet.is_none() {
+        if !self.is_in_fleet {
             addresses.push(NodeAddress { type_: "Hostname".into(), address: self.config.name.clone() });
         }
         let port = self.config.server.listen.map_or(crate::config::SERVER_PORT, |listen| listen.port());

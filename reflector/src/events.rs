@@ -26,6 +26,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::ObjectReference;
 use quorate_env::Scope;
+use quorate_env::clock::Instant;
 use serde_json::{Value, json};
 
 pub use self::queue::Queue;
@@ -39,6 +40,8 @@ const SERIES_GAP: SignedDuration = SignedDuration::from_mins(6);
 /// The pause after a 429 doubles between these, and up to as much again is added at random.
 const THROTTLED_INITIAL: Duration = Duration::from_millis(500);
 const THROTTLED_MAX: Duration = Duration::from_secs(4);
+/// A Retry-After of at least this means that the server sheds events. Routine ones are dropped until it has passed.
+const SHEDDING_FROM: Duration = Duration::from_secs(30);
 /// Characters of an object's name in a [`Naming::Random`] name.
 const NAME_PREFIX_MAX: usize = 200;
 /// Leaves room in a DNS subdomain for a dot and 16 hexadecimal digits.
@@ -140,6 +143,7 @@ pub struct Recorder {
     attempts: u32,
     remembered: usize,
     recent: Arc<Mutex<Recent>>,
+    shed_until: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Recorder {
@@ -155,6 +159,7 @@ impl Recorder {
             attempts: 1,
             remembered: 0,
             recent: Arc::default(),
+            shed_until: Arc::default(),
         }
     }
 
@@ -194,19 +199,23 @@ impl Recorder {
         Queue::start(self, task, scope)
     }
 
-    /// Writes the event. It returns only once the server's Retry-After has passed.
+    /// Writes the event. It returns only once the server's Retry-After has passed, unless the server sheds events.
     pub async fn publish(&self, event: Event) {
         self.publish_at(event, self.client.env().clock.wall()).await;
     }
 
     async fn publish_at(&self, mut event: Event, at: Timestamp) {
+        let shed_until = || self.shed_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let (env, is_routine) = (self.client.env(), event.severity == Severity::Normal);
+        if is_routine && shed_until().is_some_and(|until| env.clock.now() < until) {
+            return;
+        }
         if let Some((end, _)) = event.message.char_indices().nth(self.message_max) {
             event.message.truncate(end);
         }
         if self.is_series {
             event.message.truncate(event.message.floor_char_boundary(NOTE_MAX_BYTES));
         }
-        let env = self.client.env();
         for failures in 0..self.attempts {
             let Err(error) = Box::pin(self.write(&event, at)).await else { return };
             tracing::debug!(%error, reason = &*event.reason, name = event.regarding.name, "failed to record an event");
@@ -214,6 +223,12 @@ impl Recorder {
             if !error.is_throttled() {
                 error.wait(env).await;
                 return;
+            }
+            if let Some(delay) = crate::client::typed::throttled_for(status).filter(|delay| *delay >= SHEDDING_FROM) {
+                *shed_until() = Some(env.clock.now() + env.random.jitter(delay, 1.0));
+                if is_routine || failures + 1 == self.attempts {
+                    return;
+                }
             }
             let own = THROTTLED_INITIAL.saturating_mul(2_u32.saturating_pow(failures)).min(THROTTLED_MAX);
             let requested = crate::client::typed::throttled_for(status).map(|_| error.jittered_delay(env));

@@ -130,7 +130,7 @@ impl Source {
         let params = WatchParams {
             label_selector: self.config.label_selector.clone(),
             field_selector: self.config.field_selector.clone(),
-            timeout: self.config.timeout,
+            timeout: self.config.timeout.map(|seconds| seconds.min(WATCH_SECONDS)),
             ..WatchParams::default()
         };
         let request = if self.metadata_only {
@@ -139,6 +139,12 @@ impl Source {
             self.request.watch(&params, version)
         };
         let mut request = request.map_err(kube::Error::BuildRequest)?;
+        // kube refuses longer timeouts, because its own client reads for no longer.
+        if let Some(seconds) = self.config.timeout.filter(|seconds| *seconds > WATCH_SECONDS) {
+            let short = format!("timeoutSeconds={WATCH_SECONDS}");
+            let uri = request.uri().to_string().replacen(&short, &format!("timeoutSeconds={seconds}"), 1);
+            *request.uri_mut() = uri.parse().map_err(|error| kube::Error::HttpError(http::Error::from(error)))?;
+        }
         // The client's decompression stops after the first of a watch's gzip members.
         request.headers_mut().insert(http::header::ACCEPT_ENCODING, http::HeaderValue::from_static("identity"));
         let body = typed::send(&self.client, request).await?;
@@ -146,7 +152,9 @@ impl Source {
     }
 
     async fn read(&self, version: String, mut lines: Lines) -> (Option<Item>, State) {
-        let idle = Duration::from_secs(self.config.timeout.unwrap_or(WATCH_SECONDS).into()) + IDLE_MARGIN;
+        // A longer watch gets bookmarks meanwhile.
+        let seconds = self.config.timeout.map_or(WATCH_SECONDS, |seconds| seconds.min(WATCH_SECONDS));
+        let idle = Duration::from_secs(seconds.into()) + IDLE_MARGIN;
         let mut line = Vec::new();
         let failed = |error, version| (Some(Err(Error::WatchFailed(error))), State::Resuming(version));
         match self.clock.timeout(idle, lines.read_until(b'\n', &mut line)).await {

@@ -1,6 +1,7 @@
 //! `quorate node`: the agent of one machine.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, bail};
 use quorate_env::{Env, Scope};
@@ -13,24 +14,25 @@ use crate::flags::{self, default_paths};
 use crate::process::{logging, memory, shutdown};
 use crate::run::control_plane::report_unfinished;
 use crate::run::node_agent::{self, Place};
+use crate::run::upgrade;
 
 pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
-    if let Some(count) = flags.simulated_nodes {
-        return command::simulated_nodes::run(flags, count);
+    if flags.simulated_nodes.is_some() || flags.simulated_nodes_from.is_some() {
+        return command::simulated_nodes::run(flags);
     }
     if node_agent::runtime_kind(&flags.agent) == RuntimeKind::None {
         anyhow::bail!("--runtime none leaves nothing for a node to do");
     }
-    let joining = joining(flags)?;
+    let (joining, machine) = (joining(flags)?, upgrade::Machine::new(&flags.common, "node")?);
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
         let env = Env::real();
-        // The agent reaches the API through the balancer for as long as it lives; one fails with the other.
+        // The agent reaches the API through its connection for as long as it lives; one fails with the other.
         let node = Scope::root("node");
         let (agent, way) = (node.child("agent"), node.child("way"));
         memory::keep_returning(&agent, env.clock.clone());
-        let failure = start(flags, joining, &env, &agent, &way).await?;
+        let failure = start(flags, joining, machine, &env, &agent, &way).await?;
         let outcome = tokio::select! {
             signal = shutdown::requested() => signal,
             error = failure => Err(error),
@@ -73,6 +75,7 @@ fn credentials(data_dir: PathBuf, has_token: bool) -> PathBuf {
 async fn start(
     flags: &Node,
     joining: Joining,
+    machine: Arc<upgrade::Machine>,
     env: &Env,
     agent: &Scope,
     way: &Scope,
@@ -81,13 +84,15 @@ async fn start(
     let membership = node_agent::join(&joining, env).await?;
     let balancer =
         balancer::Config { listen: flags.balancer_listen, members: joining.members.clone(), probe: membership.probe() };
-    let balancer = balancer::start(balancer, env, way).await?;
-    let client = membership.client(&balancer.address().to_string(), &env.random).await?;
+    let balancer = balancer::start_on_demand(balancer, env, way).await?;
+    let client = membership.connect(&balancer, env, way);
     membership.follow_members(balancer, client.clone(), env, way);
     membership.keep_certified(env, way);
     let data_dir = default_paths::data_dir(flags.common.data_dir.as_deref())?;
     let place = Place { name: &joining.node, zone: &flags.zone, data_dir: &data_dir, without: &flags.without };
     let mut config = node_agent::config(&flags.agent, &place, &membership)?;
     config.on_runtime_started = Some(|| shutdown::notify_service_manager("READY=1"));
+    let keeps_pods = flags.agent.containerd_address.is_some();
+    upgrade::node::follow(machine, &joining.node, keeps_pods, client.clone(), env, way);
     Ok(node_agent::start(config, client, env, agent))
 }

@@ -8,12 +8,14 @@ use quorate_env::Env;
 
 use crate::flags::commands::Server;
 use crate::flags::{self, default_paths};
-use crate::process::{logging, shutdown};
+use crate::process::{logging, replace, shutdown};
 use crate::run::control_plane::{self, ControlPlane, Membership};
+use crate::run::upgrade;
 use crate::{command, manifests};
 
 pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
     let membership = membership(flags)?;
+    let machine = upgrade::Machine::new(&flags.common, "member")?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
@@ -29,6 +31,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         let metrics = prometheus::default_registry().clone();
         let name = membership.name.clone();
         let control_plane = ControlPlane::start(&flags.api, membership, &metrics, &env).await?;
+        upgrade::member::serve(&control_plane.server, machine);
         let server =
             format!("https://{}", flags.advertise.unwrap_or_else(|| default_paths::from_here(flags.api.listen)));
         let kubeconfig =
@@ -52,6 +55,7 @@ async fn live(flags: &Server, control_plane: &ControlPlane) -> anyhow::Result<()
     control_plane.route_to_pods(&flags.api)?;
     tracing::info!("ready");
     shutdown::notify_service_manager("READY=1");
+    replace::report_healthy();
     std::future::pending().await
 }
 
@@ -60,6 +64,7 @@ fn check_witness(flags: &Server) -> anyhow::Result<()> {
     let asked = [
         ("--kubeconfig", flags.kubeconfig.is_some()),
         ("--advertise", flags.advertise.is_some()),
+        ("--allow-upgrades", flags.common.allow_upgrades),
         ("--manifests", flags.api.manifests.is_some()),
         ("--virtual-ip", flags.api.virtual_ip.is_some()),
         ("--tls-san", !flags.api.tls_san.is_empty()),

@@ -79,9 +79,17 @@ async fn save(flags: &Save) -> anyhow::Result<Summary> {
     landed.finish().context("the snapshot is incomplete")
 }
 
-async fn from_cluster(flags: &Save, mut landing: Landing) -> anyhow::Result<Landing> {
+pub(super) async fn save_to(file: &Path, client: &kube::Client) -> anyhow::Result<Summary> {
+    default_paths::check_writable("--snapshot", file, Path::new(""))?;
+    download(client, Landing::begin(file)?).await?.finish().context("the snapshot is incomplete")
+}
+
+async fn from_cluster(flags: &Save, landing: Landing) -> anyhow::Result<Landing> {
     let client = Client { kubeconfig: flags.kubeconfig.clone(), output: Output::Text };
-    let (client, _ca_hash) = command::token::connect(&client).await?;
+    download(&command::token::connect(&client).await?.0, landing).await
+}
+
+async fn download(client: &kube::Client, mut landing: Landing) -> anyhow::Result<Landing> {
     let request = http::Request::get(SNAPSHOT_PATH).body(Vec::new())?;
     let mut body = Box::pin(client.request_stream(request).await.map_err(command::said)?);
     let mut piece = vec![0; PIECE_BYTES];

@@ -26,11 +26,11 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 pub(crate) struct Status {
     /// The member that answered.
     member: String,
-    leader: Option<String>,
+    pub(crate) leader: Option<String>,
     term: u64,
     applied_index: u64,
     revision: u64,
-    feature_level: u32,
+    pub(crate) feature_level: u32,
     pub(crate) members: Vec<Member>,
     /// What is wrong with where the members stand.
     #[serde(default)]
@@ -58,6 +58,9 @@ pub(crate) struct Member {
     pub(crate) client_urls: Vec<String>,
     pub(crate) peer_address: String,
     pub(crate) alive: bool,
+    /// The highest that its binary supports.
+    #[serde(default)]
+    pub(crate) feature_level: u32,
     /// Since the member that answered heard of it; none if it never did.
     #[serde(default)]
     pub(crate) silent_ms: Option<u64>,

@@ -13,9 +13,10 @@ use quorate_node::join::{self, JoinError, Joining};
 use crate::flags::commands::{Part, RuntimeKind, Up, is_without};
 use crate::flags::pod_ranges::PodRanges;
 use crate::flags::{self, default_paths};
-use crate::process::{logging, shutdown};
+use crate::process::{logging, replace, shutdown};
 use crate::run::control_plane::{ControlPlane, Membership, report_unfinished};
 use crate::run::node_agent::{self, Place};
+use crate::run::upgrade;
 use crate::{command, manifests};
 
 /// The node's first certificates are asked for at once.
@@ -24,12 +25,14 @@ const TOKEN_LIFETIME: Duration = Duration::from_secs(600);
 pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
     let flags = &with_node_address(flags)?;
     let place = Home::new(flags)?;
+    let machine = upgrade::Machine::new(&flags.common, "member")?;
     let levels = logging::start(&flags.common.log_level, flags.common.log_format)?;
     command::block_on_all(async move {
         logging::follow_signals(levels, &flags.common.log_level)?;
         let env = Env::real();
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, &metrics, &env).await?;
+        upgrade::member::serve(&control_plane.server, machine);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
         let kubeconfig =
             crate::run::admin_kubeconfig::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;
@@ -138,6 +141,7 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     announce_ready(&place.kubeconfig, flags.api.hub);
     if !has_node(flags) {
         control_plane.route_to_pods(&flags.api)?;
+        replace::report_healthy();
         return std::future::pending().await;
     }
     let client = kube::Client::new(control_plane.server.in_process(Identity::api_server(), None), "default");
@@ -176,6 +180,16 @@ async fn live(flags: &Up, place: &Home, control_plane: &ControlPlane, env: &Env,
     let identity = Identity::node(&place.name);
     let client = kube::Client::new(control_plane.server.in_process(identity, None), "default");
     config.owns_name = true;
+    if replace::is_on_trial() {
+        upgrade::node::follow(
+            upgrade::Machine::new(&flags.common, "member")?,
+            &place.name,
+            false,
+            client.clone(),
+            env,
+            scope,
+        );
+    }
     Err(node_agent::start(config, client, env, scope).await)
 }
 

@@ -21,6 +21,9 @@ pub(crate) struct Common {
     pub log_level: String,
     #[arg(long, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
+    /// Let the cluster's administrators replace this machine's binary with `quorate upgrade`.
+    #[arg(long)]
+    pub allow_upgrades: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -289,6 +292,7 @@ pub(crate) struct NodeFlags {
 }
 
 #[derive(Debug, Clone, Args)]
+#[command(group = clap::ArgGroup::new("simulated").requires("kubeconfig").conflicts_with_all(["join", "token", "balancer_listen"]))]
 pub(crate) struct Node {
     #[command(flatten)]
     pub common: Common,
@@ -301,7 +305,7 @@ pub(crate) struct Node {
     #[arg(long, default_value = "local")]
     pub zone: String,
     /// Members to join through.
-    #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', required_unless_present = "simulated_nodes")]
+    #[arg(long, value_name = "ADDR:PORT", value_delimiter = ',', required_unless_present = "simulated")]
     pub join: Vec<String>,
     /// What `quorate token create` printed; needed at the first start, and after the node's certificates have expired.
     #[arg(long, env = "QUORATE_TOKEN", hide_env_values = true)]
@@ -314,11 +318,27 @@ pub(crate) struct Node {
     pub balancer_listen: SocketAddr,
     /// Run this many simulated nodes, NAME-0 and up, instead of joining as one node. --zone may list several zones.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    #[arg(requires = "kubeconfig", conflicts_with_all = ["join", "token", "balancer_listen"])]
+    #[arg(group = "simulated")]
     pub simulated_nodes: Option<u32>,
+    /// Simulate the nodes in this output of `kubectl get nodes -o json`, with their names, zones and allocatable resources.
+    #[arg(long, value_name = "FILE", group = "simulated", conflicts_with_all = ["name", "zone", "labels"])]
+    pub simulated_nodes_from: Option<PathBuf>,
+    /// How the simulated nodes reach the API [default: shared].
+    #[arg(long, value_name = "HOW", value_enum, requires = "simulated", conflicts_with = "join")]
+    pub simulated_access: Option<SimulatedAccess>,
     /// The cluster of the simulated nodes, and an administrator's credentials for it.
-    #[arg(long, value_name = "FILE", requires = "simulated_nodes", conflicts_with = "join")]
+    #[arg(long, value_name = "FILE", requires = "simulated", conflicts_with = "join")]
     pub kubeconfig: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum SimulatedAccess {
+    /// As the kubeconfig's user, with shared watches.
+    Shared,
+    /// Each as its own node, by impersonation, with shared watches.
+    Impersonated,
+    /// Each with a certificate, a connection and the watches of a real node.
+    Connected,
 }
 
 #[derive(Debug, Clone, Args)]

@@ -77,6 +77,11 @@ impl FleetFlags {
         general.into_iter().chain(self.of_one_machine()).collect()
     }
 
+    pub(crate) fn sizes_the_node(&self) -> bool {
+        let reserves = self.system_reserved.is_some() || self.kube_reserved.is_some();
+        reserves || self.max_pods.is_some() || self.simulated_devices.is_some()
+    }
+
     /// The flags that many simulated nodes cannot share.
     pub(crate) fn of_one_machine(&self) -> impl Iterator<Item = (&'static str, bool)> {
         self.of_containers().chain([("--provider-id", self.provider_id.is_some())])

@@ -15,6 +15,7 @@ use std::ffi::OsStr;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
 
@@ -37,6 +38,26 @@ const EXIT_IMPATIENT: i32 = 130;
 /// Whether the process is to end, or ends already. Begun when somebody first asks; until then signals do what they always do.
 static ENDING: OnceLock<Result<watch::Sender<bool>, String>> = OnceLock::new();
 
+static IS_RESTART: AtomicBool = AtomicBool::new(false);
+static IS_SIGNALLED: AtomicBool = AtomicBool::new(false);
+
+/// Shuts down as a signal would, but for a restart within this process, of which the service manager is not told.
+pub(crate) fn restart() {
+    if let Some(Ok(ending)) = ENDING.get() {
+        IS_RESTART.store(true, Ordering::SeqCst);
+        ending.send_replace(true);
+    }
+}
+
+/// A signal turns a restart into a plain shutdown.
+pub(crate) fn is_restart() -> bool {
+    IS_RESTART.load(Ordering::SeqCst) && !is_signalled()
+}
+
+pub(crate) fn is_signalled() -> bool {
+    IS_SIGNALLED.load(Ordering::SeqCst)
+}
+
 /// Resolves at the first SIGTERM or SIGINT, or at once if there was one; the next one ends the process, whatever it is doing.
 pub(crate) async fn requested() -> anyhow::Result<()> {
     let ending = ENDING.get_or_init(|| listen().map_err(|error| format!("{error:#}")));
@@ -50,7 +71,9 @@ pub(crate) fn begin() {
     if let Some(Ok(ending)) = ENDING.get() {
         ending.send_replace(true);
     }
-    notify_service_manager("STOPPING=1");
+    if !is_restart() {
+        notify_service_manager("STOPPING=1");
+    }
 }
 
 /// On a thread of its own, since the runtime may be what hangs. Returns when no signal is missed any more.
@@ -83,7 +106,9 @@ fn listen() -> anyhow::Result<watch::Sender<bool>> {
 
 #[expect(clippy::exit, reason = "whoever sends a signal while the process ends does not want to wait for anything")]
 fn end_or_tell(ending: &watch::Sender<bool>) {
-    if ending.send_replace(true) {
+    let was_restart = is_restart();
+    IS_SIGNALLED.store(true, Ordering::SeqCst);
+    if ending.send_replace(true) && !was_restart {
         tracing::warn!("signal received during shutdown: exiting without a clean shutdown");
         std::process::exit(EXIT_IMPATIENT);
     }

@@ -18,8 +18,9 @@ use crate::flags::backup::continuous::{Continuous, Given};
 use crate::flags::tilde;
 
 /// Flags that describe one machine or one start, and so do not carry over to a restored cluster.
-pub(super) const OF_THE_MEMBER: [&str; 18] = [
+pub(super) const OF_THE_MEMBER: [&str; 19] = [
     "advertise",
+    "allow-upgrades",
     "config",
     "data-dir",
     "etcd-advertise",

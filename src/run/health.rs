@@ -18,7 +18,7 @@ use quorate_apiserver::join::{MemberHooks, STATUS_PATH};
 use quorate_apiserver::pki::{Pki, client_certificate};
 use quorate_apiserver::server::Server;
 use quorate_env::{Scope, blocking};
-use quorate_reflector::client::{Client, items, text};
+use quorate_reflector::client::{Client, Resource, items, text};
 use quorate_reflector::events::{Event, Recorder, Severity};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -33,6 +33,8 @@ use crate::run::backups;
 const PERIOD: Duration = Duration::from_secs(10);
 /// Also bounds the error of a measured clock skew.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// For each node: the time between two looks at their versions, so that the cost does not grow with the cluster.
+const NODE_PERIOD: Duration = Duration::from_millis(100);
 const USER: &str = "system:quorate-health";
 /// The flags that must be the same on all members. Every node may read their values.
 const SHARED_FLAGS: [&str; 20] = [
@@ -110,10 +112,17 @@ fn member_setup(flags: &ApiFlags, pki: &Pki) -> impl Fn() -> Result<Value, Strin
 impl Monitor {
     async fn run(self, summaries: watch::Sender<Summary>, scope: Scope) {
         let events = Recorder::core(self.client.clone(), "quorate-health").spawn("health-events", &scope);
-        let mut recorded = Vec::new();
+        let (mut recorded, mut other_nodes, mut nodes_due) =
+            (Vec::new(), BTreeMap::new(), self.server.env().clock.now());
         loop {
             let status = self.server.storage().store().status();
-            let summary = self.facts().await.summary(self.server.env().clock.wall());
+            let clock = &self.server.env().clock;
+            if clock.now() >= nodes_due {
+                let count;
+                (other_nodes, count) = self.other_nodes().await.unwrap_or((other_nodes, 0));
+                nodes_due = clock.now() + NODE_PERIOD * count;
+            }
+            let summary = Facts { other_nodes: other_nodes.clone(), ..self.facts().await }.summary(clock.wall());
             let leads = status.leader == Some(status.member) && self.server.ready();
             let current = summary.findings.iter().filter(|_| leads);
             for finding in current.clone().filter(|own| !recorded.contains(&own.identity())) {
@@ -140,13 +149,33 @@ impl Monitor {
         let directory = self.data_dir.clone();
         let disk = blocking(move || nix::sys::statvfs::statvfs(&directory)).await.ok();
         let disk = disk.map(|own| [own.blocks_available(), own.blocks()].map(|count| count * own.fragment_size()));
-        let own = Report { version: version::TEXT.to_owned(), disk, settings: self.settings.clone(), skew_ms: 0 };
+        let expiring = self.server.authenticator().expiring_certificates(self.server.env().clock.wall());
+        let expiring = expiring.into_iter().map(|(user, at)| (user, at.as_second())).collect();
+        let own =
+            Report { version: version::TEXT.to_owned(), disk, settings: self.settings.clone(), skew_ms: 0, expiring };
         reports.insert(status.name.clone(), own);
-        let mut facts = Facts { own: status.name, reports, expiries: self.ca_expiries(), lost_clusters: Vec::new() };
+        let mut facts = Facts { own: status.name, reports, expiries: self.ca_expiries(), ..Facts::default() };
+        let hold = self.server.storage().store().get_unconfirmed(quorate_raft_store::LEVEL_HOLD_KEY.into()).await;
+        facts.is_level_held = hold.is_ok_and(|hold| hold.is_some());
         if self.is_hub {
             self.add_clusters(&mut facts).await;
         }
         facts
+    }
+
+    /// The nodes of other releases by their version, and the number of all nodes. Upstream's kubelets are left out.
+    async fn other_nodes(&self) -> Option<(BTreeMap<String, Vec<String>>, u32)> {
+        let own = quorate_api::level::build(env!("CARGO_PKG_VERSION"));
+        let (mut others, mut count) = (BTreeMap::<String, Vec<String>>::new(), 0);
+        let mut note = |node: Value| {
+            let version = text(&node, "/status/nodeInfo/kubeletVersion");
+            if version != own && version.contains("+quorate.") {
+                others.entry(version.to_owned()).or_default().push(text(&node, "/metadata/name").to_owned());
+            }
+            count += 1;
+        };
+        self.client.list_each(&Resource::new("v1", "nodes", "Node"), "", "", &mut note).await.ok()?;
+        Some((others, count))
     }
 
     async fn ask(&self, address: &str) -> anyhow::Result<Report> {

@@ -134,6 +134,48 @@ def objects(processes: Processes, browser: Browser) -> None:
     assert browser.script("return [document.documentElement, document.querySelector('.page')].every((it) => it.scrollWidth <= 420)")
 
 
+def warnings(processes: Processes, browser: Browser) -> None:
+    """The page is not green over a warning, and shows all of it. Services, claims and YAML."""
+    cluster = Cluster(SERVER, processes, "m", ZONES[:1])
+    api = cluster.api
+    open_console(processes, browser, cluster.admin)
+    browser.shows("#verdict", "^Quorum is healthy$")
+    run(QUORATE, "upgrade", "--hold", "--kubeconfig", cluster.admin)
+    api.create("v1", "Node", "", "old", status={"nodeInfo": {"kubeletVersion": "v1.30.0+quorate.0.0.1"}})
+    browser.shows("#verdict.warn", "with 2 warnings")
+    browser.shows(".notice.warn", "quorate upgrade --finish")
+    browser.shows(".notice.warn", r"v1\.30\.0\+quorate\.0\.0\.1")
+    browser.resize(420, 900)
+    browser.screenshot("warnings")
+    is_whole = "(it) => it.scrollWidth <= it.clientWidth && it.scrollHeight <= it.clientHeight"
+    assert browser.script(f"return [...document.querySelectorAll('.notice')].every({is_whole})")
+    browser.resize(1280, 900)
+    run(QUORATE, "upgrade", "--finish", "--kubeconfig", cluster.admin)
+    api.request("DELETE", "/api/v1/nodes/old")
+    browser.shows("#verdict.good", "^Quorum is healthy$")
+
+    api.create("v1", "Service", "default", "web", spec={"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]})
+    claim = {"accessModes": ["ReadWriteOnce"], "storageClassName": "none", "resources": {"requests": {"storage": "2Gi"}}}
+    api.create("v1", "PersistentVolumeClaim", "default", "data", spec=claim)
+    container = {"name": "main", "image": MARKUP, "env": [{"name": "PASSWORD", "value": "hunter2"}]}
+    api.create("v1", "Pod", "default", "app", spec={"containers": [container]})
+    browser.shows("#attention", "persistentvolumeclaim default/data Pending")
+    browser.press("6")
+    browser.shows(".row", r"^web Active default NodePort 10\.[\d.]+ 80:30080/TCP")
+    browser.screenshot("services")
+    browser.press("7")
+    browser.shows(".row", "^data Pending default 2Gi none ReadWriteOnce")
+    browser.press("4")
+    browser.shows(".row", "^app ")
+    browser.press(ENTER)
+    browser.shows("#yaml", "Show")
+    browser.click("#yaml button")
+    browser.shows("#yaml pre", r"name: PASSWORD value: .?\(hidden\).* image: .*<img src=x")
+    browser.screenshot("yaml")
+    assert "hunter2" not in browser.texts("#panel")[0]
+    assert browser.script("return document.querySelectorAll('.workspace :is(img, script)').length") == 0
+
+
 def rights(processes: Processes, browser: Browser) -> None:
     """The page shows what its user may read, and says what is missing. Without the token it shows nothing."""
     cluster = Cluster(SERVER, processes, "m", ZONES[:1])
@@ -334,7 +376,7 @@ def containers(processes: Processes, browser: Browser) -> None:
 
 
 def main() -> None:
-    cases = {case.__name__: case for case in (objects, rights, failover, hub, scale, containers)}
+    cases = {case.__name__: case for case in (objects, warnings, rights, failover, hub, scale, containers)}
     unknown = [name for name in sys.argv[2:] if name not in cases]
     assert not unknown, f"unknown cases {unknown}; choose from {list(cases)}"
     for name in sys.argv[2:]:

@@ -198,6 +198,11 @@ impl Admission {
         Ok(changed)
     }
 
+    /// Whether the rules and selectors of any webhook or policy match the request.
+    pub async fn has_webhook_or_policy(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<bool, Status> {
+        Ok(self.webhooks.any_matches(request, object).await? || self.policies.any_matches(request, object).await?)
+    }
+
     /// `object` is the new state, absent on delete. Tells whether a policy or a webhook has changed it.
     pub fn mutate<'a>(
         &'a self,

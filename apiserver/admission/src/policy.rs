@@ -102,6 +102,17 @@ impl Policies {
         })
     }
 
+    pub(super) async fn any_matches(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<bool, Status> {
+        for family in [&self.mutating, &self.validating] {
+            for policy in &*family.policies.all(request.storage()).await? {
+                if !matches!(policy.criteria.matches(request, Some(object)).await, Ok(None)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     pub(super) async fn mutate(
         &self,
         request: &AdmissionRequest<'_>,

@@ -59,6 +59,17 @@ impl Webhooks {
         })
     }
 
+    pub(super) async fn any_matches(&self, request: &AdmissionRequest<'_>, object: &Object) -> Result<bool, Status> {
+        for phase in [&self.mutating, &self.validating] {
+            for hook in hooks(&phase.all(request.storage()).await?) {
+                if !matches!(hook.criteria.matches(request, Some(object)).await, Ok(None)) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     pub(super) async fn mutate(
         &self,
         request: &AdmissionRequest<'_>,

@@ -140,6 +140,11 @@ impl Authenticator {
         self.accounts.as_ref()
     }
 
+    /// The users whose client certificates are in use and expire within a month, each with the expiry.
+    pub fn expiring_certificates(&self, now: jiff::Timestamp) -> Vec<(String, jiff::Timestamp)> {
+        self.clients.load().expiring(now)
+    }
+
     /// The authorities of clients and those of front proxies as they are now, in PEM.
     pub fn authorities(&self) -> [String; 2] {
         [self.clients.load().pem.clone(), self.proxies.load().pem.clone()]

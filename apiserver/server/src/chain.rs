@@ -62,14 +62,15 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     call.memory.open(&call.identity, &call.info, &call.parts)?;
     let seat = filters::take_seat(call, deadline).await?;
     let is_watch = call.info.action == Action::Resource(Verb::Watch);
-    let account = call.memory.clone();
+    let (account, unseat) = (call.memory.clone(), filters::offer_unseat(call));
     let rest = async {
         filters::authorize(call).await?;
+        call.server.fairness().admit_event(call)?;
         Ok(router::dispatch(call).await?)
     };
     // On the heap: in one piece with all steps around it, it is too deep a type for the compiler.
     let rest = offload::poll(move || account.work_bytes(), rest.boxed());
-    filters::run_in_seat(seat, is_watch, rest.boxed()).await
+    filters::run_in_seat(seat, is_watch, unseat, rest.boxed()).await
 }
 
 pub(crate) async fn handle(server: Server, request: Request<RequestBody>) -> Response<Body> {

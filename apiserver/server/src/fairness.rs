@@ -8,6 +8,7 @@
 mod cost;
 mod dispatcher;
 mod dump;
+mod events;
 mod metrics;
 mod rules;
 mod schema;
@@ -16,12 +17,14 @@ mod turnstile;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::header::{CONTENT_LENGTH, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 use parking_lot::Mutex;
 use quorate_api::resource::Verb;
+use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::Body;
 use quorate_apiserver_registry::flow_control::defaults::ADMINISTRATORS;
 use quorate_apiserver_storage::reflector::Source;
@@ -53,6 +56,7 @@ pub struct Fairness {
     objects: Arc<Objects>,
     seating: Mutex<Seating>,
     throttle: Mutex<Throttle>,
+    events: Mutex<events::Allowance>,
     turnstile: Turnstile,
     costs: Costs,
     clock: Clock,
@@ -85,8 +89,8 @@ impl Seating {
 impl Fairness {
     pub(crate) fn start(source: Source<'_>, seats: u32, registry: &prometheus::Registry) -> Result<Self, MetricsError> {
         let objects = Objects::follow(source, seats, metrics::Families::register(registry)?);
-        let (seating, throttle, turnstile) = Default::default();
-        Ok(Self { objects, seating, throttle, turnstile, costs: Costs::default(), clock: source.env.clock.clone() })
+        let (seating, throttle, events, turnstile, costs) = Default::default();
+        Ok(Self { objects, seating, throttle, events, turnstile, costs, clock: source.env.clock.clone() })
     }
 
     /// Resolves when a schema or a level has changed since it last did. For one caller.
@@ -96,6 +100,19 @@ impl Fairness {
 
     pub(crate) fn turnstile(&self) -> &Turnstile {
         &self.turnstile
+    }
+
+    /// Refuses the write of an Event if the member is busy and has had very many.
+    pub(crate) fn admit_event(&self, call: &Call) -> Result<(), Status> {
+        const MESSAGE: &str = "the member is busy, and sheds Events first; send fewer of them, or try again later";
+        let info = &call.info;
+        let is_event = info.resource == "events" && matches!(info.group.as_str(), "" | "events.k8s.io");
+        let is_write = matches!(info.action.verb(), Some(Verb::Create | Verb::Patch | Verb::Update));
+        if !is_event || !is_write || self.events.lock().admits(self.clock.now()) {
+            return Ok(());
+        }
+        call.server.metrics().shed_events.inc();
+        Err(Status::too_many_requests(MESSAGE, events::RETRY_AFTER_SECONDS))
     }
 
     /// Waits for the request's turn, and notes its class in `call`.
@@ -148,6 +165,7 @@ impl Fairness {
         tokio::task::yield_now().await;
         // When refusals fall behind, they get processor time from the requests that are served.
         let delay = (self.clock.now() - start).max(self.turnstile.take_longest_wait());
+        self.events.lock().note_delay(delay, start);
         let mut seating = self.seating.lock();
         let limit = self.throttle.lock().record(delay, seating.dispatcher.busiest());
         let verdicts = seating.dispatcher.throttle(limit);
@@ -230,6 +248,21 @@ pub(crate) struct Seat {
     waited: Duration,
     since: Instant,
     stage: Stage,
+}
+
+/// Among a request's extensions: lets it give up its seats when it only waits for a batch, which has a bound of its own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unseat(Arc<AtomicBool>);
+
+impl Unseat {
+    /// Takes effect when the request next waits.
+    pub(crate) fn now(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_due(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// Keeps the seats of a watch until its last clone is gone: one is in the response's extensions, one with the initial events.

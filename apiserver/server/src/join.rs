@@ -1,6 +1,7 @@
 //! How machines become nodes, and how nodes find the members: the two endpoints under `/quorate/v1`.
 
 pub(crate) mod member;
+pub(crate) mod probes;
 mod proof;
 mod reserved;
 pub(crate) mod returning;
@@ -149,14 +150,19 @@ pub(crate) fn members(call: &Call) -> Result<Response<Body>, Status> {
     if call.parts.method != http::Method::GET {
         return Err(crate::verb::not_allowed());
     }
-    let status = call.server.storage().store().status();
+    let answer = known_members(&call.server);
+    Ok(probes::with_digest(respond::json(StatusCode::OK, &answer), &answer))
+}
+
+fn known_members(server: &crate::server::Server) -> Value {
+    let status = server.storage().store().status();
     let mut answer = members_answer(&status);
     // A member that is down now may be the only one that is up when the node starts again.
     let known = status.members.iter().map(|member| member.api_address.as_str());
     answer["known"] = known.filter(|api| !api.is_empty()).collect();
     // A node that has other roots asks for new certificates, and gets these with them.
-    answer["roots"] = call.server.pki().map(|pki| quorate_apiserver_pki::digest(pki.cluster().pem().as_bytes())).into();
-    Ok(respond::json(StatusCode::OK, &answer))
+    answer["roots"] = server.pki().map(|pki| quorate_apiserver_pki::digest(pki.cluster().pem().as_bytes())).into();
+    answer
 }
 
 fn members_answer(status: &StoreStatus) -> Value {

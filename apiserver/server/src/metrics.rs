@@ -71,6 +71,8 @@ pub struct Metrics {
     pub(crate) storage: StorageMetrics,
     pub(crate) retries: IntCounterVec,
     pub(crate) unheard: IntCounter,
+    pub(crate) batched_renewals: IntCounter,
+    pub(crate) shed_events: IntCounter,
     pub(crate) ledger_differences: IntCounter,
     pub(crate) guard_violations: IntCounterVec,
     build: IntGaugeVec,
@@ -124,6 +126,9 @@ impl Metrics {
             validation: ValidationMetrics::register(registry)?,
             storage: StorageMetrics::register(registry)?,
             retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,
+            batched_renewals: own
+                .counter("batched_renewals_total", "Renewals of node Leases that took the short path.")?,
+            shed_events: own.counter("shed_events_total", "Writes of Events that a busy member refused.")?,
             unheard: own.counter("view_waits_refused_total", "Requests judged by a view with too many waiting.")?,
             ledger_differences: own.counter(
                 "ledger_differences_total",

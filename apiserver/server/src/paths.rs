@@ -25,7 +25,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
     match first {
         "healthz" => Ok(health::handle(call, "healthz")),
         "livez" => Ok(health::handle(call, "livez")),
-        "readyz" => Ok(health::handle(call, "readyz")),
+        "readyz" => Ok(join::probes::advise(call, health::handle(call, "readyz"))),
         "" => Ok(index(call)),
         "version" | ".well-known" | "openid" if call.parts.method != http::Method::GET => {
             Err(crate::verb::not_allowed())
@@ -48,6 +48,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         "quorate" if path == join::STATUS_PATH => join::status(call),
         "quorate" if path == backup::SNAPSHOT_PATH => backup::snapshot(call).await,
         "quorate" if path == backup::history::PATH => backup::history::handle(call).await,
+        "quorate" if path == crate::upgrade::PATH => crate::upgrade::handle(call).await,
         "quorate" if path == join::JOIN_PATH => join::join(call).await,
         "quorate" if path == join::MEMBERS_PATH && call.parts.method == http::Method::POST => {
             membership::change(call).await

@@ -101,6 +101,15 @@ fn event(line: &[u8], sent: &mut Vec<u8>) -> Result<(), serde_json::Error> {
     Ok(())
 }
 
+/// A stored pod as a peer, with its phase only if it has ended.
+pub(crate) fn for_feed(pod: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
+    let mut peer: Peer = serde_json::from_slice(pod)?;
+    if let Some(status) = &mut peer.status {
+        status.phase.take_if(|phase| !matches!(phase.as_str(), "Succeeded" | "Failed"));
+    }
+    serde_json::to_vec(&peer)
+}
+
 /// Declares a struct that passes on the named fields of an object and no others.
 macro_rules! fields {
     ($name:ident { $($field:ident $(as $json:literal)?: $type:ty),+ }) => {

@@ -36,6 +36,9 @@ pub(crate) async fn dispatch(call: &mut Call) -> Result<Response<Body>, Status> 
     if subresource::binding::gang::is_asked(&call.info) {
         return Box::pin(subresource::binding::gang::handle(call)).await;
     }
+    if crate::node_feed::is_asked(&call.info) {
+        return crate::node_feed::handle(call);
+    }
     if crate::podpeers::is_asked(&call.info) {
         return crate::podpeers::handle(call).await;
     }

@@ -120,7 +120,10 @@ impl Server {
                         }
                         let seen = Seen::new(shares.clone(), authenticated.clone(), Footprint::new(self.memory(), id));
                         scope.spawn_until_cancelled("connection", async move {
+                            let server = connection.server.clone();
+                            server.connections().fetch_add(1, Ordering::Relaxed);
                             connection.run(stream, seen).await;
+                            server.connections().fetch_sub(1, Ordering::Relaxed);
                             drop(slot);
                         });
                     }

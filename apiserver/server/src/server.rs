@@ -1,7 +1,7 @@
 //! The API server as a value: what its parts share, and how callers reach it.
 
 use std::any::Any;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -45,11 +45,13 @@ use crate::inprocess::InProcess;
 use crate::memory::Budget;
 use crate::metrics::{Metrics, MetricsError};
 use crate::mount::Mount;
+use crate::node_feed::NodeFeeds;
 use crate::openapi::Documents;
 use crate::present::Encodings;
 use crate::resource_metrics::ResourceMetrics;
 use crate::verb::list::Remainders;
 use crate::verb::watch::Pace;
+use crate::verb::write::renewal::Renewals;
 
 /// How long a lookup of definitions waits for the quorum; then the member answers by what it has.
 const CONFIRMING: Duration = Duration::from_secs(1);
@@ -107,6 +109,7 @@ struct Shared {
     mount: OnceLock<Arc<Mount>>,
     history: OnceLock<crate::backup::history::Source>,
     member_hooks: OnceLock<crate::join::MemberHooks>,
+    upgrades: OnceLock<crate::upgrade::Handler>,
     fairness: Arc<Fairness>,
     memory: Arc<Budget>,
     openapi: Documents,
@@ -115,6 +118,10 @@ struct Shared {
     turns: KeyLocks,
     placed: PodsByNode,
     pace: Pace,
+    node_feeds: NodeFeeds,
+    renewals: Renewals,
+    /// Open ones, of all listeners.
+    connections: AtomicU64,
     resource_metrics: ResourceMetrics,
     warns_of_unsupported: AtomicBool,
     draining: AtomicBool,
@@ -153,6 +160,7 @@ impl Server {
         Ok(Self(Arc::new(Shared {
             cut_off: chain::gate::watch_quorum(storage.store(), &env.clock, &scope),
             node_watches: chain::deleted_nodes::NodeWatches::start(storage.store(), &env.clock, &scope),
+            renewals: Renewals::start(source, metrics.batched_renewals.clone()),
             binding_guards: BindingGuards::start(config.binding_guards, source),
             fairness: Arc::new(Fairness::start(source, config.seats, &config.metrics)?),
             memory: Budget::new(config.memory_bytes, &env.clock, &config.metrics)?,
@@ -176,12 +184,15 @@ impl Server {
             mount: OnceLock::new(),
             history: OnceLock::new(),
             member_hooks: OnceLock::new(),
+            upgrades: OnceLock::new(),
             openapi: Documents::default(),
             encodings: Encodings::start(&scope, env.clock.clone()),
             remainders: Remainders::default(),
             turns: KeyLocks::default(),
             placed: PodsByNode::default(),
             pace: Pace::default(),
+            node_feeds: NodeFeeds::default(),
+            connections: AtomicU64::new(0),
             resource_metrics: ResourceMetrics::default(),
             warns_of_unsupported: AtomicBool::new(false),
             draining: AtomicBool::new(false),
@@ -217,6 +228,15 @@ impl Server {
     /// Only the first call has an effect.
     pub fn serve_member(&self, hooks: crate::join::MemberHooks) {
         self.0.member_hooks.get_or_init(|| hooks);
+    }
+
+    /// Only the first call has an effect.
+    pub fn serve_upgrades(&self, handler: crate::upgrade::Handler) {
+        self.0.upgrades.get_or_init(|| handler);
+    }
+
+    pub(crate) fn upgrades(&self) -> Option<&crate::upgrade::Handler> {
+        self.0.upgrades.get()
     }
 
     pub(crate) fn member_hooks(&self) -> Option<&crate::join::MemberHooks> {
@@ -434,6 +454,18 @@ impl Server {
 
     pub(crate) fn pace(&self) -> &Pace {
         &self.0.pace
+    }
+
+    pub(crate) fn node_feeds(&self) -> &NodeFeeds {
+        &self.0.node_feeds
+    }
+
+    pub(crate) fn renewals(&self) -> &Renewals {
+        &self.0.renewals
+    }
+
+    pub(crate) fn connections(&self) -> &AtomicU64 {
+        &self.0.connections
     }
 
     pub(crate) fn remainders(&self) -> &Remainders {

@@ -44,6 +44,7 @@ fn grants() -> Vec<(&'static str, &'static str, Vec<Value>)> {
         ("quorate:tenancy", "quorate:tenancy", vec![user("system:quorate-tenancy")]),
         ("quorate:node-joiner", "quorate:node-joiner", vec![group(NODE_GROUP), group(NODES)]),
         ("quorate:member-reader", "quorate:member-reader", vec![group(NODES)]),
+        ("quorate:upgrade-downloader", "quorate:upgrade-downloader", vec![group(NODES)]),
         // The Node authorizer takes this role's place; the binding without subjects is what upgrades expect to find.
         ("system:node", "system:node", Vec::new()),
         (

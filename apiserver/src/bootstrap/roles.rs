@@ -319,5 +319,6 @@ pub(super) const SYSTEM_ROLES: &[RoleRow] = &[
             urls("get", quorate_apiserver_server::join::STATUS_PATH),
         ],
     ),
+    role("quorate:upgrade-downloader", &[urls("get", quorate_apiserver_server::upgrade::PATH)]),
     role("system:cluster-trust-bundle-discovery", &[on(READ, "certificates.k8s.io", "clustertrustbundles")]),
 ];

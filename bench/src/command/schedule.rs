@@ -43,12 +43,14 @@ pub(super) struct Flags {
 pub(super) async fn run(flags: &Flags) -> Result<Report> {
     let Flags { workload, nodes, pods, .. } = *flags;
     ensure!([nodes, pods].iter().all(|size| (1..=MAX_PREPARED).contains(size)), "sizes are 1 to {MAX_PREPARED}");
+    if workload == Workload::Heartbeats {
+        await_nodes(&flags.server.open().await?, nodes).await?;
+    }
+    // Opened after that wait: servers close connections that send no request for a minute.
     let pool = flags.server.open().await?;
     let namespace = format!("bench-schedule-{}", run_name()?);
     let path = collection(&pool, &namespace).await?;
-    if workload == Workload::Heartbeats {
-        await_nodes(&pool, nodes).await?;
-    } else {
+    if workload != Workload::Heartbeats {
         create_nodes(&pool, nodes).await?;
     }
     let owner = workload.prepare(&pool, &namespace, nodes, pods).await?;

@@ -52,6 +52,9 @@ pub struct ScenarioFlags {
     /// The `quorate` that the fault `upgrade` changes to.
     #[arg(long, value_name = "FILE", conflicts_with = "kubeconfig")]
     upgrade_to: Option<PathBuf>,
+    /// Run on a copy of the cluster in this file of `quorate snapshot save`, with simulated nodes.
+    #[arg(long, value_name = "FILE", conflicts_with = "kubeconfig")]
+    from_snapshot: Option<PathBuf>,
     /// Keep the logs and data directories.
     #[arg(long, conflicts_with = "kubeconfig")]
     keep: bool,
@@ -80,6 +83,10 @@ impl ScenarioFlags {
             Some(_) => Mode::Existing { allow_cluster_faults: self.allow_cluster_faults },
             None => Mode::Own { has_upgrade_binary: self.upgrade_to.is_some() },
         };
+        if let Some(file) = &self.from_snapshot {
+            ensure!(file.is_file(), "there is no file {}; write it with `quorate snapshot save`", file.display());
+            validate::copy::check(&scenario).map_err(|problem| self.locate(problem))?;
+        }
         let plan = validate::check(&scenario, mode).and_then(|()| plan::draw(&scenario.faults, scenario.seed));
         let plan = plan.map_err(|problem| self.locate(problem))?;
         self.report.iter().try_for_each(|path| report::check_path(path))?;
@@ -137,10 +144,13 @@ impl ScenarioFlags {
         }
         archives.extend(images::check(&objects, &available)?);
         let values: Vec<_> = objects.iter().map(|manifest| &manifest.object).collect();
-        validate::selectors::check(scenario, &values).map_err(|problem| self.locate(problem))?;
+        let snapshot = self.from_snapshot.as_deref().map(std::path::absolute).transpose()?;
+        if snapshot.is_none() {
+            validate::selectors::check(scenario, &values).map_err(|problem| self.locate(problem))?;
+        }
         let binary = self.binary.clone().map_or_else(quorate_binary, Ok)?;
         let upgrade_to = self.upgrade_to.as_deref().map(program).transpose()?;
-        let programs = Programs { binary: program(&binary)?, upgrade_to, archives };
+        let programs = Programs { binary: program(&binary)?, upgrade_to, archives, snapshot };
         announce(scenario, plan);
         let machines = topology.machines.iter().map(|machine| format!("{} ({})", machine.name, machine.zone));
         say(format_args!("machines: {}", machines.collect::<Vec<_>>().join(", ")));
@@ -148,7 +158,7 @@ impl ScenarioFlags {
             return Ok(None);
         }
         let line = scenario.topology.as_ref().map_or(1, |topology| topology.line);
-        check_machine(scenario, topology).with_context(|| self.place(line))?;
+        check_machine(scenario, topology, programs.snapshot.is_none()).with_context(|| self.place(line))?;
         for path in [&programs.binary].into_iter().chain(&programs.upgrade_to) {
             let version = run_words(&[&path.to_string_lossy(), "version"]);
             version.with_context(|| format!("{} does not run; name a `quorate` binary", path.display()))?;
@@ -214,13 +224,13 @@ fn program(path: &Path) -> Result<PathBuf> {
 }
 
 /// What building a topology needs from this machine.
-fn check_machine(scenario: &Scenario, topology: &Topology) -> Result<()> {
+fn check_machine(scenario: &Scenario, topology: &Topology, runs_containers: bool) -> Result<()> {
     ensure!(
         nix::unistd::geteuid().is_root(),
         "building a topology needs root; run this with sudo, or only check it with --dry-run"
     );
     let mut needed = vec![("ip", "iproute2"), ("nsenter", "util-linux"), ("pgrep", "procps")];
-    if topology.machines.iter().any(|machine| machine.role == Role::Node) {
+    if runs_containers && topology.machines.iter().any(|machine| machine.role == Role::Node) {
         needed.extend([("containerd", "containerd"), ("runc", "runc"), ("nft", "nftables")]);
     }
     if !testbed::exposed(scenario, topology, testbed::needs_disk).is_empty() {

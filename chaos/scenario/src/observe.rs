@@ -1,6 +1,6 @@
 //! Samples the roles of members, the conditions of nodes and the readiness of pods.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread::Scope;
 use std::time::Duration;
 
@@ -134,9 +134,10 @@ pub(crate) fn matches(selector: &LabelSelector, pod: &Value) -> bool {
 /// With the index of their cluster. A pod on a machine that a fault has taken down is not ready, whatever the API still says.
 pub(crate) fn ready_pods(world: &World<'_>, is_wanted: impl Fn(&Value) -> bool) -> Vec<(usize, Value)> {
     let machines = world.testbed.iter().flat_map(|testbed| &testbed.machines);
-    let down: Vec<&str> = machines.filter(|machine| machine.is_down()).map(|machine| machine.name.as_str()).collect();
+    let down: BTreeSet<String> =
+        machines.filter(|own| own.is_down()).flat_map(|own| own.nodes.lock().clone()).collect();
     let is_serving = |pod: &&Value| {
-        is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null() && !down.contains(&text(pod, "/spec/nodeName"))
+        is_ready(pod) && pod["metadata"]["deletionTimestamp"].is_null() && !down.contains(text(pod, "/spec/nodeName"))
     };
     let mut found = Vec::new();
     for (cluster, pods) in world.pods.lock().iter().enumerate() {

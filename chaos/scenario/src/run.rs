@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use quorate_env::Clock;
+use quorate_lab::await_until::await_until;
 use quorate_lab::interrupt;
 use quorate_reflector::client::{items, text};
 use tokio::runtime::Runtime;
@@ -15,11 +17,14 @@ use crate::recording::Recording;
 use crate::spec::Scenario;
 use crate::spec::load::Probe;
 use crate::spec::step::{Action, Step, faults};
+use crate::spec::target::Target;
 use crate::spec::topology::Topology;
 use crate::testbed::{self, Programs, Testbed};
 use crate::world::{World, say};
-use crate::{fault, load, observe};
+use crate::{fault, load, observe, validate};
 
+/// For this long the number of a copy's ready pods must not change.
+const STEADY: Duration = Duration::from_secs(5);
 const MAX_PODS_EXPLAINED: usize = 5;
 /// Before the first fault, so that the report has a healthy stretch to compare with.
 const BASELINE: Duration = Duration::from_secs(1);
@@ -48,6 +53,9 @@ pub(crate) fn own(scenario: &Scenario, plan: &[Step], run_id: &str, own: Own<'_>
         say(format_args!("logs and data are in {} while the scenario runs", testbed.directory().display()));
         let apis = testbed.start(&scenario.namespace_names(), runtime.handle())?;
         let world = World::new(scenario, run_id, &apis, Some(&testbed));
+        if testbed.is_copy() {
+            await_copy(&world)?;
+        }
         say(format_args!("applying objects: {}", own.manifests.len()));
         manifests::deploy(&own.manifests, &apis[0], scenario.namespace(), scenario.settle_timeout)
             .map_err(|error| anyhow::anyhow!("{error:#}{}", explain_pods(&world)))?;
@@ -57,6 +65,22 @@ pub(crate) fn own(scenario: &Scenario, plan: &[Step], run_id: &str, own: Own<'_>
         anyhow::Ok(outcome)
     };
     run().unwrap_or_else(|error| Outcome { errors: vec![format!("{error:#}")], ..Outcome::default() })
+}
+
+/// Simulated nodes start every pod anew, and until they have, the pods' statuses are those of the snapshot.
+fn await_copy(world: &World<'_>) -> anyhow::Result<()> {
+    for (line, selector) in validate::selectors::selectors(world.scenario) {
+        fault::pods::matching(world, &Target::Pods(selector.clone())).with_context(|| format!("line {line}"))?;
+    }
+    let (clock, mut last) = (Clock::real(), (0, Clock::real().now()));
+    await_until("the copy's pods to be steady", world.scenario.settle_timeout, || {
+        observe::sample_pods(world, 0);
+        let ready = fault::lasting_pods(world);
+        if ready != last.0 {
+            last = (ready, clock.now());
+        }
+        Ok((clock.now() >= last.1 + STEADY).then(|| say(format_args!("ready pods: {ready}{}", explain_pods(world)))))
+    })
 }
 
 pub(crate) fn existing(world: &World<'_>, plan: &[Step]) -> Outcome {

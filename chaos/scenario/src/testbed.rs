@@ -1,5 +1,6 @@
 //! The clusters of a topology as real processes: each machine has a network namespace and a routed subnet of its own.
 
+mod copy;
 mod machine;
 
 use std::path::{Path, PathBuf};
@@ -37,6 +38,8 @@ pub(crate) struct Programs {
     pub(crate) binary: PathBuf,
     pub(crate) upgrade_to: Option<PathBuf>,
     pub(crate) archives: Vec<PathBuf>,
+    /// What the members start from. Nodes are simulated then.
+    pub(crate) snapshot: Option<PathBuf>,
 }
 
 pub(crate) struct Testbed {
@@ -97,9 +100,12 @@ impl Testbed {
     pub(crate) fn start(&self, namespaces: &[&str], handle: &Handle) -> Result<Vec<Api>> {
         let clusters = 0..self.topology.clusters.len();
         let apis = clusters.clone().map(|cluster| self.create_pki(cluster, handle)).collect::<Result<Vec<_>>>()?;
+        self.programs.snapshot.iter().try_for_each(|snapshot| self.restore(snapshot))?;
         for (role, word) in [(Role::Member, "members"), (Role::Node, "nodes")] {
             let machines = self.topology.select(|machine| machine.role == role);
-            if role == Role::Node {
+            if role == Role::Node && self.is_copy() {
+                self.adopt_copy(&apis[0], namespaces)?;
+            } else if role == Role::Node {
                 let tokens = clusters.clone().map(|cluster| self.quorate(cluster, &["token", "create"]));
                 *self.tokens.lock() = tokens.collect::<Result<_>>()?;
             }
@@ -117,6 +123,10 @@ impl Testbed {
             self.quorate(0, &["federation", "join", name, "--member-kubeconfig", &kubeconfig, "--timeout", "2m"])?;
         }
         Ok(apis)
+    }
+
+    pub(crate) fn is_copy(&self) -> bool {
+        self.programs.snapshot.is_some()
     }
 
     fn file(&self, cluster: usize, name: &str) -> PathBuf {
@@ -171,6 +181,7 @@ impl Testbed {
                 flags.extend((self.topology.is_federation() && spec.cluster == 0).then(|| "--hub".to_owned()));
                 ("server", &self.topology.member_flags)
             }
+            Role::Node if self.is_copy() => return self.simulator_arguments(index),
             Role::Node => {
                 flags.extend([
                     format!("--join={}", list(|member| format!("{}:{API_PORT}", member.address))),
@@ -199,7 +210,7 @@ impl Testbed {
 
     pub(crate) fn await_ready(&self, index: usize, apis: &[Api]) -> Result<()> {
         let (spec, machine) = (&self.topology.machines[index], &self.machines[index]);
-        let api = &apis[spec.cluster];
+        let (api, mut unready) = (&apis[spec.cluster], machine.nodes.lock().clone());
         let ready = await_until(&format!("{} to be ready", spec.name), READY_DEADLINE, || {
             if !machine.is_running() {
                 return Ok(Some(Err(anyhow!("{} has exited:\n{}", spec.name, machine.log_tail()))));
@@ -208,8 +219,11 @@ impl Testbed {
                 api.exchange(self.position(index), &Request::get("/readyz").timeout(STATUS_TIMEOUT))?;
             } else {
                 // After a short outage the Ready condition is still the old one; a renewed Lease is not.
-                ensure!(self.lease_renewal(index, apis)? >= machine.launched(), "its Lease is not renewed");
-                ensure!(is_ready(&api.get(&format!("/api/v1/nodes/{}", spec.name))?), "the Node is not Ready");
+                while let Some(node) = unready.last() {
+                    ensure!(renewal(api, node)? >= machine.launched(), "the Lease of {node} is not renewed");
+                    ensure!(is_ready(&api.get(&format!("/api/v1/nodes/{node}"))?), "the Node {node} is not Ready");
+                    unready.pop();
+                }
             }
             Ok(Some(Ok(())))
         });
@@ -218,8 +232,7 @@ impl Testbed {
 
     pub(crate) fn lease_renewal(&self, node: usize, apis: &[Api]) -> Result<jiff::Timestamp> {
         let spec = &self.topology.machines[node];
-        let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{}", spec.name);
-        Ok(text(&apis[spec.cluster].get(&path)?, "/spec/renewTime").parse()?)
+        renewal(&apis[spec.cluster], &spec.name)
     }
 
     /// A member's place among its cluster's members, and so in its [`Api`].
@@ -267,6 +280,11 @@ impl Testbed {
     pub(crate) fn crashes(&self) -> Vec<String> {
         self.machines.iter().filter_map(Machine::crash).collect()
     }
+}
+
+fn renewal(api: &Api, node: &str) -> Result<jiff::Timestamp> {
+    let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
+    Ok(text(&api.get(&path)?, "/spec/renewTime").parse()?)
 }
 
 impl Drop for Testbed {

@@ -1,5 +1,6 @@
 //! What a scenario must satisfy beyond its syntax: names exist, and the faults suit the cluster that it runs on.
 
+pub(crate) mod copy;
 mod quorum;
 pub(crate) mod selectors;
 

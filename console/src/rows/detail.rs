@@ -1,10 +1,12 @@
-//! What the panel of one object shows beyond its row. Environment variables and annotations are left out, since they
-//! often hold credentials.
+//! What the panel of one object shows beyond its row. The values of environment variables, annotations and probes'
+//! headers are left out, since they often hold credentials.
 
 use quorate_api::requests::{CPU, MEMORY, Resources};
 use serde_json::{Value, json};
 
 use super::{items, message, number, text};
+
+const HIDDEN: &str = "(hidden)";
 
 pub(crate) fn of(object: &Value) -> Value {
     let condition = |it: &Value| {
@@ -31,7 +33,36 @@ pub(crate) fn of(object: &Value) -> Value {
         "address": addresses.into_iter().find(|address| !address.is_empty()),
         "version": text(object, "/status/nodeInfo/kubeletVersion"),
         "containers": all,
+        "yaml": yaml(object),
     })
+}
+
+fn yaml(object: &Value) -> String {
+    let mut shown = object.clone();
+    if let Some(metadata) = shown["metadata"].as_object_mut() {
+        metadata.remove("managedFields");
+    }
+    hide(&mut shown);
+    String::from_utf8_lossy(quorate_api::codec::yaml::encode(&shown).as_ref()).into_owned()
+}
+
+/// At any depth, since templates have them too.
+fn hide(value: &mut Value) {
+    match value {
+        Value::Array(all) => all.iter_mut().for_each(hide),
+        Value::Object(fields) => {
+            for (name, field) in fields {
+                match (name.as_str(), field) {
+                    ("annotations", Value::Object(all)) => all.values_mut().for_each(|own| *own = HIDDEN.into()),
+                    ("env" | "httpHeaders", Value::Array(all)) => {
+                        all.iter_mut().filter_map(|own| own.get_mut("value")).for_each(|own| *own = HIDDEN.into());
+                    }
+                    (_, other) => hide(other),
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 fn containers(pod: &Value, specs: &str, statuses: &str) -> Vec<Value> {

@@ -76,6 +76,7 @@ pub(super) async fn start(
             .with_settings(&settings.fleet, &resources)
             .with_devices(devices.clone())
             .with_pressure(shared.pressure.subscribe())
+            .watching(crate::own_node::follow(&config.name, &client, &scopes.node))
             .with_claim(claim.clone());
     claim.acquire(&scopes.node).await;
     let registered = registration.register().await;

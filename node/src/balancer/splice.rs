@@ -57,7 +57,7 @@ pub async fn serve(mut client: TcpStream, pool: &Arc<Mutex<Pool>>, clock: &Clock
 }
 
 /// A connection to a member, or what its absence shows.
-pub(super) async fn dial(member: &str, limit: Duration, clock: &Clock) -> Result<TcpStream, Finding> {
+pub(crate) async fn dial(member: &str, limit: Duration, clock: &Clock) -> Result<TcpStream, Finding> {
     match clock.timeout(limit, TcpStream::connect(member)).await {
         Ok(Ok(stream)) if is_its_own_end(&stream) => Err(Finding::Refused),
         Ok(Ok(stream)) => Ok(stream),

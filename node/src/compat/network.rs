@@ -93,6 +93,7 @@ fn update_of(event: Event) -> Update {
         routes_ipv6: false,
         keys: Vec::new(),
         demands_encryption: false,
+        unreachable: None,
     };
     match event {
         Event::Catalog(change) => Update::Catalog(current_change(change)),

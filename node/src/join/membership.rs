@@ -25,6 +25,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use super::{JoinError, Joining, renewal};
 use crate::balancer::{self, Probe, refresh};
 use crate::config::{ClusterNetwork, Leaf, ServerTls};
+use crate::uplink;
 
 pub(super) const FILE: &str = "membership.json";
 /// What a node of Kubernetes calls itself.
@@ -140,6 +141,12 @@ impl Record {
             .map_err(|error| failed(&error))?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(config)
+    }
+
+    fn uplink_config(&self) -> Result<Arc<ClientConfig>, JoinError> {
+        let mut config = self.client_config()?;
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Arc::new(config))
     }
 
     /// To look whether members are well, as nobody in particular.
@@ -269,6 +276,9 @@ struct Inner {
     roots: watch::Sender<String>,
     probe: watch::Sender<Arc<ClientConfig>>,
     clients: Mutex<Vec<HandedOut>>,
+    /// With the current certificate, for HTTP/2.
+    tls: watch::Sender<Arc<ClientConfig>>,
+    uplink: Mutex<Option<kube::Client>>,
 }
 
 /// A node's place in its cluster. Clones are the same membership.
@@ -284,12 +294,12 @@ impl std::fmt::Debug for Membership {
 impl Membership {
     pub(super) fn new(joining: Joining, record: Record) -> Result<Self, JoinError> {
         // Whoever has a membership can speak with the API.
-        record.client_config()?;
+        let (tls, uplink) = (watch::Sender::new(record.uplink_config()?), Mutex::default());
         let leaf = watch::Sender::new(record.leaf());
         let (roots, probe) = (watch::Sender::new(record.ca.clone()), watch::Sender::new(record.probe_config()?.into()));
         let (expiry, writing) = (watch::Sender::new(record.expiry()), tokio::sync::Mutex::default());
         let (record, clients) = (Mutex::new(record), Mutex::default());
-        Ok(Self(Arc::new(Inner { joining, record, writing, expiry, leaf, roots, probe, clients })))
+        Ok(Self(Arc::new(Inner { joining, record, writing, expiry, leaf, roots, probe, clients, tls, uplink })))
     }
 
     pub(super) fn joining(&self) -> &Joining {
@@ -321,6 +331,9 @@ impl Membership {
 
     /// The client that the node works with; where it needs none, one of the first member.
     pub(super) async fn any_client(&self) -> Result<kube::Client, JoinError> {
+        if let Some(client) = self.0.uplink.lock().clone() {
+            return Ok(client);
+        }
         if let Some(handed) = self.0.clients.lock().first() {
             return Ok(handed.client.read().clone());
         }
@@ -346,6 +359,15 @@ impl Membership {
             async move { current.send(request).await }
         });
         Ok(kube::Client::new(service, namespace))
+    }
+
+    /// A client with one connection, to one of the balancer's members at a time, for as long as `scope` lasts. It goes on with
+    /// each renewed certificate.
+    pub fn connect(&self, balancer: &balancer::Handle, env: &Env, scope: &Scope) -> kube::Client {
+        // Every member's certificate has this name, also if the node reaches it under another one, as behind NAT.
+        let server_name = IpAddr::from(std::net::Ipv4Addr::LOCALHOST).into();
+        let config = uplink::Config { pool: balancer.pool(), tls: self.0.tls.subscribe(), server_name };
+        self.0.uplink.lock().insert(uplink::start(config, env, scope)).clone()
     }
 
     /// Get new certificates whenever the old ones have used up most of their life, until the scope ends.
@@ -403,6 +425,7 @@ impl Membership {
             let renewed = record.client(&address).await?;
             *client.write() = renewed;
         }
+        self.0.tls.send_replace(record.uplink_config()?);
         self.0.probe.send_replace(record.probe_config()?.into());
         self.0.roots.send_replace(record.ca.clone());
         self.0.leaf.send_replace(record.leaf());

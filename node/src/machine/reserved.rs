@@ -99,6 +99,12 @@ impl NodeResources {
         Ok(Self { huge_pages, ..Self::new(capacity, ordinary_memory, pids, &config.eviction_hard, reserved) })
     }
 
+    /// Of a simulated node that has just this much for pods.
+    pub(crate) fn exactly(capacity: Capacity) -> Self {
+        let (unreserved, (huge_pages, reserved)) = (capacity.clone(), Default::default());
+        Self { capacity, huge_pages, unreserved, memory_threshold: 0, pids: SIMULATED_PIDS, reserved }
+    }
+
     /// `ordinary_memory` is the machine's without its huge pages. A cgroup may bound the capacity below it.
     fn new(capacity: Capacity, ordinary_memory: i64, pids: i64, hard: &Thresholds, reserved: Reserved) -> Self {
         let mut unreserved = capacity.allocatable(hard);

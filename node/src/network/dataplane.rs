@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::feed::{FEED_CAPACITY, Source, Update};
 use super::ipam::Ipam;
-use super::liveness::Liveness;
+use super::liveness::{self, Liveness};
 use super::nodes::Nodes;
 use super::path_check::Targets;
 use super::paths::{Paths, Wanted};
@@ -26,7 +26,7 @@ use super::service_table::{ServiceTable, Written};
 use super::wireguard::guard::Guard;
 use super::wireguard::record::Record;
 use super::wireguard::{self, plan};
-use super::{Options, ipv6, vxlan};
+use super::{Options, ipv6, vxlan, witnesses};
 use crate::catalog::{Change, ServiceKey, SharedCatalog};
 #[expect(deprecated, reason = "released path")]
 pub use crate::compat::network::start_dataplane as start;
@@ -123,6 +123,7 @@ pub(crate) struct Tunnels {
     pub(super) paths: watch::Receiver<Targets>,
     /// Each is sent once its guard is in force.
     pub(super) wireguard: wireguard::Plans,
+    pub(super) report: liveness::Report,
 }
 
 /// Starts the owner task. `events` receives what is wrong with Services.
@@ -171,9 +172,9 @@ pub(crate) fn spawn(
     if owner.parts.proxy {
         owner.health.serve_node();
     }
-    let token = scope.clone();
+    let (token, report) = (scope.clone(), owner.liveness.report.clone());
     scope.spawn_lasting("dataplane", async move { owner.run(feed, inbox, &token).await });
-    (Dataplane { commands, progress }, Tunnels { paths, wireguard })
+    (Dataplane { commands, progress }, Tunnels { paths, wireguard, report })
 }
 
 fn tables(parts: &Parts, options: &Options) -> [ServiceTable; 2] {
@@ -344,6 +345,7 @@ impl Owner {
         let began = self.clock.now();
         if std::mem::take(&mut self.nodes_dirty) {
             self.take_nodes().await;
+            self.choose_probe_targets();
         }
         let dirty = std::mem::take(&mut self.dirty);
         self.plan_services(&dirty);
@@ -462,18 +464,27 @@ impl Owner {
         self.check_at = self.clock.now() + CHECK_EVERY;
     }
 
-    /// The other nodes that have an endpoint.
+    /// Among the other nodes that have an endpoint.
     fn choose_probe_targets(&self) {
-        let catalog = self.parts.catalog.read();
+        let (catalog, own) = (self.parts.catalog.read(), self.parts.viewpoint.node.as_str());
         let probes = self.parts.proxy && !self.options.without.pod_network;
         let groups = catalog.services().filter(|_| probes).flat_map(|service| catalog.groups_of(&service.key));
-        let mut names: BTreeSet<&String> =
-            groups.flat_map(|group| &group.endpoints).filter_map(|endpoint| endpoint.node.as_ref()).collect();
-        names.remove(&self.parts.viewpoint.node);
-        let family = self.options.underlay();
+        let mut names: BTreeSet<&str> =
+            groups.flat_map(|group| &group.endpoints).filter_map(|endpoint| endpoint.node.as_deref()).collect();
+        names.remove(own);
+        let near = self.nodes.entries().filter(|it| it.node.ready && it.zone.as_deref() == self.nodes.zone(own));
+        let near = near.filter_map(|it| Some((it.node.name.as_str(), it.unreachable.as_deref()?))).collect();
+        let duties = witnesses::duties(own, &names, &near);
+        let addressed = |names: BTreeSet<&str>| {
+            let address = |name: &str| self.nodes.entry(name)?.address(self.options.underlay());
+            names.into_iter().filter_map(|name| Some((name.to_owned(), address(name)?))).collect()
+        };
+        // A witness stays one, so that a cluster at the threshold does not rewrite all its Nodes again and again.
+        let published = self.nodes.entry(own).map(|entry| entry.unreachable.clone());
+        let published = published.filter(|published| published.is_some() || names.len() > witnesses::PROBED_MAX);
         let targets =
-            names.into_iter().filter_map(|name| Some((name.clone(), self.nodes.entry(name)?.address(family)?)));
-        self.liveness.targets.send_replace(targets.collect());
+            liveness::Targets { probed: addressed(duties.probed), reported: addressed(duties.reported), published };
+        self.liveness.targets.send_replace(targets);
     }
 
     /// Ranges of pods.

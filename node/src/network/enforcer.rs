@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::api::ListParams;
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 use super::dataplane::{CHECK_EVERY, COALESCE, COMMAND_CAPACITY, Stopped};
 use super::ipam::{Allocation, Ipam};
 use super::link;
+use super::member_feed::{self, Item};
 use super::watch::{self, Object};
 use crate::events::{Level, Recorder};
 use crate::policy::clusters::{Sources, sources_of};
@@ -34,12 +36,15 @@ const NAMESPACES: &str = "/api/v1/namespaces";
 const SERVICES: &str = "/api/v1/services";
 /// How long a new pod waits for the API server to say which policies exist, before the watched ones have to do.
 const READ_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a changed policy waits for the pods that it selects, which come by another stream.
+const PEERS_DEADLINE: Duration = Duration::from_secs(2);
 const RETRY_INITIAL: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(15);
 
 /// Handle of the task.
 #[derive(Clone)]
 pub(super) struct Enforcer {
+    node: String,
     commands: mpsc::Sender<Command>,
     client: Client,
     clock: Clock,
@@ -56,10 +61,12 @@ enum Command {
     Detach(String),
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct Revisions {
     policies: u64,
     pods: u64,
+    /// The pod at that revision. A feed skips the revisions that change nothing for policies.
+    pod: Option<(Key, Pod)>,
 }
 
 /// A sandbox that waits until the rules reflect these revisions.
@@ -93,7 +100,7 @@ impl Enforcer {
         let (commands, inbox) = mpsc::channel(COMMAND_CAPACITY);
         let task = Task {
             engine,
-            node,
+            node: node.clone(),
             attribution,
             own_dns,
             policies: Watch::new(&client, POLICIES, env),
@@ -104,13 +111,14 @@ impl Enforcer {
             waiters: Vec::new(),
             reported: BTreeSet::new(),
             flush_at: None,
+            awaited: None,
             retry: Backoff::new(RETRY_INITIAL, RETRY_MAX, env.random.clone()),
             client: client.clone(),
             events,
             env: env.clone(),
         };
         scope.spawn_lasting_until_cancelled("policy", task.run(inbox));
-        Self { commands, client, clock: env.clock.clone() }
+        Self { node, commands, client, clock: env.clock.clone() }
     }
 
     /// Returns when the policies of the sandbox's pod are in force.
@@ -122,10 +130,11 @@ impl Enforcer {
     /// Watches of different kinds are not ordered, so a pod can reach this node before a policy that was created ahead
     /// of it. A consistent read tells which revisions the watches must have reached.
     pub(super) async fn revisions(&self, (namespace, name): &Key) -> Revisions {
-        let policies = self.newest(POLICIES, namespace, ListParams::default()).await;
+        let policies = newest(&self.list(POLICIES, namespace, ListParams::default()).await);
         let own = ListParams::default().fields(&format!("metadata.name={name}"));
-        let pods = if policies > 0 { self.newest(PEERS, namespace, own).await } else { 0 };
-        Revisions { policies, pods }
+        let pods = if policies > 0 { self.list(PEERS, namespace, own).await } else { Value::Null };
+        let pod = items(&pods).next().and_then(|pod| Pod::of(pod, &self.node));
+        Revisions { policies, pods: newest(&pods), pod: pod.map(|pod| ((namespace.clone(), name.clone()), pod)) }
     }
 
     /// The receiver resolves when the policies are in force.
@@ -146,27 +155,34 @@ impl Enforcer {
         self.commands.send(Command::Detach(interface)).await.map_err(|_closed| Stopped)
     }
 
-    /// The highest revision among the listed objects; 0 if there is none, or no answer.
-    async fn newest(&self, collection: &str, namespace: &str, params: ListParams) -> u64 {
-        let Some((group, plural)) = collection.rsplit_once('/').filter(|_| !namespace.is_empty()) else { return 0 };
+    /// The items; null without an answer.
+    async fn list(&self, collection: &str, namespace: &str, params: ListParams) -> Value {
+        let Some((group, plural)) = collection.rsplit_once('/').filter(|_| !namespace.is_empty()) else {
+            return Value::Null;
+        };
         let request = kube::core::Request::new(format!("{group}/namespaces/{namespace}/{plural}"));
-        let Ok(request) = request.list_metadata(&params) else { return 0 };
+        let Ok(request) = request.list_metadata(&params) else { return Value::Null };
         let error = match self.clock.timeout(READ_DEADLINE, self.client.request::<Value>(request)).await {
-            Ok(Ok(list)) => {
-                let revision = |item: &Value| item["metadata"]["resourceVersion"].as_str()?.parse().ok();
-                return items(&list["items"]).filter_map(revision).max().unwrap_or(0);
-            }
+            Ok(Ok(mut list)) => return list.get_mut("items").map(Value::take).unwrap_or_default(),
             Ok(Err(error)) => error.to_string(),
             Err(elapsed) => elapsed.to_string(),
         };
         tracing::warn!(error, namespace, "cannot list {plural}; the pod starts with the last known network policies");
-        0
+        Value::Null
     }
+}
+
+/// The highest revision among the objects; 0 if there is none.
+fn newest(objects: &Value) -> u64 {
+    let revision = |item: &Value| item["metadata"]["resourceVersion"].as_str()?.parse().ok();
+    items(objects).filter_map(revision).max().unwrap_or(0)
 }
 
 /// A watch whose objects are kept as `T`.
 struct Watch<K, T> {
-    events: watch::Events,
+    events: BoxStream<'static, Item>,
+    /// For a feed of pods: the revision of the policies that chose them.
+    selected_by: Option<u64>,
     /// The list that is being read, and its highest revision.
     list: (BTreeMap<K, T>, u64),
     /// The revision up to which all was delivered; `None` before the first list.
@@ -176,17 +192,32 @@ struct Watch<K, T> {
 enum Change<K, T> {
     One(K, Option<T>),
     All(BTreeMap<K, T>),
+    /// Only the revisions have moved.
+    Progress,
 }
 
 impl<K: Ord, T> Watch<K, T> {
     fn new(client: &Client, path: &'static str, env: &Env) -> Self {
-        Self { events: watch::events(client, path, env), list: (BTreeMap::new(), 0), revision: None }
+        Self::of(watch::events(client, path, env).map(|event| Item::Event(0, event)).boxed())
+    }
+
+    fn of(events: BoxStream<'static, Item>) -> Self {
+        Self { events, selected_by: None, list: (BTreeMap::new(), 0), revision: None }
     }
 
     /// Cancel safe.
     async fn next(&mut self, key: fn(&Object) -> K, read: impl Fn(&Object) -> Option<T>) -> Change<K, T> {
         loop {
-            match self.events.next().await {
+            let event = match self.events.next().await {
+                Some(Item::Event(_, event)) => Some(event),
+                Some(Item::Reached(revisions)) => {
+                    let of = |source: &str| revisions.as_ref()?.get(source).copied();
+                    (self.selected_by, self.revision) = (of("networkpolicies"), self.revision.max(of("pods")));
+                    return Change::Progress;
+                }
+                None => None,
+            };
+            match event {
                 Some(Event::Init) => self.list = (BTreeMap::new(), 0),
                 Some(Event::InitApply(object)) => {
                     self.list.0.extend(read(&object).map(|value| (key(&object), value)));
@@ -232,11 +263,13 @@ impl Peers {
             change = pods.next(key_of, |object| Pod::of(&object.value, node)) => match change {
                 Change::One(key, pod) => engine.set_pod(key, pod),
                 Change::All(list) => engine.replace_pods(list),
+                Change::Progress => {}
             },
             change = namespaces.next(|object| object.name().to_owned(), |object| Some(labels_of(&object.value))) => {
                 match change {
                     Change::One(name, labels) => engine.set_namespace(name, labels),
                     Change::All(list) => engine.replace_namespaces(list),
+                    Change::Progress => {}
                 }
             }
         }
@@ -275,6 +308,8 @@ struct Task {
     /// The truncated policies that have got their event.
     reported: BTreeSet<Key>,
     flush_at: Option<Instant>,
+    /// The revision of the policies that are not written yet, and until when their pods are waited for.
+    awaited: Option<(u64, Instant)>,
     retry: Backoff,
     client: Client,
     events: Recorder,
@@ -286,7 +321,10 @@ impl Task {
         let clock = self.env.clock.clone();
         let mut check_at = clock.now() + CHECK_EVERY;
         loop {
-            let flush_at = self.flush_at.filter(|_| self.has_listed());
+            let flush_at = self
+                .flush_at
+                .filter(|_| self.has_listed())
+                .map(|due| due.max(self.peers_awaited_until().unwrap_or(due)));
             tokio::select! {
                 () = clock.sleep_until(flush_at.unwrap_or(check_at)), if flush_at.is_some() => self.flush().await,
                 () = clock.sleep_until(check_at), if self.table == Table::Loaded => {
@@ -299,6 +337,12 @@ impl Task {
                 () = Peers::feed(self.peers.as_mut(), &mut self.engine, &self.node) => self.flush_within(COALESCE),
             }
         }
+    }
+
+    /// A policy that came into force before the pods that it selects would drop their traffic for a moment.
+    fn peers_awaited_until(&self) -> Option<Instant> {
+        let (revision, deadline) = self.awaited?;
+        (self.peers.as_ref()?.pods.selected_by? < revision).then_some(deadline)
     }
 
     fn has_listed(&self) -> bool {
@@ -327,10 +371,13 @@ impl Task {
         match change {
             Change::One(key, policy) => self.engine.set_policy(key, policy),
             Change::All(list) => self.engine.replace_policies(list),
+            Change::Progress => {}
         }
+        let deadline = self.awaited.map_or(self.env.clock.now() + PEERS_DEADLINE, |(_, deadline)| deadline);
+        self.awaited = self.policies.revision.map(|revision| (revision, deadline));
         if self.engine.has_policies() {
             self.peers.get_or_insert_with(|| Peers {
-                pods: Watch::new(&self.client, PEERS, &self.env),
+                pods: Watch::of(member_feed::items(member_feed::PEERS, vec![("pods", PEERS)], &self.client, &self.env)),
                 namespaces: Watch::new(&self.client, NAMESPACES, &self.env),
             });
         } else if self.peers.take().is_some() {
@@ -349,6 +396,7 @@ impl Task {
         match change {
             Change::One(service, sources) => self.engine.set_sources(service, sources),
             Change::All(list) => self.engine.replace_sources(list),
+            Change::Progress => {}
         }
         self.flush_within(COALESCE);
     }
@@ -372,7 +420,7 @@ impl Task {
     }
 
     async fn flush(&mut self) {
-        self.flush_at = None;
+        (self.flush_at, self.awaited) = (None, None);
         if let Err(error) = self.write().await {
             tracing::error!(%error, "cannot write the network policy rules; new pods wait until that succeeds");
             self.table = Table::Unknown;
@@ -383,7 +431,9 @@ impl Task {
         self.report_truncated();
         let (policies, pods) = (self.policies.revision, self.peers.as_ref().map(|peers| peers.pods.revision));
         let is_served = |waiter: &mut Waiter| {
-            policies >= Some(waiter.revisions.policies) && pods.is_none_or(|pods| pods >= Some(waiter.revisions.pods))
+            let awaited = &waiter.revisions;
+            let has_pod = awaited.pod.as_ref().is_some_and(|(key, pod)| self.engine.pod(key) == Some(pod));
+            policies >= Some(awaited.policies) && (has_pod || pods.is_none_or(|pods| pods >= Some(awaited.pods)))
         };
         for waiter in self.waiters.extract_if(.., is_served) {
             // The runtime may have given up.

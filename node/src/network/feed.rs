@@ -1,4 +1,4 @@
-//! Watches of the API that feed the owner task: one task a kind, all into one bounded queue.
+//! What the owner task is fed with: a member's feed, projected into one bounded queue.
 
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Endpoints, Node};
@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
+use super::member_feed::{self, Item};
 use super::nodes::{NodeChange, NodeEntry};
 use super::watch::{self, Object};
 use super::wireguard::record::Record;
@@ -57,11 +58,20 @@ impl Source {
 
 pub(crate) fn updates(sources: &[Source], client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Update> {
     let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
-    for source in sources {
-        let events = watch::events(client, source.path(), env);
-        let name = format!("watch-{source:?}").to_lowercase();
-        scope.spawn_lasting_until_cancelled(&name, forward(*source, events, sender.clone()));
-    }
+    let named = sources.iter().map(|source| (source.path().rsplit('/').next().unwrap_or_default(), source.path()));
+    let mut items = member_feed::items(member_feed::NETWORK, named.collect(), client, env);
+    let mut lists: Vec<(Source, Batch)> = sources.iter().map(|source| (*source, Batch::default())).collect();
+    scope.spawn_lasting_until_cancelled("network-feed", async move {
+        while let Some(item) = items.next().await {
+            let Item::Event(index, event) = item else { continue };
+            let (source, list) = &mut lists[index];
+            for update in translate(*source, event, list) {
+                if sender.send(update).await.is_err() {
+                    return;
+                }
+            }
+        }
+    });
     receiver
 }
 

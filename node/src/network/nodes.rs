@@ -87,6 +87,8 @@ pub(crate) struct NodeEntry {
     /// Its WireGuard keys.
     pub(crate) keys: Vec<PublicKey>,
     pub(crate) demands_encryption: bool,
+    /// Present if it is a witness: the nodes that fail its probes.
+    pub(crate) unreachable: Option<String>,
 }
 
 impl NodeEntry {
@@ -114,6 +116,7 @@ impl NodeEntry {
             routes_ipv6: annotation(IPV6_ANNOTATION).is_some_and(|value| value == "true"),
             keys: annotation(KEYS_ANNOTATION).map(|keys| key::parse_list(keys)).unwrap_or_default(),
             demands_encryption: annotation(ENCRYPT_ANNOTATION).is_some_and(|value| value == "true"),
+            unreachable: annotation(super::witnesses::ANNOTATION).cloned(),
         })
     }
 }

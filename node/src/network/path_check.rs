@@ -98,7 +98,7 @@ pub(super) async fn announce_ipv6(node: String, api: Api<Node>, mut targets: wat
 }
 
 /// Returns whether the write succeeded.
-async fn patch(api: &Api<Node>, node: &str, metadata: Value, clock: &Clock) -> bool {
+pub(super) async fn patch(api: &Api<Node>, node: &str, metadata: Value, clock: &Clock) -> bool {
     let patch = Patch::Merge(json!({ "metadata": metadata }));
     matches!(clock.timeout(WRITE_LIMIT, api.patch(node, &PatchParams::default(), &patch)).await, Ok(Ok(_)))
 }

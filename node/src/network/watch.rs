@@ -97,7 +97,7 @@ pub(crate) type Events = BoxStream<'static, watcher::Event<Object>>;
 
 /// Lists and watches the collection at `path`, and retries with back-off. The stream never ends.
 pub(crate) fn events(client: &Client, path: &'static str, env: &Env) -> Events {
-    let inner = quorate_reflector::watcher(Api::<Object>::all_with(client.clone(), &path), watcher::Config::default());
+    let inner = quorate_reflector::watcher(Api::<Object>::all_with(client.clone(), &path), crate::outage::long_watch());
     let backoff = Backoff::new(BACKOFF_INITIAL, BACKOFF_MAX, env.random.clone());
     let state = (inner, backoff, env.clock.clone(), false);
     futures::stream::unfold(state, move |(mut inner, mut backoff, clock, mut failing)| async move {

@@ -11,9 +11,8 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::Api;
-use kube::runtime::reflector::{ObjectRef, Store};
+use kube::runtime::WatchStreamExt;
 use kube::runtime::watcher::Event;
-use kube::runtime::{WatchStreamExt, watcher};
 use parking_lot::RwLock;
 use quorate_env::{Scope, blocking};
 use tokio::sync::{mpsc, oneshot};
@@ -32,6 +31,7 @@ use crate::devices::Devices;
 use crate::events::Level;
 use crate::instruments::KUBELET;
 use crate::machine;
+use crate::own_node::OwnNode;
 use crate::runtime::{PodObservation, RuntimeError};
 
 /// How often the runtime is asked for everything; events only make it sooner.
@@ -97,15 +97,16 @@ struct Leave {
     done: Option<oneshot::Sender<()>>,
 }
 
-/// What a node takes from the watches that simulated nodes share.
+/// What a node of a simulated fleet takes from watches that it does not run itself.
 pub(crate) struct Feed {
-    pub pods: mpsc::Receiver<Box<Event<Pod>>>,
-    pub nodes: Store<Node>,
+    /// `None` if it has its own watch of pods.
+    pub pods: Option<mpsc::Receiver<Box<Event<Pod>>>>,
+    pub node: OwnNode,
 }
 
 /// Watch, relist and keep workers until the scope ends. Without a `feed`, the node has its own watch of pods.
 pub(crate) fn spawn(runner: PodRunner, shared: Arc<Shared>, feed: Option<Feed>, scope: &Scope) -> (Pods, Control) {
-    let (fed, fleet) = feed.map(|feed| (feed.pods, feed.nodes)).unzip();
+    let (fed, fleet) = feed.map(|feed| (feed.pods, feed.node)).unzip();
     let pods = shared.pods.clone();
     let (control, leaves) = mpsc::channel(1);
     let (ended_in, ended) = mpsc::channel(ENDED_MAX);
@@ -125,7 +126,7 @@ pub(crate) fn spawn(runner: PodRunner, shared: Arc<Shared>, feed: Option<Feed>, 
         ended_in,
         scope: scope.clone(),
     };
-    scope.spawn_lasting_until_cancelled("pods", manager.run(fed, ended, leaves));
+    scope.spawn_lasting_until_cancelled("pods", manager.run(fed.flatten(), ended, leaves));
     (pods, Control(control))
 }
 
@@ -147,7 +148,7 @@ struct Manager {
     shared: Arc<Shared>,
     /// As the API has shown it last.
     node: Option<Node>,
-    fleet: Option<Store<Node>>,
+    fleet: Option<OwnNode>,
     /// New pods of a list: those that were here before come first, and those that are gone go.
     unjudged: Vec<Pod>,
     /// The last word of the node that ends.
@@ -163,7 +164,7 @@ impl Manager {
         mut ended: mpsc::Receiver<String>,
         mut leaves: mpsc::Receiver<Leave>,
     ) {
-        let period = if fed.is_some() { FLEET_RELIST_PERIOD } else { RELIST_PERIOD };
+        let period = if self.fleet.is_some() { FLEET_RELIST_PERIOD } else { RELIST_PERIOD };
         let mut events = match fed {
             Some(mut fed) => {
                 futures::stream::poll_fn(move |context| fed.poll_recv(context)).map(|event| Ok(*event)).boxed()
@@ -171,7 +172,7 @@ impl Manager {
             None => {
                 let api: Api<Pod> = Api::all(self.runner.client.clone());
                 let selector = format!("spec.nodeName={}", self.runner.config.name);
-                quorate_reflector::watcher(api, watcher::Config::default().fields(&selector))
+                quorate_reflector::watcher(api, crate::outage::long_watch().fields(&selector))
                     .backoff(crate::outage::watch_backoff())
                     .boxed()
             }
@@ -322,7 +323,7 @@ impl Manager {
     /// Whether the node takes a new pod. By its object as it is now: labels and taints may have changed just before.
     async fn judge(&mut self, uid: &str, pod: &Pod) -> Option<Refusal> {
         // A shared watch may lag, so only the API's own answer refuses a pod.
-        if let Some(node) = self.fleet.as_ref().and_then(|nodes| nodes.get(&ObjectRef::new(&self.runner.config.name)))
+        if let Some(node) = self.fleet.as_ref().and_then(|node| node.borrow().clone())
             && self.admit(uid, pod, Some(&node)).await.is_ok()
         {
             return None;

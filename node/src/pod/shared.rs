@@ -21,6 +21,8 @@ pub(crate) struct Shared {
     pub pressure: watch::Sender<Pressure>,
     /// How long SIGTERM waits for service proxies to remove a ready endpoint.
     pub drain_delay: Duration,
+    /// The node is one of many simulated ones, whose pods keep no worker while nothing happens to them.
+    pub parks_workers: bool,
     is_listed: AtomicBool,
     /// By pod uid.
     workers: Mutex<BTreeMap<String, Mailbox>>,
@@ -36,6 +38,10 @@ struct Mailbox {
 impl Shared {
     pub(crate) fn new(drain_delay: Duration) -> Self {
         Self { drain_delay, ..Self::default() }
+    }
+
+    pub(crate) fn in_fleet(self) -> Self {
+        Self { parks_workers: true, ..self }
     }
 
     /// Whether the API has listed all pods of the node once.

@@ -36,6 +36,7 @@ mod devices;
 mod drift;
 mod keep;
 mod messages;
+mod park;
 mod report;
 mod resize;
 mod terminate;
@@ -103,15 +104,21 @@ pub(crate) fn start(
     let (pods, woken) = (scope.clone(), wake.clone());
     shared.add_worker(&uid, wake.clone());
     let work = async move {
+        let parked = park::Slot::default();
         let begin = |part: Scope| {
             let worker = Worker::new(runner.clone(), shared.clone(), receiver.clone(), woken.clone(), part);
-            Box::pin(worker.run().in_current_span())
+            Box::pin(worker.run(parked.clone()).in_current_span())
         };
         let tell = |failure: &str| {
             let message = format!("error syncing pod, it is begun again: {failure}");
             runner.events.pod(&receiver.borrow().pod, Level::Warning, "FailedSync", message);
         };
-        keep(&uid, &pods, &runner.env, begin, tell).await;
+        loop {
+            Box::pin(keep(&uid, &pods, &runner.env, &begin, &tell)).await;
+            if !parked.wait(&woken).await {
+                break;
+            }
+        }
         shared.remove_worker(&uid);
         // The manager knows by this that nobody listens any more.
         drop(receiver);
@@ -139,6 +146,8 @@ struct Worker {
     report_failures: u32,
     /// The end of the last Retry-After, before which no status is written.
     throttled_until: Option<Instant>,
+    /// Until the first status is written: when it is due.
+    first_report: report::FirstReport,
     resize: Resize,
     /// By container id. A token is cancelled when the sidecar's preStop hook has ended.
     sidecar_hooks: BTreeMap<String, CancellationToken>,
@@ -189,6 +198,7 @@ impl Worker {
             drift: Drift::of(&pod),
             report_failures: 0,
             throttled_until: None,
+            first_report: report::FirstReport::default(),
             resize: Resize::of(&pod),
             sidecar_hooks: BTreeMap::new(),
             usage_error: None,
@@ -205,7 +215,7 @@ impl Worker {
         }
     }
 
-    async fn run(mut self) {
+    async fn run(mut self, parked: park::Slot) {
         loop {
             let pod = self.desired.borrow().pod.clone();
             self.note_actuation(&pod);
@@ -220,6 +230,14 @@ impl Worker {
             };
             messages::collect(&self.runner, &pod, &observed, &mut self.memory).await;
             let Some(wake_at) = self.advance(&observed).await else { return };
+            if wake_at.is_none() && self.may_park() {
+                let clock = self.runner.env.clock.clone();
+                match clock.timeout(park::QUIET, self.wait(None)).await {
+                    Ok(true) => continue,
+                    Ok(false) => return,
+                    Err(_elapsed) => return parked.put(self.desired),
+                }
+            }
             if !self.wait(wake_at).await {
                 return;
             }

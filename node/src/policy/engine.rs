@@ -182,6 +182,10 @@ impl Engine {
         set_entry(&mut self.policies, key, policy);
     }
 
+    pub(crate) fn pod(&self, key: &Key) -> Option<&Pod> {
+        self.cluster.pods.get(key)
+    }
+
     pub(crate) fn set_pod(&mut self, key: Key, pod: Option<Pod>) {
         if self.cluster.pods.get(&key) != pod.as_ref() {
             self.dirty.extend(self.cluster.local.get(&key).into_iter().flat_map(BTreeMap::keys).cloned());

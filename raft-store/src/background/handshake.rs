@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
 use quorate_env::Random;
 use tokio::sync::watch;
 
@@ -203,7 +204,7 @@ impl Meeting {
         let common = group.iter().map(|member| member.feature_level).min().unwrap_or_default();
         let mut joined = self.changer.group.statuses().into_iter().filter(|member| member.joined);
         let all_are_here = joined.all(|member| group.iter().any(|here| here.id == member.id));
-        if all_are_here && common > scalars.feature_level {
+        if all_are_here && common > scalars.feature_level && self.may_raise_level().await? {
             bodies.push(entry::encode_feature_level(now, common));
         }
         for body in bodies {
@@ -213,6 +214,16 @@ impl Meeting {
             }
         }
         Ok(())
+    }
+
+    /// A leader that has just started may have the hold only in its log.
+    async fn may_raise_level(&self) -> Result<bool, ReadError> {
+        let group = &self.changer.group;
+        let (last, mut applied) =
+            (group.raft.metrics().borrow_watched().last_log_index, group.machine.subscribe_applied());
+        let caught_up = applied.wait_for(|applied| Some(*applied) >= last);
+        let has_caught_up = matches!(self.changer.leader.clock().timeout(MEET_EVERY, caught_up).await, Ok(Ok(_)));
+        Ok(has_caught_up && !group.members.is_level_held().await?)
     }
 
     /// 0 for none on record.

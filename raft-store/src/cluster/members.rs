@@ -101,6 +101,10 @@ impl Members {
         self.dismissed.subscribe()
     }
 
+    pub(crate) async fn is_level_held(&self) -> Result<bool, ReadError> {
+        Ok(self.reader.get(crate::LEVEL_HOLD_KEY.into(), crate::model::Revision(0)).await?.0.is_some())
+    }
+
     /// Which data directory a cluster below feature level 4 has on record for a founding member; 0 for none. A record that
     /// cannot be read is not none: another directory would be taken for the member's.
     pub(crate) async fn enrolled(&self, name: &str) -> Result<u64, ReadError> {

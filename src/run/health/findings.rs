@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-pub(crate) const REASONS: [&str; 6] = [EXPIRING, DISK, SKEW, VERSIONS, SETTINGS, CLUSTER_LOST];
+pub(crate) const REASONS: [&str; 7] = [EXPIRING, DISK, SKEW, VERSIONS, UNFINISHED, SETTINGS, CLUSTER_LOST];
 const EXPIRING: &str = "CredentialExpiring";
 const DISK: &str = "LowDiskSpace";
 const SKEW: &str = "ClockSkew";
 const VERSIONS: &str = "VersionsDiffer";
+const UNFINISHED: &str = "UpgradeUnfinished";
 const SETTINGS: &str = "SettingsDiffer";
 const CLUSTER_LOST: &str = "MemberClusterNotReady";
 
@@ -29,6 +30,8 @@ pub(super) struct Report {
     pub(super) settings: BTreeMap<String, String>,
     /// How far its clock is at least ahead of this member's.
     pub(super) skew_ms: i64,
+    /// The users whose client certificates are in their last month, with the Unix second of their expiry.
+    pub(super) expiring: BTreeMap<String, i64>,
 }
 
 #[derive(Clone, Debug)]
@@ -48,6 +51,9 @@ pub(super) struct Facts {
     pub(super) expiries: Vec<Expiry>,
     /// Each with the cause.
     pub(super) lost_clusters: Vec<(String, String)>,
+    /// The nodes that run another release than this member, by their version.
+    pub(super) other_nodes: BTreeMap<String, Vec<String>>,
+    pub(super) is_level_held: bool,
 }
 
 #[derive(Debug)]
@@ -74,6 +80,7 @@ impl Report {
             version: own["version"].as_str()?.to_owned(),
             disk: serde_json::from_value(own["disk"].clone()).ok(),
             settings: serde_json::from_value(own["settings"].clone()).unwrap_or_default(),
+            expiring: serde_json::from_value(own["expiring"].clone()).unwrap_or_default(),
             skew_ms: time.saturating_sub(time.max(sent).min(answered)),
         })
     }
@@ -87,8 +94,13 @@ impl Finding {
 }
 
 impl Facts {
-    pub(super) fn summary(self, now: Timestamp) -> Summary {
-        let mut findings = Vec::new();
+    pub(super) fn summary(mut self, now: Timestamp) -> Summary {
+        let users: BTreeMap<&String, &i64> = self.reports.values().flat_map(|report| &report.expiring).collect();
+        self.expiries.extend(users.into_iter().filter_map(|(user, at)| {
+            let (what, at) = (format!("a client certificate of user {user:?}"), Timestamp::from_second(*at).ok()?);
+            Some(Expiry { what, at, remedy: "write a new kubeconfig with `quorate kubeconfig`", is_renewed: false })
+        }));
+        let mut findings = self.of_upgrades();
         let mut find =
             |reason, subject: &str, message| findings.push(Finding { reason, subject: subject.to_owned(), message });
         for Expiry { what, at, remedy, .. } in
@@ -123,9 +135,6 @@ impl Facts {
                 );
             }
         }
-        if let Some(each) = self.differing(|report| Some(&report.version)) {
-            find(VERSIONS, "", format!("the members' versions differ: {each}; finish the upgrade, or go back"));
-        }
         for flag in self.reports.get(&self.own).into_iter().flat_map(|own| own.settings.keys()) {
             if let Some(each) = self.differing(|report| report.settings.get(flag)) {
                 find(SETTINGS, flag, format!("--{flag} differs between members: {each}; give all the same value"));
@@ -138,6 +147,28 @@ impl Facts {
             find(CLUSTER_LOST, "", format!("{more} more member clusters are not ready; see `kubectl get clusters`"));
         }
         Summary { facts: self, findings }
+    }
+
+    fn of_upgrades(&self) -> Vec<Finding> {
+        let finding = |reason, subject: &str, message| Finding { reason, subject: subject.to_owned(), message };
+        let members = self.differing(|report| Some(&report.version)).map(|each| {
+            finding(VERSIONS, "", format!("the members' versions differ: {each}; finish the upgrade, or go back"))
+        });
+        let nodes = self.other_nodes.iter().take(MAX_NAMED).map(|(version, names)| {
+            let (count, some) = (names.len(), names[..names.len().min(MAX_NAMED)].join(", "));
+            finding(
+                VERSIONS,
+                version,
+                format!("{count} nodes run {version}, unlike member {} ({some}); upgrade them", self.own),
+            )
+        });
+        let held =
+            "the feature level is held for an upgrade; when you will not go back, run `quorate upgrade --finish`";
+        members
+            .into_iter()
+            .chain(nodes)
+            .chain(self.is_level_held.then(|| finding(UNFINISHED, "", held.to_owned())))
+            .collect()
     }
 
     /// Which member has which value, unless all that have one agree.
@@ -157,7 +188,10 @@ impl Summary {
     pub(super) fn describe(&self, status: &mut Value, now: Timestamp) {
         let Facts { own, reports, expiries, .. } = &self.facts;
         status["own"] = json!(reports.get(own).map(|own| {
-            json!({"version": own.version, "timeMs": now.as_millisecond(), "disk": own.disk, "settings": own.settings})
+            json!({
+                "version": own.version, "timeMs": now.as_millisecond(), "disk": own.disk, "settings": own.settings,
+                "expiring": own.expiring,
+            })
         }));
         let nearest = expiries.iter().min_by_key(|own| own.at);
         status["nearestExpiry"] = json!(nearest.map(|own| json!({"what": own.what, "at": own.at.to_string()})));
@@ -183,7 +217,7 @@ mod tests {
 
     fn after(change: impl FnOnce(&mut Facts)) -> Vec<String> {
         let settings = BTreeMap::from([("hub".to_owned(), "false".to_owned())]);
-        let report = Report { version: "1".to_owned(), disk: Some([11 << 30, 1 << 40]), settings, skew_ms: 0 };
+        let report = Report { version: "1".to_owned(), disk: Some([11 << 30, 1 << 40]), settings, ..Report::default() };
         let reports = ["a", "b"].map(|name| (name.to_owned(), report.clone())).into();
         let mut facts = Facts { own: "a".to_owned(), reports, ..Facts::default() };
         change(&mut facts);
@@ -205,6 +239,16 @@ mod tests {
             old,
             r#"the members' versions differ: "1" on a; "an earlier release" on b; finish the upgrade, or go back"#
         );
+    }
+
+    #[test]
+    fn kubeconfigs_nodes_and_a_held_level_are_reported() {
+        let expiring = of_b(|b| b.expiring = [("ann".to_owned(), NOW.as_second() + 60)].into());
+        assert!(expiring.starts_with(r#"a client certificate of user "ann" expires at"#), "{expiring}");
+        let all =
+            after(|facts| (facts.other_nodes, facts.is_level_held) = ([("v0".into(), vec!["n1".into()])].into(), true));
+        assert_eq!(all[0], "1 nodes run v0, unlike member a (n1); upgrade them");
+        assert!(all[1].ends_with("`quorate upgrade --finish`"));
     }
 
     #[test]

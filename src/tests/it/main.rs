@@ -24,4 +24,5 @@ mod sealing;
 mod simulated_nodes;
 mod time_zones;
 mod undo;
+mod upgrade;
 mod witness;

@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 /// From one line of a process to the next, until it has said what is waited for.
 const DEADLINE: Duration = Duration::from_secs(60);
 const BUFFERED_LINES: usize = 64;
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+pub(crate) const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
 pub(crate) fn quorate(words: &str) -> Command {
     let mut command = Command::new(QUORATE);

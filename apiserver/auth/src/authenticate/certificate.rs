@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use quorate_apiserver_pki::Authority;
 use quorate_apiserver_pki::authority::pem_of;
 use quorate_apiserver_pki::client_certificate::{CertificateError, ClientCertificate, read};
@@ -23,8 +23,13 @@ use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA, Oid};
 use crate::access::reload::{self, Reloaded};
 use crate::access::{AccessError, Document, Kit};
 
-/// Certificates whose chain was checked are remembered, so that a check costs one look-up a request.
-const MAX_REMEMBERED: usize = 4096;
+/// Certificates whose chain was checked are remembered, so that a check costs one look-up a request. Each node has one.
+const MAX_REMEMBERED: usize = 65_536;
+/// A certificate is noted in its last month, unless it was issued for less than two, as those that tools renew are.
+const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 3600;
+/// A certificate that was not used for this long may have been replaced.
+const UNUSED_SECONDS: i64 = 24 * 3600;
+const MAX_EXPIRING: usize = 32;
 const WITH_SHA1: [Oid<'static>; 2] = [OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA];
 
 #[derive(Debug)]
@@ -34,6 +39,8 @@ pub(super) struct Certificates {
     /// Absent where there is no authority.
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     remembered: RwLock<BTreeMap<Box<[u8]>, ClientCertificate>>,
+    /// By user: when its certificate expires, and when that was last used.
+    expiring: Mutex<BTreeMap<String, [i64; 2]>>,
 }
 
 impl Certificates {
@@ -66,7 +73,25 @@ impl Certificates {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let built =
             (!roots.is_empty()).then(|| WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build());
-        Ok(Self { pem, verifier: built.transpose().map_err(|why| why.to_string())?, remembered: RwLock::default() })
+        let (verifier, (remembered, expiring)) =
+            (built.transpose().map_err(|why| why.to_string())?, Default::default());
+        Ok(Self { pem, verifier, remembered, expiring })
+    }
+
+    fn note_use(&self, certificate: &ClientCertificate, second: i64) {
+        let ClientCertificate { identity, not_before, not_after } = certificate;
+        if not_after - second < EXPIRY_NOTICE_SECONDS && not_after - not_before > 2 * EXPIRY_NOTICE_SECONDS {
+            let mut expiring = self.expiring.lock();
+            if expiring.len() < MAX_EXPIRING || expiring.contains_key(&identity.user) {
+                expiring.insert(identity.user.clone(), [*not_after, second]);
+            }
+        }
+    }
+
+    pub(super) fn expiring(&self, now: Timestamp) -> Vec<(String, Timestamp)> {
+        let mut expiring = self.expiring.lock();
+        expiring.retain(|_, [_, used]| (0..UNUSED_SECONDS).contains(&(now.as_second() - *used)));
+        expiring.iter().filter_map(|(user, [at, _])| Some((user.clone(), Timestamp::from_second(*at).ok()?))).collect()
     }
 
     fn verify(
@@ -108,6 +133,7 @@ impl Certificates {
         if let Some(known) = self.remembered.read().get(certificate.as_ref())
             && (known.not_before..=known.not_after).contains(&second)
         {
+            self.note_use(known, second);
             return Ok(known.clone());
         }
         self.verify(certificate, intermediates, second).map_err(CertificateError::Refused)?;
@@ -116,6 +142,7 @@ impl Certificates {
         for intermediate in intermediates {
             read.not_after = read.not_after.min(not_after(intermediate)?);
         }
+        self.note_use(&read, second);
         let mut remembered = self.remembered.write();
         if remembered.len() >= MAX_REMEMBERED {
             remembered.clear();

@@ -77,4 +77,5 @@ pub const NODE: &[RuleRow] = &[
     on("list watch", "discovery.k8s.io", "endpointslices"),
     on("list watch", "networking.k8s.io", "networkpolicies"),
     on("list watch", "network.quorate.io", "podpeers"),
+    on("watch", "network.quorate.io", "networkfeed peerfeed"),
 ];

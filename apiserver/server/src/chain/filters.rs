@@ -1,8 +1,10 @@
 //! The steps of the filter chain that identify, queue and authorize a request. `chain.rs` has their order.
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Response, StatusCode};
 use quorate_api::resource::Verb;
@@ -16,9 +18,10 @@ use quorate_apiserver_pki::identity::{ANONYMOUS, Identity};
 use super::Trusted;
 use super::stages::Stage;
 use crate::call::{Call, is_long_running};
-use crate::fairness::{Seat, Starting};
+use crate::fairness::{Seat, Starting, Unseat};
 use crate::respond;
 use crate::serve::Seen;
+use crate::verb::write::renewal::is_node_lease;
 
 /// Why a request leaves the chain early.
 pub(super) enum Rejection {
@@ -106,17 +109,27 @@ pub(super) async fn take_seat(call: &mut Call, deadline: Duration) -> Result<Opt
     seat.map(Some).map_err(|too_many| too_many.response().into())
 }
 
+pub(super) fn offer_unseat(call: &mut Call) -> Option<Unseat> {
+    is_node_lease(&call.info).then(|| call.parts.extensions.get_or_insert_default::<Unseat>().clone())
+}
+
 /// A watch holds its seat for its initial events, any other request until its response is sent.
 pub(super) async fn run_in_seat(
     seat: Option<Seat>,
     is_watch: bool,
-    work: BoxFuture<'_, Result<Response<Body>, Rejection>>,
+    unseat: Option<Unseat>,
+    mut work: BoxFuture<'_, Result<Response<Body>, Rejection>>,
 ) -> Result<Response<Body>, Rejection> {
     let Some(mut seat) = seat else { return work.await };
-    let mut response = match seat.run(work).await {
-        Ok(response) => response,
-        Err(rejection) => rejection.into_result()?,
+    let seated = futures::future::poll_fn(|context| match work.poll_unpin(context) {
+        Poll::Pending if unseat.as_ref().is_some_and(Unseat::is_due) => Poll::Ready(None),
+        polled => polled.map(Some),
+    });
+    let Some(result) = seat.run(seated).await else {
+        drop(seat);
+        return work.await;
     };
+    let mut response = result.or_else(Rejection::into_result)?;
     if let Some(starting) = response.extensions_mut().remove::<Starting>() {
         starting.keep(seat);
         return Ok(response);

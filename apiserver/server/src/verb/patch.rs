@@ -21,6 +21,7 @@ use super::apply::{Configuration, is_apply, patch_media};
 use super::get::presenter;
 use super::options::WriteOptions;
 use super::update::check_path;
+use super::write::renewal::Asked;
 use super::write::{Create, Part, Writer};
 use crate::call::Call;
 use crate::decode;
@@ -64,6 +65,12 @@ pub(crate) async fn patch(call: &mut Call, row: &Arc<Row>, part: Part) -> Result
     let schema = schema::for_gvk(&row.gvk()).or_else(|| schema::for_gvk(&row.resource.storage));
     let patch = Patch::read(call, schema.filter(|_| row.custom.is_none()), options.field_validation).await?;
     let writer = Writer::of_path(call, row, options.dry_run);
+    if let Change::Merge(change) = &patch.change
+        && patch.findings.is_empty()
+        && let Some(renewed) = writer.renew(Asked::MergePatch(change)).await?
+    {
+        return presenter.respond(http::StatusCode::OK, &renewed);
+    }
     let transform = |old: &Object| patched(call, row, &patch, old);
     let written = writer.update(part, &transform, None).await?;
     presenter.respond(written.code(), written.stored())

@@ -10,6 +10,7 @@ use quorate_apiserver_registry::{Row, convert};
 
 use super::get::presenter;
 use super::options::WriteOptions;
+use super::write::renewal::Asked;
 use super::write::{Part, Writer, place};
 use crate::call::Call;
 use crate::decode;
@@ -26,6 +27,9 @@ pub(crate) async fn put(call: &mut Call, row: &Arc<Row>, part: Part) -> Result<R
     check_path(call, row, &mut object)?;
     convert::to_stored(row, &mut object);
     let writer = Writer::of_path(call, row, options.dry_run);
+    if let Some(renewed) = writer.renew(Asked::Whole(&object)).await? {
+        return presenter.respond(http::StatusCode::OK, &renewed);
+    }
     let creates = row.strategy.allow_create_on_update && matches!(part, Part::Main);
     let create = || Ok(object.clone());
     let written = writer.update(part, &|_old| Ok(object.clone()), if creates { Some(&create) } else { None }).await?;

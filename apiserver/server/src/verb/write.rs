@@ -11,6 +11,7 @@ pub(crate) mod conversion_replay;
 pub(crate) mod custom_validation;
 mod metadata;
 pub(crate) mod owners;
+pub(crate) mod renewal;
 mod size;
 mod staged;
 mod versions;

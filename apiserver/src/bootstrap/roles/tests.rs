@@ -21,6 +21,8 @@ const ASKED_ABOUT: &[&str] = &[
     "core nodes/spec",
     "core nodes/stats",
     "guard.quorate.io gangbindings",
+    "network.quorate.io networkfeed",
+    "network.quorate.io peerfeed",
     "network.quorate.io podpeers",
     "resource.k8s.io resourceclaims/binding",
 ];

@@ -160,6 +160,14 @@ fn upgrade_one(injection: &Injection<'_>, testbed: &Testbed, index: usize) -> Re
     let binary = testbed.programs.upgrade_to.as_ref().context("no --upgrade-to")?;
     let _avoided = machine.avoid();
     injection.begin(vec![machine.name.clone()]);
+    if spec.role == Role::Node && testbed.is_copy() {
+        let (nodes, pods) = (machine.nodes.lock().clone(), lasting_pods(injection.world));
+        for node in &nodes {
+            drain::while_drained(injection.world, &[(spec.cluster, node.clone())], || Ok(()))?;
+            settle(injection.world, pods).with_context(|| format!("after the drain of {node}"))?;
+        }
+        return Ok(format!("simulated nodes that were drained in turn: {}", nodes.len()));
+    }
     let replace = || {
         ensure!(!machine.set_down(true), "{} is down already", machine.name);
         let stopped = shut_down(testbed, &[index]);

@@ -24,6 +24,8 @@ pub(crate) struct Machine {
     pub(crate) disk: Option<Disk>,
     pub(crate) clock: Option<ProcessClock>,
     pub(crate) binary: Mutex<PathBuf>,
+    /// The Nodes of a node machine: its own, or those that it simulates.
+    pub(crate) nodes: Mutex<Vec<String>>,
     /// With the time of its start.
     process: Mutex<Option<(Process, Timestamp)>>,
     is_down: AtomicBool,
@@ -56,6 +58,7 @@ impl Machine {
             disk,
             clock,
             binary: Mutex::new(binary.to_owned()),
+            nodes: Mutex::new(vec![name.to_owned()]),
             process: Mutex::new(None),
             is_down: AtomicBool::new(false),
             avoided: AtomicUsize::new(0),

@@ -35,6 +35,11 @@ impl Drift {
         *self = Self { repaired_at: self.repaired_at, ..Self::of(pod) };
     }
 
+    /// Whether the watch has shown the node's last write.
+    pub(super) fn is_shown_by(&self, watched: &Pod) -> bool {
+        !self.needs_write && version(watched) >= self.version
+    }
+
     /// A watch may lag behind the node's own writes, so only a newer version counts.
     fn is_in(&self, watched: &Pod) -> bool {
         version(watched) > self.version && own_fields(watched) != self.stored

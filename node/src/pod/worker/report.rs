@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodStatus};
 use kube::api::{Api, Patch, PatchParams};
+use quorate_env::clock::Instant;
 use quorate_reflector::client::typed;
 use serde_json::{Value, json};
 
@@ -15,9 +16,28 @@ use crate::pod::{field_path, status};
 
 /// How long the API may take to be told.
 const REPORT_LIMIT: Duration = Duration::from_secs(5);
+/// A pod that starts without trouble has its first status written after this at the latest …
+const GATHER: Duration = Duration::from_secs(1);
+/// … or this long after it has its address, which other nodes' network policies need before its containers connect.
+const GATHER_WITH_ADDRESS: Duration = Duration::from_millis(10);
 /// Conditions that are the node's to set.
 pub(super) const OWN_CONDITIONS: [&str; 7] =
     ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled", PENDING, IN_PROGRESS];
+
+/// When the first status of a pod that is starting is due.
+#[derive(Debug, Default)]
+pub(super) struct FirstReport(Option<Instant>);
+
+impl FirstReport {
+    /// How long `shown` may wait for the status after it.
+    fn delay(&mut self, shown: &PodStatus, now: Instant) -> Option<Duration> {
+        let is_starting = shown.phase.as_deref() == Some("Pending")
+            && all(shown).all(|container| waiting_reason(container) == Some("ContainerCreating"));
+        let latest = now + if shown.pod_ip.is_some() { GATHER_WITH_ADDRESS } else { GATHER };
+        let due = *self.0.insert(self.0.map_or(latest, |due| due.min(latest)));
+        (is_starting && now < due).then(|| due - now)
+    }
+}
 
 impl Worker {
     /// The pod with the status reported last in place of what the watch has shown so far: it may lag behind.
@@ -47,6 +67,10 @@ impl Worker {
         let now = self.runner.env.clock.now();
         if let Some(until) = self.throttled_until.filter(|until| now < *until) {
             return Err(until - now);
+        }
+        let is_first = self.reported.as_ref().is_none_or(|reported| reported.start_time.is_none());
+        if let Some(delay) = self.first_report.delay(&shown, now).filter(|_| is_first && !self.memory.busy.is_empty()) {
+            return Err(delay);
         }
         let api: Api<Pod> = Api::namespaced(self.runner.client.clone(), &self.key.namespace);
         let patch = self.patch(&shown);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ApiResource, DynamicObject};
-use kube::runtime::{WatchStreamExt, watcher};
+use kube::runtime::WatchStreamExt;
 use quorate_env::blocking;
 use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ impl Persistent {
 
     pub(super) async fn follow_node(&self) {
         let api: Api<DynamicObject> = Api::all_with(self.objects.client(), &ApiResource::erase::<Node>(&()));
-        let own = watcher::Config::default().fields(&format!("metadata.name={}", self.node));
+        let own = crate::outage::long_watch().fields(&format!("metadata.name={}", self.node));
         let mut events = std::pin::pin!(
             quorate_reflector::watcher(api, own).backoff(crate::outage::watch_backoff()).applied_objects()
         );

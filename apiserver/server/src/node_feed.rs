@@ -1,0 +1,119 @@
+//! The feeds of the nodes' networks (`docs/decisions/0075-one-connection-and-one-feed.md`).
+//!
+//! `networkfeed` carries what every node needs of Nodes, Services, EndpointSlices and Endpoints, and `peerfeed` the pods
+//! that NetworkPolicies select. A [`follower`] projects the objects once for all nodes, and the [`journal`] keeps the
+//! encoded frames, so a delivery costs one write to a socket. Like `podpeers`, they are absent from discovery.
+
+mod follower;
+mod journal;
+mod network;
+mod peers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use http::Response;
+use parking_lot::Mutex;
+use quorate_api::resource::Verb;
+use quorate_api::route::RequestInfo;
+use quorate_api::status::Status;
+use quorate_apiserver_outbound::body::{Body, BodySender};
+use quorate_raft_store::Consistency;
+
+use crate::call::Call;
+use crate::chain::deleted_nodes::Revoked;
+use crate::memory::Charged;
+use crate::present::typed;
+use crate::server::Server;
+use crate::verb::watch::STALL_LIMIT;
+use follower::Feed;
+use journal::Cursor;
+
+const MEDIA_TYPE: &str = "application/vnd.quorate.feed";
+const NETWORK: &str = "networkfeed";
+const PEERS: &str = "peerfeed";
+/// A node that gets no frame for a few of these opens its feed again.
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
+/// A subscription ends after this plus up to as much again, as a watch does, so that it is authorized again.
+const MIN_LIFE: Duration = Duration::from_mins(30);
+
+/// The feeds that are being followed. Each starts with its first subscriber.
+#[derive(Debug, Default)]
+pub(crate) struct NodeFeeds {
+    network: Mutex<Option<Arc<Feed>>>,
+    peers: Mutex<Option<Arc<Feed>>>,
+}
+
+pub(crate) fn is_asked(info: &RequestInfo) -> bool {
+    info.group == "network.quorate.io" && info.version == "v1" && [NETWORK, PEERS].contains(&info.resource.as_str())
+}
+
+pub(crate) fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
+    let info = &call.info;
+    // A right within one namespace must not open the feed of all.
+    if info.action.verb() != Some(Verb::Watch) || !info.namespace.is_empty() || !info.name.is_empty() {
+        return Err(crate::verb::not_allowed());
+    }
+    let cursor = match call.query.get("after") {
+        "" => None,
+        text => {
+            Some(Cursor::parse(text).ok_or_else(|| Status::bad_request("after must be EPOCH.SEQUENCE of a frame"))?)
+        }
+    };
+    let server = call.server.clone();
+    let feed = if info.resource == NETWORK {
+        Feed::running(&server.node_feeds().network, &server, network::Network::default)
+    } else {
+        Feed::running(&server.node_feeds().peers, &server, peers::Peers::default)
+    };
+    let revoked: Revoked = call.parts.extensions.remove().unwrap_or_default();
+    let (sender, body) = Body::channel();
+    call.server.requests().spawn_until_cancelled("node-feed", async move {
+        let env = server.env();
+        // The set polls its member only when that is woken, so a frame takes none of these shared locks.
+        let mut interruption = FuturesUnordered::from_iter([async {
+            tokio::select! {
+                () = env.clock.sleep(env.random.jitter(MIN_LIFE, 1.0)) => {}
+                () = server.closing().cancelled() => {}
+                () = server.cut_off() => {}
+                () = revoked.0.cancelled() => {}
+                () = sender.closed() => {}
+            }
+        }]);
+        tokio::select! {
+            _ = interruption.next() => {}
+            _ = deliver(&server, &feed, cursor, &sender) => {}
+        }
+        drop(interruption);
+        sender.end();
+    });
+    let mut response = typed(body, MEDIA_TYPE);
+    // Frames are shared by all subscribers, and the journal bounds them.
+    response.extensions_mut().insert(Charged);
+    Ok(response)
+}
+
+/// Returns when the follower has ended or the node has stopped reading.
+async fn deliver(server: &Server, feed: &Feed, mut cursor: Option<Cursor>, sender: &BodySender) -> Option<()> {
+    let (clock, mut changes) = (&server.env().clock, feed.subscribe());
+    let confirmed = server.storage().store().confirm(Consistency::Linearizable).await.ok()?;
+    feed.reach(confirmed).await?;
+    let mut bookmark_at = clock.now();
+    loop {
+        let mut frames: Vec<Bytes> = changes.borrow_and_update().after(&mut cursor);
+        if clock.now() >= bookmark_at {
+            frames.push(journal::bookmark());
+        }
+        if !frames.is_empty() {
+            clock.timeout(STALL_LIMIT, sender.send_all(frames)).await.ok()?.ok()?;
+            bookmark_at = clock.now() + BOOKMARK_INTERVAL;
+        }
+        tokio::select! {
+            changed = changes.changed() => changed.ok()?,
+            () = clock.sleep_until(bookmark_at) => {}
+        }
+    }
+}

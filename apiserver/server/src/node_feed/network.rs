@@ -1,0 +1,97 @@
+//! What `networkfeed` shows of Nodes, Services and endpoints: the objects in their own shape, without the fields that
+//! change often and that no node's network reads.
+
+use quorate_apiserver_storage::Stored;
+use serde_json::{Value, json};
+
+use super::follower::Projection;
+use super::journal::Content;
+
+const OWN_PREFIX: &str = "quorate.io/";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+const SCALE_DOWN_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
+const CONDITIONS: [&str; 2] = ["Ready", "DirectRoutingBlocked"];
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+#[derive(Default)]
+pub(super) struct Network;
+
+impl Projection for Network {
+    const SOURCES: &'static [(&'static str, &'static str)] =
+        &[("", "nodes"), ("", "services"), ("discovery.k8s.io", "endpointslices"), ("", "endpoints")];
+
+    fn apply(&mut self, source: &'static str, key: &[u8], name: &str, object: Option<&Stored>, content: &mut Content) {
+        match object.map(Stored::body_as::<Value>) {
+            Some(Ok(object)) => {
+                let shown = if source == "nodes" { node(&object) } else { trimmed(object) };
+                content.put(source, key, shown.to_string().as_bytes());
+            }
+            Some(Err(error)) => tracing::error!(%error, "the nodes' feed keeps an object's last version"),
+            None => content.delete(source, key, name),
+        }
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn node(node: &Value) -> Value {
+    let (metadata, spec, status) = (&node["metadata"], &node["spec"], &node["status"]);
+    let own = |field: &str| -> Value {
+        let all = metadata[field].as_object().into_iter().flatten();
+        all.filter(|(key, _)| key.starts_with(OWN_PREFIX) || *key == ZONE_LABEL).map(|(k, v)| (k, v.clone())).collect()
+    };
+    let taints: Vec<&Value> = items(&spec["taints"]).filter(|taint| taint["key"] == SCALE_DOWN_TAINT).collect();
+    let addresses: Vec<&Value> =
+        items(&status["addresses"]).filter(|address| address["type"] == "InternalIP").collect();
+    let conditions = items(&status["conditions"]).filter(|own| CONDITIONS.iter().any(|kind| own["type"] == *kind));
+    let conditions: Vec<Value> = conditions.map(|own| json!({"type": own["type"], "status": own["status"]})).collect();
+    json!({
+        "metadata": {
+            "name": metadata["name"], "labels": own("labels"), "annotations": own("annotations"),
+            "deletionTimestamp": metadata["deletionTimestamp"],
+        },
+        "spec": {"podCIDR": spec["podCIDR"], "podCIDRs": spec["podCIDRs"], "taints": taints},
+        "status": {"addresses": addresses, "conditions": conditions},
+    })
+}
+
+fn trimmed(mut object: Value) -> Value {
+    let remove = |value: Option<&mut Value>, fields: &[&str]| {
+        if let Some(map) = value.and_then(Value::as_object_mut) {
+            map.retain(|field, _| !fields.contains(&field.as_str()));
+        }
+    };
+    remove(object.get_mut("metadata"), &["managedFields", "generation", "ownerReferences", "finalizers"]);
+    remove(object.pointer_mut("/metadata/annotations"), &[LAST_APPLIED]);
+    remove(object.get_mut("status"), &["conditions"]);
+    let without_targets = |list: Option<&mut Value>| {
+        for endpoint in list.and_then(Value::as_array_mut).into_iter().flatten() {
+            remove(Some(endpoint), &["targetRef"]);
+        }
+    };
+    without_targets(object.get_mut("endpoints"));
+    for subset in object.get_mut("subsets").and_then(Value::as_array_mut).into_iter().flatten() {
+        without_targets(subset.get_mut("addresses"));
+        without_targets(subset.get_mut("notReadyAddresses"));
+    }
+    object
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_report_changes_nothing_that_is_shown() {
+        let reported = |time: &str, ready: &str| {
+            let ready = json!({"type": "Ready", "status": ready, "lastHeartbeatTime": time});
+            let metadata = json!({"name": "n", "labels": {"team": time, "quorate.io/vxlan": "always"}});
+            node(&json!({"metadata": metadata, "status": {"conditions": [ready], "images": [time]}}))
+        };
+        assert_eq!(reported("1", "True"), reported("2", "True"));
+        assert_ne!(reported("1", "True"), reported("1", "Unknown"));
+        assert_eq!(reported("1", "True")["metadata"]["labels"], json!({"quorate.io/vxlan": "always"}));
+    }
+}

@@ -1,0 +1,103 @@
+//! Commits the renewals that arrive close together as one transaction.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use prometheus::IntCounter;
+use quorate_api::status::Status;
+use quorate_apiserver_storage::reflector::Source;
+use quorate_apiserver_storage::{Storage, Stored};
+use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction};
+use tokio::sync::{mpsc, oneshot};
+
+/// The least time between two batches. A renewal that comes later than this after the last one is committed at once.
+const PERIOD: Duration = Duration::from_millis(50);
+const BATCH_MAX: usize = 1000;
+const BATCHES_IN_FLIGHT: usize = 4;
+/// Further renewals take the full path.
+const QUEUED_MAX: usize = 16 * BATCH_MAX;
+/// Each attempt leaves out one Lease that has changed meanwhile.
+const ATTEMPTS_MAX: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Renewals(mpsc::Sender<Renewal>);
+
+#[derive(Debug)]
+struct Renewal {
+    key: Bytes,
+    read: Revision,
+    value: Bytes,
+    answer: oneshot::Sender<Result<Option<Revision>, Status>>,
+}
+
+impl Renewal {
+    fn answer(self, outcome: Result<Option<Revision>, Status>) {
+        // Its request may have ended.
+        drop(self.answer.send(outcome));
+    }
+}
+
+impl Renewals {
+    pub(crate) fn start(source: Source<'_>, committed: IntCounter) -> Self {
+        let (queue, inbox) = mpsc::channel(QUEUED_MAX);
+        let (storage, clock) = (source.storage.clone(), source.env.clock.clone());
+        source.scope.spawn_until_cancelled("lease-renewals", async move {
+            let clock = &clock;
+            let batches = futures::stream::unfold((inbox, clock.now()), |(mut inbox, allowed_at)| async move {
+                let mut batch = vec![inbox.recv().await?];
+                if clock.now() < allowed_at && inbox.len() < BATCH_MAX {
+                    clock.sleep_until(allowed_at).await;
+                }
+                batch.extend(std::iter::from_fn(|| inbox.try_recv().ok()).take(BATCH_MAX - 1));
+                Some((batch, (inbox, clock.now() + PERIOD)))
+            });
+            batches.for_each_concurrent(BATCHES_IN_FLIGHT, |batch| commit(&storage, batch, &committed)).await;
+        });
+        Self(queue)
+    }
+
+    /// `None` if the queue is full. The future gives the Lease's new revision, or `None` if nothing was written.
+    pub(super) fn submit(
+        &self,
+        stored: &Stored,
+        value: Bytes,
+    ) -> Option<impl Future<Output = Result<Option<Revision>, Status>> + use<>> {
+        let (answer, answered) = oneshot::channel();
+        self.0.try_send(Renewal { key: stored.key.clone(), read: stored.revision, value, answer }).ok()?;
+        let unknown = |_stopped| Err(Status::timeout("the member stopped while the Lease was being written", 0));
+        Some(async move { answered.await.unwrap_or_else(unknown) })
+    }
+}
+
+async fn commit(storage: &Storage, mut batch: Vec<Renewal>, committed: &IntCounter) {
+    let mut keys = BTreeSet::new();
+    for left_out in batch.extract_if(.., |renewal| renewal.answer.is_closed() || !keys.insert(renewal.key.clone())) {
+        left_out.answer(Ok(None));
+    }
+    for _attempt in 0..ATTEMPTS_MAX {
+        if batch.is_empty() {
+            return;
+        }
+        let compares = batch.iter().map(|own| Compare::ModRevision { key: own.key.clone(), revision: own.read });
+        let puts = batch.iter().map(|own| Op::Put { key: own.key.clone(), value: own.value.clone(), ttl: None });
+        let transaction =
+            Transaction { compares: compares.collect(), then: puts.collect(), numbering: Numbering::PerObject };
+        match storage.commit(transaction).await {
+            Ok(Outcome::Committed { results, .. }) => {
+                committed.inc_by(batch.len() as u64);
+                for (renewal, result) in batch.into_iter().zip(results) {
+                    renewal.answer(Ok(Some(result.revision)));
+                }
+                return;
+            }
+            Ok(Outcome::CompareFailed { index, .. }) if index < batch.len() => {
+                batch.swap_remove(index).answer(Ok(None))
+            }
+            Ok(Outcome::CompareFailed { .. } | Outcome::BoundViolated { .. }) => break,
+            Err(status) => return batch.into_iter().for_each(|renewal| renewal.answer(Err(status.clone()))),
+        }
+    }
+    batch.into_iter().for_each(|renewal| renewal.answer(Ok(None)));
+}

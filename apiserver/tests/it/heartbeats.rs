@@ -1,0 +1,82 @@
+//! The short path of Lease renewals gives what the full path gives.
+
+use http::Method;
+use quorate_apiserver::Identity;
+use serde_json::{Value, json};
+
+use crate::world::World;
+
+const SHORT: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+const FULL: &str = "/apis/coordination.k8s.io/v1/namespaces/a/leases";
+
+fn time(second: usize) -> String {
+    format!("2026-01-01T00:00:{second:02}.000000Z")
+}
+
+async fn create(world: &World, collection: &str, name: &str) -> Value {
+    let lease = json!({"metadata": {"name": name}, "spec": {"holderIdentity": name, "renewTime": time(0)}});
+    world.post(collection, &lease).await.expect(201).json()
+}
+
+async fn batched(world: &World) -> usize {
+    let metrics = String::from_utf8(world.get("/metrics").await.body.to_vec()).unwrap();
+    metrics.lines().find_map(|line| line.strip_prefix("quorate_apiserver_batched_renewals_total ")?.parse().ok()).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renewal_stores_what_a_write_stores_and_keeps_its_preconditions() {
+    let world = World::with_authority().await;
+    let mut stored = Vec::new();
+    for collection in [SHORT, FULL] {
+        let (mut lease, path) = (create(&world, collection, "n").await, format!("{collection}/n"));
+        lease["spec"]["renewTime"] = time(1).into();
+        world.put(&path, &lease).await.expect(200);
+        lease["spec"]["renewTime"] = time(2).into();
+        world.put(&path, &lease).await.expect(409);
+        let mut answer = world.merge(&path, &json!({"spec": {"renewTime": time(3)}})).await.expect(200).json();
+        assert_eq!(answer, world.get(&path).await.json());
+        for field in ["namespace", "uid", "resourceVersion", "creationTimestamp"] {
+            answer["metadata"][field].take();
+        }
+        answer["metadata"]["managedFields"][0]["time"].take();
+        stored.push(answer);
+    }
+    assert_eq!((&stored[0], batched(&world).await), (&stored[1], 2));
+
+    let (mut lease, path) = (world.get(&format!("{SHORT}/n")).await.json(), format!("{SHORT}/n"));
+    lease["spec"]["renewTime"] = time(4).into();
+    world.by(Identity::node("other"), Method::PUT, &path, &lease).await.expect(403);
+    world.put(&format!("{path}?dryRun=All"), &lease).await.expect(200);
+    assert_eq!(world.get(&path).await.field("/spec/renewTime"), time(3));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_renewals_from_one_version_one_wins_and_a_policy_sees_all() {
+    let world = World::with_authority().await;
+    let mut renewals = Vec::new();
+    for number in 0..20 {
+        let lease = create(&world, SHORT, &format!("n{number}")).await;
+        for second in 1..=3 {
+            let (mut own, world) = (lease.clone(), &world);
+            own["spec"]["renewTime"] = time(second).into();
+            renewals.push(async move { world.put(&format!("{SHORT}/n{number}"), &own).await });
+        }
+    }
+    let answers = futures::future::join_all(renewals).await;
+    assert!(answers.iter().all(|answer| [200, 409].contains(&answer.code)));
+    let won: Vec<Value> = answers.iter().filter(|answer| answer.code == 200).map(|answer| answer.json()).collect();
+    assert_eq!(won.len(), 20);
+    for lease in won {
+        assert_eq!(world.get(&format!("{SHORT}/{}", lease["metadata"]["name"].as_str().unwrap())).await.json(), lease);
+    }
+
+    let (group, metadata) = ("/apis/admissionregistration.k8s.io/v1", json!({"name": "p"}));
+    let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": ["leases"]});
+    let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false"}]});
+    let binding = json!({"policyName": "p", "validationActions": ["Deny"]});
+    for (kind, spec) in [("validatingadmissionpolicies", policy), ("validatingadmissionpolicybindings", binding)] {
+        world.post(&format!("{group}/{kind}"), &json!({"metadata": metadata, "spec": spec})).await.expect(201);
+    }
+    let renewal = json!({"spec": {"renewTime": time(9)}});
+    world.merge(&format!("{SHORT}/n0"), &renewal).await.expect(422);
+}

@@ -1,0 +1,73 @@
+//! The feed of the nodes' networks, as a node reads it.
+
+use std::io::Read;
+
+use http::Method;
+use http_body_util::BodyExt;
+use quorate_apiserver::Identity;
+use quorate_apiserver::body::Body;
+use serde_json::{Value, json};
+
+use crate::world::World;
+
+const FEED: &str = "/apis/network.quorate.io/v1/networkfeed?watch=true";
+
+struct Subscriber {
+    body: Body,
+    unread: Vec<u8>,
+}
+
+impl Subscriber {
+    async fn open(world: &World, after: &str) -> Self {
+        Self { body: world.open(&format!("{FEED}&after={after}"), &[]).await.into_body(), unread: Vec::new() }
+    }
+
+    /// The next frame that has objects, with the start of each line and its object's name.
+    async fn next(&mut self) -> (Value, Vec<String>) {
+        loop {
+            if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
+                let header: Value = serde_json::from_slice(&self.unread[..end]).unwrap();
+                let bytes = usize::try_from(header["bytes"].as_u64().unwrap_or(0)).unwrap();
+                if self.unread.len() > end + bytes {
+                    let payload = self.unread.drain(..=end + bytes).skip(end + 1).collect::<Vec<u8>>();
+                    let mut text = String::from_utf8_lossy(&payload).into_owned();
+                    if header["gzip"] == true {
+                        text.clear();
+                        flate2::read::GzDecoder::new(&payload[..]).read_to_string(&mut text).unwrap();
+                    }
+                    let named = |line: &str| {
+                        let (start, object) = line.split_once(' ').unwrap();
+                        format!("{start} {}", serde_json::from_str::<Value>(object).unwrap()["metadata"]["name"])
+                    };
+                    if !text.is_empty() {
+                        return (header, text.lines().map(named).collect());
+                    }
+                    continue;
+                }
+            }
+            self.unread.extend(self.body.frame().await.unwrap().unwrap().into_data().unwrap());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_hears_only_of_changed_content_and_resumes_or_starts_over() {
+    let world = World::new().await;
+    let node = async |name: &str| world.post("/api/v1/nodes", &json!({"metadata": {"name": name}})).await.expect(201);
+    node("one").await;
+    let mut first = Subscriber::open(&world, "").await;
+    assert_eq!(first.next().await.1, [r#"+nodes "one""#]);
+
+    world.merge("/api/v1/nodes/one", &json!({"metadata": {"labels": {"team": "x"}}})).await.expect(200);
+    node("two").await;
+    let (header, lines) = first.next().await;
+    assert_eq!(lines, [r#"+nodes "two""#]);
+    world.delete("/api/v1/nodes/one", &Value::Null).await.expect(200);
+    assert_eq!(first.next().await.1, [r#"-nodes "one""#]);
+
+    let (resumed, lines) = Subscriber::open(&world, header["cursor"].as_str().unwrap()).await.next().await;
+    assert_eq!((resumed["reset"] == true, lines), (false, vec![r#"-nodes "one""#.to_owned()]));
+    assert_eq!(Subscriber::open(&world, "1.1").await.next().await.0["reset"], true);
+    world.get(&format!("{FEED}&after=x")).await.expect(400);
+    world.by(Identity::anonymous(), Method::GET, FEED, &Value::Null).await.expect(403);
+}

@@ -1,0 +1,46 @@
+//! A node's own Node object as a watch shows it, which spares the node from reading it again and again.
+
+use std::sync::Arc;
+
+use futures::StreamExt;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::Api;
+use kube::runtime::WatchStreamExt;
+use kube::runtime::watcher::Event;
+use quorate_env::Scope;
+use tokio::sync::watch;
+
+/// `None` while the Node is missing or not known.
+pub(crate) type OwnNode = watch::Receiver<Option<Arc<Node>>>;
+pub(crate) type Publisher = watch::Sender<Option<Arc<Node>>>;
+
+pub(crate) fn follow(name: &str, client: &kube::Client, scope: &Scope) -> OwnNode {
+    let (publisher, node) = watch::channel(None);
+    let only = crate::outage::long_watch().fields(&format!("metadata.name={name}"));
+    let events =
+        quorate_reflector::watcher(Api::<Node>::all(client.clone()), only).backoff(crate::outage::watch_backoff());
+    let name = name.to_owned();
+    let publish = events.for_each(move |event| {
+        match event {
+            Ok(Event::Init) => drop(publisher.send_replace(None)),
+            Ok(event) => publish(event, |named| (named == name).then_some(&publisher)),
+            Err(error) => tracing::debug!(%error, "the watch of the Node object was interrupted"),
+        }
+        std::future::ready(())
+    });
+    scope.spawn_lasting_until_cancelled("own-node", publish);
+    node
+}
+
+/// Gives the event's Node to the publisher for its name, if there is one.
+pub(crate) fn publish<'a>(event: Event<Node>, publisher: impl FnOnce(&str) -> Option<&'a Publisher>) {
+    let (mut node, exists) = match event {
+        Event::Apply(node) | Event::InitApply(node) => (node, true),
+        Event::Delete(node) => (node, false),
+        Event::Init | Event::InitDone => return,
+    };
+    node.metadata.managed_fields = None;
+    if let Some(publisher) = publisher(node.metadata.name.as_deref().unwrap_or_default()) {
+        publisher.send_replace(exists.then(|| Arc::new(node)));
+    }
+}

@@ -1,0 +1,186 @@
+//! Chooses the member that the node is connected to.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_env::Scope;
+use quorate_env::clock::Instant;
+
+use super::link::{Health, Link, Target};
+use super::{Config, Uplink};
+use crate::balancer::health::{PROBE_PAUSE, READY_DEADLINE};
+use crate::balancer::pool::Finding;
+
+const PAUSE_MAX: Duration = Duration::from_mins(5);
+const PAUSE_JITTER: f64 = 0.2;
+/// A doubt has the member probed again after this part of the pause. Nodes that have lost their member also spread their
+/// return over it.
+const HURRIED_PART: u32 = 10;
+/// The wait for a handshake doubles up to this while no member can be reached: they may be busy with other nodes' handshakes.
+const HANDSHAKE_LIMIT_MAX: Duration = Duration::from_secs(12);
+/// What is under way on a connection that still works has this long to finish after it was replaced.
+const RETIREMENT: Duration = Duration::from_secs(6);
+/// A connection moves on after this plus up to as much again, so that a member that has returned gets its share of nodes.
+const REBALANCE_AFTER: Duration = Duration::from_mins(30);
+
+struct Keeper {
+    config: Config,
+    uplink: Arc<Uplink>,
+    scope: Scope,
+    pause: Duration,
+    handshake_limit: Duration,
+    rebalance_at: Instant,
+    /// The log has reported that no member serves.
+    is_cut_off: bool,
+}
+
+pub(super) async fn run(config: Config, uplink: Arc<Uplink>, scope: Scope) {
+    let env = uplink.env.clone();
+    let (pause, handshake_limit, rebalance_at) = (PROBE_PAUSE, READY_DEADLINE, env.clock.now());
+    let mut keeper = Keeper { config, uplink, scope, pause, handshake_limit, rebalance_at, is_cut_off: false };
+    // The pool takes its members in turn, and not every node must begin with the first.
+    let members = keeper.config.pool.lock().states().len();
+    for _ in 0..env.random.below(members.max(1) as u64) {
+        keeper.config.pool.lock().candidates();
+    }
+    loop {
+        let is_served = Box::pin(keeper.check()).await;
+        keeper.report(is_served);
+        keeper.rest(is_served).await;
+    }
+}
+
+impl Keeper {
+    fn current(&self) -> Option<Arc<Link>> {
+        self.uplink.link.borrow().clone().filter(|link| link.is_open() && !link.closed.is_cancelled())
+    }
+
+    /// Whether the node is connected to a ready member afterwards.
+    async fn check(&mut self) -> bool {
+        let (clock, current) = (self.uplink.env.clock.clone(), self.current());
+        let Some(link) = current else {
+            let found = self.search(None, true).await;
+            return self.adopt(found, RETIREMENT);
+        };
+        let mut probe = std::pin::pin!(link.probe());
+        let Ok(health) = clock.timeout(READY_DEADLINE, &mut probe).await else {
+            // A new connection to the same member counts too: after a partition the old one may wait long to retransmit.
+            let found = tokio::select! {
+                health = probe => return self.note(&health),
+                found = self.search(None, false) => found,
+            };
+            return self.adopt(found, Duration::ZERO);
+        };
+        let is_ready = self.note(&health);
+        let is_outdated = !Arc::ptr_eq(&link.target.tls, &self.config.tls.borrow());
+        if is_ready && !is_outdated && clock.now() < self.rebalance_at {
+            return true;
+        }
+        self.postpone_rebalance();
+        let is_broken = health.finding == Finding::Refused;
+        let except = Some(link.target.member.as_str()).filter(|_| !is_outdated && !is_broken);
+        let found = self.search(except, is_outdated || is_broken).await;
+        self.adopt(found, RETIREMENT) || is_ready
+    }
+
+    fn note(&mut self, health: &Health) -> bool {
+        if health.finding != Finding::Refused {
+            self.pause = health.pause.unwrap_or_default().clamp(PROBE_PAUSE, PAUSE_MAX);
+        }
+        self.uplink.members_digest.lock().clone_from(&health.members_digest);
+        health.finding == Finding::Well
+    }
+
+    /// The first member that is ready, or else one that answers if `takes_unready`.
+    async fn search(&self, except: Option<&str>, takes_unready: bool) -> Option<(Link, Health)> {
+        let (env, candidates) = (&self.uplink.env, self.config.pool.lock().candidates());
+        let mut unready = None;
+        for member in
+            candidates.into_iter().map(|candidate| candidate.name).filter(|name| Some(name.as_str()) != except)
+        {
+            let (tls, server_name) = (self.config.tls.borrow().clone(), self.config.server_name.clone());
+            let life = self.scope.token().child_token();
+            let unless_chosen = life.clone().drop_guard();
+            let attempt = async {
+                let link = Link::open(Target { member: member.clone(), tls, server_name }, life, env).await?;
+                let health = link.probe().await;
+                if health.finding == Finding::Refused { Err(Finding::Silent) } else { Ok((link, health)) }
+            };
+            let found = env.clock.timeout(self.handshake_limit, attempt).await.unwrap_or(Err(Finding::Silent));
+            let finding = found.as_ref().map_or_else(|finding| *finding, |(_, health)| health.finding);
+            self.config.pool.lock().note(&member, finding);
+            match found {
+                Ok(ready) if finding == Finding::Well => {
+                    unless_chosen.disarm();
+                    return Some(ready);
+                }
+                Ok(found) if takes_unready && unready.is_none() => unready = Some((found, unless_chosen)),
+                Ok(_) | Err(_) => tracing::debug!(member, ?finding, "a member does not serve"),
+            }
+        }
+        let (found, unless_chosen) = unready?;
+        unless_chosen.disarm();
+        Some(found)
+    }
+
+    /// Puts `found` in the place of the current connection, which ends after `grace`. Returns whether its member is ready.
+    fn adopt(&mut self, found: Option<(Link, Health)>, grace: Duration) -> bool {
+        let Some((link, health)) = found else {
+            self.handshake_limit = (self.handshake_limit * 2).min(HANDSHAKE_LIMIT_MAX.min(READY_DEADLINE + self.pause));
+            return false;
+        };
+        self.handshake_limit = READY_DEADLINE;
+        self.postpone_rebalance();
+        let member = link.target.member.clone();
+        if let Some(old) = self.uplink.link.send_replace(Some(Arc::new(link))) {
+            if old.target.member != member {
+                tracing::info!(member, before = old.target.member, "the node has moved to another member");
+            }
+            let (clock, life) = (self.uplink.env.clock.clone(), old.life.clone());
+            self.scope.spawn_until_cancelled("retire-connection", async move {
+                clock.sleep(grace).await;
+                life.cancel();
+            });
+        }
+        self.note(&health)
+    }
+
+    fn postpone_rebalance(&mut self) {
+        let env = &self.uplink.env;
+        self.rebalance_at = env.clock.now() + env.random.jitter(REBALANCE_AFTER, 1.0);
+    }
+
+    fn report(&mut self, is_served: bool) {
+        if std::mem::replace(&mut self.is_cut_off, !is_served) != is_served {
+            return;
+        }
+        let members: Vec<String> = self.config.pool.lock().states().into_iter().map(|state| state.member).collect();
+        if is_served {
+            tracing::info!(members = members.join(","), "a member is reached again");
+        } else {
+            tracing::warn!(members = members.join(","), "no member can be reached or is ready; running pods continue");
+        }
+    }
+
+    async fn rest(&mut self, is_served: bool) {
+        let (env, current) = (&self.uplink.env, self.current());
+        let (clock, hurried) = (&env.clock, self.pause / HURRIED_PART);
+        let closed = async {
+            match &current {
+                Some(link) => link.closed.cancelled().await,
+                None => std::future::pending().await,
+            }
+            clock.sleep(env.random.jitter(hurried, 1.0).saturating_sub(hurried)).await;
+        };
+        let doubted = async {
+            clock.sleep(env.random.jitter(hurried, PAUSE_JITTER)).await;
+            if is_served || current.is_none() { self.uplink.doubt.notified().await } else { clock.sleep(hurried).await }
+        };
+        tokio::select! {
+            () = clock.sleep(env.random.jitter(self.pause, PAUSE_JITTER)) => {}
+            () = closed => {}
+            () = doubted => {}
+            Ok(()) = self.config.tls.changed() => {}
+        }
+    }
+}

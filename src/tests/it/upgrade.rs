@@ -1,0 +1,64 @@
+//! `quorate upgrade` of one machine. `tests/upgrade/command.py` has a cluster under load.
+
+use std::io::Write;
+use std::path::Path;
+use std::process::Command;
+
+use crate::process::{QUORATE, Running, free_address, quorate, refusal, said};
+
+fn digest(file: &Path) -> String {
+    quorate_apiserver::pki::digest(&std::fs::read(file).unwrap())
+}
+
+#[test]
+fn a_bad_binary_changes_nothing_and_a_good_one_is_installed() {
+    let home = tempfile::tempdir().unwrap();
+    let (installed, new) = (home.path().join("quorate"), home.path().join("new"));
+    assert!(Command::new("strip").arg("-o").arg(&installed).arg(QUORATE).status().unwrap().success());
+    let run = |words: &str| {
+        let mut command = quorate(words);
+        command.current_dir(home.path()).env("KUBECONFIG", "data/kubeconfig");
+        command
+    };
+    let up = |more: &str| {
+        let words = format!("up --runtime simulated --name a --data-dir data --listen {}{more}", free_address());
+        let mut command = Command::new(&installed);
+        command.args(words.split(' ')).args(["--log-level", "error,quorate::command=info"]).current_dir(home.path());
+        let running = Running::start(command);
+        running.says(": ready");
+        running
+    };
+    let attempts = std::cell::Cell::new(0);
+    let upgrade = |more: &str| {
+        attempts.set(attempts.get() + 1);
+        run(&format!("upgrade --to new --sha256 {} --snapshot {}.snapshot{more}", digest(&new), attempts.get()))
+    };
+    let (old, without_consent) = (digest(&installed), up(""));
+    std::fs::write(&new, "#!/bin/sh\nexit 3\n").unwrap();
+    assert!(refusal(upgrade("")).contains("member a was not started with --allow-upgrades"));
+    drop(without_consent);
+
+    let member = up(" --allow-upgrades");
+    assert!(refusal(run(&format!("upgrade --to new --sha256 {old}"))).contains("nothing was changed"));
+    assert!(refusal(upgrade(" --machines b")).contains("no member or node is called \"b\""));
+    assert!(refusal(upgrade("")).contains("does not start as quorate"));
+    let script = |version: &str, rest: &str| {
+        std::fs::write(&new, format!("#!/bin/sh\n[ \"$1\" = version ] && exec {version}\n{rest}\n")).unwrap();
+    };
+    script("echo feature level: 1", "");
+    assert!(refusal(upgrade("")).contains("has feature level 1, and the cluster needs"));
+    script("./quorate version", "exit 4");
+    assert!(refusal(upgrade("")).contains("runs its old binary again: the new binary ended with exit status: 4"));
+    member.says(": ready");
+    script("./quorate version", "exec sleep 600");
+    assert!(refusal(upgrade(" --timeout 1s")).contains("runs its old binary again: the new binary was not healthy"));
+    member.says(": ready");
+    assert_eq!(digest(&installed), old);
+
+    std::fs::copy(&installed, &new).unwrap();
+    std::fs::File::options().append(true).open(&new).unwrap().write_all(b"newer").unwrap();
+    assert!(said(upgrade("")).contains("member a is upgraded"));
+    assert_eq!([digest(&installed), digest(&home.path().join("quorate.previous"))], [digest(&new), old]);
+    assert!(!said(upgrade("")).contains("is upgraded"));
+    assert!(said(run("upgrade --finish")).starts_with("the upgrade is finished"));
+}
