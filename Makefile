@@ -26,7 +26,7 @@ endef
 PEER_TIERS = peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
   test-backup test-machine test-network test-arm64 test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
-BENCHMARKS = bench bench-api bench-schedule bench-scale bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
+BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
 
@@ -269,6 +269,9 @@ bench-schedule: root tools ## Created to bound, beside kube-scheduler: NODES=N s
 
 bench-scale: root tools ## What up to 100,000 simulated nodes and their pods cost a member: ROWS='ACCESS:NODES:PODS:IDLE_SECONDS …'
 	bench/scale
+
+bench-backup: root tools ## A restore of 50,000 pods from S3, an undo of 1,000 objects, and what backups cost (needs micromamba)
+	tests/backup/run $(BUILT)/quorate restore_figure undo_figure cost_figure
 
 bench-jobs: root tools ## One-pod Jobs to completion on simulated nodes, beside upstream's control plane: JOBS=N, NODES=N (needs Go)
 	bench/jobs

@@ -46,6 +46,9 @@ pub(crate) enum Command {
     Reset(command::reset::Reset),
     /// Show members, leader, term, applied revision, latencies, encryption keys, zones and nodes.
     Status(Box<Status>),
+    /// List the ranges of the pod network, or add one so that more nodes can join.
+    #[command(subcommand)]
+    PodRanges(command::pod_ranges::PodRanges),
     /// Upgrade the members and the nodes to another binary, one at a time.
     Upgrade(command::upgrade::Upgrade),
     /// Collect what a bug report needs into one text file, without secrets.

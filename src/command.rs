@@ -11,6 +11,7 @@ pub(crate) mod kubeconfig;
 pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod pki;
+pub(crate) mod pod_ranges;
 pub(crate) mod recover;
 pub(crate) mod reschedule;
 pub(crate) mod reset;

@@ -104,6 +104,7 @@ fn run(command: Command, notes: &[String]) -> anyhow::Result<()> {
         Command::Reset(flags) => command::reset::run(&flags),
         Command::Status(flags) => command::status::run(&flags),
         Command::SupportBundle(flags) => command::support_bundle::run(&flags),
+        Command::PodRanges(task) => command::pod_ranges::run(&task),
         Command::Upgrade(flags) => command::upgrade::run(&flags),
         Command::Member(member) => command::member::run(&member),
         Command::Federation(federation) => command::federation::run(&federation),

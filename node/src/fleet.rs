@@ -59,8 +59,7 @@ const RANGE_POLL: Duration = Duration::from_millis(50);
 /// Given to the nodes' tasks to end.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the pod network has no range left; delete \
-                        unused nodes and then this one, or create the cluster with a larger --cluster-cidr or \
-                        --node-cidr-mask-size";
+                        unused nodes or run `quorate pod-ranges add`, and then delete this one";
 
 /// Runs one simulated node for each of `configs` until `scope` is cancelled. Their runtime, addresses and server
 /// settings are not used. `client` must be allowed to act for all of them.

@@ -127,7 +127,7 @@ pub(crate) struct ApiFlags {
     /// IPv4 range and a comma, it makes the nodes that register from then on dual-stack. Give every member the same value.
     #[arg(long, value_name = "CIDR", default_value = "10.244.0.0/16")]
     pub cluster_cidr: String,
-    /// The prefix length of each node's part of the IPv4 range of --cluster-cidr, fixed for the cluster's life. The defaults allow 256 nodes.
+    /// The prefix length of each node's part of the IPv4 range of --cluster-cidr, fixed for the cluster's life. The defaults allow 256 nodes, until `quorate pod-ranges add`.
     #[arg(long, value_name = "BITS", default_value_t = 24, value_parser = clap::value_parser!(u8).range(16..=28))]
     #[arg(help_heading = "Networking")]
     pub node_cidr_mask_size: u8,

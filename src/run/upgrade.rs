@@ -33,7 +33,7 @@ const FAILURE_FILE: &str = "failure.json";
 pub(crate) struct State {
     /// It was started with `--allow-upgrades`.
     pub(crate) is_allowed: bool,
-    /// Of the running binary. Absent during a trial.
+    /// Of the running binary. Absent during a trial, and while a node starts.
     pub(crate) sha256: Option<String>,
     pub(crate) failure: Option<Failure>,
     /// Its pods run on while it restarts.

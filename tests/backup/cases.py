@@ -376,7 +376,68 @@ def small_disk() -> None:
     subprocess.run(["umount", "--lazy", "disk"], check=True)
 
 
+def bench(*words: str) -> str:
+    program = Path(QUORATE).with_name("quorate-bench")
+    return subprocess.run([program, *words, "--kubeconfig=kc"], capture_output=True, text=True, check=True).stdout
+
+
+def restore_figure() -> None:
+    """From the bucket to a member that serves 50,000 pods."""
+    member = up("s3://test/pods")
+    bench("pods", "--pods=50000")
+    member.save("last")
+    member.kill()
+    began = time.monotonic()
+    said("snapshot", "restore", "s3://test/pods", "--name=a", "--data-dir=new", KEY, *S3)
+    member = Member(6443, "up", "--config=new/restored.yaml").ready()
+    rest = member.call("GET", "/api/v1/pods?limit=1")[1]["metadata"]["remainingItemCount"]
+    print(f"  {rest + 1} pods are served after {time.monotonic() - began:.1f} s")
+    assert rest + 1 == 50_000 and "last" in member.names()
+
+
+def undo_figure() -> None:
+    """A deleted namespace of 1,000 ConfigMaps, Secrets, Services and Deployments."""
+    member = Member(6443, "up", "--name=a", "--runtime=none", "--data-dir=data", "--kubeconfig=kc").ready()
+    member.await_health("/")
+    template = {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "c", "image": "web"}]}}
+    kinds: dict[str, dict[str, Any]] = {
+        "/api/v1/namespaces/shop/configmaps": {"data": {"k": "v" * 256}},
+        "/api/v1/namespaces/shop/secrets": {"data": {"k": MARK}},
+        "/api/v1/namespaces/shop/services": {"spec": {"ports": [{"port": 80}]}},
+        "/apis/apps/v1/namespaces/shop/deployments": {"spec": {"replicas": 0, "selector": {"matchLabels": {"a": "b"}}, "template": template}},
+    }
+
+    def contents() -> list[Any]:
+        items = [item for path in kinds for item in member.call("GET", path)[1]["items"] if item["metadata"]["name"].startswith("o")]
+        return [(item["metadata"]["name"], item["metadata"]["labels"], item.get("data"), item.get("spec")) for item in items]
+
+    assert member.call("POST", "/api/v1/namespaces", {"metadata": {"name": "shop"}})[0] == 201
+    for (path, fields), number in itertools.product(kinds.items(), range(250)):
+        assert member.call("POST", path, {"metadata": {"name": f"o{number}", "labels": {"n": str(number)}}, **fields})[0] == 201
+    before, moment = contents(), now()
+    member.call("DELETE", "/api/v1/namespaces/shop")
+    until("the namespace's end", lambda: member.call("GET", "/api/v1/namespaces/shop")[0] == 404)
+    began = time.monotonic()
+    said("restore", "--namespace=shop", f"--to-time={moment}", "--yes", "--kubeconfig=kc")
+    print(f"  {len(before)} objects are back after {time.monotonic() - began:.1f} s")
+    assert contents() == before
+
+
+def cost_figure() -> None:
+    """ConfigMap creates of new members without and with the default backups, in turns."""
+    rates: dict[int, list[float]] = {0: [], 10: []}
+    for percent in (0, 10, 10, 0, 0, 10):
+        member = up("", f"--backup-disk-percent={percent}")
+        rates[percent].append(float(re.findall(r"\| ([\d.]+) */s", bench("creates", "--duration=15"))[0]))
+        member.kill()
+        shutil.rmtree("data")
+        os.remove("kc")
+    print(f"  creates a second, by --backup-disk-percent: {rates}; lost: {100 * (1 - sum(rates[10]) / sum(rates[0])):.1f} %")
+
+
 CASES = {case.__name__: case for case in (disaster, faults, bad_input, key_rotation, small_disk)}
+CHOSEN = CHOSEN or list(CASES)
+CASES |= {case.__name__: case for case in (restore_figure, undo_figure, cost_figure)}
 
 assert set(CHOSEN) <= CASES.keys(), f"the cases are {list(CASES)}"
 for variable in [name for name in os.environ if name.startswith("AWS_")]:
@@ -387,7 +448,7 @@ with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
     server, proxy = bucket.start_server(WEED), bucket.Proxy()
     until("the S3 server", lambda: bucket.filer("PUT", "test/started", b"x" * 4096)[0] == 201)
     until("its S3 port", lambda: http.client.HTTPConnection("127.0.0.1", bucket.S3_PORT).connect() is None)
-    for name in CHOSEN or CASES:
+    for name in CHOSEN:
         print(f"backup: {name}", flush=True)
         os.mkdir(f"{work}/{name}")
         os.chdir(f"{work}/{name}")

@@ -1,6 +1,8 @@
 //! Each node's share of the pod network, given out once: reserved when a machine joins, or when its Node is created,
 //! and given back when the Node goes away. All of it happens in transactions, so no two nodes ever share a range.
 
+mod added;
+
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::pin::Pin;
@@ -16,6 +18,7 @@ use quorate_apiserver_storage::{Home, Storage, StoredError, key, read_status, st
 use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Transaction};
 use serde_json::{Value, json};
 
+pub use self::added::{add, usage};
 use crate::guard::{GuardRequest, Guards};
 
 /// Joins that race for the same range try the next one, so often at most.
@@ -24,8 +27,7 @@ const MAX_ATTEMPTS: u32 = 32;
 const BLIND_CHOICES: usize = 12;
 /// Up to this many ranges are given out in order. That takes a count of the taken ones, and concurrent creates conflict.
 const ORDERED_RANGES: u32 = 256;
-const EXHAUSTED: &str = "the pod network has no range left; delete unused nodes, or create the cluster with a larger \
-                         --cluster-cidr or --node-cidr-mask-size";
+const EXHAUSTED: &str = "the pod network has no range left; delete unused nodes, or run `quorate pod-ranges add`";
 /// Of a node's IPv6 range.
 const IPV6_NODE_PREFIX: u8 = 64;
 const BY_RANGE: &str = "pod-cidr";
@@ -54,6 +56,12 @@ impl PodNetwork {
         let size = 1_u64 << (32 - u32::from(self.node_prefix.min(32)));
         let start = u64::from(u32::from(self.cidr.network())) + u64::from(index) * size;
         Ipv4Net::new(Ipv4Addr::from(u32::try_from(start).ok()?), self.node_prefix).ok()
+    }
+
+    /// All of them once, beginning at any position.
+    fn ranges_from(self, first: u32) -> impl Iterator<Item = Ipv4Net> {
+        let (count, first) = (self.ranges(), first % self.ranges());
+        (first..count).chain(0..first).filter_map(move |index| self.range(index))
     }
 
     /// The /64 of `network` at the position that `range` has in this network. `None` if `range` is no node's range
@@ -174,24 +182,27 @@ async fn plan(storage: &Storage, node: &str) -> Result<Option<Plan>, Status> {
         let compares = vec![Compare::Value { key: node_key(node), value: record.text.into() }];
         return Ok(Some(Plan { range, guards: Guards { compares, ..Guards::default() } }));
     }
-    let network = network(storage).await?;
-    let first = if network.ranges() <= ORDERED_RANGES {
-        let taken = Range { count_only: true, ..Range::prefix(key::internal(BY_RANGE, "")) };
-        let taken = storage.page(taken, Consistency::Linearizable).await?.remaining.unwrap_or(0);
-        // As many as are taken are likely to be the first ones.
-        u32::try_from(taken).unwrap_or(u32::MAX)
-    } else {
-        u32::from_str_radix(&quorate_apiserver_pki::digest(node.as_bytes())[..8], 16).unwrap_or(0)
-    } % network.ranges();
-    let ranges = (0..network.ranges()).filter_map(|step| network.range((first + step) % network.ranges()));
-    for range in ranges.clone().take(BLIND_CHOICES) {
-        if read(storage, range_key(range)).await?.is_none() {
-            return Ok(Some(Plan { range, guards: taking(node, range) }));
+    // The newest first: a range is added when the others are nearly full.
+    let networks: Vec<PodNetwork> = added::networks(storage).await?.0.into_iter().rev().collect();
+    let first = match networks[..] {
+        [only] if only.ranges() <= ORDERED_RANGES => {
+            let taken = Range { count_only: true, ..Range::prefix(key::internal(BY_RANGE, "")) };
+            let taken = storage.page(taken, Consistency::Linearizable).await?.remaining.unwrap_or(0);
+            // As many as are taken are likely to be the first ones.
+            u32::try_from(taken).unwrap_or(u32::MAX)
+        }
+        _ => u32::from_str_radix(&quorate_apiserver_pki::digest(node.as_bytes())[..8], 16).unwrap_or(0),
+    };
+    for network in &networks {
+        for range in network.ranges_from(first).take(BLIND_CHOICES) {
+            if read(storage, range_key(range)).await?.is_none() {
+                return Ok(Some(Plan { range, guards: taking(node, range) }));
+            }
         }
     }
     let taken = all_taken(storage).await?;
-    let free = ranges.skip(BLIND_CHOICES).find(|range| !taken.contains(&range_key(*range)));
-    Ok(free.map(|range| Plan { range, guards: taking(node, range) }))
+    let mut rest = networks.iter().flat_map(|network| network.ranges_from(first).skip(BLIND_CHOICES));
+    Ok(rest.find(|range| !taken.contains(&range_key(*range))).map(|range| Plan { range, guards: taking(node, range) }))
 }
 
 async fn all_taken(storage: &Storage) -> Result<BTreeSet<Bytes>, Status> {

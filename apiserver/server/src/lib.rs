@@ -64,6 +64,7 @@ pub mod negotiate;
 mod node_feed;
 mod openapi;
 mod paths;
+mod pod_ranges;
 mod podpeers;
 mod present;
 mod pretty;

@@ -48,6 +48,7 @@ pub(crate) async fn handle(call: &mut Call) -> Result<Response<Body>, Status> {
         "quorate" if path == join::STATUS_PATH => join::status(call),
         "quorate" if path == backup::SNAPSHOT_PATH => backup::snapshot(call).await,
         "quorate" if path == backup::history::PATH => backup::history::handle(call).await,
+        "quorate" if path == crate::pod_ranges::PATH => crate::pod_ranges::handle(call).await,
         "quorate" if path == crate::upgrade::PATH => crate::upgrade::handle(call).await,
         "quorate" if path == join::JOIN_PATH => join::join(call).await,
         "quorate" if path == join::MEMBERS_PATH && call.parts.method == http::Method::POST => {

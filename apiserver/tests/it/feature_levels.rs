@@ -2,11 +2,12 @@
 //!
 //! `tests/golden/level-7` is what [`write`] leaves: the mark of a federation hub, the anchors and version counters of the
 //! binding guards, and a PodGroup. `tests/golden/level-8` is a cluster that was bootstrapped with
-//! [`ipv6_only`], and has one Node. Left out are RocksDB's own logs and option files, and files without content.
+//! [`ipv6_only`], and has one Node. `tests/golden/level-8-ranges` has an added pod range. Left out are RocksDB's own logs and
+//! option files, and files without content.
 
 use std::path::Path;
 
-use quorate_apiserver::{Server, ServerConfig, founding};
+use quorate_apiserver::{Server, ServerConfig, founding, pod_cidr};
 use quorate_env::{Env, Scope};
 use quorate_raft_store::{Config as StoreConfig, FEATURE_LEVEL, Store};
 use serde_json::json;
@@ -121,5 +122,23 @@ async fn a_directory_of_level_8_opens_whole() {
     copy(Path::new("tests/golden/level-8"), directory.path());
     let world = start(ipv6_only(), directory.path(), &Scope::root("test")).await;
     expect_ipv6_only(&world).await;
+    world.server.storage().store().clone().close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn added_pod_ranges_are_stored_and_open() {
+    let expected = [("10.244.0.0/16".parse().unwrap(), 256, 0), ("10.245.0.0/20".parse().unwrap(), 16, 1)];
+    let directory = tempfile::tempdir().unwrap();
+    let world = start(ServerConfig::default(), directory.path(), &Scope::root("test")).await;
+    pod_cidr::add(world.server.storage(), expected[1].0, &[]).await.unwrap();
+    pod_cidr::reserve(world.server.storage(), "n0").await.unwrap();
+    assert_eq!(pod_cidr::usage(world.server.storage()).await.unwrap(), expected);
+    world.server.storage().store().clone().close().await;
+    if let Some(place) = std::env::var_os(KEEP) {
+        copy(directory.path(), &Path::new(&place).join("level-8-ranges"));
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let world = open("tests/golden/level-8-ranges", directory.path()).await;
+    assert_eq!(pod_cidr::usage(world.server.storage()).await.unwrap(), expected);
     world.server.storage().store().clone().close().await;
 }

@@ -20,7 +20,10 @@ async fn create(world: &World, collection: &str, name: &str) -> Value {
 
 async fn batched(world: &World) -> usize {
     let metrics = String::from_utf8(world.get("/metrics").await.body.to_vec()).unwrap();
-    metrics.lines().find_map(|line| line.strip_prefix("quorate_apiserver_batched_renewals_total ")?.parse().ok()).unwrap()
+    metrics
+        .lines()
+        .find_map(|line| line.strip_prefix("quorate_apiserver_batched_renewals_total ")?.parse().ok())
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

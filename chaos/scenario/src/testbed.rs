@@ -179,6 +179,7 @@ impl Testbed {
                     ),
                 ]);
                 flags.extend((self.topology.is_federation() && spec.cluster == 0).then(|| "--hub".to_owned()));
+                flags.extend(self.is_copy().then(|| "--replace-pki".to_owned()));
                 ("server", &self.topology.member_flags)
             }
             Role::Node if self.is_copy() => return self.simulator_arguments(index),

@@ -26,6 +26,8 @@ struct Follower {
     client: Client,
     name: String,
     keeps_pods: bool,
+    /// Until then the Node's Ready condition is that of the process before this one.
+    has_started: bool,
     /// Of an order that failed before its trial.
     failure: Option<Failure>,
 }
@@ -41,7 +43,8 @@ pub(crate) fn follow(
     let (api, clock, started) = (kube::Api::<Node>::all(client.clone()), env.clock.clone(), env.clock.wall());
     let mut events = quorate_reflector::watcher(api, Config::default().fields(&format!("metadata.name={name}")));
     let client = Client::new(client, env.clone());
-    let mut follower = Follower { machine, client, name: name.to_owned(), keeps_pods, failure: None };
+    let mut follower =
+        Follower { machine, client, name: name.to_owned(), keeps_pods, has_started: false, failure: None };
     scope.spawn_until_cancelled("upgrades", async move {
         while let Some(event) = events.next().await {
             let node = match event {
@@ -52,8 +55,9 @@ pub(crate) fn follow(
                     continue;
                 }
             };
+            follower.has_started |= has_reported_ready(&node, started);
             if replace::is_on_trial() {
-                if has_reported_ready(&node, started) {
+                if follower.has_started {
                     return replace::report_healthy();
                 }
                 continue;
@@ -96,6 +100,10 @@ impl Follower {
                 state.failure.clone_from(&self.failure);
             }
             self.machine.forget().await?;
+            if !self.has_started {
+                // The outcome of an order ends the node's cordon.
+                (state.sha256, state.failure) = (None, self.failure.clone());
+            }
             reported = Some(serde_json::to_string(&state)?);
         }
         if annotation(STATE_ANNOTATION) != reported.as_ref() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::api::{client, create, get};
-use crate::process::{Running, free_address, quorate, refusal};
+use crate::process::{Running, free_address, quorate, refusal, said};
 
 const POLL: Duration = Duration::from_millis(100);
 const POLLS: usize = 900;
@@ -68,6 +68,28 @@ async fn simulated_nodes_run_a_job_and_one_without_a_range_says_so() {
     create(&client, jobs, &json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": spec}))
         .await;
     await_items(&client, jobs, |jobs| jobs[0]["status"]["succeeded"] == 8).await;
+
+    let add = |range: &str| {
+        let mut add = quorate(&format!("pod-ranges add {range} --kubeconfig"));
+        add.arg(&kubeconfig);
+        add
+    };
+    for (range, why) in [
+        ("10.244.0.0/16", "overlaps the pod range, 10.244.0.0/26"),
+        ("10.96.0.0/24", "overlaps the ServiceCIDR kubernetes"),
+        ("127.1.0.0/16", "overlaps the reserved range"),
+        ("10.245.0.1/24", "did you mean 10.245.0.0/24?"),
+        ("10.245.0.0/29", "each node gets a /28"),
+    ] {
+        assert!(refusal(add(range)).contains(why), "{}", refusal(add(range)));
+    }
+    said(add("10.245.0.0/28"));
+    let later = create(&client, "/api/v1/nodes", &json!({"metadata": {"name": "later"}})).await;
+    assert_eq!(later["spec"]["podCIDR"], "10.245.0.0/28");
+    assert_eq!(
+        said(add("10.245.0.0/28")).split_whitespace().skip(4).collect::<Vec<_>>().join(" "),
+        "10.244.0.0/26 4 4 10.245.0.0/28 1 1"
+    );
     drop((nodes, server));
 
     let refused = refusal(up(27));

@@ -1,0 +1,101 @@
+//! Ranges that an administrator has added to the pod network of a running cluster.
+
+use std::net::IpAddr;
+
+use bytes::Bytes;
+use ipnet::{IpNet, Ipv4Net};
+use quorate_api::status::Status;
+use quorate_apiserver_storage::record::FORMAT;
+use quorate_apiserver_storage::{Home, Storage, key, stored_status};
+use quorate_raft_store::{Compare, Numbering, Op, Outcome, Transaction};
+use serde_json::Value;
+
+use super::{PodNetwork, all_taken, network, range_key, read};
+
+/// A member below it gives out no added range, and its binary must not open the cluster's data.
+const FEATURE_LEVEL: u32 = 8;
+const ADDED_MAX: usize = 32;
+/// No pod may have an address in these.
+const SPECIAL: [&str; 4] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4"];
+
+fn added_key() -> Bytes {
+    key::internal("network", "added-pods")
+}
+
+/// The range that the cluster was created with, then the added ones; and the condition that no other is added.
+pub(super) async fn networks(storage: &Storage) -> Result<(Vec<PodNetwork>, Compare), Status> {
+    let mut all = vec![network(storage).await?];
+    let Some(record) = read(storage, added_key()).await? else {
+        return Ok((all, Compare::Absent { key: added_key() }));
+    };
+    let [list] = record.words().map_err(stored_status)?;
+    for cidr in list.split(',') {
+        all.push(PodNetwork { cidr: record.read(cidr).map_err(stored_status)?, ..all[0] });
+    }
+    Ok((all, Compare::Value { key: added_key(), value: record.text.into() }))
+}
+
+/// Each range of the pod network, with the number of nodes that it has room for and of those that it holds.
+pub async fn usage(storage: &Storage) -> Result<Vec<(Ipv4Net, u32, usize)>, Status> {
+    let ((all, _), taken) = (networks(storage).await?, all_taken(storage).await?);
+    let used = |own: PodNetwork| {
+        (0..own.ranges())
+            .filter_map(|index| own.range(index))
+            .filter(|range| taken.contains(&range_key(*range)))
+            .count()
+    };
+    Ok(all.into_iter().map(|own| (own.cidr, own.ranges(), used(own))).collect())
+}
+
+/// Adding a range twice is no error. `members` are addresses that it must not contain.
+pub async fn add(storage: &Storage, cidr: Ipv4Net, members: &[IpAddr]) -> Result<(), Status> {
+    let refuse = |why: String| Err(Status::bad_request(format!("{cidr} cannot be added: {why}")));
+    let (all, unchanged) = networks(storage).await?;
+    let new = PodNetwork { cidr, ..all[0] };
+    if all.contains(&new) {
+        return Ok(());
+    } else if storage.store().feature_level() < FEATURE_LEVEL {
+        return refuse(format!("it needs feature level {FEATURE_LEVEL}; upgrade all members, and finish the upgrade"));
+    } else if cidr != cidr.trunc() {
+        return refuse(format!("it is not the start of a range; did you mean {}?", cidr.trunc()));
+    } else if cidr.prefix_len() > new.node_prefix {
+        return refuse(format!("it is too small, since each node gets a /{}", new.node_prefix));
+    } else if all.len() > ADDED_MAX {
+        return refuse(format!("{ADDED_MAX} ranges have been added already"));
+    }
+    let mut used: Vec<(IpNet, String)> = all.iter().map(|own| (own.cidr.into(), "the pod range".to_owned())).collect();
+    used.extend(SPECIAL.iter().filter_map(|own| Some((own.parse().ok()?, "the reserved range".to_owned()))));
+    used.extend(members.iter().map(|address| ((*address).into(), "the address of a member".to_owned())));
+    used.extend(in_objects(storage, new).await?);
+    let overlaps = |other: &IpNet| other.contains(&IpNet::V4(cidr)) || IpNet::V4(cidr).contains(other);
+    if let Some((other, what)) = used.iter().find(|(other, _)| overlaps(other)) {
+        return refuse(format!("it overlaps {what}, {other}; choose a range that nothing uses"));
+    }
+    let list: Vec<String> = all[1..].iter().chain([&new]).map(|own| own.cidr.to_string()).collect();
+    let put = Op::Put { key: added_key(), value: format!("{FORMAT} {}", list.join(",")).into(), ttl: None };
+    let transaction = Transaction { compares: vec![unchanged], then: vec![put], numbering: Numbering::PerObject };
+    match storage.commit(transaction).await? {
+        Outcome::Committed { .. } => Ok(()),
+        _ => refuse("another range was added meanwhile; try again".to_owned()),
+    }
+}
+
+/// The ranges of Services, and the addresses and own pod ranges of Nodes.
+async fn in_objects(storage: &Storage, new: PodNetwork) -> Result<Vec<(IpNet, String)>, Status> {
+    let mut used = Vec::new();
+    for home in [Home::new("networking.k8s.io", "servicecidrs"), Home::new("", "nodes")] {
+        for stored in storage.all(&home, "").await?.0 {
+            let object: Value = stored.body_as().map_err(stored_status)?;
+            let name = object["metadata"]["name"].as_str().unwrap_or_default();
+            let all = |pointer: &str| object.pointer(pointer).and_then(Value::as_array).into_iter().flatten();
+            let ranges = |pointer: &str| all(pointer).filter_map(|own| own.as_str()?.parse::<IpNet>().ok());
+            used.extend(ranges("/spec/cidrs").map(|range| (range, format!("the ServiceCIDR {name}"))));
+            // One of the usual size has its record, and is not given out again.
+            let unusual = ranges("/spec/podCIDRs").filter(|range| range.prefix_len() != new.node_prefix);
+            used.extend(unusual.map(|range| (range, format!("the pod range of node {name}"))));
+            let addresses = all("/status/addresses").filter_map(|own| own["address"].as_str()?.parse::<IpAddr>().ok());
+            used.extend(addresses.map(|address| (address.into(), format!("the address of node {name}"))));
+        }
+    }
+    Ok(used)
+}
