@@ -61,7 +61,11 @@ fn main() -> ExitCode {
         std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     match config_file::expand(std::env::args_os().collect(), variables) {
         Ok(Expanded { arguments, notes, origins }) => {
-            let outcome = run(flagz::parse(arguments).command, &notes);
+            let command = flagz::parse(arguments).command;
+            if std::env::var_os(replace::ONLY_PARSE).is_some() {
+                return ExitCode::SUCCESS;
+            }
+            let outcome = run(command, &notes);
             finish(outcome.and_then(|()| replace::begin_if_requested()), &origins)
         }
         Err(error) => finish(Err(error.into()), &Origins::default()),

@@ -107,9 +107,9 @@ pub fn run_agents_with(
             };
             let routes = Box::pin(fleet.start_all(configs)).await?;
             if is_connected {
-                fleet.deliveries.report(&fleet.env).await
+                fleet.deliveries.report(&fleet.env).await;
             } else {
-                watches::route_pods(client, routes).await
+                watches::route_pods(client, routes).await;
             }
             Err(AgentError::Part("the watch of pods has ended".to_owned()))
         };

@@ -31,7 +31,7 @@ pub(crate) fn run(flags: &Server) -> anyhow::Result<()> {
         let metrics = prometheus::default_registry().clone();
         let name = membership.name.clone();
         let control_plane = ControlPlane::start(&flags.api, membership, &metrics, &env).await?;
-        upgrade::member::serve(&control_plane.server, machine);
+        upgrade::member::serve(&control_plane.server, machine, None);
         let server =
             format!("https://{}", flags.advertise.unwrap_or_else(|| default_paths::from_here(flags.api.listen)));
         let kubeconfig =

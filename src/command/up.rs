@@ -32,7 +32,8 @@ pub(crate) fn run(flags: &Up) -> anyhow::Result<()> {
         let env = Env::real();
         let metrics = prometheus::default_registry().clone();
         let control_plane = ControlPlane::start(&flags.api, place.membership(flags)?, &metrics, &env).await?;
-        upgrade::member::serve(&control_plane.server, machine);
+        let own_node = has_node(flags).then(|| (place.name.clone(), flags.node.containerd_address.is_some()));
+        upgrade::member::serve(&control_plane.server, machine, own_node);
         let server = format!("https://{}", default_paths::from_here(flags.api.listen));
         let kubeconfig =
             crate::run::admin_kubeconfig::write(&control_plane.pki, server, Some(&place.kubeconfig), &env)?;

@@ -7,19 +7,26 @@ mod binary;
 mod drain;
 mod members;
 mod nodes;
+mod plan;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use quorate_env::Env;
 
 use self::binary::Binary;
 use self::members::Members;
+use self::plan::Plan;
 use crate::command;
 use crate::flags::default_paths;
+use crate::process::shutdown;
 use crate::run::upgrade::Order;
+
+/// Machines in one line of the output.
+const NAMED_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("task").required(true))]
@@ -39,7 +46,7 @@ pub(crate) struct Upgrade {
     /// Upgrade only the members and nodes of these names.
     #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with_all = ["hold", "finish"])]
     machines: Vec<String>,
-    /// Where the snapshot is saved [default: quorate-before-upgrade-TIME.snapshot].
+    /// Where the snapshot is saved [default: quorate-upgrade-TIME.snapshot].
     #[arg(long, value_name = "FILE", conflicts_with_all = ["hold", "finish"])]
     snapshot: Option<PathBuf>,
     /// How long a machine may take to become healthy, and a node to be drained.
@@ -48,6 +55,9 @@ pub(crate) struct Upgrade {
     /// Also evict pods that have an emptyDir volume, whose data is lost then. Without it they restart on their node.
     #[arg(long, conflicts_with_all = ["hold", "finish"])]
     delete_emptydir_data: bool,
+    /// Do not wait for the pods of Jobs and those with restartPolicy Never, which lose their work then.
+    #[arg(long, conflicts_with_all = ["hold", "finish"])]
+    interrupt_jobs: bool,
     /// The cluster, and an administrator's credentials [default: $KUBECONFIG, else DATA-DIR/kubeconfig].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
@@ -65,7 +75,8 @@ pub(crate) fn run(flags: &Upgrade) -> anyhow::Result<()> {
             }
             None if flags.hold => {
                 members.write("hold", &[]).await?;
-                say("the feature level is held; after the upgrade, run `quorate upgrade --finish`")
+                let level = command::status::ask_member(members.any().kube(), &env.clock).await?.feature_level;
+                say(&format!("the feature level is held at {level}; after the upgrade, run `quorate upgrade --finish`"))
             }
             None => finish(&members).await,
         }
@@ -87,77 +98,75 @@ impl Upgrade {
 
 async fn upgrade(flags: &Upgrade, members: &Members, binary: &Binary, env: &Env) -> anyhow::Result<()> {
     let status = members.await_healthy(Duration::ZERO).await.context("nothing was changed")?;
-    let known = nodes::list(members.any()).await?;
-    let is_known = |name: &&String| status.members.iter().any(|own| own.name == **name) || known.contains_key(*name);
-    if let Some(name) = flags.machines.iter().find(|name| !is_known(name)) {
-        bail!("--machines: no member or node is called {name:?}; see `quorate status`");
-    }
-    let mut open_members = Vec::new();
-    for member in status.members.iter().filter(|member| flags.concerns(&member.name) && !member.witness) {
-        let state = members.state(&member.name).await?;
-        if state.sha256.as_ref() != Some(&binary.sha256) {
-            ensure!(
-                state.is_allowed,
-                "member {} was not started with --allow-upgrades; add the flag, upgrade it by hand, or leave it out with --machines",
-                member.name
-            );
-            open_members.push(member.name.clone());
-        }
-    }
-    let open_nodes: Vec<&String> = known
-        .iter()
-        .filter(|(name, node)| flags.concerns(name) && node.is_open(&binary.sha256))
-        .map(|(name, _)| name)
-        .collect();
-    if !open_members.is_empty() || !open_nodes.is_empty() {
-        let file = flags.snapshot.clone().unwrap_or_else(|| {
-            format!("quorate-before-upgrade-{}.snapshot", env.clock.wall().strftime("%Y%m%dT%H%M%SZ")).into()
-        });
-        ensure!(
-            !file.exists(),
-            "{} exists, and may be from before this upgrade; name another file with --snapshot",
-            file.display()
-        );
-        command::snapshot::save_to(&file, members.any().kube()).await?;
-        say(&format!("snapshot saved to {}", file.display()))?;
-        members.write("hold", &[]).await?;
-        members.distribute(binary).await?;
-    }
-    let limit_seconds = u32::try_from(flags.timeout.as_secs()).unwrap_or(u32::MAX);
+    let plan = Plan::of(flags, members, &status, &binary.sha256).await?;
     let order = Order {
         sha256: binary.sha256.clone(),
         attempt: env.random.suffix(8),
-        limit_seconds,
+        limit_seconds: u32::try_from(flags.timeout.as_secs()).unwrap_or(u32::MAX),
         feature_level: status.feature_level,
+        only_checks: false,
     };
-    let stopped = "the upgrade has stopped; run the same command to go on, or give it the old binary to go back";
-    while !open_members.is_empty() {
-        let leader = members.await_healthy(flags.timeout).await.context(stopped)?.leader;
-        let next = open_members.iter().position(|name| Some(name) != leader.as_ref()).unwrap_or(0);
-        let name = open_members.remove(next);
-        members.replace(&name, &order, flags.timeout).await.with_context(|| format!("{stopped}: member {name}"))?;
-        say(&format!("member {name} is upgraded"))?;
+    if !plan.members.is_empty() || !plan.nodes.is_empty() {
+        members.distribute(binary).await?;
+        for (name, _) in &plan.members {
+            members.check(name, &order).await.map_err(|error| anyhow!("{error:#}; nothing was changed"))?;
+        }
+        save_snapshot(flags, members, plan.is_held, env).await?;
+        members.write("hold", &[]).await?;
     }
-    for name in open_nodes {
-        members.await_healthy(flags.timeout).await.context(stopped)?;
-        Box::pin(nodes::replace(name, members, &order, flags))
-            .await
-            .with_context(|| format!("{stopped}: node {name}"))?;
-        say(&format!("node {name} is upgraded"))?;
-    }
-    let witnesses = status.members.iter().filter(|member| member.witness).map(|member| &member.name);
-    let is_of_member =
-        |name: &String| status.members.iter().any(|member| member.name == *name) && status.members.len() == 1;
-    let manual =
-        known.iter().filter(|(name, node)| !node.state.is_allowed && !is_of_member(name)).map(|(name, _)| name);
-    let manual: Vec<&str> = witnesses.chain(manual).filter(|name| flags.concerns(name)).map(String::as_str).collect();
-    if !manual.is_empty() {
-        let (count, some) = (manual.len(), manual[..manual.len().min(10)].join(", "));
-        say(&format!(
-            "not upgraded: {count} witnesses or nodes without --allow-upgrades ({some}); upgrade them by hand"
-        ))?;
+    let outcome = tokio::select! {
+        outcome = Box::pin(replace_all(flags, members, &plan, &order)) => outcome,
+        signal = shutdown::requested() => {
+            signal?;
+            let left = nodes::release_all(members.any()).await?;
+            let cordons: Vec<String> = left.iter().map(|name| format!(", and {name} stays cordoned")).collect();
+            Err(anyhow!("interrupted{}", cordons.concat()))
+        }
+    };
+    let next = "the upgrade has stopped: run the same command to go on, or give it the old binary to go back";
+    outcome.map_err(|error| anyhow!("{error:#}; {next}"))?;
+    if !plan.manual.is_empty() {
+        let (count, some) = (plan.manual.len(), plan.manual[..plan.manual.len().min(NAMED_MAX)].join(", "));
+        say(&format!("machines without --allow-upgrades, to be upgraded by hand: {count} ({some})"))?;
     }
     say("done; when you will not go back, run `quorate upgrade --finish`")
+}
+
+async fn save_snapshot(flags: &Upgrade, members: &Members, is_held: bool, env: &Env) -> anyhow::Result<()> {
+    let default = || format!("quorate-upgrade-{}.snapshot", env.clock.wall().strftime("%Y%m%dT%H%M%SZ")).into();
+    let file: PathBuf = flags.snapshot.clone().unwrap_or_else(default);
+    if file.exists() {
+        ensure!(is_held, "--snapshot: {} exists, and no upgrade is under way; name another file", file.display());
+        return say(&format!("an upgrade is under way, so the snapshot {} is kept", file.display()));
+    }
+    command::snapshot::save_to(&file, members.any().kube()).await?;
+    say(&format!("snapshot saved to {}", file.display()))
+}
+
+async fn replace_all(flags: &Upgrade, members: &Members, plan: &Plan, order: &Order) -> anyhow::Result<()> {
+    nodes::resume(members.any(), flags).await?;
+    let mut open = plan.members.clone();
+    while !open.is_empty() {
+        let status = members.await_healthy(flags.timeout).await?;
+        let next = open.iter().position(|(name, _)| Some(name) != status.leader.as_ref()).unwrap_or(0);
+        let (name, own_node) = open.remove(next);
+        let pause = if status.members.len() < 3 { "; with fewer than three members, the API pauses" } else { "" };
+        say(&format!("upgrading member {name}{pause}"))?;
+        let restart = Box::pin(members.replace(&name, order, flags.timeout));
+        let outcome = match own_node {
+            Some(node) => nodes::while_drained(members.any(), &node, flags, restart).await,
+            None => restart.await,
+        };
+        outcome.with_context(|| format!("member {name}"))?;
+        say(&format!("member {name} is upgraded"))?;
+    }
+    for name in &plan.nodes {
+        members.await_healthy(flags.timeout).await?;
+        say(&format!("upgrading node {name}"))?;
+        Box::pin(nodes::replace(name, members, order, flags)).await.with_context(|| format!("node {name}"))?;
+        say(&format!("node {name} is upgraded"))?;
+    }
+    Ok(())
 }
 
 async fn finish(members: &Members) -> anyhow::Result<()> {
@@ -167,6 +176,25 @@ async fn finish(members: &Members) -> anyhow::Result<()> {
     {
         bail!("member {} still has a binary of feature level {}; upgrade it first", behind.name, level(behind));
     }
+    let known = nodes::list(members.any()).await?;
+    if let Some((name, _)) = known.iter().find(|(_, node)| node.is_marked()) {
+        bail!("the upgrade of node {name} was interrupted; run `quorate upgrade --to` again first");
+    }
+    let mut binaries = BTreeMap::<String, Vec<&str>>::new();
+    for member in status.members.iter().filter(|member| !member.witness) {
+        binaries.entry(members.state(&member.name).await?.sha256.unwrap_or_default()).or_default().push(&member.name);
+    }
+    for (name, sha256) in known.iter().filter_map(|(name, node)| Some((name, node.state.sha256.clone()?))) {
+        binaries.entry(sha256).or_default().push(name);
+    }
+    // Machines of several architectures have different binaries for good.
+    for (sha256, names) in binaries.iter().filter(|_| binaries.len() > 1) {
+        say(&format!(
+            "note: the binaries differ; {sha256:.12} runs on {}",
+            names[..names.len().min(NAMED_MAX)].join(", ")
+        ))?;
+    }
+    nodes::forget_workloads(members.any(), &known).await?;
     members.write("release", &[]).await?;
     members.forget_binaries().await?;
     say(&format!("the upgrade is finished; the feature level is {}", members.await_level().await?))

@@ -21,14 +21,16 @@ use nix::unistd::Pid;
 use quorate_env::Clock;
 use serde::{Deserialize, Serialize};
 
-use super::{runtime, shutdown};
+use super::{attributes, runtime, shutdown};
 
 /// The first argument of the supervisor.
 pub(crate) const ARGUMENT: &str = "upgrade-trial";
 /// Set for the candidate. It reports through `NOTIFY_SOCKET`, as to systemd.
 const ON_TRIAL: &str = "UPGRADE_TRIAL";
+/// With it, the binary only reads its arguments and its file of flags.
+pub(crate) const ONLY_PARSE: &str = "UPGRADE_ONLY_PARSE";
 const HEALTHY: &str = "X_QUORATE_HEALTHY=1";
-const OWN_BINARY: &str = "/proc/self/exe";
+pub(crate) const OWN_BINARY: &str = "/proc/self/exe";
 /// The ending of the replaced binary, which is kept beside the installed one.
 const PREVIOUS: &str = ".previous";
 /// A healthy candidate must stay alive for this long.
@@ -163,11 +165,14 @@ pub(crate) fn supervise() -> anyhow::Result<()> {
     Err(Command::new(&binary).args(arguments).exec()).with_context(|| format!("starting {}", binary.display()))
 }
 
-fn keep_previous(installed: &Path) -> std::io::Result<PathBuf> {
+fn keep_previous(installed: &Path) -> anyhow::Result<PathBuf> {
     let (previous, copy) = (beside(installed, PREVIOUS), beside(installed, &format!(".{}", std::process::id())));
-    std::fs::copy(OWN_BINARY, &copy)
-        .and_then(|_| std::fs::rename(&copy, &previous))
-        .inspect_err(|_| drop(std::fs::remove_file(&copy)))?;
+    let keep = || {
+        std::fs::copy(OWN_BINARY, &copy)?;
+        attributes::copy(Path::new(OWN_BINARY), &copy)?;
+        anyhow::Ok(std::fs::rename(&copy, &previous)?)
+    };
+    keep().inspect_err(|_| drop(std::fs::remove_file(&copy)))?;
     Ok(previous)
 }
 
@@ -175,7 +180,7 @@ fn install(trial: &Trial) -> anyhow::Result<()> {
     let Trial { installed, candidate, .. } = trial;
     let replace = || {
         keep_previous(installed)?;
-        std::fs::rename(candidate, installed)
+        anyhow::Ok(std::fs::rename(candidate, installed)?)
     };
     replace().with_context(|| format!("cannot replace {}", installed.display()))?;
     // Without it a power cut may bring the old binary back, which the next `quorate upgrade` corrects.

@@ -6,7 +6,7 @@ pub(crate) mod member;
 pub(crate) mod node;
 
 use std::io::{Read, Seek, SeekFrom};
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
@@ -19,12 +19,15 @@ use tokio::sync::{Mutex, OnceCell};
 
 use crate::flags::commands::Common;
 use crate::flags::default_paths;
+use crate::process::attributes;
 use crate::process::replace::{self, Failure, Trial};
 
 /// Of one request or answer.
 pub(crate) const PIECE_BYTES: u64 = 2 << 20;
 pub(crate) const BINARY_BYTES_MAX: u64 = 2 << 30;
 const VERSION_LIMIT: Duration = Duration::from_secs(30);
+/// Between the installed binary's name and the id of the process that tries the file.
+const CANDIDATE: &str = ".candidate-";
 const FAILURE_FILE: &str = "failure.json";
 
 /// What a machine reports.
@@ -38,6 +41,12 @@ pub(crate) struct State {
     pub(crate) failure: Option<Failure>,
     /// Its pods run on while it restarts.
     pub(crate) keeps_pods: bool,
+    /// The attempt whose binary a node has checked.
+    pub(crate) checked: Option<String>,
+    /// The node in a member's process.
+    pub(crate) own_node: Option<String>,
+    /// Whether the cluster's feature level is held, as a member knows.
+    pub(crate) is_held: bool,
 }
 
 /// What a machine is asked to become.
@@ -50,6 +59,8 @@ pub(crate) struct Order {
     pub(crate) limit_seconds: u32,
     /// The cluster's, which the binary must support.
     pub(crate) feature_level: u32,
+    /// The machine only says whether it could begin the trial.
+    pub(crate) only_checks: bool,
 }
 
 #[derive(Debug)]
@@ -89,7 +100,7 @@ impl Machine {
             self.sha256.get_or_try_init(|| blocking(replace::own_sha256)).await.context("reading this binary")?;
         let failure = tokio::fs::read(self.directory.join(FAILURE_FILE)).await.unwrap_or_default();
         let failure = serde_json::from_slice(&failure).ok();
-        Ok(State { is_allowed: self.is_allowed, sha256: Some(sha256.clone()), failure, keeps_pods: false })
+        Ok(State { is_allowed: self.is_allowed, sha256: Some(sha256.clone()), failure, ..State::default() })
     }
 
     fn received(&self, sha256: &str) -> anyhow::Result<PathBuf> {
@@ -141,15 +152,22 @@ impl Machine {
         ensure!(self.is_allowed, "it was not started with --allow-upgrades");
         ensure!(!replace::is_on_trial(), "it is trying a new binary already");
         let _preparing = self.preparing.lock().await;
-        let candidate = replace::beside(&self.installed, &format!(".candidate-{}", std::process::id()));
+        let candidate = replace::beside(&self.installed, &format!("{CANDIDATE}{}", std::process::id()));
         let (received, copy, wanted) = (self.received(&order.sha256)?, candidate.clone(), order.sha256.clone());
+        let installed = self.installed.clone();
         let prepare = async {
-            blocking(move || copy_checked(&received, &copy, &wanted)).await?;
+            check_own_flags(clock).await?;
+            blocking(move || {
+                remove_abandoned_candidates(&installed);
+                copy_checked(&received, &copy, &wanted)
+            })
+            .await?;
             check_version(&candidate, order.feature_level, clock).await
         };
-        if let Err(error) = prepare.await {
+        let outcome = prepare.await;
+        if outcome.is_err() || order.only_checks {
             drop(tokio::fs::remove_file(&candidate).await);
-            return Err(error);
+            return outcome;
         }
         tracing::info!(sha256 = order.sha256, "restarting for the trial of a new binary");
         let (installed, failure_file) = (self.installed.clone(), self.directory.join(FAILURE_FILE));
@@ -165,13 +183,35 @@ fn remove_binaries(directory: &Path) -> std::io::Result<()> {
     binaries.try_for_each(|entry| std::fs::remove_file(entry.path()))
 }
 
+/// Those of trials whose process was killed.
+fn remove_abandoned_candidates(installed: &Path) {
+    let prefix = replace::beside(installed, CANDIDATE).to_string_lossy().into_owned();
+    for entry in installed.parent().and_then(|parent| parent.read_dir().ok()).into_iter().flatten().flatten() {
+        let path = entry.path().to_string_lossy().into_owned();
+        if path.strip_prefix(&prefix).is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
+            drop(std::fs::remove_file(&path));
+        }
+    }
+}
+
+/// The file of flags may have been edited since the start, and then this binary could not come back.
+async fn check_own_flags(clock: &Clock) -> anyhow::Result<()> {
+    let mut own = tokio::process::Command::new(replace::OWN_BINARY);
+    own.args(std::env::args_os().skip(1)).env(replace::ONLY_PARSE, "1").stdin(Stdio::null()).kill_on_drop(true);
+    let output = clock.timeout(VERSION_LIMIT, own.output()).await??;
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    let complaint = complaint.lines().next().unwrap_or_default();
+    ensure!(output.status.success(), "its present binary would not start again ({complaint}); correct that first");
+    Ok(())
+}
+
 /// The copy is what will run, so the copy is what is checked.
 fn copy_checked(received: &Path, candidate: &Path, wanted: &str) -> anyhow::Result<()> {
     let copy = || {
         std::fs::copy(received, candidate)?;
-        std::fs::set_permissions(candidate, std::fs::Permissions::from_mode(0o755))?;
+        attributes::copy(Path::new(replace::OWN_BINARY), candidate)?;
         std::fs::File::open(candidate)?.sync_all()?;
-        replace::sha256(candidate)
+        anyhow::Ok(replace::sha256(candidate)?)
     };
     let found = copy().with_context(|| format!("cannot copy the binary to {}", candidate.display()))?;
     if found != wanted {

@@ -167,7 +167,7 @@ pub(crate) fn plan(wanted: &[Wanted], live: &Live) -> anyhow::Result<Plan> {
         ensure!(namespace.is_some() || is_restored, "the namespace does not exist; create it, or restore it first");
         ensure!(
             !namespace.as_ref().is_some_and(is_deleting),
-            "the namespace is still being deleted; wait until it is gone"
+            "the namespace is still being deleted; wait until it is gone (its conditions name any finalizer that holds it)"
         );
     }
     let by_uid: BTreeMap<&str, &Wanted> = wanted.iter().map(|wanted| (wanted.uid(), wanted)).collect();

@@ -8,7 +8,9 @@ import json
 import os
 import re
 import shutil
+import signal
 import ssl
+import struct
 import subprocess
 import sys
 import threading
@@ -38,6 +40,31 @@ spec:
 ---
 {apiVersion: policy/v1, kind: PodDisruptionBudget, metadata: {name: web}, spec: {minAvailable: 3, selector: {matchLabels: {app: web}}}}
 """
+# A pod that an eviction would end, and a workload that has no room while a node is away and is slow to become ready.
+UNMOVABLE = """---
+apiVersion: v1
+kind: Pod
+metadata: {name: once, labels: {app: once}}
+spec: {nodeName: node-1, restartPolicy: Never, terminationGracePeriodSeconds: 1, containers: [{name: c, image: "quorate/probe:1", args: [serve, "80", page]}]}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: pair}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: pair}}
+  template:
+    metadata: {labels: {app: pair}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: pair}}}]
+      containers:
+      - {name: c, image: "quorate/probe:1", args: [serve, "80", page], readinessProbe: {tcpSocket: {port: 80}, initialDelaySeconds: 12, periodSeconds: 1}}
+"""
+# cap_net_raw+ep
+CAPABILITY = struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0)
 
 
 def sh(*words, text=None):
@@ -116,7 +143,7 @@ class Load:
 
 
 def upgrade(to, *flags):
-    words = ["./old", "upgrade", f"--to={to}", f"--sha256={digest(to)}", f"--snapshot={time.monotonic_ns()}.snapshot", *flags]
+    words = ["./old", "upgrade", f"--to={to}", f"--sha256={digest(to)}", "--snapshot=before", *flags]
     return subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -135,6 +162,7 @@ def node_digests():
 
 
 def main():
+    os.setxattr("quorate", "security.capability", CAPABILITY)
     shutil.copy("quorate", "old")
     shutil.copy("quorate", "new")
     with open("new", "ab") as new:
@@ -159,7 +187,24 @@ def main():
 
     sh("kubectl", "patch", "pdb/web", '--patch={"spec": {"minAvailable": 2}}')
     ends(upgrade("broken", "--machines=node-1"), 1, "node node-1: it runs its old binary")
-    ends(upgrade("new"), 0, "node node-3 is upgraded", "--finish")
+    Path("text").write_text("no program")
+    ends(upgrade("text", "--machines=node-2"), 1, "node node-2: it runs its old binary: the new binary does not start")
+
+    sh("kubectl", "create", "-f-", text=UNMOVABLE)
+    sh("kubectl", "rollout", "status", "deployment/pair", f"--timeout={DEADLINE}s")
+    waiting = upgrade("new", "--machines=node-1")
+    next(line for line in waiting.stdout if "waiting for pod default/once to end" in line)
+    waiting.send_signal(signal.SIGINT)
+    ends(waiting, 1, "interrupted")
+    assert not any(node["spec"].get("unschedulable") for node in nodes())
+    with subprocess.Popen(["kubectl", "get", "deployment/pair", "--watch", "-o=jsonpath={.status.readyReplicas},"], stdout=subprocess.PIPE, text=True) as watch:
+        try:
+            ends(upgrade("new", "--interrupt-jobs"), 0, "default/once is not moved, so it fails", "node node-3 is upgraded", "--finish")
+        finally:
+            watch.kill()
+        counts = watch.stdout.read().split(",")[:-1]
+    assert set(counts) == {"2", "3"}, counts
+    assert os.getxattr("quorate", "security.capability") == os.getxattr("quorate.previous", "security.capability") == CAPABILITY
     assert node_digests() == {digest("new")} == {digest("quorate")}
     assert not any(node["spec"].get("unschedulable") for node in nodes())
     until("the warning", lambda: "quorate upgrade --finish" in sh("./old", "status"))

@@ -143,7 +143,6 @@ async fn follow_nodes(pool: &Pool, nodes: &Nodes) -> Result<()> {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "it measures real time")]
 async fn start_pods(flags: &Flags, report: &mut Report) -> Result<()> {
     // Opened only now: servers close connections that send no request for a minute.
     let (pool, run) = (flags.server.open().await?, run_name()?);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
@@ -151,6 +152,10 @@ impl ScenarioFlags {
         let binary = self.binary.clone().map_or_else(quorate_binary, Ok)?;
         let upgrade_to = self.upgrade_to.as_deref().map(program).transpose()?;
         let programs = Programs { binary: program(&binary)?, upgrade_to, archives, snapshot };
+        if let Some(file) = &programs.snapshot {
+            let status = Command::new(&programs.binary).args(["snapshot", "status"]).arg(file).output()?;
+            ensure!(status.status.success(), "--from-snapshot: {}", String::from_utf8_lossy(&status.stderr).trim());
+        }
         announce(scenario, plan);
         let machines = topology.machines.iter().map(|machine| format!("{} ({})", machine.name, machine.zone));
         say(format_args!("machines: {}", machines.collect::<Vec<_>>().join(", ")));

@@ -214,7 +214,8 @@ impl Testbed {
         let (api, mut unready) = (&apis[spec.cluster], machine.nodes.lock().clone());
         let ready = await_until(&format!("{} to be ready", spec.name), READY_DEADLINE, || {
             if !machine.is_running() {
-                return Ok(Some(Err(anyhow!("{} has exited:\n{}", spec.name, machine.log_tail()))));
+                let hint = if self.is_copy() { "\ngive the copy its cluster's flags in `memberFlags`" } else { "" };
+                return Ok(Some(Err(anyhow!("{} has exited:\n{}{hint}", spec.name, machine.log_tail()))));
             }
             if spec.role == Role::Member {
                 api.exchange(self.position(index), &Request::get("/readyz").timeout(STATUS_TIMEOUT))?;

@@ -1,5 +1,5 @@
-//! What the panel of one object shows beyond its row. The values of environment variables, annotations and probes'
-//! headers are left out, since they often hold credentials.
+//! What the panel of one object shows beyond its row. The values of environment variables, annotations, probes'
+//! headers and Placements' patches are left out, since they often hold credentials.
 
 use quorate_api::requests::{CPU, MEMORY, Resources};
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ fn hide(value: &mut Value) {
             for (name, field) in fields {
                 match (name.as_str(), field) {
                     ("annotations", Value::Object(all)) => all.values_mut().for_each(|own| *own = HIDDEN.into()),
-                    ("env" | "httpHeaders", Value::Array(all)) => {
+                    ("env" | "httpHeaders" | "patch", Value::Array(all)) => {
                         all.iter_mut().filter_map(|own| own.get_mut("value")).for_each(|own| *own = HIDDEN.into());
                     }
                     (_, other) => hide(other),

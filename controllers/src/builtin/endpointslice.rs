@@ -50,23 +50,20 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         Change::EndpointSlice(delta) => slices::service_of_slice(delta, MANAGER),
         Change::Node(delta) => {
             let zone = |node: &Option<Arc<Node>>| node.as_ref().and_then(|node| node.zone().cloned());
-            if zone(&delta.old) != zone(&delta.new) {
-                return keys_with_selector(cache);
-            }
-            if delta.old.as_deref().map(Node::is_ready) == delta.new.as_deref().map(Node::is_ready) {
+            let has_moved = zone(&delta.old) != zone(&delta.new);
+            if !has_moved && delta.old.as_deref().map(Node::is_ready) == delta.new.as_deref().map(Node::is_ready) {
                 return Vec::new();
             }
             // The zones' shares of the CPUs have changed.
-            let services = cache.services.all();
-            services.iter().filter(|own| hints::is_auto(own.annotations())).map(|own| own.key()).collect()
+            let mut services = cache.services.all();
+            services.retain(|own| hints::is_auto(own.annotations()));
+            for pod in cache.pods.on_node(&delta.key.name).iter().filter(|_| has_moved) {
+                services.extend(cache.services.select(pod.namespace(), |service| selects(service, pod)));
+            }
+            services.iter().map(|own| own.key()).collect()
         }
         _ => Vec::new(),
     }
-}
-
-fn keys_with_selector(cache: &Cache) -> Vec<ObjectKey> {
-    let services = cache.services.all();
-    services.iter().filter(|service| !service.spec.selector.is_empty()).map(|service| service.key()).collect()
 }
 
 fn observe(pass: &Pass, key: &ObjectKey) -> Option<Observed> {

@@ -56,6 +56,7 @@ impl std::fmt::Debug for Enforcer {
     }
 }
 
+#[expect(clippy::large_enum_variant, reason = "one is sent for each start or end of a pod")]
 enum Command {
     Attach(String, Sandbox, Waiter),
     Detach(String),

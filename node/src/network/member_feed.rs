@@ -28,6 +28,7 @@ const ASK_AGAIN: Duration = Duration::from_mins(5);
 /// A source's name in the feed, and the path of its plain watch.
 pub(super) type Source = (&'static str, &'static str);
 
+#[expect(clippy::large_enum_variant, reason = "nearly all are events")]
 pub(super) enum Item {
     /// Of the source at this position.
     Event(usize, Event<Object>),
@@ -80,7 +81,7 @@ impl Reader {
                 Some(Queued::Event(source, event)) => match decoded(event) {
                     Ok(event) => return Item::Event(source, event),
                     Err(error) => {
-                        tracing::warn!(%error, "skipping an object of the member's feed that cannot be decoded")
+                        tracing::warn!(%error, "skipping an object of the member's feed that cannot be decoded");
                     }
                 },
                 Some(Queued::Reached(revisions)) => return Item::Reached(revisions),

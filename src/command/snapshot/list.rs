@@ -34,6 +34,8 @@ struct Row {
 
 pub(super) fn run(flags: &List) -> anyhow::Result<String> {
     let path = flags.source.clone().map_or_else(|| default_paths::data_dir(None), Ok)?;
+    let is_found = flags.source.is_some() || path.exists();
+    anyhow::ensure!(is_found, "there is no {}; name a member's data directory, or an s3:// URL", path.display());
     let source = Source::open(&path, &flags.s3, &Env::real())?;
     let all = command::block_on(source.repository.list()).with_context(|| path.display().to_string())?;
     let mut rows: Vec<Row> = all.iter().flat_map(rows_of).collect();

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
+use http::Request;
 use http::header::LOCATION;
-use http::{Request, Uri};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Bytes;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use quorate_env::Env;
+use url::Url;
 
 use crate::run::upgrade::{BINARY_BYTES_MAX, is_sha256};
 
@@ -51,16 +52,13 @@ async fn download(url: &str, env: &Env) -> anyhow::Result<Vec<u8>> {
     let tls = hyper_rustls::HttpsConnectorBuilder::new()
         .with_provider_and_native_roots(rustls::crypto::ring::default_provider());
     let connector = tls.context("the system's CA certificates")?.https_or_http().enable_http1().build();
-    let (client, mut uri) =
-        (Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(connector), url.parse::<Uri>()?);
+    let (client, mut url) =
+        (Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(connector), Url::parse(url)?);
     for _ in 0..REDIRECTS_MAX {
-        let asked = client.request(Request::get(&uri).body(Empty::new())?);
+        let asked = client.request(Request::get(url.as_str()).body(Empty::new())?);
         let (head, mut body) = env.clock.timeout(SILENCE_MAX, asked).await??.into_parts();
         if let Some(location) = head.headers.get(LOCATION).filter(|_| head.status.is_redirection()) {
-            let mut next = location.to_str()?.parse::<Uri>()?.into_parts();
-            next.scheme = next.scheme.or_else(|| uri.scheme().cloned());
-            next.authority = next.authority.or_else(|| uri.authority().cloned());
-            uri = Uri::from_parts(next)?;
+            url = url.join(location.to_str()?)?;
             continue;
         }
         ensure!(head.status.is_success(), "the server answered {}", head.status);

@@ -159,6 +159,12 @@ impl Members {
         }
     }
 
+    /// Whether the member could begin the order's trial.
+    pub(super) async fn check(&self, name: &str, order: &Order) -> anyhow::Result<()> {
+        let order = serde_json::to_vec(&Order { only_checks: true, ..order.clone() })?;
+        self.ask(name, "apply", &[], order).await.map(drop)
+    }
+
     /// Returns when the member runs the new binary and all are healthy, or with the reason why it runs the old one.
     pub(super) async fn replace(&self, name: &str, order: &Order, limit: Duration) -> anyhow::Result<()> {
         let (clock, deadline) = (&self.env.clock, self.env.clock.now() + limit + RESTART_LIMIT);

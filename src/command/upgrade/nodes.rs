@@ -1,19 +1,22 @@
-//! The nodes: each is cordoned and drained if its pods would stop, gets its order, and is uncordoned.
+//! The nodes: each checks the binary, is cordoned and drained if its pods would stop, gets its order, and is uncordoned.
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use quorate_reflector::client::{Client, Resource, items, text};
 use serde_json::{Value, json};
 
+use super::Upgrade;
+use super::drain::{self, Workloads};
 use super::members::{Members, POLL, RESTART_LIMIT};
-use super::{Upgrade, drain};
 use crate::run::upgrade::node::{ORDER_ANNOTATION, STATE_ANNOTATION};
 use crate::run::upgrade::{Order, State};
 
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
 /// On a Node that an upgrade has cordoned. One that was cordoned before stays so.
 const CORDONED_ANNOTATION: &str = "upgrade.quorate.io/cordoned";
+/// The [`Workloads`] before a drain, until they have recovered from it.
+const WORKLOADS_ANNOTATION: &str = "upgrade.quorate.io/workloads";
 
 pub(super) struct Node {
     pub(super) state: State,
@@ -21,26 +24,30 @@ pub(super) struct Node {
     is_unschedulable: bool,
     is_cordoned_by_us: bool,
     has_order: bool,
+    workloads: Option<Workloads>,
 }
 
 impl Node {
     fn of(node: &Value) -> Self {
         let annotations = &node["metadata"]["annotations"];
+        let is_ready = |own: &Value| own["type"] == "Ready" && own["status"] == "True";
         Self {
             state: serde_json::from_str(annotations[STATE_ANNOTATION].as_str().unwrap_or_default()).unwrap_or_default(),
-            is_ready: items(node, "/status/conditions")
-                .iter()
-                .any(|own| own["type"] == "Ready" && own["status"] == "True"),
+            is_ready: items(node, "/status/conditions").iter().any(is_ready),
             is_unschedulable: node["spec"]["unschedulable"] == true,
             is_cordoned_by_us: annotations[CORDONED_ANNOTATION].is_string(),
             has_order: annotations[ORDER_ANNOTATION].is_string(),
+            workloads: annotations[WORKLOADS_ANNOTATION].as_str().and_then(|own| serde_json::from_str(own).ok()),
         }
     }
 
-    /// Also if an interrupted run has left its marks.
+    /// An interrupted run has left it cordoned, or with an order.
+    pub(super) fn is_marked(&self) -> bool {
+        self.is_cordoned_by_us || self.has_order
+    }
+
     pub(super) fn is_open(&self, sha256: &str) -> bool {
-        self.state.is_allowed
-            && (self.state.sha256.as_deref() != Some(sha256) || self.is_cordoned_by_us || self.has_order)
+        self.state.is_allowed && self.state.sha256.as_deref() != Some(sha256)
     }
 }
 
@@ -53,51 +60,105 @@ async fn get(client: &Client, name: &str) -> anyhow::Result<Node> {
     Ok(Node::of(&client.get(&NODES.path("", name)).await?.context("its Node was deleted")?))
 }
 
-pub(super) async fn replace(name: &str, members: &Members, order: &Order, flags: &Upgrade) -> anyhow::Result<()> {
-    let (client, path) = (members.any(), NODES.path("", name));
-    let node = get(client, name).await?;
-    let upgrade = async {
-        if node.state.sha256.as_ref() == Some(&order.sha256) {
-            return Ok(());
-        }
-        if !node.is_ready && !node.has_order {
-            bail!("it is not Ready; repair it, or leave it out with --machines");
-        }
-        if !node.state.keeps_pods {
-            if !node.is_unschedulable {
-                let cordon = json!({"metadata": {"annotations": {CORDONED_ANNOTATION: "true"}}, "spec": {"unschedulable": true}});
-                client.patch(&path, &cordon).await?;
-            }
-            drain::run(client, name, flags).await?;
-        }
-        members.write("permit", &[("node", name), ("sha256", &order.sha256)]).await?;
-        client
-            .patch(&path, &json!({"metadata": {"annotations": {ORDER_ANNOTATION: serde_json::to_string(order)?}}}))
-            .await?;
-        await_outcome(client, name, order, flags).await
-    };
-    let outcome = upgrade.await;
-    let mut restore = json!({"metadata": {"annotations": {ORDER_ANNOTATION: null, CORDONED_ANNOTATION: null}}});
-    let restored = async {
-        if get(client, name).await?.is_cordoned_by_us {
-            restore["spec"] = json!({"unschedulable": null});
-        }
-        client.patch(&path, &restore).await.map(drop).context("it is still cordoned")
-    };
-    let restored = restored.await;
-    outcome.and(restored)
+async fn annotate(client: &Client, name: &str, key: &str, value: Option<String>) -> anyhow::Result<()> {
+    client.patch(&NODES.path("", name), &json!({"metadata": {"annotations": {key: value}}})).await?;
+    Ok(())
 }
 
-async fn await_outcome(client: &Client, name: &str, order: &Order, flags: &Upgrade) -> anyhow::Result<()> {
+/// Withdraws the node's order, and lifts our cordon.
+async fn release(client: &Client, name: &str) -> anyhow::Result<()> {
+    let mut patch = json!({"metadata": {"annotations": {ORDER_ANNOTATION: null, CORDONED_ANNOTATION: null}}});
+    if get(client, name).await?.is_cordoned_by_us {
+        patch["spec"] = json!({"unschedulable": null});
+    }
+    client.patch(&NODES.path("", name), &patch).await.map(drop).context("it is still cordoned")
+}
+
+/// After an interruption. Returns the nodes that stay cordoned, since they are restarting.
+pub(super) async fn release_all(client: &Client) -> anyhow::Result<Vec<String>> {
+    let mut left = Vec::new();
+    for (name, node) in list(client).await?.into_iter().filter(|(_, node)| node.is_marked()) {
+        if node.has_order && node.is_cordoned_by_us { left.push(name) } else { release(client, &name).await? }
+    }
+    Ok(left)
+}
+
+/// Completes what an interrupted run has begun, so that no two nodes are disturbed at once.
+pub(super) async fn resume(client: &Client, flags: &Upgrade) -> anyhow::Result<()> {
+    for (name, node) in list(client).await? {
+        if node.is_marked() {
+            release(client, &name).await.with_context(|| format!("node {name}"))?;
+        }
+        if let Some(workloads) = node.workloads.filter(|_| flags.concerns(&name)) {
+            recover(client, &name, &workloads, flags).await.with_context(|| format!("node {name}"))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) async fn forget_workloads(client: &Client, known: &BTreeMap<String, Node>) -> anyhow::Result<()> {
+    for (name, _) in known.iter().filter(|(_, node)| node.workloads.is_some()) {
+        annotate(client, name, WORKLOADS_ANNOTATION, None).await?;
+    }
+    Ok(())
+}
+
+async fn recover(client: &Client, name: &str, workloads: &Workloads, flags: &Upgrade) -> anyhow::Result<()> {
+    drain::await_workloads(client, workloads, flags).await?;
+    annotate(client, name, WORKLOADS_ANNOTATION, None).await
+}
+
+/// Runs `work` while the node is drained, and returns when its workloads have recovered.
+pub(super) async fn while_drained(
+    client: &Client,
+    name: &str,
+    flags: &Upgrade,
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let workloads = drain::workloads(client, name).await?;
+    let mut patch = json!({"metadata": {"annotations": {WORKLOADS_ANNOTATION: serde_json::to_string(&workloads)?}}});
+    if !get(client, name).await?.is_unschedulable {
+        patch["metadata"]["annotations"][CORDONED_ANNOTATION] = "true".into();
+        patch["spec"] = json!({"unschedulable": true});
+    }
+    client.patch(&NODES.path("", name), &patch).await?;
+    let outcome = match Box::pin(drain::run(client, name, flags)).await {
+        Ok(()) => work.await,
+        refused => refused,
+    };
+    outcome.and(release(client, name).await)?;
+    recover(client, name, &workloads, flags).await
+}
+
+pub(super) async fn replace(name: &str, members: &Members, order: &Order, flags: &Upgrade) -> anyhow::Result<()> {
+    let (client, node) = (members.any(), get(members.any(), name).await?);
+    ensure!(node.is_ready, "it is not Ready; repair it, or leave it out with --machines");
+    members.write("permit", &[("node", name), ("sha256", &order.sha256)]).await?;
+    let upgrade = async {
+        carry_out(client, name, &Order { only_checks: true, ..order.clone() }, flags).await?;
+        // An interrupted run's order has taken effect meanwhile.
+        if !get(client, name).await?.is_open(&order.sha256) {
+            return Ok(());
+        }
+        let restart = Box::pin(carry_out(client, name, order, flags));
+        if node.state.keeps_pods { restart.await } else { while_drained(client, name, flags, restart).await }
+    };
+    let outcome = Box::pin(upgrade).await;
+    outcome.and(release(client, name).await)
+}
+
+async fn carry_out(client: &Client, name: &str, order: &Order, flags: &Upgrade) -> anyhow::Result<()> {
+    annotate(client, name, ORDER_ANNOTATION, Some(serde_json::to_string(order)?)).await?;
     let clock = &client.env().clock;
     let deadline = clock.now() + flags.timeout + RESTART_LIMIT;
     while clock.now() < deadline {
         clock.sleep(POLL).await;
-        let Ok(node) = get(client, name).await else { continue };
-        if let Some(failure) = node.state.failure.filter(|failure| failure.attempt == order.attempt) {
+        let Ok(Node { state, is_ready, .. }) = get(client, name).await else { continue };
+        if let Some(failure) = state.failure.filter(|failure| failure.attempt == order.attempt) {
             bail!("it runs its old binary: {}", failure.message);
         }
-        if node.is_ready && node.state.sha256.as_ref() == Some(&order.sha256) {
+        let is_checked = order.only_checks && state.checked.as_ref() == Some(&order.attempt);
+        if is_checked || (is_ready && state.sha256.as_ref() == Some(&order.sha256)) {
             return Ok(());
         }
     }

@@ -9,17 +9,19 @@ use quorate_apiserver::upgrade::{Handler, Request};
 use quorate_env::Clock;
 use quorate_raft_store::{Consistency, LEVEL_HOLD_KEY, Numbering, Op, Seconds, Store, Transaction};
 
-use super::{Machine, Order};
+use super::{Machine, Order, State};
 
 /// A node may download the binary for this long after an administrator has permitted it.
 const PERMIT: Seconds = Seconds(3600);
 
-pub(crate) fn serve(server: &Server, machine: Arc<Machine>) {
+/// `own_node` runs in this process: its name, and whether its pods run on while it restarts.
+pub(crate) fn serve(server: &Server, machine: Arc<Machine>, own_node: Option<(String, bool)>) {
     let (store, clock) = (server.storage().store().clone(), server.env().clock.clone());
     server.serve_upgrades(Handler::new(move |request| {
         let (machine, store, clock) = (Arc::clone(&machine), store.clone(), clock.clone());
+        let own_node = own_node.clone();
         Box::pin(async move {
-            let answer = answer(&request, &machine, &store, &clock).await;
+            let answer = answer(&request, &machine, own_node, &store, &clock).await;
             answer.map_err(|error| match error.downcast() {
                 Ok(status) => status,
                 Err(error) => Status::failure(Reason::Conflict, format!("{error:#}")),
@@ -28,7 +30,13 @@ pub(crate) fn serve(server: &Server, machine: Arc<Machine>) {
     }));
 }
 
-async fn answer(request: &Request, machine: &Machine, store: &Store, clock: &Clock) -> anyhow::Result<Vec<u8>> {
+async fn answer(
+    request: &Request,
+    machine: &Machine,
+    own_node: Option<(String, bool)>,
+    store: &Store,
+    clock: &Clock,
+) -> anyhow::Result<Vec<u8>> {
     let (query, unavailable) = (&request.query, |error: String| Status::service_unavailable(error));
     let (sha256, offset) = (query.get("sha256"), || query.get("offset").parse::<u64>().context("offset"));
     let permit_key = |node: &str| format!("local/-/upgrade-permit/{node}");
@@ -42,7 +50,11 @@ async fn answer(request: &Request, machine: &Machine, store: &Store, clock: &Clo
         return machine.piece(sha256, offset()?).await;
     }
     let write = match query.get("action") {
-        "state" => return Ok(serde_json::to_vec(&machine.state().await?)?),
+        "state" => {
+            let is_held = store.get_unconfirmed(LEVEL_HOLD_KEY.into()).await.is_ok_and(|hold| hold.is_some());
+            let (own_node, keeps_pods) = own_node.map_or((None, false), |(name, keeps)| (Some(name), keeps));
+            return Ok(serde_json::to_vec(&State { own_node, keeps_pods, is_held, ..machine.state().await? })?);
+        }
         "upload" => return Ok(machine.receive(sha256, offset()?, request.body.clone()).await?.to_string().into()),
         "forget" => return machine.forget().await.map(|()| Vec::new()),
         "apply" => {

@@ -30,6 +30,7 @@ struct Follower {
     has_started: bool,
     /// Of an order that failed before its trial.
     failure: Option<Failure>,
+    checked: Option<String>,
 }
 
 pub(crate) fn follow(
@@ -43,8 +44,15 @@ pub(crate) fn follow(
     let (api, clock, started) = (kube::Api::<Node>::all(client.clone()), env.clock.clone(), env.clock.wall());
     let mut events = quorate_reflector::watcher(api, Config::default().fields(&format!("metadata.name={name}")));
     let client = Client::new(client, env.clone());
-    let mut follower =
-        Follower { machine, client, name: name.to_owned(), keeps_pods, has_started: false, failure: None };
+    let mut follower = Follower {
+        machine,
+        client,
+        name: name.to_owned(),
+        keeps_pods,
+        has_started: false,
+        failure: None,
+        checked: None,
+    };
     scope.spawn_until_cancelled("upgrades", async move {
         while let Some(event) = events.next().await {
             let node = match event {
@@ -93,13 +101,23 @@ impl Follower {
             let is_open = |order: &Order| {
                 state.sha256.as_ref() != Some(&order.sha256)
                     && state.failure.as_ref().is_none_or(|own| own.attempt != order.attempt)
+                    && !(order.only_checks && self.checked.as_ref() == Some(&order.attempt))
             };
+            let has_order = order.is_some();
             if let Some(order) = order.filter(is_open) {
-                let Err(error) = self.obey(&order).await else { return std::future::pending().await };
-                self.failure = Some(Failure { attempt: order.attempt, message: format!("{error:#}") });
-                state.failure.clone_from(&self.failure);
+                match self.obey(&order).await {
+                    Ok(()) if order.only_checks => self.checked = Some(order.attempt),
+                    Ok(()) => return std::future::pending().await,
+                    Err(error) => {
+                        self.failure = Some(Failure { attempt: order.attempt, message: format!("{error:#}") });
+                        state.failure.clone_from(&self.failure);
+                    }
+                }
             }
-            self.machine.forget().await?;
+            state.checked.clone_from(&self.checked);
+            if !has_order {
+                self.machine.forget().await?;
+            }
             if !self.has_started {
                 // The outcome of an order ends the node's cordon.
                 (state.sha256, state.failure) = (None, self.failure.clone());

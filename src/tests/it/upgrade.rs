@@ -1,6 +1,8 @@
 //! `quorate upgrade` of one machine. `tests/upgrade/command.py` has a cluster under load.
 
+use std::fs::Permissions;
 use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -15,6 +17,7 @@ fn a_bad_binary_changes_nothing_and_a_good_one_is_installed() {
     let home = tempfile::tempdir().unwrap();
     let (installed, new) = (home.path().join("quorate"), home.path().join("new"));
     assert!(Command::new("strip").arg("-o").arg(&installed).arg(QUORATE).status().unwrap().success());
+    std::fs::set_permissions(&installed, Permissions::from_mode(0o750)).unwrap();
     let run = |words: &str| {
         let mut command = quorate(words);
         command.current_dir(home.path()).env("KUBECONFIG", "data/kubeconfig");
@@ -28,17 +31,18 @@ fn a_bad_binary_changes_nothing_and_a_good_one_is_installed() {
         running.says(": ready");
         running
     };
-    let attempts = std::cell::Cell::new(0);
-    let upgrade = |more: &str| {
-        attempts.set(attempts.get() + 1);
-        run(&format!("upgrade --to new --sha256 {} --snapshot {}.snapshot{more}", digest(&new), attempts.get()))
-    };
+    let upgrade = |more: &str| run(&format!("upgrade --to new --sha256 {} --snapshot before{more}", digest(&new)));
     let (old, without_consent) = (digest(&installed), up(""));
     std::fs::write(&new, "#!/bin/sh\nexit 3\n").unwrap();
     assert!(refusal(upgrade("")).contains("member a was not started with --allow-upgrades"));
     drop(without_consent);
 
-    let member = up(" --allow-upgrades");
+    let flags = |text: &str| std::fs::write(home.path().join("flags.yaml"), text).unwrap();
+    flags("allow-upgrades: true");
+    let member = up(" --config flags.yaml");
+    flags("flag-of-the-next-release: true");
+    assert!(refusal(upgrade("")).contains("its present binary would not start again"));
+    flags("allow-upgrades: true");
     assert!(refusal(run(&format!("upgrade --to new --sha256 {old}"))).contains("nothing was changed"));
     assert!(refusal(upgrade(" --machines b")).contains("no member or node is called \"b\""));
     assert!(refusal(upgrade("")).contains("does not start as quorate"));
@@ -47,6 +51,7 @@ fn a_bad_binary_changes_nothing_and_a_good_one_is_installed() {
     };
     script("echo feature level: 1", "");
     assert!(refusal(upgrade("")).contains("has feature level 1, and the cluster needs"));
+    assert!(!home.path().join("before").exists());
     script("./quorate version", "exit 4");
     assert!(refusal(upgrade("")).contains("runs its old binary again: the new binary ended with exit status: 4"));
     member.says(": ready");
@@ -59,6 +64,7 @@ fn a_bad_binary_changes_nothing_and_a_good_one_is_installed() {
     std::fs::File::options().append(true).open(&new).unwrap().write_all(b"newer").unwrap();
     assert!(said(upgrade("")).contains("member a is upgraded"));
     assert_eq!([digest(&installed), digest(&home.path().join("quorate.previous"))], [digest(&new), old]);
+    assert_eq!(installed.metadata().unwrap().permissions().mode() & 0o777, 0o750);
     assert!(!said(upgrade("")).contains("is upgraded"));
     assert!(said(run("upgrade --finish")).starts_with("the upgrade is finished"));
 }

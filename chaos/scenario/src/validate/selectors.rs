@@ -30,10 +30,11 @@ pub(crate) fn check(scenario: &Scenario, objects: &[&Value]) -> Checked<()> {
         if !pods.iter().any(|labels| selector.requirements().iter().all(|term| is_added(term) || term.matches(labels)))
         {
             let namespaces = namespaces.join(", ");
+            let hint = if scenario.manifests.is_empty() { ", or pass --from-snapshot" } else { "" };
             return refuse(
                 line,
                 format!(
-                    "no pod of the manifests in {namespaces} matches {selector}; check the labels and `namespaces`"
+                    "no pod of the manifests in {namespaces} matches {selector}; check the labels and `namespaces`{hint}"
                 ),
             );
         }

@@ -93,11 +93,13 @@ async fn commit(storage: &Storage, mut batch: Vec<Renewal>, committed: &IntCount
                 return;
             }
             Ok(Outcome::CompareFailed { index, .. }) if index < batch.len() => {
-                batch.swap_remove(index).answer(Ok(None))
+                batch.swap_remove(index).answer(Ok(None));
             }
             Ok(Outcome::CompareFailed { .. } | Outcome::BoundViolated { .. }) => break,
             Err(status) => return batch.into_iter().for_each(|renewal| renewal.answer(Err(status.clone()))),
         }
     }
-    batch.into_iter().for_each(|renewal| renewal.answer(Ok(None)));
+    for renewal in batch {
+        renewal.answer(Ok(None));
+    }
 }
