@@ -49,7 +49,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_event_waits_for_the_retry_after_of_a_server_error() {
         // 30 s is longer than the deadline of the request.
-        for (code, retry_after, waited) in [(503, 30, 30..37), (429, 30, 30..37), (503, 0, 0..1), (201, 30, 0..1)] {
+        // With 429 it means that the server sheds events, and the event is dropped.
+        let answers = [(503, 30, 30..37), (429, 20, 20..25), (429, 30, 0..1), (503, 0, 0..1), (201, 30, 0..1)];
+        for (code, retry_after, waited) in answers {
             let status = serde_json::json!({"message": "busy", "details": {"retryAfterSeconds": retry_after}});
             let server = crate::mock::server(move |_, _, _| (code, status.clone()));
             let (clock, object) = (&server.env().clock, serde_json::json!({"metadata": {"name": "eu"}}));

@@ -65,16 +65,6 @@ const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the po
 /// settings are not used. `client` must be allowed to act for all of them.
 pub fn run_agents(
     configs: Vec<AgentConfig>,
-    env: Env,
-    scope: Scope,
-    client: kube::Client,
-) -> BoxFuture<'static, Result<(), AgentError>> {
-    run_agents_with(configs, Access::Shared, env, scope, client)
-}
-
-/// [`run_agents`] with a choice of how the nodes reach the API. `client` is an administrator's.
-pub fn run_agents_with(
-    configs: Vec<AgentConfig>,
     access: Access,
     env: Env,
     scope: Scope,

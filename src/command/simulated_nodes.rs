@@ -33,7 +33,7 @@ pub(crate) fn run(flags: &Node) -> anyhow::Result<()> {
         let access = access(flags.simulated_access, &cluster).await?;
         let client = crate::client::multiplexed::client(cluster)?;
         let scope = Scope::root("simulated-nodes");
-        let mut nodes = fleet::run_agents_with(configs, access, Env::real(), scope.clone(), client);
+        let mut nodes = fleet::run_agents(configs, access, Env::real(), scope.clone(), client);
         shutdown::notify_service_manager("READY=1");
         tokio::select! {
             signal = shutdown::requested() => signal?,

@@ -149,7 +149,7 @@ impl Monitor {
         let directory = self.data_dir.clone();
         let disk = blocking(move || nix::sys::statvfs::statvfs(&directory)).await.ok();
         let disk = disk.map(|own| [own.blocks_available(), own.blocks()].map(|count| count * own.fragment_size()));
-        let expiring = self.server.authenticator().expiring_certificates(self.server.env().clock.wall());
+        let expiring = self.server.expiring_certificates();
         let expiring = expiring.into_iter().map(|(user, at)| (user, at.as_second())).collect();
         let own =
             Report { version: version::TEXT.to_owned(), disk, settings: self.settings.clone(), skew_ms: 0, expiring };

@@ -385,6 +385,11 @@ impl Server {
         &self.0.authenticator
     }
 
+    /// The users whose client certificates are in use and expire within a month, each with the expiry.
+    pub fn expiring_certificates(&self) -> Vec<(String, jiff::Timestamp)> {
+        self.authenticator().expiring_certificates(self.env().clock.wall())
+    }
+
     pub(crate) fn started(&self) -> jiff::Timestamp {
         self.0.started
     }

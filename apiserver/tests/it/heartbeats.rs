@@ -36,7 +36,14 @@ async fn a_renewal_stores_what_a_write_stores_and_keeps_its_preconditions() {
         world.put(&path, &lease).await.expect(200);
         lease["spec"]["renewTime"] = time(2).into();
         world.put(&path, &lease).await.expect(409);
-        let mut answer = world.merge(&path, &json!({"spec": {"renewTime": time(3)}})).await.expect(200).json();
+        let renew = async |second| world.merge(&path, &json!({"spec": {"renewTime": time(second)}})).await.expect(200);
+        renew(5).await;
+        renew(6).await;
+        world.merge(&path, &json!({"metadata": {"annotations": {"renewTime": time(6)}}})).await.expect(200);
+        for second in [7, 8] {
+            renew(second).await;
+        }
+        let mut answer = renew(3).await.json();
         assert_eq!(answer, world.get(&path).await.json());
         for field in ["namespace", "uid", "resourceVersion", "creationTimestamp"] {
             answer["metadata"][field].take();
@@ -44,7 +51,7 @@ async fn a_renewal_stores_what_a_write_stores_and_keeps_its_preconditions() {
         answer["metadata"]["managedFields"][0]["time"].take();
         stored.push(answer);
     }
-    assert_eq!((&stored[0], batched(&world).await), (&stored[1], 2));
+    assert_eq!((&stored[0], batched(&world).await), (&stored[1], 5));
 
     let (mut lease, path) = (world.get(&format!("{SHORT}/n")).await.json(), format!("{SHORT}/n"));
     lease["spec"]["renewTime"] = time(4).into();
@@ -73,6 +80,7 @@ async fn of_renewals_from_one_version_one_wins_and_a_policy_sees_all() {
         assert_eq!(world.get(&format!("{SHORT}/{}", lease["metadata"]["name"].as_str().unwrap())).await.json(), lease);
     }
 
+    world.merge(&format!("{SHORT}/n0"), &json!({"spec": {"renewTime": time(8)}})).await.expect(200);
     let (group, metadata) = ("/apis/admissionregistration.k8s.io/v1", json!({"name": "p"}));
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["UPDATE"], "resources": ["leases"]});
     let policy = json!({"matchConstraints": {"resourceRules": [rule]}, "validations": [{"expression": "false"}]});

@@ -52,10 +52,14 @@ async fn a_bad_start_names_the_cause_and_the_next_step() {
     assert!(refusal("0.0.0.0:0").await.starts_with("0.0.0.0:0 is not a loopback address"));
     let taken = member.address.to_string();
     assert_eq!(refusal(&taken).await, format!("cannot listen on {taken} (choose another address with --listen)"));
-    member.kill().await;
+    // Bound, since another test could take a free port.
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = closed.local_addr().unwrap();
+    let error = quorate_console::start(config(address, "127.0.0.1:0"), &env, &scope).await.unwrap_err();
     let expected =
         "Connection refused (os error 111); check that this member runs and the kubeconfig is for its cluster";
-    assert_eq!(refusal("127.0.0.1:0").await, format!("cannot reach {taken}: {expected}"));
+    assert_eq!(error.to_string(), format!("cannot reach {address}: {expected}"));
 }
 
 #[tokio::test]

@@ -32,7 +32,7 @@ pub struct FleetSettings {
     /// Extended resources that a simulated node reports. A real node has those of its device plugins.
     pub simulated_devices: SimulatedDevices,
     /// What a node of a simulated fleet has for pods, in place of the default capacity less reservations.
-    pub simulated_allocatable: Option<crate::machine::Capacity>,
+    pub(crate) simulated_allocatable: Option<crate::machine::Capacity>,
 }
 
 impl FleetSettings {

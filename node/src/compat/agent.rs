@@ -73,7 +73,7 @@ pub fn run_fleet(
     client: kube::Client,
 ) -> BoxFuture<'static, Result<(), AgentError>> {
     let configs = configs.into_iter().map(|config| merged(config, options.clone())).collect();
-    crate::fleet::run_agents(configs, env, scope, client)
+    crate::fleet::run_agents(configs, crate::fleet::Access::Shared, env, scope, client)
 }
 
 /// Serves until the scope ends. Statistics leave out what pods have in their cgroups and directories.

@@ -23,7 +23,7 @@ pub(super) struct Node {
     is_ready: bool,
     is_unschedulable: bool,
     is_cordoned_by_us: bool,
-    has_order: bool,
+    order: Option<Order>,
     workloads: Option<Workloads>,
 }
 
@@ -36,14 +36,14 @@ impl Node {
             is_ready: items(node, "/status/conditions").iter().any(is_ready),
             is_unschedulable: node["spec"]["unschedulable"] == true,
             is_cordoned_by_us: annotations[CORDONED_ANNOTATION].is_string(),
-            has_order: annotations[ORDER_ANNOTATION].is_string(),
+            order: annotations[ORDER_ANNOTATION].as_str().and_then(|own| serde_json::from_str(own).ok()),
             workloads: annotations[WORKLOADS_ANNOTATION].as_str().and_then(|own| serde_json::from_str(own).ok()),
         }
     }
 
     /// An interrupted run has left it cordoned, or with an order.
     pub(super) fn is_marked(&self) -> bool {
-        self.is_cordoned_by_us || self.has_order
+        self.is_cordoned_by_us || self.order.is_some()
     }
 
     pub(super) fn is_open(&self, sha256: &str) -> bool {
@@ -78,7 +78,8 @@ async fn release(client: &Client, name: &str) -> anyhow::Result<()> {
 pub(super) async fn release_all(client: &Client) -> anyhow::Result<Vec<String>> {
     let mut left = Vec::new();
     for (name, node) in list(client).await?.into_iter().filter(|(_, node)| node.is_marked()) {
-        if node.has_order && node.is_cordoned_by_us { left.push(name) } else { release(client, &name).await? }
+        let is_restarting = node.order.is_some_and(|order| !order.only_checks);
+        if is_restarting && node.is_cordoned_by_us { left.push(name) } else { release(client, &name).await? }
     }
     Ok(left)
 }

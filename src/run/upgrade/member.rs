@@ -53,7 +53,7 @@ async fn answer(
         "state" => {
             let is_held = store.get_unconfirmed(LEVEL_HOLD_KEY.into()).await.is_ok_and(|hold| hold.is_some());
             let (own_node, keeps_pods) = own_node.map_or((None, false), |(name, keeps)| (Some(name), keeps));
-            return Ok(serde_json::to_vec(&State { own_node, keeps_pods, is_held, ..machine.state().await? })?);
+            return Ok(serde_json::to_vec(&State { keeps_pods, own_node, is_held, ..machine.state().await? })?);
         }
         "upload" => return Ok(machine.receive(sha256, offset()?, request.body.clone()).await?.to_string().into()),
         "forget" => return machine.forget().await.map(|()| Vec::new()),

@@ -244,9 +244,12 @@ enum Way {
     Unusable(String),
 }
 
-/// A call by whichever way the link goes.
+/// A call by whichever way the link goes. `$denies` finds the answers that promise that the call had no effect.
 macro_rules! call {
-    ($link:ident, $limit:expr, $method:ident, $request:expr) => {{
+    ($link:ident, $limit:expr, $method:ident, $request:expr) => {
+        call!($link, $limit, $method, $request, |_answer| false)
+    };
+    ($link:ident, $limit:expr, $method:ident, $request:expr, $denies:expr) => {{
         let clock = $link.clock.clone();
         let request = $request;
         match &mut $link.way {
@@ -256,11 +259,14 @@ macro_rules! call {
             Way::Simulated { network, from, to } => {
                 let trip = network.trip(from, to, &clock)?;
                 let call = async move {
-                    if trip.there().await? {
-                        drop(trip.member.$method(request.clone()).await);
-                    }
+                    let first =
+                        if trip.there().await? { Some(trip.member.$method(request.clone()).await.ok()) } else { None };
                     let answer = trip.member.$method(request).await?;
                     trip.back().await?;
+                    // Over TCP a call is repeated only by a caller that knows that the first may have had an effect.
+                    if $denies(&answer) && first.is_some_and(|first| first.as_ref() != Some(&answer)) {
+                        return Err(Failure::Broken("the answer to its first copy was lost".to_owned()));
+                    }
                     Ok(answer)
                 };
                 limited(clock, $limit, call).await
@@ -434,7 +440,9 @@ impl Link {
         request: proto::CommitRequest,
         limit: Duration,
     ) -> Result<proto::CommitResponse, Failure> {
-        call!(self, limit, commit, request)
+        let is_refusal =
+            |answer: &proto::CommitResponse| matches!(answer.result, Some(proto::commit_response::Result::Refusal(_)));
+        call!(self, limit, commit, request, is_refusal)
     }
 
     pub(crate) async fn read_index(

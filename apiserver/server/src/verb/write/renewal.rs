@@ -4,7 +4,9 @@
 //! runs as for any write, and the commit compares the revision that was read. Whatever is unusual takes the full path.
 
 mod batch;
+mod repeat;
 
+use bytes::Bytes;
 use quorate_api::object::{MANAGED_FIELDS, Object};
 use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
@@ -12,7 +14,7 @@ use quorate_api::time::Time;
 use quorate_apiserver_admission::Operation;
 use quorate_apiserver_storage::Stored;
 use quorate_raft_store::Consistency;
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
 use super::{Writer, open};
 use crate::chain::stages::Stage;
@@ -41,31 +43,75 @@ impl Writer<'_> {
         if !is_node_lease(&call.info) || !self.subresource.is_empty() || self.dry_run || call.fence.is_some() {
             return Ok(None);
         }
-        let stored = server.storage().get(&self.row.home, self.namespace, self.name, Consistency::Local).await?;
-        let Some(stored) = stored.filter(|stored| stored.value().len() <= LEASE_BYTES_MAX && !stored.is_deleting())
-        else {
-            return Ok(None);
+        let (manager, now, memory) = (call.manager(), server.env().clock.now(), &server.renewals().memory);
+        let request = asked.without_time(&manager);
+        let last = request.as_ref().and_then(|(request, time)| Some((memory.take(self.name, request, now)?, *time)));
+        let prepared = match last {
+            Some((stored, time)) => self.repeated(stored, time).await?,
+            None => Box::pin(self.decoded(asked, &manager)).await?,
         };
-        let old = self.at_this_level(&stored).await?;
-        let Some(mut new) = renewed(&old, asked, &call.manager(), Time::from_timestamp(call.now())) else {
-            return Ok(None);
-        };
-        let (admission, request) = (server.admission(), self.admission(Operation::Update, self.name, Some(&old)));
-        // A refusal may be due to an outdated read, which the full path repeats.
-        if admission.has_webhook_or_policy(&request, &new).await?
-            || admission.admit(&request, Some(&mut new)).await != Ok(false)
-        {
-            return Ok(None);
-        }
+        let Some((stored, value)) = prepared else { return Ok(None) };
         call.stages.pass(Stage::Admitted);
-        let value = self.encode(&new);
         let Some(committed) = server.renewals().submit(&stored, value.clone()) else { return Ok(None) };
         if let Some(unseat) = call.parts.extensions.get::<Unseat>() {
             unseat.now();
         }
         let Some(revision) = server.measured("update", self.row, committed).await? else { return Ok(None) };
         call.stages.pass(Stage::Committed);
-        open(stored.key, value, revision).map(Some)
+        let renewed = open(stored.key, value, revision)?;
+        if let Some((request, _)) = request {
+            memory.put(self.name, &request, renewed.clone(), now);
+        }
+        Ok(Some(renewed))
+    }
+
+    /// The Lease that was read, and its new value.
+    async fn decoded(&self, asked: Asked<'_>, manager: &str) -> Result<Option<(Stored, Bytes)>, Status> {
+        let stored =
+            self.call.server.storage().get(&self.row.home, self.namespace, self.name, Consistency::Local).await?;
+        let Some(stored) = stored.filter(|stored| stored.value().len() <= LEASE_BYTES_MAX && !stored.is_deleting())
+        else {
+            return Ok(None);
+        };
+        let old = self.at_this_level(&stored).await?;
+        let Some(mut new) = renewed(&old, asked, manager, Time::from_timestamp(self.call.now())) else {
+            return Ok(None);
+        };
+        // A copy, without the encoder's spare room.
+        Ok(self.is_admitted(&old, &mut new).await?.then(|| (stored, Bytes::copy_from_slice(&self.encode(&new)))))
+    }
+
+    /// The same for a request that repeats the one that has written `stored`.
+    async fn repeated(&self, stored: Stored, time: &str) -> Result<Option<(Stored, Bytes)>, Status> {
+        let Some(value) = repeat::with_times(&stored, time, &format!("{:.0}", self.call.now())) else {
+            return Ok(None);
+        };
+        // Selectors and the built-in plugins read no more of a Lease whose other fields stay.
+        let labels: Map<String, Value> = stored.labels().map(|(key, value)| (key.to_owned(), value.into())).collect();
+        let outline = json!({"metadata": {"name": self.name, "namespace": self.namespace, "labels": labels}});
+        let old = Object::from_value(outline).map_err(Status::internal)?;
+        Ok(self.is_admitted(&old, &mut old.clone()).await?.then_some((stored, value)))
+    }
+
+    /// A refusal may be due to an outdated read, which the full path repeats.
+    async fn is_admitted(&self, old: &Object, new: &mut Object) -> Result<bool, Status> {
+        let (admission, request) =
+            (self.call.server.admission(), self.admission(Operation::Update, self.name, Some(old)));
+        Ok(!admission.has_webhook_or_policy(&request, new).await?
+            && admission.admit(&request, Some(new)).await == Ok(false))
+    }
+}
+
+impl<'a> Asked<'a> {
+    /// A text that is equal for requests that differ only in their time, and that time.
+    fn without_time(self, manager: &str) -> Option<(String, &'a str)> {
+        let Self::MergePatch(patch) = self else { return None };
+        let time = patch["spec"][RENEW_TIME].as_str().filter(|time| is_canonical(time))?;
+        // A precondition holds only once.
+        patch["metadata"]["resourceVersion"].is_null().then_some(())?;
+        let text = serde_json::to_string(&(patch, manager)).ok()?;
+        let (before, after) = text.split_once(time).filter(|(before, _)| before.ends_with("\"renewTime\":\""))?;
+        (!after.contains(time)).then(|| ([before, after].concat(), time))
     }
 }
 
@@ -89,6 +135,7 @@ fn renewed(old: &Object, asked: Asked<'_>, manager: &str, now: Time) -> Option<O
         return None;
     }
     let [entry] = new.metadata_mut().get_mut(MANAGED_FIELDS)?.as_array_mut()?.as_mut_slice() else { return None };
+    let manager = if manager.is_empty() { "unknown" } else { manager };
     let is_own = entry["manager"] == manager && entry["operation"] == "Update" && entry["subresource"].is_null();
     if !is_own || entry["fieldsV1"]["f:spec"]["f:renewTime"].is_null() {
         return None;
@@ -114,8 +161,6 @@ fn is_canonical(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     const LATER: &str = "2026-01-01T00:00:10.000000Z";

@@ -12,6 +12,8 @@ use quorate_apiserver_storage::{Storage, Stored};
 use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction};
 use tokio::sync::{mpsc, oneshot};
 
+use super::repeat::Memory;
+
 /// The least time between two batches. A renewal that comes later than this after the last one is committed at once.
 const PERIOD: Duration = Duration::from_millis(50);
 const BATCH_MAX: usize = 1000;
@@ -22,7 +24,10 @@ const QUEUED_MAX: usize = 16 * BATCH_MAX;
 const ATTEMPTS_MAX: usize = 4;
 
 #[derive(Debug)]
-pub(crate) struct Renewals(mpsc::Sender<Renewal>);
+pub(crate) struct Renewals {
+    queue: mpsc::Sender<Renewal>,
+    pub(super) memory: Memory,
+}
 
 #[derive(Debug)]
 struct Renewal {
@@ -55,7 +60,7 @@ impl Renewals {
             });
             batches.for_each_concurrent(BATCHES_IN_FLIGHT, |batch| commit(&storage, batch, &committed)).await;
         });
-        Self(queue)
+        Self { queue, memory: Memory::default() }
     }
 
     /// `None` if the queue is full. The future gives the Lease's new revision, or `None` if nothing was written.
@@ -65,7 +70,7 @@ impl Renewals {
         value: Bytes,
     ) -> Option<impl Future<Output = Result<Option<Revision>, Status>> + use<>> {
         let (answer, answered) = oneshot::channel();
-        self.0.try_send(Renewal { key: stored.key.clone(), read: stored.revision, value, answer }).ok()?;
+        self.queue.try_send(Renewal { key: stored.key.clone(), read: stored.revision, value, answer }).ok()?;
         let unknown = |_stopped| Err(Status::timeout("the member stopped while the Lease was being written", 0));
         Some(async move { answered.await.unwrap_or_else(unknown) })
     }
