@@ -162,6 +162,8 @@ def snapshot_and_archive():
     at_snapshot = stored()
     sh("kubectl", "create", "configmap", "later", "--from-literal=a=b")
     at_end = stored()
+    # 4ed1652 archives twice a second, and not at its exit.
+    until("the archive", lambda: run("grep", "--recursive", "later", "archive").returncode == 0)
     old.stop()
     for flags, wanted in (([], at_snapshot), (["--archive=archive"], at_end)):
         new = Member(0, 1)
