@@ -25,7 +25,7 @@ QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARG
 endef
 PEER_TIERS = peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-backup test-machine test-network test-arm64 test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
+  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
@@ -211,6 +211,11 @@ test-network: root programs ## Nodes in a subnet that checks addresses, dual-sta
 	images/build $(IMAGES)
 	[ -x /usr/lib/cni/bridge ] || apt-get install -y --no-install-recommends containernetworking-plugins
 	for name in cloud_subnet dual_stack add_ipv6 ipv6_only ipv6_export other_plugin virtual_ip; do python3 -B tests/network/$$name.py $(QUICK)/quorate $(IMAGES) || exit; done
+
+test-tutorial: IMAGES = "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images"
+test-tutorial: root programs ## Follow docs/tutorial.md command by command, and compare the output (needs kubectl)
+	images/build $(IMAGES) nginx
+	python3 -B tests/tutorial.py $(QUICK)/quorate $(IMAGES)
 
 test-browser: root programs ## The console and a scenario's report in headless Chromium, which it installs; CASES='A B' picks cases of the console
 	tests/browser/run $(QUICK) $(CASES)
