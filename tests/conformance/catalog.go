@@ -44,6 +44,7 @@ type test struct {
 
 // A list of tests, with its page of results.
 type list struct {
+	title   string
 	preface string
 	// Of the first column of the report.
 	heading string
@@ -52,9 +53,9 @@ type list struct {
 }
 
 var lists = map[string]list{
-	"conformance": {conformancePreface, "SIG", 2, func(conformance, _ []test) []test { return conformance }},
+	"conformance": {"Conformance", conformancePreface, "SIG", 2, func(conformance, _ []test) []test { return conformance }},
 	// Some tests spread a StatefulSet over three nodes.
-	"e2e": {e2ePreface, "area", 3, func(_, others []test) []test {
+	"e2e": {"Upstream's tests outside conformance", e2ePreface, "area", 3, func(_, others []test) []test {
 		return slices.DeleteFunc(others, func(t test) bool { return t.Area == "" || t.Area == leftOut })
 	}},
 }

@@ -58,15 +58,22 @@ func TestATestOutsideConformanceIsFocusedByItsWholeName(t *testing.T) {
 	expect(t, []bool{focus.MatchString(tests[0].Name), focus.MatchString(tests[1].Name)}, []bool{true, false})
 }
 
+func TestTheSummarySaysThatNoTestFailed(t *testing.T) {
+	expect(t, tally{passed: 3}.summary(), "**All 3 tests passed, and none failed.**")
+	expect(t, tally{passed: 3, notRun: 2}.summary(), "**No test failed.** Of the 5 tests, 3 passed and 2 did not run.")
+	expect(t, tally{notRun: 2}.summary(), "**None of the 2 tests ran.**")
+}
+
 func TestTheReportAccountsForEveryTest(t *testing.T) {
 	all := []test{
 		{Name: "[a] good", Area: "a"}, {Name: "[b] bad", Area: "b"},
 		{Name: "[b] early", Area: "b", Missing: "needs a part"}, {Name: "[b] other", Area: "b"},
 	}
 	known := map[string]result{"[a] good": {Passed: true, Binary: "01"}, "[b] bad": {Reason: "x | y", Binary: "02"}}
-	expect(t, report(list{preface: "preface\n", heading: "SIG"}, all, known), "passed 1 of 4\n\npreface\n"+
-		"\n| SIG | passed | failed | not run |\n|---|--:|--:|--:|\n| a | 1 | 0 | 0 |\n| b | 0 | 1 | 2 |\n"+
-		"\n| `quorate` binary (SHA-256) | results |\n|---|--:|\n| 01 | 1 |\n| 02 | 1 |\n"+
-		"\n## b\n| test | why it has not passed |\n|---|---|\n"+
-		"| bad | **failed**: `x \\| y` |\n| early | needs a part |\n| other | not run |\n")
+	expect(t, report(list{title: "Title", preface: "preface\n", heading: "SIG"}, all, known),
+		"# Title\n\n**1 of the 4 tests failed**, 1 passed and 2 did not run.\n\npreface\n"+
+			"\n| SIG | passed | failed | not run |\n|---|--:|--:|--:|\n| a | 1 | 0 | 0 |\n| b | 0 | 1 | 2 |\n"+
+			"\n| `quorate` binary (SHA-256) | results |\n|---|--:|\n| 01 | 1 |\n| 02 | 1 |\n"+
+			"\n## b\n| test | why it has not passed |\n|---|---|\n"+
+			"| bad | **failed**: `x \\| y` |\n| early | needs a part |\n| other | not run |\n")
 }

@@ -9,13 +9,11 @@ import (
 	"strings"
 )
 
-const conformancePreface = "# Conformance\n\n" +
-	"Written by `make conformance`: the tests that the e2e suite of Kubernetes 1.37 lists as its conformance tests, unmodified, on two\n" +
+const conformancePreface = "Written by `make conformance`: the tests that the e2e suite of Kubernetes 1.37 lists as its conformance tests, unmodified, on two\n" +
 	"nodes with real containers and, unless noted beside the binary, three members. Each counts with its last result.\n" +
 	"[How it is run](../tests/conformance/README.md), and in what that differs from a certification.\n"
 
-const e2ePreface = "# Upstream's tests outside conformance\n\n" +
-	"Written by `make e2e`: tests of the e2e suite of Kubernetes 1.37 that are not [conformance tests](conformance.md), unmodified, on three\n" +
+const e2ePreface = "Written by `make e2e`: tests of the e2e suite of Kubernetes 1.37 that are not [conformance tests](conformance.md), unmodified, on three\n" +
 	"nodes (six for autoscalers) with real containers and, unless noted beside the binary, three members. Each counts with its last result.\n" +
 	"[How it is run](../tests/conformance/README.md), and how to add an area. The list has the suites `PersistentVolumes-local` and\n" +
 	"`PersistentVolumes-expansion` for local volumes, but not the generic storage suites (`In-tree Volumes [Driver: local]`).\n" +
@@ -43,6 +41,20 @@ func count(tests []test, known map[string]result) (sum tally) {
 	return sum
 }
 
+func (sum tally) summary() string {
+	total := sum.passed + sum.failed + sum.notRun
+	switch {
+	case sum.passed == total:
+		return fmt.Sprintf("**All %d tests passed, and none failed.**", total)
+	case sum.notRun == total:
+		return fmt.Sprintf("**None of the %d tests ran.**", total)
+	case sum.failed == 0:
+		return fmt.Sprintf("**No test failed.** Of the %d tests, %d passed and %d did not run.", total, sum.passed, sum.notRun)
+	default:
+		return fmt.Sprintf("**%d of the %d tests failed**, %d passed and %d did not run.", sum.failed, total, sum.passed, sum.notRun)
+	}
+}
+
 func report(list list, all []test, known map[string]result) string {
 	byArea := map[string][]test{}
 	for _, test := range all {
@@ -56,7 +68,7 @@ func report(list list, all []test, known map[string]result) string {
 			sections += fmt.Sprintf("\n## %s\n| test | why it has not passed |\n|---|---|\n%s", area, rows)
 		}
 	}
-	return fmt.Sprintf("passed %d of %d\n\n%s\n%s\n%s%s", count(all, known).passed, len(all), list.preface, table, binaries(known), sections)
+	return fmt.Sprintf("# %s\n\n%s\n\n%s\n%s\n%s%s", list.title, count(all, known).summary(), list.preface, table, binaries(known), sections)
 }
 
 // binaries shows when the results are not all of one build.
