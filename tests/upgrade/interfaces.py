@@ -243,7 +243,8 @@ def servers(binary: str, subjects: set[str]) -> Iterator[Callable[[], set[Fact]]
     with tempfile.TemporaryDirectory() as home, contextlib.chdir(home), contextlib.ExitStack() as stack:
         os.environ.update(HOME=home, KUBECACHEDIR=f"{home}/cache")
         try:
-            stack.enter_context(running(binary, "store", "--data-dir=store", "--listen-client-urls=http://127.0.0.1:7002", "--listen-peer-urls=http://127.0.0.1:7003"))
+            urls = ("--listen-client-urls=http://127.0.0.1:7002", "--listen-peer-urls=http://127.0.0.1:7003")
+            stack.enter_context(running(binary, "store", "--data-dir=store", *urls))
             store = Server("store", 7002)
             apis = [stack.enter_context(up(binary, "cluster", 7001, "--runtime=simulated"))]
             node = Server("node", 10250, apis[0].tls)
