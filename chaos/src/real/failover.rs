@@ -32,6 +32,8 @@ pub const MEMBERS: usize = 3;
 const TURNS: usize = 5;
 /// Between two blows the members are left alone for so long, to have their pace again; drawn, to meet heartbeats anywhere.
 const QUIET_MS: (u64, u64) = (200, 400);
+/// Before a silent fault. A member that has just started uses longer timers until its heartbeats have been steady for 3 s.
+const WARM_UP: Duration = Duration::from_millis(3200);
 /// Writes must go on for so many acknowledgements before it counts as over.
 const SETTLED_WRITES: u64 = 50;
 const SINGLE_WRITES_FOR: Duration = Duration::from_millis(500);
@@ -165,6 +167,9 @@ impl<'a> Bout<'a> {
         for round in 0..Blow::ALL.map(&times).into_iter().max().unwrap_or_default() {
             for blow in Blow::ALL.into_iter().filter(|blow| round < times(*blow)) {
                 interrupt::check()?;
+                if blow == Blow::Isolate {
+                    self.pause(WARM_UP);
+                }
                 note(Blow::None, self.quiet()?);
                 note(blow, self.strike(blow).with_context(|| format!("{blow}, round {round}"))?);
             }

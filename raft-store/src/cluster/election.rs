@@ -7,6 +7,7 @@
 pub(crate) mod campaign;
 pub(crate) mod heartbeat;
 mod lease;
+mod tails;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use crate::raft::timing::{Limits, Timing};
 use crate::raft::{StoredMembership, TypeConfig, Vote};
 use crate::status::MemberId;
 use lease::Lease;
+use tails::Tails;
 
 /// openraft's heartbeat interval, which is only its limit for one RPC here.
 const RPC_LIMIT: Duration = Duration::from_secs(10);
@@ -53,6 +55,7 @@ pub(crate) struct Elections {
     timers: Timers,
     pub(crate) timing: Arc<Timing>,
     pub(crate) acknowledged: Acknowledged,
+    pub(crate) tails: Mutex<Tails>,
     log: LogStore,
     lease: Mutex<Lease>,
     /// Makes the campaign look before its time.
@@ -69,7 +72,8 @@ impl Elections {
         clock: Clock,
     ) -> Arc<Self> {
         let lease = Mutex::new(Lease::new(log.position().0, clock.now()));
-        Arc::new(Self { own, timers, timing, acknowledged, log, lease, wake: Notify::new(), clock })
+        let (tails, wake) = (Mutex::default(), Notify::new());
+        Arc::new(Self { own, timers, timing, acknowledged, tails, log, lease, wake, clock })
     }
 
     pub(crate) fn limits(&self) -> Limits {

@@ -77,6 +77,20 @@ async fn a_refused_dial_elects_at_once_a_reset_alone_never_and_silence_by_the_ti
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_commit_of_a_new_leader_does_not_wait_for_a_search_of_a_long_log() {
+    let mut group = apart(&NAMES, 80 * MS).await;
+    let (leader, others) = settled(&group).await;
+    for number in 0..9000 {
+        time_of_a_write(&group.stores[&leader], &format!("{number}")).await;
+    }
+    group.network.kill(&Group::address(&leader));
+    let took = time_of_a_write(&group.stores[&others[0]], "killed").await;
+    assert!(took <= 7 * 80 * MS, "{took:?}");
+    group.kill(&leader).await;
+    group.close().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_member_nearest_to_a_quorum_comes_to_lead() {
     let group = apart(&NAMES, 80 * MS).await;
     let (far, near) = settled(&group).await;

@@ -143,7 +143,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         Ok(convert::read_appended(answer).map_err(malformed)?.into())
     }
 
-    fn stream_append<S>(&mut self, input: S, _option: RPCOption) -> BoxFuture<'_, Result<Appended<'_>, Error>>
+    fn stream_append<S>(&mut self, mut input: S, _option: RPCOption) -> BoxFuture<'_, Result<Appended<'_>, Error>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -158,11 +158,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
                 sent_bytes.inc_by(request.encoded_len() as u64);
                 request
             };
-            let mut requests = input.map(append).boxed();
             // The library pauses after an error in the stream it gives: without taking a request first, a peer that
             // is down would be dialled again without any pause.
-            let Some(first) = requests.next().await else { return Ok(futures::stream::empty().boxed()) };
-            let requests = futures::stream::iter([first]).chain(requests).boxed();
+            let Some(first) = input.next().await else { return Ok(futures::stream::empty().boxed()) };
+            if self.elections.tails.lock().skips(target, &first) {
+                return Ok(futures::stream::iter([Ok(Ok(first.prev_log_id))]).boxed());
+            }
+            let requests = futures::stream::iter([first]).chain(input).map(append).boxed();
             let answers = match self.link(Purpose::Log) {
                 Ok(mut log) => log.append(requests, self.limit()).await,
                 Err(failure) => Err(failure),
@@ -189,7 +191,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             Err(failure) => Err(failure),
         };
         let answer = answer.map_err(|failure| self.error(failure, RPCTypes::Vote))?;
-        convert::read_vote_response(answer).map_err(malformed)
+        let answer = convert::read_vote_response(answer).map_err(malformed)?;
+        self.elections.tails.lock().note(self.target, &rpc, &answer);
+        Ok(answer)
     }
 
     async fn full_snapshot(
