@@ -18,6 +18,7 @@ mod gateway;
 mod health;
 mod listener;
 mod routes;
+mod streams;
 pub mod tls_files;
 mod url;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use hyper::service::{Service, service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use quorate_env::unauthenticated::{Ticket, Unauthenticated};
 use quorate_env::{Clock, Scope, blocking};
@@ -22,6 +22,7 @@ use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::authority_header::Tolerant;
+use crate::streams::Streams;
 use crate::tls_files::{Followed, Named};
 use crate::{Front, Url};
 
@@ -246,7 +247,8 @@ async fn speak(
     front: Front,
     scope: Scope,
 ) {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+    let streams = Streams::default();
+    let mut builder = auto::Builder::new(streams.clone());
     builder.http1().timer(TokioTimer::new()).max_buf_size(HEAD_BYTES);
     builder
         .http2()
@@ -265,14 +267,16 @@ async fn speak(
     });
     let connection = builder.serve_connection(TokioIo::new(stream), service);
     let mut connection = std::pin::pin!(connection);
-    let ended = tokio::select! {
-        ended = connection.as_mut() => ended,
-        () = scope.cancelled() => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+    let ended = streams.drive(async {
+        tokio::select! {
+            ended = connection.as_mut() => ended,
+            () = scope.cancelled() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
         }
-    };
-    if let Err(error) = ended {
+    });
+    if let Err(error) = ended.await {
         tracing::debug!(%address, %error, "connection ended");
     }
 }
