@@ -368,6 +368,18 @@ impl Link {
         }
     }
 
+    /// Has the copy written even if it is in order, which fails the precondition of every earlier write.
+    pub(super) fn fence(&self, key: &ObjectKey) {
+        let copies = &mut *self.copies.lock();
+        let Some(entry) = copies.entries.get_mut(key) else { return };
+        let version = entry.copy.as_ref().map(|copy| copy.resource_version.clone());
+        if entry.unanswered != version {
+            entry.unanswered = version;
+            copies.queue.insert(key.clone());
+            self.wake.notify_one();
+        }
+    }
+
     /// Whether a write for this template waits for the confirmation of a restore. Fails for a deposed leader.
     pub(super) async fn is_held(&self, copy: Option<&Observed>, template_uid: &str) -> Result<bool, Error> {
         if let Some(copy) = copy {

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use quorate_env::clock::Instant;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -22,6 +24,8 @@ const LABEL: &str = "federation.quorate.io/restore";
 const ANCHOR_LABEL: &str = "federation.quorate.io/anchor";
 /// What a restore adds to every revision by default. It is the only sign in a backup from before the anchor.
 const DEFAULT_BUMP: u64 = 1_000_000_000;
+/// For how long a write of the lost hub may still reach a member cluster, far beyond the timeout of a request.
+pub(super) const LATE_WRITES: Duration = Duration::from_mins(5);
 
 /// The data of the second ConfigMap.
 #[derive(Default, Deserialize)]
@@ -56,6 +60,9 @@ pub(super) struct Restore {
     pub fresh: BTreeSet<String>,
     /// The Clusters that this leader has released because it had nothing to undo there: by UID, the member's id.
     pub unconfirmed: BTreeMap<String, String>,
+    /// Until when the release of each of those is not stored. Only this leader would recognise a late write, so the next
+    /// one must look at the member cluster again.
+    pub provisional: BTreeMap<String, Instant>,
 }
 
 impl Restore {
@@ -126,7 +133,10 @@ impl Restore {
     }
 
     pub(super) fn object(&self, review: &Review) -> Value {
-        let released: Vec<_> = self.released.iter().map(String::as_str).collect();
+        let provisional = self.unconfirmed.iter().filter(|(uid, _)| self.provisional.contains_key(*uid));
+        let provisional: BTreeSet<&String> = provisional.flat_map(<[&String; 2]>::from).collect();
+        let released: Vec<_> =
+            self.released.iter().filter(|id| !provisional.contains(id)).map(String::as_str).collect();
         let data = json!({
             "anchor": self.anchor, "restored": self.happened.to_string(), "accepted": self.accepted.to_string(),
             "noticed": self.noticed.to_string(),

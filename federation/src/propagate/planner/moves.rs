@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
+use super::members::Peer;
 use super::{Planner, Unit};
 use crate::client::{items, text};
 use crate::members::Reach;
@@ -23,6 +24,8 @@ struct Site<'a> {
     cluster: &'a str,
     is_reachable: bool,
     copies: &'a Copies,
+    /// The revision that this leader's writes carry. `None` while it may not write there after a restore.
+    own_revision: Option<u64>,
     /// The workloads of other decisions that would leave the cluster but for their claims.
     pinned: Vec<String>,
     /// The objects that stay undecided until a mistake is corrected, each with the policy that reports it.
@@ -38,6 +41,8 @@ struct Progress {
     awaited: Vec<String>,
     /// A replacement will never run, so no timeout helps.
     is_refused: bool,
+    /// The ready replacements that an earlier leader wrote last, each with its cluster.
+    unfenced: Vec<(String, ObjectKey)>,
 }
 
 /// The status of the old copies of each object that is moving.
@@ -116,7 +121,14 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
             let why = match state {
                 _ if !site.is_reachable => Some("unreachable".to_owned()),
                 _ if needs_all && target.unplaced > 0 => Some(format!("{} replicas fit no cluster", target.unplaced)),
-                Some(State::Applied) => unready(key, entry, target, &old).or_else(|| unsettled(site, key, target)),
+                Some(State::Applied) => {
+                    unready(key, entry, target, &old).or_else(|| unsettled(site, key, target)).or_else(|| {
+                        is_unfenced(site, entry).then(|| {
+                            progress.unfenced.push((site.cluster.to_owned(), key.clone()));
+                            "the hub's new leader has not written it".to_owned()
+                        })
+                    })
+                }
                 Some(State::Existing) => None,
                 Some(State::Foreign) if !runs => None,
                 Some(State::Foreign | State::Failed) => {
@@ -158,6 +170,11 @@ fn unsettled(site: &Site<'_>, key: &ObjectKey, target: &Target) -> Option<String
     (target.replicas > Some(*fewest)).then(|| "it was just scaled down".to_owned())
 }
 
+/// An earlier leader may have sent a deletion or a scale-down of this copy that is still on its way.
+fn is_unfenced(site: &Site<'_>, entry: &Entry) -> bool {
+    entry.copy.as_ref().zip(site.own_revision).is_some_and(|(copy, own)| copy.hub_revision != own)
+}
+
 /// Why an applied copy cannot take over from the old ones, if it cannot.
 fn unready(key: &ObjectKey, entry: &Entry, target: &Target, old: &[&Value]) -> Option<String> {
     let mut part = report::part("", entry, true);
@@ -196,12 +213,14 @@ impl Planner {
             return String::new();
         };
         let Some((_, decision)) = unit.settled().filter(|_| !is_deciding) else { return String::new() };
+        let held = |peer: &Peer| self.hub.restore.lock().holds(&peer.link.uid);
         let progress = {
             let locked: Vec<_> = self.peers.iter().map(|(name, peer)| (name, peer, peer.link.copies.lock())).collect();
             let sites = locked.iter().map(|(cluster, peer, copies)| Site {
                 cluster,
                 is_reachable: peer.member.is_reachable(),
                 copies,
+                own_revision: (!held(peer)).then_some(self.hub.revision),
                 pinned: pinned.remove(*cluster).unwrap_or_default(),
                 mistaken: &mistaken,
             });
@@ -213,11 +232,14 @@ impl Planner {
             progress.is_unread |= decision.involved().iter().any(is_unknown);
             progress
         };
+        for (cluster, key) in &progress.unfenced {
+            self.peers[cluster].link.fence(key);
+        }
         let involved = decision.involved().into_iter().filter(|_| decision.divided);
         let (reached, lost): (Vec<_>, Vec<_>) =
             involved.filter_map(|name| self.peers.get(name)).partition(|peer| peer.member.is_reachable());
         // Going back to the division of a backup is a move too, and the backup does not say so.
-        if reached.iter().any(|peer| self.hub.restore.lock().holds(&peer.link.uid)) {
+        if reached.iter().any(|peer| held(peer)) {
             if unit.moving.replace(now).is_none() {
                 self.dirty.namespaces.insert(Arc::clone(namespace));
             }

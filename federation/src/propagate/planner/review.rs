@@ -103,7 +103,9 @@ impl Planner {
             match found.filter(|_| peer.member.is_reachable()) {
                 Some(_) if is_planned && is_harmless => {
                     let member_id = peer.member.cluster.status.cluster_id.clone();
-                    self.hub.restore.lock().unconfirmed.insert(peer.link.uid.clone(), member_id);
+                    let mut restore = self.hub.restore.lock();
+                    restore.unconfirmed.insert(peer.link.uid.clone(), member_id);
+                    restore.provisional.insert(peer.link.uid.clone(), self.now() + restore::LATE_WRITES);
                     harmless.push(peer);
                     continue;
                 }
@@ -171,6 +173,7 @@ impl Planner {
             if !restore.is_holding {
                 restore.fresh.clear();
             }
+            restore.provisional.retain(|_, until| *until > self.now());
             restore.object(review)
         };
         if self.published_review.as_ref() == Some(&object) {

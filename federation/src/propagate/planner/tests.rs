@@ -1,5 +1,6 @@
 mod applications;
 mod lab;
+mod late_writes;
 mod rollouts;
 mod server;
 
@@ -160,45 +161,6 @@ async fn a_move_that_is_reversed_does_not_count_the_pods_that_it_has_just_scaled
     assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(3)]);
     lab.settle().await;
     assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(1)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_scale_down_without_an_answer_cannot_land_after_the_move_is_reversed() {
-    let mut lab = Lab::new();
-    divide(&mut lab, 5).await;
-    make_web_ready(&mut lab).await;
-    divide(&mut lab, 1).await;
-    lab.eu.delay_writes();
-    make_ready(&lab.us, "deployments", "web");
-    lab.settle().await;
-    divide(&mut lab, 5).await;
-    assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(3)]);
-    let deliver = lab.eu.resume_writes();
-    lab.settle().await;
-    deliver();
-    assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(1)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_late_write_of_the_lost_hub_is_not_rolled_back_without_a_confirmation() {
-    let mut lab = shop().await;
-    let backup = lab.hub.backup();
-    lab.eu.delay_writes();
-    create(&lab.hub, "Deployment", "web", json!({"replicas": 5}));
-    lab.settle().await;
-    lab.hub = backup;
-    lab.depose();
-    let deliver = lab.eu.resume_writes();
-    lab.settle().await;
-    assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
-    deliver();
-    lab.settle().await;
-    let review = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
-    assert_eq!(review.changes, ["eu roll-back shop deployment.apps/web"]);
-    assert_eq!(lab.copies("deployments", "web"), [Some(5), None]);
-    Review::confirm(&lab.hub.rest(), &review.token).await.unwrap();
-    lab.settle().await;
-    assert_eq!(lab.copies("deployments", "web"), [Some(3), None]);
 }
 
 #[tokio::test(start_paused = true)]

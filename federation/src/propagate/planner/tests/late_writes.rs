@@ -1,0 +1,69 @@
+//! Writes that reach a member cluster after the hub has stopped waiting for them, under one leader or under the next.
+
+use super::*;
+use crate::propagate::restore::LATE_WRITES;
+
+#[tokio::test(start_paused = true)]
+async fn a_scale_down_without_an_answer_cannot_land_after_the_move_is_reversed() {
+    for has_new_leader in [false, true] {
+        let mut lab = Lab::new();
+        divide(&mut lab, 5).await;
+        make_web_ready(&mut lab).await;
+        divide(&mut lab, 1).await;
+        lab.eu.delay_writes();
+        make_ready(&lab.us, "deployments", "web");
+        lab.settle().await;
+        if has_new_leader {
+            lab.depose();
+        }
+        divide(&mut lab, 5).await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(3)], "{has_new_leader}");
+        let deliver = lab.eu.resume_writes();
+        lab.settle().await;
+        deliver();
+        assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(1)], "{has_new_leader}");
+    }
+}
+
+/// A restored hub that has found nothing to undo, and what delivers the lost hub's last write.
+async fn restored_before_a_write() -> (Lab, impl FnOnce()) {
+    let mut lab = shop().await;
+    let backup = lab.hub.backup();
+    lab.eu.delay_writes();
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 5}));
+    lab.settle().await;
+    lab.hub = backup;
+    lab.depose();
+    let deliver = lab.eu.resume_writes();
+    lab.settle().await;
+    assert_eq!(Review::read(&lab.hub.rest()).await.unwrap(), Some(Review::default()));
+    (lab, deliver)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_write_of_the_lost_hub_is_not_rolled_back_without_a_confirmation() {
+    for has_new_leader in [false, true] {
+        let (mut lab, deliver) = restored_before_a_write().await;
+        if has_new_leader {
+            lab.depose();
+        }
+        deliver();
+        lab.settle().await;
+        let review = Review::read(&lab.hub.rest()).await.unwrap().unwrap();
+        assert_eq!(review.changes, ["eu roll-back shop deployment.apps/web"], "{has_new_leader}");
+        assert_eq!(lab.copies("deployments", "web"), [Some(5), None]);
+        Review::confirm(&lab.hub.rest(), &review.token).await.unwrap();
+        lab.settle().await;
+        assert_eq!(lab.copies("deployments", "web"), [Some(3), None]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_without_a_confirmation_outlasts_the_leader_once_no_write_can_be_late() {
+    let (mut lab, _never_delivered) = restored_before_a_write().await;
+    lab.pass(LATE_WRITES).await;
+    lab.depose();
+    create(&lab.hub, "Deployment", "web", json!({"replicas": 4}));
+    lab.settle().await;
+    assert_eq!(lab.copies("deployments", "web"), [Some(4), None]);
+}
