@@ -462,7 +462,8 @@ pub(crate) fn is_over(pod: &Pod) -> bool {
 }
 
 fn names_in(directory: &Path) -> std::io::Result<Vec<String>> {
-    let entries = std::fs::read_dir(directory)?;
+    let is_link = |entry: &std::fs::DirEntry| crate::volumes::persistent::is_released_link(&entry.path());
+    let entries = std::fs::read_dir(directory)?.filter(|entry| !entry.as_ref().is_ok_and(is_link));
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
 }
 

@@ -17,6 +17,7 @@ use self::claim::Bound;
 pub(crate) use self::error::PersistentError;
 use self::monitor::Monitor;
 pub(crate) use self::monitor::VolumeUsage;
+pub(crate) use self::record::is_released_link;
 use self::record::{Key, Record};
 use super::{Failure, SetUpFailure, mount_table};
 use crate::config::{Config, RuntimeChoice};
@@ -223,8 +224,12 @@ impl Persistent {
 
     async fn store(&self, (uid, volume): &Key, record: &Record) -> Result<(), PersistentError> {
         let directory = if record.is_released { record::released_dir(&self.root).join(uid) } else { self.pod_dir(uid) };
-        let (name, stored) = (volume.clone(), record.clone());
-        blocking(move || record::store(&directory, &name, &stored)).await
+        let (root, uid, name, stored) = (self.root.clone(), uid.clone(), volume.clone(), record.clone());
+        blocking(move || {
+            record::store(&directory, &name, &stored)?;
+            if stored.is_released { record::link_released(&root, &uid) } else { Ok(()) }
+        })
+        .await
     }
 
     /// The volume's directory is named after its PersistentVolume. If the pod has that name twice, the second gets a suffix.

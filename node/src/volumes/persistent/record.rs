@@ -12,13 +12,42 @@ use super::{PersistentError, Use, paths};
 
 /// Below the pod's directory, one file for each volume.
 pub(super) const RECORDS: &str = "persistent";
+const RELEASED: &str = "plugins/quorate.io/released";
+const LINK_SUFFIX: &str = ".released";
 
 /// Pod uid and volume name.
 pub(super) type Key = (String, String);
 
 /// Has the layout of `pods`, and holds the records of volumes whose pods are gone.
 pub(super) fn released_dir(root: &Path) -> PathBuf {
-    root.join("plugins/quorate.io/released")
+    root.join(RELEASED)
+}
+
+/// Keeps `pods/UID.released` linked to the pod's released records while it has any.
+///
+/// Release f5889dea reads only `pods`. Through the link it takes them for those of a deleted pod, and so unstages
+/// their disks before it lets them be detached, should the node be taken back to it.
+pub(super) fn link_released(root: &Path, uid: &str) -> Result<(), PersistentError> {
+    let (records, link) = (released_dir(root).join(uid), root.join("pods").join([uid, LINK_SUFFIX].concat()));
+    let mut outcome = Ok(());
+    if !records.exists() {
+        outcome = std::fs::remove_file(&link);
+    }
+    // Checked again, since another volume of the pod may have been released meanwhile.
+    if records.exists() {
+        outcome = std::os::unix::fs::symlink(Path::new("..").join(RELEASED).join(uid), &link);
+    }
+    match outcome {
+        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
+            Err(PersistentError::io(&link, error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether this entry of `pods` is such a link, and not a pod's directory. One that leads nowhere is left over.
+pub(crate) fn is_released_link(entry: &Path) -> bool {
+    entry.as_os_str().as_encoded_bytes().ends_with(LINK_SUFFIX.as_bytes()) && entry.exists()
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -130,7 +159,7 @@ pub(super) fn load(root: &Path) -> BTreeMap<Key, Record> {
 fn load_from(pods_dir: &Path) -> BTreeMap<Key, Record> {
     let list = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut records = BTreeMap::new();
-    for pod in list(pods_dir) {
+    for pod in list(pods_dir).filter(|pod| !is_released_link(&pod.path())) {
         for file in list(&pod.path().join(RECORDS)) {
             let name = file.file_name();
             let Some(volume) = name.to_str().and_then(|name| name.strip_suffix(".json")) else { continue };
@@ -204,6 +233,21 @@ mod tests {
         assert_eq!(fields("volumes-kubelet-layout"), ("disk".to_owned(), true, Some(1 << 30)));
         let (root, _, block) = golden("volumes-kubelet-layout", "r");
         assert_eq!((block.is_block, block.csi.unwrap().block_data), (true, Some(paths::block_data(&root, "raw"))));
+    }
+
+    #[test]
+    fn a_released_record_is_linked_into_the_pods_and_still_loaded_once() {
+        let root = tempfile::tempdir().unwrap();
+        let (root, link) = (root.path(), root.path().join("pods/gone.released"));
+        std::fs::create_dir(root.join("pods")).unwrap();
+        store(&released_dir(root).join("gone"), "disk", &Record::default()).unwrap();
+        link_released(root, "gone").unwrap();
+        assert!(link.join("persistent/disk.json").is_file());
+        let loaded: Vec<_> = load(root).into_iter().map(|(key, record)| (key.0, record.is_released)).collect();
+        assert_eq!(loaded, [("gone".to_owned(), true)]);
+        std::fs::remove_dir_all(released_dir(root).join("gone")).unwrap();
+        link_released(root, "gone").unwrap();
+        assert!(!link.is_symlink());
     }
 
     #[test]
