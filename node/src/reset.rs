@@ -2,6 +2,7 @@
 
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use quorate_env::{Env, Scope, blocking};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -34,6 +35,8 @@ const OWN: [&str; 13] = [
     "containerd/containerd.log",
 ];
 const VOLUMES: &str = "volumes";
+const CRI_LIMIT: Duration = Duration::from_secs(60);
+const CRI_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, thiserror::Error)]
 #[error("{doing}: {source}")]
@@ -150,8 +153,14 @@ async fn remove_pods(footprint: &Footprint, config: &Config, env: &Env, scope: &
         let listener = cni_server::bind(&config.cni_socket()).map_err(failed("the CNI socket"))?;
         scope.spawn_until_cancelled("cni", approve_calls(listener));
         let runtime = CriRuntime::connect(&address, env.clock.clone(), scope).map_err(failed("containerd"))?;
-        let pods =
-            runtime.observe(None).await.map_err(failed(format!("start the containerd at {}", address.display())))?;
+        // containerd listens before its CRI plugin has read the pods that it has.
+        let deadline = env.clock.now() + if is_shared { Duration::ZERO } else { CRI_LIMIT };
+        let pods = loop {
+            match runtime.observe(None).await {
+                Err(_) if env.clock.now() < deadline => env.clock.sleep(CRI_POLL).await,
+                pods => break pods.map_err(failed(format!("start the containerd at {}", address.display())))?,
+            }
+        };
         let sandboxes = pods.into_values().flat_map(|pod| pod.sandboxes);
         for sandbox in sandboxes.filter(|sandbox| !is_shared || sandbox.node == footprint.node) {
             runtime.stop_sandbox(&sandbox.id).await.map_err(failed(format!("stopping sandbox {}", sandbox.id)))?;

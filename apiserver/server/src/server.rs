@@ -262,8 +262,11 @@ impl Server {
 
     /// Whether requests can be answered: the store has caught up and has a leader, start-up is done, no shutdown.
     pub fn ready(&self) -> bool {
-        let started = self.0.start_checks.lock().iter().all(|(_, failure)| failure.is_none());
-        self.store_ready() && started && !self.is_draining()
+        self.store_ready() && self.has_started() && !self.is_draining()
+    }
+
+    pub(crate) fn has_started(&self) -> bool {
+        self.0.start_checks.lock().iter().all(|(_, failure)| failure.is_none())
     }
 
     pub fn store_ready(&self) -> bool {

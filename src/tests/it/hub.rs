@@ -43,3 +43,19 @@ fn a_member_that_cannot_read_its_role_waits_for_a_quorum() {
     let _other = start("b", &b);
     alone.says(": ready");
 }
+
+#[test]
+fn a_command_waits_for_a_hub_that_is_starting() {
+    let home = tempfile::tempdir().unwrap();
+    let kubeconfig = home.path().join("kubeconfig").display().to_string();
+    let hub = Running::start(server(&home.path().join("data"), &format!("--name a --hub --kubeconfig {kubeconfig}")));
+    hub.says("member started");
+    // Refused for as long as the file is missing, and never by the hub.
+    let succeeds = (0..1000).any(|_| {
+        let output = quorate(&format!("federation token eu --kubeconfig {kubeconfig}")).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() || said.contains("No such file"), "{said}");
+        output.status.success()
+    });
+    assert!(succeeds, "the kubeconfig was not written");
+}

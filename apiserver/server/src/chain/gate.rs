@@ -44,15 +44,22 @@ pub(crate) async fn caught_up(call: &Call) -> Result<(), Status> {
     }
     let clock = &call.server.env().clock;
     let limit = if *store.confirmed().borrow() { REGAINING } else { CATCHING_UP };
-    let ready = async {
-        while !store.is_ready() {
-            clock.sleep(LOOK).await;
-        }
-    };
-    if clock.timeout(limit, ready).await.is_ok() {
+    if wait(clock, limit, || store.is_ready()).await {
         return Ok(());
     }
     Err(unavailable("this member has no leader, or has not caught up with it yet"))
+}
+
+/// Whether the condition holds within the limit.
+async fn wait(clock: &Clock, limit: Duration, holds: impl Fn() -> bool) -> bool {
+    let deadline = clock.now() + limit;
+    while !holds() {
+        if clock.now() >= deadline {
+            return false;
+        }
+        clock.sleep(LOOK).await;
+    }
+    true
 }
 
 /// Wakes the open watches while this member is cut off from its quorum: they would stay silent while other members take
@@ -98,7 +105,14 @@ pub(crate) async fn admit_for_recovery(call: &mut Call) {
 
 /// Refuses a request whose identity cannot be judged yet.
 pub(crate) async fn can_judge(call: &Call) -> Result<(), Status> {
-    if is_about_this_member(&call.info) || call.server.authorizer().can_judge(&call.identity).await {
+    if is_about_this_member(&call.info) {
+        return Ok(());
+    }
+    // The administrator's kubeconfig is written before its role binding, and before a hub's definitions.
+    if call.identity.in_group(CLUSTER_ADMINS) && !call.identity.in_group(MASTERS) {
+        wait(&call.server.env().clock, CATCHING_UP, || call.server.has_started()).await;
+    }
+    if call.server.authorizer().can_judge(&call.identity).await {
         return Ok(());
     }
     Err(unavailable("this member has not read the roles and bindings yet"))
