@@ -27,9 +27,9 @@ pub(crate) enum Federation {
     Leave(leave::Leave),
     /// Add a cluster that the hub cannot reach, and print a one-time token for its agent.
     Token(token::Token),
-    /// Connect a member to its hub by one outbound connection. Run it in or beside the member.
+    /// Connect a member cluster to its hub by one outbound connection. Run it in or beside the member cluster.
     Agent(agent::Agent),
-    /// Print a kubeconfig with a context for each member, through the hub, and a context `all` that spans them.
+    /// Print a kubeconfig with a context for each member cluster, through the hub, and a context `all` that spans them.
     Kubeconfig(kubeconfig::Kubeconfig),
     // Placement.
     /// Say which clusters get the objects of a namespace. Replaces the flags of an earlier `place`.
@@ -43,14 +43,14 @@ pub(crate) enum Federation {
     Drain(drain::Drain),
     /// Decide placements afresh: fail back, and use clusters that have joined since.
     Rebalance(rebalance::Rebalance),
-    /// List what a restored hub would delete or roll back in its members, and let it.
+    /// List what a restored hub would delete or roll back in its member clusters, and let it.
     ConfirmRestore(confirm_restore::ConfirmRestore),
     // Services.
     /// Make a Service reachable from every cluster, as NAME.NAMESPACE.svc.clusterset.local.
     Export(export::Export),
-    /// On a node of an upstream member: admit only the other clusters' nodes to the node ports of exports.
+    /// On a node of an upstream member cluster: admit only the other clusters' nodes to the node ports of exports.
     Firewall(firewall::Firewall),
-    /// Beside a member: answer DNS queries for the hosts of exports, with the load balancers that pass probes.
+    /// Beside a member cluster: answer DNS queries for the hosts of exports, with the load balancers that pass probes.
     Dns(dns::Dns),
 }
 

@@ -27,6 +27,8 @@ from typing import Any
 # A subject and one of its items, such as ("command quorate up", "--hub").
 Fact = tuple[str, str]
 
+#: Wrong results that were corrected, as the changelog says: a metric and its released type, and the right type.
+CORRECTED = {("quorate_task_panics_total", "gauge"): "counter"}
 DEADLINE = 60
 # Seconds for controllers to act on the workload. A metric with labels is exported only after its first use.
 SETTLE = 10
@@ -284,7 +286,7 @@ def record(binary: str) -> None:
 
 def load(path: Path) -> set[Fact]:
     lines = (line.split(": ") for line in path.read_text().splitlines() if not line.startswith("#"))
-    facts = {(subject, item) for subject, items in lines for item in items.split()}
+    facts = {(subject, CORRECTED.get((subject.split()[-1], item), item)) for subject, items in lines for item in items.split()}
     assert facts, f"{path} is empty"
     return facts
 

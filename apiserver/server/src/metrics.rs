@@ -4,7 +4,7 @@ mod component;
 mod storage;
 mod validation;
 
-use prometheus::{Encoder, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry, TextEncoder};
+use prometheus::{Encoder, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Registry, TextEncoder};
 use quorate_apiserver_outbound::Outbound;
 use quorate_apiserver_registry::custom::conversion::Converter;
 use quorate_apiserver_storage::metrics::Maker;
@@ -76,7 +76,7 @@ pub struct Metrics {
     pub(crate) ledger_differences: IntCounter,
     pub(crate) guard_violations: IntCounterVec,
     build: IntGaugeVec,
-    panics: IntGauge,
+    panics: IntCounter,
     /// Series are made anew for a scrape, and another must not find them missing.
     gathering: parking_lot::Mutex<()>,
 }
@@ -140,7 +140,7 @@ impl Metrics {
                 "Always 1.",
                 &BUILD.map(|(label, _)| label),
             )?,
-            panics: own.registered(IntGauge::new("quorate_task_panics_total", "Tasks that panicked.")?)?,
+            panics: own.registered(IntCounter::new("quorate_task_panics_total", "Tasks that panicked.")?)?,
             registry: registry.clone(),
             gathering: parking_lot::Mutex::default(),
         })
@@ -154,12 +154,12 @@ impl Metrics {
 
     /// The metrics of the process, or of one of its components, in Prometheus' text format.
     pub(crate) async fn text(&self, server: &Server, component: Option<Component>) -> Result<Vec<u8>, MetricsError> {
-        self.panics.set(i64::try_from(quorate_env::scope::panics()).unwrap_or(i64::MAX));
         let version = crate::paths::version(server);
         self.build.with_label_values(&BUILD.map(|(_, field)| version[field].as_str().unwrap_or_default())).set(1);
         let of_store = server.storage().store().metrics().gather();
         self.storage.refresh(server, &of_store).await;
         let _alone = self.gathering.lock();
+        self.panics.inc_by(quorate_env::scope::panics().saturating_sub(self.panics.get()));
         server.memory().publish();
         self.aggregator.show(&server.aggregator().all());
         let mut out = Vec::new();

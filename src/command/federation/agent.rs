@@ -21,7 +21,7 @@ const ROTATE_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(1).
 
 #[derive(Debug, Args)]
 pub(crate) struct Agent {
-    /// An administrator's kubeconfig of the member [default: $KUBECONFIG, else the pod's service account, else
+    /// An administrator's kubeconfig of the member cluster [default: $KUBECONFIG, else the pod's service account, else
     /// DATA-DIR/kubeconfig].
     #[arg(long, value_name = "FILE", alias = "member-kubeconfig")]
     kubeconfig: Option<PathBuf>,

@@ -15,7 +15,7 @@ use crate::{command, flags};
 pub(crate) struct ConfirmRestore {
     /// The token that was printed below the list. Without it the list is printed, and nothing is changed.
     token: Option<String>,
-    /// How long to wait for the hub to read its members, and to accept the confirmation.
+    /// How long to wait for the hub to read its member clusters, and to accept the confirmation.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = flags::duration)]
     timeout: Duration,
     #[command(flatten)]

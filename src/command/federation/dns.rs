@@ -19,7 +19,7 @@ pub(crate) struct Dns {
     /// Where to answer, over UDP and TCP. Resolvers ask on port 53 of a name server's address.
     #[arg(long, value_name = "ADDR:PORT")]
     listen: SocketAddr,
-    /// A kubeconfig of the member that may list and watch GlobalNames [default: $KUBECONFIG, else the pod's service
+    /// A kubeconfig of the member cluster that may list and watch GlobalNames [default: $KUBECONFIG, else the pod's service
     /// account, else DATA-DIR/kubeconfig].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,

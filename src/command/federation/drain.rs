@@ -23,7 +23,7 @@ const CONFLICT_RETRIES: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct Drain {
-    /// The member's name.
+    /// The member cluster's name.
     name: String,
     /// Let the cluster be used again. Hashed homes return at the next rebalance.
     #[arg(long)]

@@ -15,7 +15,7 @@ use crate::process::{logging, shutdown};
 
 #[derive(Debug, Args)]
 pub(crate) struct Firewall {
-    /// A kubeconfig of the member that may list and watch Services [default: $KUBECONFIG, else the pod's service
+    /// A kubeconfig of the member cluster that may list and watch Services [default: $KUBECONFIG, else the pod's service
     /// account, else DATA-DIR/kubeconfig].
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,

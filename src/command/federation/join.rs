@@ -33,7 +33,7 @@ pub(crate) struct Hub {
 /// What `join` and `token` write into a Cluster. A flag that is left out keeps the current value.
 #[derive(Debug, Args)]
 pub(crate) struct Description {
-    /// The member's name in the federation: a DNS label.
+    /// The member cluster's name in the federation: a DNS label.
     pub name: String,
     /// Placements spread over regions, and services prefer their own.
     #[arg(long)]
@@ -50,7 +50,8 @@ pub(crate) struct Description {
     /// The source addresses of this cluster's nodes as other clusters see them, if they are behind NAT.
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     egress_range: Vec<ipnet::IpNet>,
-    /// Send the traffic of services between this cluster and any other through WireGuard (UDP port 51871), never in clear text.
+    /// Send the traffic of services between this cluster and any other through WireGuard (UDP port 51871), never in
+    /// clear text.
     #[arg(long)]
     encrypt: bool,
     /// The cluster's share of hashed namespaces, from 1 to 100 [default: 1].
@@ -62,8 +63,8 @@ pub(crate) struct Description {
 pub(crate) struct Join {
     #[command(flatten)]
     description: Description,
-    /// An administrator's kubeconfig of the member, with embedded credentials. The hub uses it to create a ServiceAccount
-    /// for itself, and keeps only that account's token, which it renews.
+    /// An administrator's kubeconfig of the member cluster, with embedded credentials. The hub uses it to create a
+    /// ServiceAccount for itself, and keeps only that account's token, which it renews.
     #[arg(long, value_name = "FILE")]
     member_kubeconfig: PathBuf,
     /// Keep the kubeconfig's own credential, and create no account. The hub cannot renew it.
@@ -72,7 +73,7 @@ pub(crate) struct Join {
     /// The context to take from that file [default: its current context].
     #[arg(long, value_name = "NAME")]
     member_context: Option<String>,
-    /// How long to wait for the hub to reach the member before the join is undone; 0 does not wait.
+    /// How long to wait for the hub to reach the member cluster before the join is undone; 0 does not wait.
     #[arg(long, value_name = "DURATION", default_value = "20s", value_parser = flags::duration)]
     timeout: Duration,
     #[command(flatten)]

@@ -17,9 +17,10 @@ const REVOCATION_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub(crate) struct Leave {
-    /// The member's name.
+    /// The member cluster's name.
     name: String,
-    /// First delete the copies that the hub made in the member. Without this flag nothing in the member is deleted.
+    /// First delete the copies that the hub made in the member cluster. Without this flag nothing in the member
+    /// cluster is deleted.
     #[arg(long)]
     delete_copies: bool,
     /// How long to wait until the Cluster is gone.

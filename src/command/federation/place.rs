@@ -63,7 +63,7 @@ pub(crate) struct Place {
     /// Let workloads with PersistentVolumeClaims move. Their data does not move.
     #[arg(long)]
     move_claims: bool,
-    /// Take over objects of the same name that already exist in a member.
+    /// Take over objects of the same name that already exist in a member cluster.
     #[arg(long)]
     adopt: bool,
     /// Empty the old cluster of a move after this long, even if the replacements are not ready [default: never].
