@@ -38,7 +38,7 @@ fn main() -> ExitCode {
     if command::cni::is_called_as_plugin() {
         return command::cni::run();
     }
-    process::memory::use_huge_pages(false);
+    process::huge_pages::allow(false);
     match std::env::args_os().nth(1) {
         Some(word) if word == quorate_node::fencing::watchdog::ARGUMENT => {
             return quorate_node::fencing::watchdog::main();

@@ -7,13 +7,20 @@
 
 use std::time::Duration;
 
-use quorate_env::{Clock, Scope};
+use quorate_env::{Clock, Scope, blocking};
+
+use super::{huge_pages, memory_limit};
 
 const PERIOD: Duration = Duration::from_secs(3);
 /// In a heap of this size, address translation is a large part of the work, and partly used huge pages waste little.
 const LARGE_BYTES: usize = 384 << 20;
-/// To return memory splits huge pages, so a large heap does it seldom.
-const LARGE_PERIOD: Duration = Duration::from_mins(5);
+/// Within this or a quarter of its limit, a process needs the memory more than the speed.
+const HEADROOM_BYTES: usize = 1 << 30;
+const LARGE_PERIOD: Duration = Duration::from_secs(10);
+/// To return memory splits huge pages, so a large heap does it only after so many periods in which it has not grown.
+const CALM_PERIODS: u32 = 12;
+/// Less growth than this part of the heap counts as none.
+const GROWTH_PART: usize = 500;
 
 // SAFETY: these are their signatures in mimalloc.h and malloc.h; both take any value, on any thread, and touch only free memory.
 unsafe extern "C" {
@@ -25,13 +32,23 @@ unsafe extern "C" {
 /// Until the scope ends.
 pub(crate) fn keep_returning(scope: &Scope, clock: Clock) {
     scope.spawn_until_cancelled("memory", async move {
-        let mut is_large = false;
+        let limit = memory_limit::find().unwrap_or_default();
+        let large = LARGE_BYTES..limit.saturating_sub(HEADROOM_BYTES.max(limit / 4));
+        let (mut is_large, mut before, mut calm) = (false, 0, 0);
         loop {
             clock.sleep(if is_large { LARGE_PERIOD } else { PERIOD }).await;
-            let was_large =
-                std::mem::replace(&mut is_large, anonymous_bytes().is_some_and(|bytes| bytes > LARGE_BYTES));
+            let bytes = anonymous_bytes().unwrap_or_default();
+            let was_large = std::mem::replace(&mut is_large, large.contains(&bytes));
             if is_large != was_large {
-                use_huge_pages(is_large);
+                huge_pages::allow(is_large);
+            }
+            let has_grown = bytes > std::mem::replace(&mut before, bytes) + bytes / GROWTH_PART;
+            calm = if has_grown { 0 } else { (calm + 1) % CALM_PERIODS };
+            if is_large && (has_grown || !was_large) {
+                blocking(move || huge_pages::advise(!was_large)).await;
+            }
+            if is_large && calm != CALM_PERIODS - 1 {
+                continue;
             }
             mi_collect(true);
             #[cfg(target_env = "gnu")]
@@ -44,13 +61,4 @@ fn anonymous_bytes() -> Option<usize> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let kibibytes = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?;
     Some(kibibytes.parse::<usize>().ok()? << 10)
-}
-
-/// With huge pages, which many kernels give unasked, what is in use by small pieces counts as whole pages of 2 MB: a small
-/// process then holds nearly twice what it needs, and is not faster. Children inherit this; the node gives containers
-/// theirs back.
-pub(crate) fn use_huge_pages(are_wanted: bool) {
-    if let Err(error) = nix::sys::prctl::set_thp_disable(!are_wanted) {
-        tracing::debug!(%error, "the use of huge pages stays as it is");
-    }
 }

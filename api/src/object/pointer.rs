@@ -20,8 +20,12 @@ impl Object {
     }
 
     pub fn get_mut(&mut self, pointer: &str) -> Option<&mut Value> {
-        let (first, rest) = split_first(pointer)?;
-        self.as_map_mut().get_mut(&*first)?.pointer_mut(rest)
+        let mut steps = pointer.strip_prefix('/')?.split('/').map(unescape);
+        let first = self.as_map_mut().get_mut(&*steps.next()?)?;
+        steps.try_fold(first, |place, step| match place {
+            Value::Array(items) => items.get_mut(step.parse::<usize>().ok()?),
+            place => place.get_mut(&*step),
+        })
     }
 
     pub fn get_str(&self, pointer: &str) -> Result<Option<&str>, ObjectError> {
@@ -130,12 +134,6 @@ fn enter<'a>(place: &'a mut Value, step: &str) -> Option<&'a mut Value> {
 /// `None` for a pointer that does not begin with `/`; the whole object is no place of its own.
 fn steps(pointer: &str) -> Option<Vec<Cow<'_, str>>> {
     Some(pointer.strip_prefix('/')?.split('/').map(unescape).collect())
-}
-
-fn split_first(pointer: &str) -> Option<(Cow<'_, str>, &str)> {
-    let text = pointer.strip_prefix('/')?;
-    let end = text.find('/').unwrap_or(text.len());
-    Some((unescape(&text[..end]), &text[end..]))
 }
 
 fn unescape(step: &str) -> Cow<'_, str> {

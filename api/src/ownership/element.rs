@@ -33,7 +33,7 @@ impl PathElement {
     /// As the key of a `FieldsV1` object: `f:spec`, `k:{"name":"a"}`.
     pub(super) fn to_key(&self) -> String {
         match self {
-            Self::Field(name) => format!("f:{name}"),
+            Self::Field(name) => ["f:", name].concat(),
             Self::Key(fields) => {
                 let mut out = String::from("k:{");
                 for (at, (name, value)) in fields.iter().enumerate() {

@@ -1,6 +1,6 @@
 //! Who owns whom, over all kinds.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
@@ -33,7 +33,8 @@ pub struct Graph {
     orphaning: VecDeque<String>,
     /// The resources that ever had an object. Most custom ones have none, and cost no search.
     populated: BTreeSet<Arc<ResourceType>>,
-    items: BTreeMap<String, Item>,
+    /// Uids are random, so each step through a tree of them would miss the cache. Boxed, since the table has spare slots.
+    items: HashMap<String, Box<Item>>,
     dependents: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -87,17 +88,17 @@ impl Item {
 
 impl Graph {
     pub fn get(&self, uid: &str) -> Option<&Item> {
-        self.items.get(uid)
+        self.items.get(uid).map(Box::as_ref)
     }
 
     pub fn dependents(&self, owner: &str) -> Vec<Item> {
         let uids = self.dependents.get(owner).into_iter().flatten();
-        uids.filter_map(|uid| self.items.get(uid)).cloned().collect()
+        uids.filter_map(|uid| self.get(uid)).cloned().collect()
     }
 
     /// Returns the uids that the change concerns.
     pub fn put(&mut self, item: Item) -> Vec<String> {
-        let old = self.items.get(&item.uid);
+        let old = self.get(&item.uid);
         let was_waiting = old.is_some_and(Item::awaits_dependents);
         let mut woken = Vec::new();
         if old.is_none_or(|old| old.owners != item.owners) {
@@ -121,8 +122,13 @@ impl Graph {
         if item.awaits_dependents() && !was_waiting {
             woken.extend(self.dependents.get(&item.uid).into_iter().flatten().cloned());
         }
-        self.populated.insert(Arc::clone(&item.resource));
-        self.items.insert(item.uid.clone(), item);
+        match self.items.get_mut(&item.uid) {
+            Some(old) if old.resource == item.resource => **old = item,
+            _ => {
+                self.populated.insert(Arc::clone(&item.resource));
+                self.items.insert(item.uid.clone(), Box::new(item));
+            }
+        }
         woken
     }
 
@@ -170,7 +176,7 @@ impl Graph {
             return Vec::new();
         }
         let own = self.items.values().filter(|item| *item.resource == *resource && !listed.contains(&item.uid));
-        let gone: Vec<String> = own.map(|item| item.uid.clone()).collect();
+        let gone: BTreeSet<String> = own.map(|item| item.uid.clone()).collect();
         gone.iter().flat_map(|uid| self.remove(uid)).collect()
     }
 
@@ -181,7 +187,7 @@ impl Graph {
     }
 
     fn waits(&self, uid: &str) -> bool {
-        self.items.get(uid).is_some_and(Item::awaits_dependents)
+        self.get(uid).is_some_and(Item::awaits_dependents)
     }
 
     fn unlink(&mut self, owner: &str, dependent: &str) {

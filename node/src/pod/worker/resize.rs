@@ -1,6 +1,7 @@
 //! Carries one pod through its resizes (see [`crate::pod::resize`]), and reports them in its status.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -32,6 +33,8 @@ type Actuation = (Vec<Change>, Result<Sizes, String>);
 #[derive(Debug)]
 pub(super) struct Resize {
     allocated: Sizes,
+    /// The sum of `allocated` as the status shows it, once it is known.
+    total: OnceLock<Option<BTreeMap<String, ApiQuantity>>>,
     /// The generation of the pod in which the allocated sizes were requested.
     generation: Option<i64>,
     /// What each container was created with or updated to.
@@ -57,6 +60,7 @@ impl Resize {
         let sizes = Sizes::reported(pod);
         Self {
             allocated: sizes.clone(),
+            total: OnceLock::new(),
             generation: pod.metadata.generation,
             actuated: sizes.clone(),
             inherited: Inherited::new(),
@@ -86,7 +90,7 @@ impl Resize {
             container.allocated_resources = allocated.and_then(|size| size.requests.clone());
         }
         status.resources.clone_from(&self.cgroup.pod);
-        status.allocated_resources = allocated_to(pod);
+        status.allocated_resources.clone_from(self.total.get_or_init(|| allocated_to(pod)));
         let conditions = status.conditions.get_or_insert_default();
         let old: Vec<PodCondition> =
             conditions.extract_if(.., |condition| [PENDING, IN_PROGRESS].contains(&condition.type_.as_str())).collect();
@@ -148,6 +152,7 @@ impl Worker {
             self.shown_metadata = None;
             let resize = &mut self.resize;
             (resize.allocated, resize.generation) = (requested, pod.metadata.generation);
+            resize.total.take();
             (resize.pending, resize.error, resize.is_in_progress) = (None, None, true);
             return None;
         };
