@@ -23,19 +23,21 @@ pub(super) fn released_dir(root: &Path) -> PathBuf {
     root.join(RELEASED)
 }
 
-/// Keeps `pods/UID.released` linked to the pod's released records while it has any.
+/// Keeps a link to the pod's released records in `pods/UID.released` while it has any.
 ///
 /// Release f5889dea reads only `pods`. Through the link it takes them for those of a deleted pod, and so unstages
 /// their disks before it lets them be detached, should the node be taken back to it.
 pub(super) fn link_released(root: &Path, uid: &str) -> Result<(), PersistentError> {
-    let (records, link) = (released_dir(root).join(uid), root.join("pods").join([uid, LINK_SUFFIX].concat()));
-    let mut outcome = Ok(());
+    let (records, directory) = (released_dir(root).join(uid), root.join("pods").join([uid, LINK_SUFFIX].concat()));
+    let (link, mut outcome) = (directory.join(RECORDS), Ok(()));
     if !records.exists() {
         outcome = std::fs::remove_file(&link);
+        paths::remove_empty(&directory);
     }
     // Checked again, since another volume of the pod may have been released meanwhile.
     if records.exists() {
-        outcome = std::os::unix::fs::symlink(Path::new("..").join(RELEASED).join(uid), &link);
+        let target = Path::new("../..").join(RELEASED).join(uid).join(RECORDS);
+        outcome = std::fs::create_dir_all(&directory).and_then(|()| std::os::unix::fs::symlink(target, &link));
     }
     match outcome {
         Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists) => {
@@ -45,9 +47,10 @@ pub(super) fn link_released(root: &Path, uid: &str) -> Result<(), PersistentErro
     }
 }
 
-/// Whether this entry of `pods` is such a link, and not a pod's directory. One that leads nowhere is left over.
+/// Whether this entry of `pods` links to released records. One without any is left over, and goes as a deleted pod's does.
 pub(crate) fn is_released_link(entry: &Path) -> bool {
-    entry.as_os_str().as_encoded_bytes().ends_with(LINK_SUFFIX.as_bytes()) && entry.exists()
+    entry.as_os_str().as_encoded_bytes().ends_with(LINK_SUFFIX.as_bytes())
+        && std::fs::read_dir(entry.join(RECORDS)).is_ok_and(|mut records| records.next().is_some())
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -247,7 +250,7 @@ mod tests {
         assert_eq!(loaded, [("gone".to_owned(), true)]);
         std::fs::remove_dir_all(released_dir(root).join("gone")).unwrap();
         link_released(root, "gone").unwrap();
-        assert!(!link.is_symlink());
+        assert!(!link.exists());
     }
 
     #[test]
