@@ -9,6 +9,7 @@ use std::ops::Range;
 use nix::libc;
 
 const HUGE_PAGE_BYTES: usize = 2 << 20;
+const HUGE_PAGE_KIBIBYTES: c_long = 2 << 10;
 /// `mi_option_minimal_purge_size` of mimalloc.h, in KiB.
 const MINIMAL_PURGE_SIZE: c_int = 44;
 /// Since Linux 6.1. Older kernels refuse it, and merge pages in the background instead.
@@ -25,7 +26,7 @@ pub(crate) fn allow(are_wanted: bool) {
         tracing::debug!(%error, "the use of huge pages stays as it is");
     }
     // To give back less than a huge page would split it.
-    mi_option_set(MINIMAL_PURGE_SIZE, if are_wanted { (HUGE_PAGE_BYTES >> 10) as c_long } else { 0 });
+    mi_option_set(MINIMAL_PURGE_SIZE, if are_wanted { HUGE_PAGE_KIBIBYTES } else { 0 });
 }
 
 /// Asks for huge pages in all heaps, the C library's too. With `collapses`, also for what they hold already: the memory

@@ -33,11 +33,13 @@ unsafe extern "C" {
 pub(crate) fn keep_returning(scope: &Scope, clock: Clock) {
     scope.spawn_until_cancelled("memory", async move {
         let limit = memory_limit::find().unwrap_or_default();
-        let large = LARGE_BYTES..limit.saturating_sub(HEADROOM_BYTES.max(limit / 4));
-        let (mut is_large, mut before, mut calm) = (false, 0, 0);
+        let most = limit.saturating_sub(HEADROOM_BYTES.max(limit / 4));
+        let (mut is_large, mut has_collapsed, mut before, mut calm) = (false, false, 0, 0);
         loop {
             clock.sleep(if is_large { LARGE_PERIOD } else { PERIOD }).await;
             let bytes = anonymous_bytes().unwrap_or_default();
+            // A process that has neared its limit must shrink well below it first.
+            let large = LARGE_BYTES..if is_large { most } else { most / 4 * 3 };
             let was_large = std::mem::replace(&mut is_large, large.contains(&bytes));
             if is_large != was_large {
                 huge_pages::allow(is_large);
@@ -45,7 +47,9 @@ pub(crate) fn keep_returning(scope: &Scope, clock: Clock) {
             let has_grown = bytes > std::mem::replace(&mut before, bytes) + bytes / GROWTH_PART;
             calm = if has_grown { 0 } else { (calm + 1) % CALM_PERIODS };
             if is_large && (has_grown || !was_large) {
-                blocking(move || huge_pages::advise(!was_large)).await;
+                // Only once: later it would fill the holes that returned memory has left.
+                let collapses = !std::mem::replace(&mut has_collapsed, true);
+                blocking(move || huge_pages::advise(collapses)).await;
             }
             if is_large && calm != CALM_PERIODS - 1 {
                 continue;
