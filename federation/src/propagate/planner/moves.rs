@@ -132,7 +132,8 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
                 Some(State::Existing) => None,
                 Some(State::Foreign) if !runs => None,
                 Some(State::Foreign | State::Failed) => {
-                    progress.is_refused = true;
+                    // A copy that refuses only the new leader's write does run, so the user's timeout counts.
+                    progress.is_refused |= !(is_unfenced(site, entry) && entry.unanswered.is_some());
                     Some("refused".to_owned())
                 }
                 _ => Some("not written".to_owned()),

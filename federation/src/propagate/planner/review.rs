@@ -105,7 +105,10 @@ impl Planner {
                     let member_id = peer.member.cluster.status.cluster_id.clone();
                     let mut restore = self.hub.restore.lock();
                     restore.unconfirmed.insert(peer.link.uid.clone(), member_id);
-                    restore.provisional.insert(peer.link.uid.clone(), self.now() + restore::LATE_WRITES);
+                    // An empty one has nothing to roll back, and may have joined long after the restore.
+                    if !is_empty {
+                        restore.provisional.insert(peer.link.uid.clone(), self.now() + restore::LATE_WRITES);
+                    }
                     harmless.push(peer);
                     continue;
                 }
