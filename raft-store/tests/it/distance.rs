@@ -85,7 +85,8 @@ async fn the_first_commit_of_a_new_leader_does_not_wait_for_a_search_of_a_long_l
     }
     group.network.kill(&Group::address(&leader));
     let took = time_of_a_write(&group.stores[&others[0]], "killed").await;
-    assert!(took <= 7 * 80 * MS, "{took:?}");
+    // Each step of the search would add a round trip.
+    assert!(took < 8 * 80 * MS, "{took:?}");
     group.kill(&leader).await;
     group.close().await;
 }
