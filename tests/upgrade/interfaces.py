@@ -212,6 +212,9 @@ def up(binary: str, name: str, port: int, flag: str) -> Iterator[Server]:
     kubeconfig = f"--kubeconfig={name}.kc"
     with running(binary, "up", f"--name={name}", f"--data-dir={name}", f"--listen=127.0.0.1:{port}", kubeconfig, flag):
         until(f"the {name}", lambda: os.path.exists(f"{name}.kc") and run("kubectl", kubeconfig, "get", "--raw=/readyz").returncode == 0)
+        # Its metric appears only after one, and an older kubectl sends none.
+        streamed_list = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&timeoutSeconds=1"
+        sh("kubectl", kubeconfig, "get", f"--raw=/api/v1/namespaces?{streamed_list}")
         yield Server(name, port, credentials(kubeconfig))
 
 
