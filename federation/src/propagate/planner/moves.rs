@@ -132,8 +132,7 @@ fn await_replacements(progress: &mut Progress, sites: &[Site<'_>], moving: Movin
                 Some(State::Existing) => None,
                 Some(State::Foreign) if !runs => None,
                 Some(State::Foreign | State::Failed) => {
-                    // A copy that refuses only the new leader's write does run, so the user's timeout counts.
-                    progress.is_refused |= !(is_unfenced(site, entry) && entry.unanswered.is_some());
+                    progress.is_refused = true;
                     Some("refused".to_owned())
                 }
                 _ => Some("not written".to_owned()),
