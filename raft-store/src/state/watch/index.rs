@@ -26,6 +26,7 @@ pub(crate) struct Index {
     full: BTreeSet<u64>,
 }
 
+/// Each list is ordered by id: every node watches the same prefixes, and must leave them without visiting all the others.
 type Queues = HashMap<Bytes, Vec<Arc<Queue>>>;
 
 enum Shape {
@@ -45,6 +46,7 @@ fn shape(range: &WatchRange) -> Shape {
 }
 
 impl Index {
+    /// The queue's id must be the highest so far.
     pub(crate) fn insert(&mut self, queue: Arc<Queue>) {
         let Interest { range, only } = &queue.interest.clone();
         if let Some((facet, value)) = only {
@@ -149,7 +151,9 @@ impl Index {
 /// Returns whether the list became empty and went.
 fn remove_from(map: &mut Queues, start: &Bytes, id: u64) -> bool {
     let Some(watchers) = map.get_mut(start) else { return false };
-    watchers.retain(|queue| queue.id != id);
+    if let Ok(position) = watchers.binary_search_by_key(&id, |queue| queue.id) {
+        watchers.remove(position);
+    }
     let empty = watchers.is_empty();
     if empty {
         map.remove(start);
