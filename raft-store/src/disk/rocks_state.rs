@@ -16,7 +16,7 @@ use rocksdb::{
 };
 
 use super::{Batch, Checkpoint, CheckpointDirectory, Cursor, DiskError, Family, StateDisk, View, appended};
-use crate::disk::buffers::Buffers;
+use crate::disk::buffers::{Buffers, Load};
 use crate::disk::space_guard::{self, Space};
 
 /// The memtables may hold this much more where there is no room to flush them to.
@@ -43,6 +43,9 @@ pub(crate) struct RocksState {
     cramped: AtomicBool,
     /// Of the process; 0 while it is not known.
     memory_limit: AtomicUsize,
+    /// Bytes since the last look at the load.
+    written: AtomicUsize,
+    load: Mutex<Load>,
 }
 
 /// An open database that removes its directory once it has been replaced and the last reader is gone.
@@ -148,6 +151,8 @@ impl RocksState {
             cache,
             cramped: false.into(),
             memory_limit: 0.into(),
+            written: 0.into(),
+            load: Mutex::default(),
         })
     }
 
@@ -175,6 +180,8 @@ impl RocksState {
             cache: self.cache.clone(),
             cramped: false.into(),
             memory_limit: 0.into(),
+            written: 0.into(),
+            load: Mutex::default(),
         })
     }
 
@@ -407,6 +414,7 @@ impl StateDisk for RocksState {
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
+        self.written.fetch_add(writes.size_in_bytes(), Ordering::Relaxed);
         db.handle.write_opt(writes, &options).map_err(disk_error)
     }
 
@@ -487,10 +495,12 @@ impl StateDisk for RocksState {
         let is_cramped = space == Space::Nothing;
         self.cramped.store(is_cramped, Ordering::Release);
         let (db, limit) = (self.db(), self.memory_limit.load(Ordering::Relaxed));
+        let load = self.load.lock().look(self.written.swap(0, Ordering::Relaxed));
         let mut buffers = db.buffers.lock();
         // On a full disk they stay as they are: smaller ones would ask for a flush, for which there is no room.
         if !is_cramped {
-            let wanted = if space == Space::Ample { Buffers::of(db.table_bytes(), limit) } else { Buffers::LEAST };
+            let wanted =
+                if space == Space::Ample { Buffers::of(db.table_bytes(), load, limit) } else { Buffers::LEAST };
             if std::mem::replace(&mut *buffers, wanted) != wanted {
                 self.cache.clone().set_capacity(wanted.cache);
                 db.set_memtable_bytes(wanted.memtable);
