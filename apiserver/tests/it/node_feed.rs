@@ -74,6 +74,21 @@ async fn a_node_hears_only_of_changed_content_and_resumes_or_starts_over() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_s_last_bookmark_covers_the_last_moment_of_its_watch() {
+    let world = World::bootstrapped(crate::world::configured(|_| {})).await;
+    let before = world.post("/api/v1/nodes", &json!({"metadata": {"name": "one"}})).await.expect(201).version();
+    let query = "watch=true&timeoutSeconds=10&allowWatchBookmarks=true&fieldSelector=metadata.name=one";
+    let path = format!("/api/v1/nodes?{query}&resourceVersion={before}");
+    let node = Identity::new("system:node:one", &["system:nodes"]).authenticated();
+    let late_write = async {
+        world.server.env().clock.sleep(std::time::Duration::from_millis(9900)).await;
+        world.post("/api/v1/nodes", &json!({"metadata": {"name": "two"}})).await.expect(201).version()
+    };
+    let (watch, late) = tokio::join!(world.by(node, Method::GET, &path, &Value::Null), late_write);
+    assert_eq!(watch.json()["object"]["metadata"]["resourceVersion"], late);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_far_behind_lists_again_and_others_catch_up() {
     let world = World::bootstrapped(crate::world::configured(|_| {})).await;
     let before = world.post("/api/v1/nodes", &json!({"metadata": {"name": "one"}})).await.expect(201).version();

@@ -46,7 +46,8 @@ const MIN_WATCH: Duration = Duration::from_secs(1_800);
 /// A node that resumes from further back lists again. Its lists are short, whereas to catch up it would pass over the
 /// heartbeats of all other nodes, and after a failover all do so at once.
 const NODE_LAG_MAX: u64 = 5_000;
-/// The last bookmark comes so long before the end, for a client whose own time is up at the same moment.
+/// The last bookmark comes so long before the end, for a client whose own time is up at the same moment. A node waits
+/// longer and gets it at the end, so that it does not resume behind the heartbeats of these seconds.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 /// Stored bytes of the initial state that make one chunk.
 const INITIAL_STEP_BYTES: usize = 96 << 10;
@@ -92,6 +93,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         deadline: call.server.env().clock.now() + limit,
         revoked: call.parts.extensions.remove(),
         bookmarks: Bookmarks::of(&call.identity.user),
+        last_bookmark: if call.identity.node_name().is_some() { Duration::ZERO } else { LAST_BOOKMARK },
         is_in_process: call.parts.extensions.get::<Trusted>().is_some(),
         sender,
         out: Chunk::default(),
@@ -148,6 +150,8 @@ struct Stream {
     /// Present if the client is a node with a certificate.
     revoked: Option<Revoked>,
     bookmarks: Bookmarks,
+    /// How long before the deadline.
+    last_bookmark: Duration,
     is_in_process: bool,
     sender: BodySender,
     out: Chunk,
@@ -209,7 +213,7 @@ impl Stream {
     }
 
     fn next_bookmark(&self, now: Instant) -> Option<Instant> {
-        let until_last = self.deadline.saturating_duration_since(now).saturating_sub(LAST_BOOKMARK);
+        let until_last = self.deadline.saturating_duration_since(now).saturating_sub(self.last_bookmark);
         (self.options.bookmarks && !until_last.is_zero())
             .then(|| now + until_last.min(self.bookmarks.next_in(&self.server)))
     }
