@@ -15,10 +15,12 @@ const WRITE_RETRY_INITIAL: Duration = Duration::from_millis(500);
 const WRITE_RETRY_MAX: Duration = Duration::from_secs(4);
 
 /// Opening a watch costs a member more than half an hour of its bookmarks.
-const WATCH_SECONDS: u32 = 1800;
+const MIN_WATCH: Duration = Duration::from_mins(30);
 
+/// It lasts up to twice [`MIN_WATCH`], so that nodes which have connected together do not renew their watches together.
 pub(crate) fn long_watch() -> watcher::Config {
-    watcher::Config::default().timeout(WATCH_SECONDS)
+    let life = Random::from_os().jitter(MIN_WATCH, 1.0);
+    watcher::Config::default().timeout(u32::try_from(life.as_secs()).unwrap_or(u32::MAX))
 }
 
 /// The delays of kube's default back-off. That one seeds its jitter from the machine's clock, which no simulation can repeat.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerImage, DaemonEndpoint, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeSpec, NodeStatus, Taint,
 };
@@ -39,9 +39,10 @@ const STATUS_PERIOD: Duration = Duration::from_secs(10);
 /// The same in a fleet of simulated nodes, which also looks whenever its Node has changed.
 const FLEET_STATUS_PERIOD: Duration = Duration::from_secs(100);
 /// An unchanged status is written this often.
-const REPORT_PERIOD: SignedDuration = SignedDuration::from_mins(5);
-/// The same in a large cluster, where these reports would cost a member a quarter as much as the heartbeats.
-const RARE_REPORT_PERIOD: SignedDuration = SignedDuration::from_mins(30);
+const REPORT_PERIOD: Duration = Duration::from_mins(5);
+/// The same in a large cluster, where these reports would cost a member a quarter as much as the heartbeats. Each node
+/// adds up to as much again, so that those which have started together do not report together.
+const RARE_REPORT_PERIOD: Duration = Duration::from_mins(30);
 /// A report that takes longer is abandoned: its connection may have died while the node was cut off.
 const REPORT_LIMIT: Duration = Duration::from_secs(40);
 /// The largest images are reported, this many.
@@ -87,6 +88,7 @@ pub struct Registration {
     is_in_fleet: bool,
     /// The member offers to take the renewals of the Lease as a stream.
     is_in_large_cluster: AtomicBool,
+    rare_report_period: Duration,
     /// Why the node is not ready for good.
     never_ready: Option<&'static str>,
     claim: Option<Arc<Claim>>,
@@ -121,6 +123,7 @@ impl Registration {
             devices: None,
             taints: Vec::new(),
             provider_id: None,
+            rare_report_period: env.random.jitter(RARE_REPORT_PERIOD, 1.0),
             config,
             env,
             client,
@@ -373,9 +376,10 @@ impl Registration {
             api.patch(&self.config.name, &PatchParams::default(), &Patch::Merge(answers)).await?;
         }
         let status = self.status(now, reported.as_ref().map(|reported| &reported.status)).await;
-        let period = if self.is_in_large_cluster.load(Ordering::Relaxed) { RARE_REPORT_PERIOD } else { REPORT_PERIOD };
+        let period =
+            if self.is_in_large_cluster.load(Ordering::Relaxed) { self.rare_report_period } else { REPORT_PERIOD };
         if let Some(last) = reported
-            && now.duration_since(last.at).abs() < period
+            && now.duration_since(last.at).unsigned_abs() < period
             && same_but_heartbeat(&last.status, &status)
         {
             return Ok(());

@@ -35,8 +35,8 @@ const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
 /// As `2026-01-01T00:00:00.000000Z`.
 const TIME_BYTES: usize = 27;
 const COMMITTED: Bytes = Bytes::from_static(b"+");
-/// The credentials are checked again after this at the latest, as those of a watch are.
-const LIFE: Duration = Duration::from_mins(35);
+/// The credentials are checked again after this plus up to as much again, as those of a watch are.
+const MIN_LIFE: Duration = Duration::from_mins(30);
 
 pub(crate) fn is_asked(call: &Call) -> bool {
     is_node_lease(&call.info)
@@ -73,7 +73,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     // The set polls its member only when that is woken, so a renewal takes none of these shared locks.
     let interruption = FuturesUnordered::from_iter([async move {
         tokio::select! {
-            () = server.env().clock.sleep(LIFE) => {}
+            () = server.env().clock.sleep(server.env().random.jitter(MIN_LIFE, 1.0)) => {}
             () = server.closing().cancelled() => {}
             () = server.cut_off() => {}
             () = revoked.0.cancelled() => {}
