@@ -27,6 +27,8 @@ const PODS_IN_NAMESPACE: usize = 10_000;
 const DEADLINE: Duration = Duration::from_secs(3600);
 /// Between the last node's start and the measurement of the idle cluster.
 const SETTLE: Duration = Duration::from_secs(15);
+/// An idle time longer than this is also judged by its busiest part, which an average would hide.
+const IDLE_PART: Duration = Duration::from_mins(10);
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
@@ -38,7 +40,7 @@ pub(super) struct Flags {
     nodes: usize,
     #[arg(long, value_name = "N", default_value_t = 0)]
     pods: usize,
-    /// How long the idle cluster is measured. Nodes report their status every 300 s.
+    /// How long the idle cluster is measured. Nodes renew their watches and statuses 30 to 60 minutes after their start.
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     idle: u64,
     /// The process of the simulated nodes, whose CPU and memory are reported apart from the server's.
@@ -93,14 +95,7 @@ async fn measure(flags: &Flags, pool: &Pool, nodes: &Nodes, report: &mut Report)
     }
     report.add("all nodes Ready", started.elapsed().as_secs_f64(), "s");
     if flags.idle > 0 {
-        tokio::time::sleep(SETTLE).await;
-        let before = Usage::read(flags)?;
-        tokio::time::sleep(Duration::from_secs(flags.idle)).await;
-        before.add_since(
-            flags,
-            ["idle: member CPU", "idle: member RSS", "idle: simulator CPU", "idle: simulator RSS"],
-            report,
-        )?;
+        measure_idle(flags, report).await?;
     }
     if let Some(log) = &flags.simulator_log {
         endpoints::time_changes(pool, log, report).await?;
@@ -114,7 +109,28 @@ async fn measure(flags: &Flags, pool: &Pool, nodes: &Nodes, report: &mut Report)
     Ok(())
 }
 
+#[expect(clippy::disallowed_methods, reason = "it measures real time")]
+async fn measure_idle(flags: &Flags, report: &mut Report) -> Result<()> {
+    tokio::time::sleep(SETTLE).await;
+    let (before, idle) = (Usage::read(flags)?, Duration::from_secs(flags.idle));
+    let (mut last, mut busiest) = (before, 0.0_f64);
+    for _ in 0..flags.idle / IDLE_PART.as_secs() {
+        tokio::time::sleep(IDLE_PART).await;
+        let now = Usage::read(flags)?;
+        busiest = busiest.max(now.millicores_since(&last, 0));
+        last = now;
+    }
+    tokio::time::sleep(idle.saturating_sub(before.1.elapsed())).await;
+    let titles = ["idle: member CPU", "idle: member RSS", "idle: simulator CPU", "idle: simulator RSS"];
+    before.add_since(flags, titles, report)?;
+    if idle > IDLE_PART {
+        report.add("idle: member CPU in the busiest 10 minutes", busiest, "millicores");
+    }
+    Ok(())
+}
+
 /// CPU milliseconds of the member and of the simulator.
+#[derive(Clone, Copy)]
 struct Usage([u64; 2], Instant);
 
 impl Usage {
@@ -124,11 +140,14 @@ impl Usage {
         Ok(Self([process::cpu_milliseconds(&flags.server.pid)?, simulator], Instant::now()))
     }
 
+    fn millicores_since(&self, before: &Self, side: usize) -> f64 {
+        1000.0 * Duration::from_millis(self.0[side] - before.0[side]).div_duration_f64(self.1 - before.1)
+    }
+
     fn add_since(&self, flags: &Flags, titles: [&'static str; 4], report: &mut Report) -> Result<()> {
         let now = Self::read(flags)?;
         for (side, pids) in [&flags.server.pid[..], &[flags.simulator_pid]].into_iter().enumerate() {
-            let busy = Duration::from_millis(now.0[side] - self.0[side]);
-            report.add(titles[2 * side], 1000.0 * busy.div_duration_f64(now.1 - self.1), "millicores");
+            report.add(titles[2 * side], now.millicores_since(self, side), "millicores");
             report.add(titles[2 * side + 1], count(usize::try_from(process::memory(pids)?.resident)?) / 1024.0, "MB");
         }
         Ok(())
@@ -149,7 +168,9 @@ struct NodeStatus {
 
 /// Returns only with an error.
 async fn follow_nodes(pool: &Pool, nodes: &Nodes) -> Result<()> {
-    let (mut watch, mut ready) = (Watch::open(pool, "/api/v1/nodes?watch=true".to_owned()).await?, BTreeSet::new());
+    // It must outlast the run: after a long idle time, its last event is compacted.
+    let path = "/api/v1/nodes?watch=true&timeoutSeconds=86400";
+    let (mut watch, mut ready) = (Watch::open(pool, path.to_owned()).await?, BTreeSet::new());
     loop {
         for node in watch.next::<NodeSpec, NodeStatus>(DEADLINE).await? {
             if node.status.conditions.iter().any(|own| own["type"] == "Ready" && own["status"] == "True") {
