@@ -194,9 +194,11 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<()> {
 pub(crate) async fn ask_member(client: &kube::Client, clock: &Clock) -> anyhow::Result<Status> {
     let request = http::Request::get(STATUS_PATH).body(Vec::new())?;
     let answer = clock.timeout(ANSWER_LIMIT, client.request(request)).await;
-    answer.map_err(anyhow::Error::new).and_then(|own| Ok(own?)).context(
+    let mut status: Status = answer.map_err(anyhow::Error::new).and_then(|own| Ok(own?)).context(
         "no member answers there: name another one, by its kubeconfig or --endpoints, or reach all by `quorate balancer`",
-    )
+    )?;
+    status.members.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(status)
 }
 
 /// The same, and the nodes if the cluster can still tell them.
