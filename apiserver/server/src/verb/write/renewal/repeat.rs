@@ -48,7 +48,7 @@ pub(super) fn with_times(stored: &Stored, renewed: &str, managed: &str) -> Optio
     let mut value = stored.value().to_vec();
     // Keys are sorted and quotes within text are escaped, so no label or annotation has the last match.
     let mut replace = |before: &[u8], time: &str| {
-        let start = value.windows(before.len()).rposition(|window| window == before)? + before.len();
+        let start = memchr::memmem::rfind(&value, before)? + before.len();
         let (end, old) = value.get_mut(start..=start + time.len())?.split_last_mut()?;
         let has_changed = old != time.as_bytes();
         (*end == b'"').then(|| old.copy_from_slice(time.as_bytes())).map(|()| has_changed)
