@@ -2,6 +2,7 @@
 //! (`docs/decisions/0075-one-connection-and-one-feed.md`).
 
 use std::convert::Infallible;
+use std::ops::Range;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -11,30 +12,33 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use jiff::Timestamp;
 use kube::client::Body;
+use quorate_env::Env;
 use tokio::sync::mpsc;
 
 /// On the answer to an ordinary renewal.
 pub(super) const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
 const MEDIA_TYPE: &str = "application/vnd.quorate.renewals";
-/// Half an hour's. The request announces its length, by which the member reserves memory for it.
-const RENEWALS: usize = 180;
+/// From half an hour's to nearly an hour's, so that nodes do not open their next streams together. The request announces its
+/// length, by which the member reserves memory for it.
+const RENEWALS: Range<u64> = 180..340;
 
 pub(super) struct Stream {
     times: mpsc::Sender<Bytes>,
     answers: Body,
-    left: usize,
+    left: u64,
 }
 
 impl Stream {
     /// Opens it with its first renewal. `None` unless that is committed.
-    pub(super) async fn open(client: &kube::Client, lease_path: &str, version: &str, now: Timestamp) -> Option<Self> {
-        let ((times, body), first) = (piped_body().await?, encoded(now));
+    pub(super) async fn open(client: &kube::Client, lease_path: &str, version: &str, env: &Env) -> Option<Self> {
+        let left = RENEWALS.start + env.random.below(RENEWALS.end - RENEWALS.start);
+        let ((times, body), first) = (piped_body(usize::try_from(left).ok()?).await?, encoded(env.clock.wall()));
         let request = Request::patch(format!("{lease_path}?resourceVersion={version}"))
             .header(CONTENT_TYPE, MEDIA_TYPE)
-            .header(CONTENT_LENGTH, RENEWALS * first.len());
+            .header(CONTENT_LENGTH, left * first.len() as u64);
         times.try_send(first).ok()?;
         let response = client.send(request.body(body).ok()?).await.ok().filter(|own| own.status().is_success())?;
-        let mut stream = Self { times, answers: response.into_body(), left: RENEWALS };
+        let mut stream = Self { times, answers: response.into_body(), left };
         stream.answer().await.map(|()| stream)
     }
 
@@ -60,9 +64,9 @@ fn encoded(time: Timestamp) -> Bytes {
 }
 
 /// kube makes a streamed body only of a response, so this passes one through a client.
-async fn piped_body() -> Option<(mpsc::Sender<Bytes>, Body)> {
+async fn piped_body(count: usize) -> Option<(mpsc::Sender<Bytes>, Body)> {
     let (times, mut queued) = mpsc::channel(1);
-    let frames = futures::stream::poll_fn(move |context| queued.poll_recv(context)).take(RENEWALS);
+    let frames = futures::stream::poll_fn(move |context| queued.poll_recv(context)).take(count);
     let mut body = Some(StreamBody::new(frames.map(|time| Ok::<_, Infallible>(Frame::data(time)))));
     let once =
         tower::service_fn(move |_: Request<Body>| std::future::ready(body.take().map(Response::new).ok_or("used")));
