@@ -199,7 +199,7 @@ macro_rules! cached {
 cached! {
     Namespace => namespaces,
     Node => nodes,
-    Lease => leases in NODE_LEASES,
+    Lease => leases in NODE_LEASES { indexed_by_owner(false) },
     Pod => pods { indexed_by_node(|pod| &pod.spec.node_name), indexed_by_labels(true), sharing(Pod::share) },
     ReplicaSet => replica_sets,
     ReplicationController => replication_controllers,

@@ -25,6 +25,7 @@ pub(crate) struct Store<K> {
     node_of: fn(&K) -> &str,
     share: Option<Share<K>>,
     indexes_labels: bool,
+    indexes_owners: bool,
 }
 
 #[derive(Debug)]
@@ -77,7 +78,14 @@ impl<K> Default for Store<K> {
     fn default() -> Self {
         let (objects, by_owner, by_node, by_labels) = Default::default();
         let state = RwLock::new(State { objects, by_owner, by_node, by_labels });
-        Self { state, progress: watch::Sender::default(), node_of: |_| "", share: None, indexes_labels: false }
+        Self {
+            state,
+            progress: watch::Sender::default(),
+            node_of: |_| "",
+            share: None,
+            indexes_labels: false,
+            indexes_owners: true,
+        }
     }
 }
 
@@ -88,6 +96,10 @@ impl<K: Projected> Store<K> {
 
     pub(super) fn indexed_by_labels(self, indexes_labels: bool) -> Self {
         Self { indexes_labels, ..self }
+    }
+
+    pub(super) fn indexed_by_owner(self, indexes_owners: bool) -> Self {
+        Self { indexes_owners, ..self }
     }
 
     pub(super) fn sharing(self, share: Share<K>) -> Self {
@@ -126,6 +138,7 @@ impl<K: Projected> Store<K> {
     }
 
     /// The objects of a namespace whose controller has this uid, by name. An empty uid selects those without a controller.
+    /// Only for the kinds that the cache indexes by owner.
     pub(crate) fn controlled_by(&self, namespace: &str, uid: &str) -> Vec<Arc<K>> {
         self.read().controlled_by(namespace, uid).cloned().collect()
     }
@@ -211,7 +224,9 @@ impl<K: Projected> Store<K> {
         let states = [old.as_deref(), new.as_deref()];
         let owners = states.map(|object| Some(object?.controller().map_or("", |owner| owner.uid.as_str())));
         let nodes = states.map(|object| object.map(self.node_of).filter(|node| !node.is_empty()));
-        reindex(&mut state.by_owner, &shared, owners, new.as_ref());
+        if self.indexes_owners {
+            reindex(&mut state.by_owner, &shared, owners, new.as_ref());
+        }
         reindex(&mut state.by_node, &shared, nodes, new.as_ref());
         if self.indexes_labels {
             state.relabel(&shared, states.map(|object| object.map(K::labels)));
