@@ -93,11 +93,15 @@ impl Writer<'_> {
         let Some(value) = repeat::with_times(&stored, time, &format!("{:.0}", self.call.now())) else {
             return Ok(None);
         };
-        // Selectors and the built-in plugins read no more of a Lease whose other fields stay.
+        let old = self.outline(&stored)?;
+        Ok(self.is_admitted(&old, &mut old.clone()).await?.then_some((stored, value)))
+    }
+
+    /// Selectors and the built-in plugins read no more of a Lease whose other fields stay.
+    fn outline(&self, stored: &Stored) -> Result<Object, Status> {
         let labels: Map<String, Value> = stored.labels().map(|(key, value)| (key.to_owned(), value.into())).collect();
         let outline = json!({"metadata": {"name": self.name, "namespace": self.namespace, "labels": labels}});
-        let old = Object::from_value(outline).map_err(Status::internal)?;
-        Ok(self.is_admitted(&old, &mut old.clone()).await?.then_some((stored, value)))
+        Object::from_value(outline).map_err(Status::internal)
     }
 
     /// A refusal may be due to an outdated read, which the full path repeats.

@@ -1,8 +1,9 @@
 //! Many renewals of one Lease in one request (`docs/decisions/0075-one-connection-and-one-feed.md`).
 //!
 //! The body of the PATCH is a series of times, sent one by one. Each sets `spec.renewTime` provided that the Lease is
-//! still as the time before it, or `?resourceVersion=`, has left it. It is authorized and admitted, and answered with one
-//! byte once it is committed. At anything unusual the response ends, and the node sends an ordinary request.
+//! still as the time before it, or `?resourceVersion=`, has left it. It is authorized, matched against webhooks and
+//! policies, and answered with one byte once it is committed. The built-in plugins admit the first for all: they read only
+//! the user and fields that stay. At anything unusual the response ends, and the node sends an ordinary request.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,14 +16,16 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, Method, Response, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use quorate_api::object::Object;
 use quorate_api::status::Status;
+use quorate_apiserver_admission::Operation;
 use quorate_apiserver_auth::authorize::{Detail, Opinion};
 use quorate_apiserver_outbound::body::{Body, RequestBody};
 use quorate_apiserver_registry::Row;
 use quorate_apiserver_storage::Stored;
 use serde_json::json;
 
-use super::{Asked, RENEW_TIME, is_canonical, is_node_lease};
+use super::{Asked, RENEW_TIME, is_canonical, is_node_lease, repeat};
 use crate::call::{Call, Lasting};
 use crate::chain::deleted_nodes::Revoked;
 use crate::memory::Charged;
@@ -35,8 +38,8 @@ const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
 /// As `2026-01-01T00:00:00.000000Z`.
 const TIME_BYTES: usize = 27;
 const COMMITTED: Bytes = Bytes::from_static(b"+");
-/// The credentials are checked again after this plus up to as much again, as those of a watch are.
-const MIN_LIFE: Duration = Duration::from_mins(30);
+/// The credentials are checked again after this at the latest, as those of a watch are.
+const LIFE: Duration = Duration::from_hours(1);
 
 pub(crate) fn is_asked(call: &Call) -> bool {
     is_node_lease(&call.info)
@@ -69,17 +72,19 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let stored = writer.commit_renewal(prepared).await?;
     let stored = stored.ok_or_else(|| Status::conflict(&row.group_resource, &call.info.name, why))?;
 
+    let outline = writer.outline(&stored)?;
+
     let (server, revoked) = (call.server.clone(), call.parts.extensions.remove::<Revoked>().unwrap_or_default());
     // The set polls its member only when that is woken, so a renewal takes none of these shared locks.
     let interruption = FuturesUnordered::from_iter([async move {
         tokio::select! {
-            () = server.env().clock.sleep(server.env().random.jitter(MIN_LIFE, 1.0)) => {}
+            () = server.env().clock.sleep(LIFE) => {}
             () = server.closing().cancelled() => {}
             () = server.cut_off() => {}
             () = revoked.0.cancelled() => {}
         }
     }]);
-    let renewer = Box::new(Renewer { call: call.outline(), row: Arc::clone(row), body, stored });
+    let renewer = Box::new(Renewer { call: call.outline(), row: Arc::clone(row), body, stored, outline });
     let rest = futures::stream::unfold((renewer, interruption), |(mut renewer, mut interruption)| async move {
         let time = tokio::select! {
             biased;
@@ -111,6 +116,7 @@ struct Renewer {
     body: RequestBody,
     /// As the last renewal has left it.
     stored: Stored,
+    outline: Object,
 }
 
 impl Renewer {
@@ -121,8 +127,13 @@ impl Renewer {
             return None;
         }
         let writer = Writer::of_path(&self.call, &self.row, false);
-        let prepared = Box::pin(writer.repeated(self.stored.clone(), time)).await.ok()?;
-        self.stored = writer.commit_renewal(prepared).await.ok()??;
+        let request = writer.admission(Operation::Update, writer.name, Some(&self.outline));
+        if Box::pin(self.call.server.admission().has_webhook_or_policy(&request, &self.outline)).await.ok()? {
+            return None;
+        }
+        let value = repeat::with_times(&self.stored, time, &format!("{:.0}", self.call.now()))?;
+        let stored = writer.commit_renewal(Some((self.stored.clone(), value))).await.ok()??;
+        self.stored = stored;
         Some(())
     }
 }
