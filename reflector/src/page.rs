@@ -69,11 +69,10 @@ pub(crate) fn resource_version(object: &Bytes) -> Option<String> {
     let mut version = None;
     // Stops at the metadata, which comes before the large parts.
     let _stopped = Cursor(object.clone()).fields(&mut |name, cursor| {
-        let value = cursor.value()?;
         if name != "metadata" {
-            return Ok(());
+            return cursor.value().map(drop);
         }
-        version = serde_json::from_slice::<Metadata>(&value)?.resource_version;
+        version = Metadata::deserialize(&mut serde_json::Deserializer::from_slice(&cursor.0))?.resource_version;
         Err(Error::custom("found"))
     });
     version.filter(|version| !version.is_empty())

@@ -21,12 +21,18 @@ use crate::page::{self, Page};
 const WATCH_SECONDS: u32 = 290;
 /// A connection that stays silent for this long beyond the watch's own timeout is dead.
 const IDLE_MARGIN: Duration = Duration::from_secs(5);
+/// On a watch that gets no periodic bookmarks, because its client has said that it probes the connection.
+const QUIET: &str = "quorate-quiet";
 const GONE: u16 = 410;
 /// KEP-5958. A server that does not know the parameter ignores it.
 const WITHOUT_MANAGED_FIELDS: &str = ";drop=metadata.managedFields";
 
-type Lines = Pin<Box<dyn AsyncBufRead + Send>>;
 type Item = Result<Event<Bytes>, Error>;
+
+struct Lines {
+    body: Pin<Box<dyn AsyncBufRead + Send>>,
+    idle_limit: Duration,
+}
 
 enum State {
     Start,
@@ -144,7 +150,7 @@ impl Source {
             ..ListParams::default()
         };
         let request = if self.metadata_only { self.request.list_metadata(&params) } else { self.request.list(&params) };
-        let body = self.send(request.map_err(kube::Error::BuildRequest)?).await?;
+        let body = self.send(request.map_err(kube::Error::BuildRequest)?).await?.into_body();
         page::list(body.collect_bytes().await?).map_err(kube::Error::SerdeError)
     }
 
@@ -169,27 +175,30 @@ impl Source {
         }
         // The client's decompression stops after the first of a watch's gzip members.
         request.headers_mut().insert(http::header::ACCEPT_ENCODING, http::HeaderValue::from_static("identity"));
-        let body = self.send(request).await?;
-        Ok(Box::pin(body.into_data_stream().map_err(std::io::Error::other).into_async_read()))
+        let (head, body) = self.send(request).await?.into_parts();
+        // A longer watch gets bookmarks meanwhile, unless it is quiet.
+        let seconds = self.config.timeout.unwrap_or(WATCH_SECONDS);
+        let seconds = if head.headers.contains_key(QUIET) { seconds } else { seconds.min(WATCH_SECONDS) };
+        Ok(Lines {
+            body: Box::pin(body.into_data_stream().map_err(std::io::Error::other).into_async_read()),
+            idle_limit: Duration::from_secs(seconds.into()) + IDLE_MARGIN,
+        })
     }
 
-    async fn send(&self, mut request: http::Request<Vec<u8>>) -> kube::Result<kube::client::Body> {
+    async fn send(&self, mut request: http::Request<Vec<u8>>) -> kube::Result<http::Response<kube::client::Body>> {
         if self.shape.is_lean {
             let accept = request.headers().get(http::header::ACCEPT).and_then(|accept| accept.to_str().ok());
             let accept = format!("{}{WITHOUT_MANAGED_FIELDS}", accept.unwrap_or("application/json"));
             let accept = accept.try_into().map_err(|error| kube::Error::HttpError(http::Error::from(error)))?;
             request.headers_mut().insert(http::header::ACCEPT, accept);
         }
-        typed::send(&self.client, request).await
+        typed::successful(&self.client, request).await
     }
 
     async fn read(&self, version: String, mut lines: Lines) -> (Option<Item>, State) {
-        // A longer watch gets bookmarks meanwhile.
-        let seconds = self.config.timeout.map_or(WATCH_SECONDS, |seconds| seconds.min(WATCH_SECONDS));
-        let idle = Duration::from_secs(seconds.into()) + IDLE_MARGIN;
         let mut line = Vec::new();
         let failed = |error, version| (Some(Err(Error::WatchFailed(error))), State::Resuming(version));
-        match self.clock.timeout(idle, lines.read_until(b'\n', &mut line)).await {
+        match self.clock.timeout(lines.idle_limit, lines.body.read_until(b'\n', &mut line)).await {
             Ok(Ok(_)) if line.ends_with(b"\n") => {}
             Ok(Err(error)) => return failed(kube::Error::ReadEvents(error), version),
             // The server ended the watch, or the connection is dead.

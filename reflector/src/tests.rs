@@ -108,3 +108,24 @@ async fn progress_counts_an_event_once_the_next_is_asked_for() {
     assert_eq!(reached, [0, u64::MAX, u64::MAX, 0, 0, 3, 9]);
     assert_eq!(progress.revision(), u64::MAX, "a watch that has ended holds up nothing");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_watch_is_given_up_after_five_minutes_unless_the_server_has_called_it_quiet() {
+    for (header, seconds) in [("other", 295), ("quorate-quiet", 1805)] {
+        let whole = |(_, text): (u16, String)| {
+            futures::stream::iter([Ok::<_, Infallible>(http_body::Frame::data(bytes::Bytes::from(text)))]).boxed()
+        };
+        let (listed, added) = (list(json!({"resourceVersion": "3"}), json!([])), watch(&[("ADDED", object("a", 4))]));
+        let answers = [whole(listed), futures::stream::pending().boxed(), whole(added)];
+        let mut answers = VecDeque::from(answers.map(http_body_util::StreamBody::new));
+        let server = tower::service_fn(move |_: http::Request<Body>| {
+            std::future::ready(http::Response::builder().header(header, "true").body(answers.pop_front().unwrap()))
+        });
+        let api = Api::<ConfigMap>::all(kube::Client::new(server, "default"));
+        let clock = quorate_env::Clock::real();
+        let start = clock.now();
+        let events: Vec<_> = watcher(api, Config::default().timeout(1800)).take(3).collect().await;
+        assert_eq!(events[2].as_ref().unwrap().to_string(), "Apply(a)");
+        assert_eq!((clock.now() - start).as_secs(), seconds);
+    }
+}

@@ -17,8 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use http::header::{CONNECTION, HOST};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
@@ -31,7 +32,7 @@ use quorate_api::route::RequestInfo;
 use quorate_api::status::Status;
 use quorate_apiserver_outbound::body::{Body, request_body};
 use quorate_apiserver_pki::identity::{Identity, MASTERS, Peer};
-use quorate_env::{Clock, Scope};
+use quorate_env::Scope;
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
@@ -78,6 +79,10 @@ const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * MAX_STREAMS;
 /// What is taken from a response before its client has room for it.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
+/// Its timer wakes a connection twice, even one that needs no ping. TCP's probes still find a peer that is gone.
+const CROWDED_KEEP_ALIVE_INTERVAL: Duration = Duration::from_mins(5);
+/// From this many connections on, a member does less for each idle one.
+const CROWD: u64 = 1000;
 /// TCP's own probes of a silent connection: a peer that answers none of them is gone.
 const PROBE_AFTER_SECONDS: u32 = 15;
 const PROBE_EVERY_SECONDS: u32 = 15;
@@ -136,6 +141,10 @@ impl Server {
             drop(listener);
             self.finish(&scope, &slots).await;
         })
+    }
+
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.connections().load(Ordering::Relaxed) >= CROWD
     }
 
     async fn finish(&self, scope: &Scope, slots: &Arc<Semaphore>) {
@@ -247,15 +256,20 @@ impl Connection {
             clock.sleep(self.server.settings().request_timeout).map(|()| !seen.request.load(Ordering::Relaxed));
         let closed = CancellationToken::new();
         let open = closed.clone().drop_guard();
+        let cut_off = when_woken(async {
+            tokio::select! {
+                true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
+                () = seen.footprint.evicted().cancelled() => {
+                    tracing::debug!(address = %self.address, "closing a connection to free memory or a slot");
+                }
+                () = seen.too_much.notified() => {
+                    tracing::debug!(address = %self.address, "an unauthenticated client exceeded its limit");
+                }
+            }
+        });
         tokio::select! {
             () = write_timeout::until_due(clock.clone(), self.speak(stream, &seen, open).boxed()) => {}
-            true = silent => tracing::debug!(address = %self.address, "a connection without a request is closed"),
-            () = seen.footprint.evicted().cancelled() => {
-                tracing::debug!(address = %self.address, "closing a connection to free memory or a slot");
-            }
-            () = seen.too_much.notified() => {
-                tracing::debug!(address = %self.address, "an unauthenticated client exceeded its limit");
-            }
+            () = cut_off => {}
         }
         // One that was upgraded lives on in another task, and keeps its place: else such could take all open files.
         self.server.closing().run_until_cancelled(closed.cancelled()).await;
@@ -285,15 +299,15 @@ impl Connection {
             request.extensions_mut().insert(peer.clone());
             intake.admit(self.begin(request, seen, stream.clone()))
         });
-        let builder = builder(&self.server.env().clock);
+        let builder = builder(&self.server);
         let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), service);
         let mut connection = std::pin::pin!(connection);
-        let farewell = async {
+        let farewell = when_woken(async {
             tokio::select! {
                 () = self.server.closing().cancelled() => {}
                 () = seen.enough.notified() => {}
             }
-        };
+        });
         let served = async {
             tokio::select! {
                 ended = stream.drive(connection.as_mut()) => ended,
@@ -346,6 +360,11 @@ impl Connection {
     }
 }
 
+/// Polls `rare` only when it has been woken itself, so that the task's other turns take none of its locks.
+async fn when_woken(rare: impl Future<Output = ()>) {
+    FuturesUnordered::from_iter([rare]).next().await;
+}
+
 async fn answer(server: Server, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     // In HTTP/1.1 the task still has the deadline of the answer before.
     write_timeout::set(None);
@@ -396,8 +415,8 @@ fn set_options(stream: &TcpStream) -> std::io::Result<()> {
     Ok(())
 }
 
-fn builder(clock: &Clock) -> auto::Builder<write_timeout::Streams> {
-    let mut builder = auto::Builder::new(write_timeout::Streams(clock.clone()));
+fn builder(server: &Server) -> auto::Builder<write_timeout::Streams> {
+    let mut builder = auto::Builder::new(write_timeout::Streams(server.env().clock.clone()));
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -413,6 +432,6 @@ fn builder(clock: &Clock) -> auto::Builder<write_timeout::Streams> {
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_send_buf_size(SEND_BUFFER_BYTES)
-        .keep_alive_interval(KEEP_ALIVE_INTERVAL);
+        .keep_alive_interval(if server.is_crowded() { CROWDED_KEEP_ALIVE_INTERVAL } else { KEEP_ALIVE_INTERVAL });
     builder
 }

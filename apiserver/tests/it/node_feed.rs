@@ -4,10 +4,12 @@ use std::io::Read;
 
 use http::Method;
 use http_body_util::BodyExt;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use quorate_apiserver::Identity;
 use quorate_apiserver::body::Body;
 use quorate_raft_store::{Numbering, Op, Transaction};
 use serde_json::{Value, json};
+use tower::ServiceExt;
 
 use crate::world::World;
 
@@ -86,6 +88,44 @@ async fn a_node_s_last_bookmark_covers_the_last_moment_of_its_watch() {
     };
     let (watch, late) = tokio::join!(world.by(node, Method::GET, &path, &Value::Null), late_write);
     assert_eq!(watch.json()["object"]["metadata"]["resourceVersion"], late);
+}
+
+#[tokio::test]
+async fn only_a_node_that_probes_a_crowded_member_gets_a_quiet_watch() {
+    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).unwrap();
+    let (home, env) = (tempfile::tempdir().unwrap(), quorate_env::Env::real());
+    let config = crate::world::configured(|config| config.max_connections = 10_000);
+    let (_pki, address, scope, world) = crate::tls::served_with(&home.path().join("pki"), env.clone(), config).await;
+    let watch = async |identity: &Identity, header: &str| {
+        let query = "watch=true&timeoutSeconds=1&allowWatchBookmarks=true&fieldSelector=metadata.name=one";
+        let request = http::Request::get(format!("/api/v1/nodes?{query}")).header(header, "true");
+        let request = request.body(http_body_util::Empty::<bytes::Bytes>::new()).unwrap();
+        let response = world.server.in_process(identity.clone(), None).oneshot(request).await.unwrap();
+        assert_eq!(response.status(), 200);
+        (response.headers().contains_key("quorate-quiet"), response.into_body())
+    };
+    let node = Identity::new("system:node:one", &["system:nodes"]).authenticated();
+    assert!(!watch(&node, "quorate-probed").await.0);
+
+    let mut crowd = Vec::new();
+    let crowded = async {
+        loop {
+            for _ in 0..100 {
+                crowd.push(tokio::net::TcpStream::connect(address).await.unwrap());
+            }
+            if let (true, body) = watch(&node, "quorate-probed").await {
+                return body;
+            }
+        }
+    };
+    let quiet = env.clock.timeout(std::time::Duration::from_secs(60), crowded).await.unwrap();
+    assert!(crowd.len() >= 1000);
+    assert!(!watch(&node, "other").await.0);
+    assert!(!watch(&Identity::new("admin", &["system:masters"]), "quorate-probed").await.0);
+    let last: Value = serde_json::from_slice(&quiet.collect().await.unwrap().to_bytes()).unwrap();
+    assert_eq!(last["type"], "BOOKMARK");
+    scope.cancel();
 }
 
 #[tokio::test(start_paused = true)]

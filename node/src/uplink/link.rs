@@ -27,6 +27,8 @@ use crate::balancer::splice::{CONNECT_DEADLINE, dial};
 const AGENT: HeaderValue = HeaderValue::from_static("kubelet");
 const AUDIT_ID: HeaderName = HeaderName::from_static("audit-id");
 const PROBE_PAUSE: HeaderName = HeaderName::from_static("quorate-probe-milliseconds");
+/// On a watch: the node notices by itself when this connection dies, so a busy member may leave out periodic bookmarks.
+const PROBED: HeaderName = HeaderName::from_static("quorate-probed");
 /// A member allows 1,000 streams. Further watches get a second connection, so that they never hold up a heartbeat.
 const WATCHES_MAX: usize = 700;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -132,6 +134,9 @@ impl Link {
             }
             Some(Ok(_)) | None => self.sender.clone(),
         };
+        if matches!(seat, Some(Ok(_))) {
+            request.headers_mut().insert(PROBED, HeaderValue::from_static("true"));
+        }
         // With it the logs of node and API server tell of the same request.
         let audit_id = self.env.random.uuid().to_string();
         tracing::debug!(audit_id, method = %request.method(), path = request.uri().path(), "request");

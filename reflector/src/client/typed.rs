@@ -45,7 +45,7 @@ pub fn backoff(error: &kube::Error, own: Duration, random: &Random) -> Duration 
 
 /// As `kube::Client::request`, but the error keeps Retry-After. The caller sets the deadline.
 pub async fn request<T: DeserializeOwned>(client: &kube::Client, request: http::Request<Vec<u8>>) -> kube::Result<T> {
-    let body = send(client, request).await?.collect_bytes().await?;
+    let body = successful(client, request).await?.into_body().collect_bytes().await?;
     serde_json::from_slice(&body).map_err(kube::Error::SerdeError)
 }
 
@@ -59,12 +59,11 @@ pub async fn exchange<T: DeserializeOwned>(
     Ok(http::Response::from_parts(head, object))
 }
 
-/// The unread body of a successful response.
-pub(crate) async fn send(client: &kube::Client, request: http::Request<Vec<u8>>) -> kube::Result<Body> {
-    successful(client, request).await.map(http::Response::into_body)
-}
-
-async fn successful(client: &kube::Client, request: http::Request<Vec<u8>>) -> kube::Result<http::Response<Body>> {
+/// The response with its body unread, unless it is an error.
+pub(crate) async fn successful(
+    client: &kube::Client,
+    request: http::Request<Vec<u8>>,
+) -> kube::Result<http::Response<Body>> {
     let response = client.send(request.map(Body::from)).await?;
     if response.status().as_u16() < 400 {
         return Ok(response);

@@ -17,6 +17,8 @@ use crate::audit::Trail;
 
 /// What rustls takes at once.
 const MAX_HELD_BYTES: usize = 64 << 10;
+/// Most turns write less, and such a buffer comes from the allocator's fast path.
+const SMALL_TURN_BYTES: usize = 1 << 10;
 
 /// A stream whose flushes are put off; clones are the same stream.
 pub(super) struct Corked<S>(Arc<Mutex<Inner<S>>>);
@@ -131,7 +133,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
             ready!(inner.poll_drain(context))?;
         }
         let before = inner.held.len();
-        inner.held.reserve_exact(MAX_HELD_BYTES - before);
+        let wanted = before + slices.iter().map(|slice| slice.len()).sum::<usize>();
+        inner.held.reserve_exact(if wanted <= SMALL_TURN_BYTES { SMALL_TURN_BYTES } else { MAX_HELD_BYTES } - before);
         for slice in slices {
             let room = MAX_HELD_BYTES - inner.held.len();
             inner.held.extend_from_slice(&slice[..slice.len().min(room)]);

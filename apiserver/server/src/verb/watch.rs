@@ -83,6 +83,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     };
     let client = socket::wanted(call);
     let is_compressed = options.initial && options.bookmarks && compress::is_wanted(&call.parts.headers);
+    let is_quiet = bookmarks::are_needless(call);
     let (sender, body) = Body::channel();
     let stream = Stream {
         server: call.server.clone(),
@@ -92,7 +93,7 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         scope: observe::scope(&call.info),
         deadline: call.server.env().clock.now() + limit,
         revoked: call.parts.extensions.remove(),
-        bookmarks: Bookmarks::of(&call.identity.user),
+        bookmarks: (!is_quiet).then(|| Bookmarks::of(&call.identity.user)),
         last_bookmark: if call.identity.node_name().is_some() { Duration::ZERO } else { LAST_BOOKMARK },
         is_in_process: call.parts.extensions.get::<Trusted>().is_some(),
         sender,
@@ -106,6 +107,9 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
         None if is_compressed => compress::compressed_events(typed(body, content_type), call.server.encodings()),
         None => typed(body, content_type),
     };
+    if is_quiet {
+        response.headers_mut().insert(bookmarks::QUIET, http::HeaderValue::from_static("true"));
+    }
     response.extensions_mut().insert(starting);
     response.extensions_mut().insert(Charged);
     Ok(response)
@@ -149,7 +153,8 @@ struct Stream {
     deadline: Instant,
     /// Present if the client is a node with a certificate.
     revoked: Option<Revoked>,
-    bookmarks: Bookmarks,
+    /// `None` if it gets only the last one.
+    bookmarks: Option<Bookmarks>,
     /// How long before the deadline.
     last_bookmark: Duration,
     is_in_process: bool,
@@ -214,8 +219,8 @@ impl Stream {
 
     fn next_bookmark(&self, now: Instant) -> Option<Instant> {
         let until_last = self.deadline.saturating_duration_since(now).saturating_sub(self.last_bookmark);
-        (self.options.bookmarks && !until_last.is_zero())
-            .then(|| now + until_last.min(self.bookmarks.next_in(&self.server)))
+        let until_next = self.bookmarks.map_or(until_last, |bookmarks| bookmarks.next_in(&self.server));
+        (self.options.bookmarks && !until_last.is_zero()).then(|| now + until_last.min(until_next))
     }
 
     async fn start(&mut self, state: Walk, starting: Starting) -> Result<(), Stop> {

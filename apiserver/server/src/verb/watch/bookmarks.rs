@@ -4,16 +4,26 @@
 //! client are due together, which makes one write to its socket.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use http::HeaderName;
+
+use crate::call::Call;
 use crate::server::Server;
+
+/// On a request: its client notices by itself when the connection dies.
+const PROBED: HeaderName = HeaderName::from_static("quorate-probed");
+/// On the response: the watch gets only its last bookmark.
+pub(super) const QUIET: HeaderName = HeaderName::from_static("quorate-quiet");
 
 const INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// A multiple of the above, within the store's history and a client's idle limit of five minutes each.
 const INTERVAL_MAX: Duration = Duration::from_secs(240);
-/// From this many connections on, the longer interval applies.
-const CROWD: u64 = 1000;
+
+/// Among many nodes a bookmark is outdated by their heartbeats within seconds, and would only show that the watch is alive.
+pub(super) fn are_needless(call: &Call) -> bool {
+    call.parts.headers.contains_key(PROBED) && call.identity.node_name().is_some() && call.server.is_crowded()
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bookmarks {
@@ -28,7 +38,7 @@ impl Bookmarks {
     }
 
     pub(crate) fn next_in(self, server: &Server) -> Duration {
-        if server.connections().load(Ordering::Relaxed) < CROWD {
+        if !server.is_crowded() {
             return INTERVAL_MIN;
         }
         self.aligned(server.env().clock.wall().as_millisecond().unsigned_abs())
