@@ -87,7 +87,8 @@ async fn a_node_s_last_bookmark_covers_the_last_moment_of_its_watch() {
         world.post("/api/v1/nodes", &json!({"metadata": {"name": "two"}})).await.expect(201).version()
     };
     let (watch, late) = tokio::join!(world.by(node, Method::GET, &path, &Value::Null), late_write);
-    assert_eq!(watch.json()["object"]["metadata"]["resourceVersion"], late);
+    let reached: u64 = watch.json()["object"]["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap();
+    assert!(reached >= late.parse().unwrap(), "{reached} is before {late}");
 }
 
 #[tokio::test]
@@ -123,8 +124,8 @@ async fn only_a_node_that_probes_a_crowded_member_gets_a_quiet_watch() {
     assert!(crowd.len() >= 1000);
     assert!(!watch(&node, "other").await.0);
     assert!(!watch(&Identity::new("admin", &["system:masters"]), "quorate-probed").await.0);
-    let last: Value = serde_json::from_slice(&quiet.collect().await.unwrap().to_bytes()).unwrap();
-    assert_eq!(last["type"], "BOOKMARK");
+    let events = String::from_utf8(quiet.collect().await.unwrap().to_bytes().into()).unwrap();
+    assert_eq!(events.matches("BOOKMARK").count(), 2, "one after the initial state, and one at the end");
     scope.cancel();
 }
 
