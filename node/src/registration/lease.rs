@@ -29,7 +29,7 @@ const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// of a batch return together and the member wakes once for all.
 const BATCH_LEAD: Duration = Duration::from_millis(100);
 /// A later answer does not delay the next renewal further.
-const BATCH_WAIT_MAX: Duration = Duration::from_millis(600);
+const BATCH_WAIT_MAX: Duration = Duration::from_millis(300);
 
 /// A renewal on a stream that has no answer after this is sent again as a request, which has the member probed if it is slow.
 const STREAM_LIMIT: Duration = Duration::from_millis(2500);

@@ -1,6 +1,7 @@
 //! Commits the renewals that arrive close together as one transaction.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,11 +20,9 @@ use super::repeat::Memory;
 
 /// The least time between two batches. A renewal that comes later than this after the last one is committed at once.
 const PERIOD: Duration = Duration::from_millis(50);
-/// From so many renewals a second on, the commits themselves would be a large part of an idle member's work.
-const MANY: u64 = 50;
-/// The period is then the first of these whose batches stay within [`BATCH_USUAL`]. Each divides that of a node's heartbeat.
-const LONG_PERIODS: [Duration; 2] = [Duration::from_millis(500), Duration::from_millis(200)];
-const BATCH_USUAL: u128 = 600;
+/// The same at these rates of renewals a second, where the commits themselves would be a large part of an idle member's work.
+const LONG_PERIOD: Duration = Duration::from_millis(200);
+const LONG_PERIOD_RATES: Range<u64> = 50..2500;
 /// The rate is measured over the period of a node's heartbeat.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 const BATCH_MAX: usize = 1000;
@@ -76,8 +75,8 @@ impl Pace {
         if age >= RATE_WINDOW {
             let rate = std::mem::take(&mut self.in_window) / age.as_secs();
             self.rate.store(rate, Ordering::Relaxed);
-            let fits = |period: &Duration| rate >= MANY && u128::from(rate) * period.as_millis() <= BATCH_USUAL * 1000;
-            (self.period, self.window_began) = (LONG_PERIODS.into_iter().find(fits).unwrap_or(PERIOD), now);
+            (self.period, self.window_began) =
+                (if LONG_PERIOD_RATES.contains(&rate) { LONG_PERIOD } else { PERIOD }, now);
         }
         // On a fixed grid, so that nodes which time their renewals by the answers arrive together.
         let is_on_grid = (self.allowed_at..self.allowed_at + self.period).contains(&now);
@@ -108,7 +107,7 @@ impl Renewals {
     }
 
     pub(super) fn are_many(&self) -> bool {
-        self.rate.load(Ordering::Relaxed) >= MANY
+        self.rate.load(Ordering::Relaxed) >= LONG_PERIOD_RATES.start
     }
 
     /// `None` if the queue is full. The future gives the Lease's new revision, or `None` if nothing was written.
