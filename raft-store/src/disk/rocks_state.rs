@@ -26,6 +26,8 @@ const BLOCK_BYTES: usize = 8 << 10;
 /// What was flushed is merged when there are so many files of it: each time writes most of the state anew.
 const FLUSHED_FILES: i32 = 8;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
+/// More than a write batch adds to a key and its value.
+const RECORD_BYTES: usize = 24;
 const MAX_OPEN_FILES: i32 = 256;
 /// Not used.
 const DEFAULT_FAMILY: &str = "default";
@@ -399,7 +401,9 @@ impl StateDisk for RocksState {
 
     fn write(&self, batch: &Batch) -> Result<(), DiskError> {
         let db = self.db();
-        let mut writes = WriteBatch::default();
+        let size =
+            |(key, value): (&Bytes, &Option<Bytes>)| RECORD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
+        let mut writes = WriteBatch::with_capacity_bytes(batch.changes.iter().flatten().map(size).sum());
         for (family, from, to) in &batch.removed_ranges {
             writes.delete_range_cf(family_of(&db.handle, *family)?, from, to);
         }

@@ -17,8 +17,8 @@ pub(crate) struct Index {
     prefixes: Queues,
     /// By the facet's name, then by its value.
     facets: BTreeMap<&'static str, (Facet, Queues)>,
-    /// The lengths that occur in `prefixes`, with their number.
-    lengths: BTreeMap<usize, usize>,
+    /// The endings that occur in `prefixes`, with their number.
+    endings: BTreeMap<Ending, usize>,
     others: Vec<(WatchRange, Arc<Queue>)>,
     /// Who was offered something since the last wake-up.
     offered: BTreeMap<u64, Arc<Queue>>,
@@ -28,6 +28,13 @@ pub(crate) struct Index {
 
 /// Each list is ordered by id: every node watches the same prefixes, and must leave them without visiting all the others.
 type Queues = HashMap<Bytes, Vec<Arc<Queue>>>;
+
+/// The length of a prefix and its last byte, which rule out most prefixes without a hash.
+type Ending = (usize, Option<u8>);
+
+fn ending(prefix: &[u8]) -> Ending {
+    (prefix.len(), prefix.last().copied())
+}
 
 enum Shape {
     Exact,
@@ -59,7 +66,7 @@ impl Index {
             Shape::Prefix => {
                 let watchers = self.prefixes.entry(range.start.clone()).or_default();
                 if watchers.is_empty() {
-                    *self.lengths.entry(range.start.len()).or_default() += 1;
+                    *self.endings.entry(ending(&range.start)).or_default() += 1;
                 }
                 watchers.push(queue);
             }
@@ -86,11 +93,11 @@ impl Index {
             }
             Shape::Prefix => {
                 if remove_from(&mut self.prefixes, &range.start, id)
-                    && let Some(count) = self.lengths.get_mut(&range.start.len())
+                    && let Some(count) = self.endings.get_mut(&ending(&range.start))
                 {
                     *count -= 1;
                     if *count == 0 {
-                        self.lengths.remove(&range.start.len());
+                        self.endings.remove(&ending(&range.start));
                     }
                 }
             }
@@ -101,8 +108,9 @@ impl Index {
     /// Queue the event with everyone who wants it.
     pub(crate) fn offer(&mut self, event: &Arc<Event>) {
         let key = &event.key;
-        let prefixes = self.lengths.keys().take_while(|length| **length <= key.len());
-        let by_prefix = prefixes.filter_map(|length| self.prefixes.get(&key[..*length])).flatten();
+        let prefixes = self.endings.keys().map_while(|own| Some((own, key.get(..own.0)?)));
+        let prefixes = prefixes.filter(|(own, prefix)| **own == ending(prefix));
+        let by_prefix = prefixes.filter_map(|(_, prefix)| self.prefixes.get(prefix)).flatten();
         let others = self.others.iter().filter(|(range, _)| range.contains(key)).map(|(_, queue)| queue);
         let wanting = self.exact.get(&key[..]).into_iter().flatten().chain(by_prefix).chain(others);
         let by_facet =
