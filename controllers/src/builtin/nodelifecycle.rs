@@ -1,6 +1,6 @@
 //! Nodes that fall silent: their conditions become Unknown, taints say so, and their pods no longer count as ready.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -74,7 +74,8 @@ pub struct NodeLifecycle {
     grace: Duration,
     env: Env,
     started: Instant,
-    health: Mutex<BTreeMap<String, Health>>,
+    /// Each heartbeat looks here, and a search through a tree would miss the cache at every step.
+    health: Mutex<HashMap<String, Health>>,
     zones: Mutex<Zones>,
     /// That of the passes.
     time: OnceLock<Grace>,
@@ -179,12 +180,16 @@ impl NodeLifecycle {
 
     fn sweep(&self, time: &Grace) -> Plan {
         let (now, mut next) = (self.elapsed(time) + SWEEP_LEAD, (self.grace / 2).saturating_sub(SWEEP_LEAD));
+        let mut overdue = Vec::new();
+        #[expect(clippy::iter_over_hash_type, reason = "sorted below")]
         for (node, health) in lock(&self.health).iter_mut() {
             if health.calm_until.take_if(|until| *until <= now).is_some() {
-                lock(&self.overdue).push(ObjectKey::cluster(node));
+                overdue.push(ObjectKey::cluster(node));
             }
             next = health.calm_until.map_or(next, |until| next.min(until.saturating_sub(now)));
         }
+        overdue.sort();
+        lock(&self.overdue).append(&mut overdue);
         Plan { actions: Vec::new(), look_again: Some(next.max(RECHECK_MIN)) }
     }
 

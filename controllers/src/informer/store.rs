@@ -1,5 +1,6 @@
 //! The objects of one kind, with indexes by owner, by node and by labels.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 
@@ -215,12 +216,7 @@ impl<K: Projected> Store<K> {
     /// Stores or removes an object together with its index entries.
     fn replace(&self, key: ObjectKey, new: Option<Arc<K>>) -> Delta<K> {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-        let known = state.objects.get_key_value(&key).map(|(known, _)| Arc::clone(known));
-        let shared = known.unwrap_or_else(|| Arc::new(key.clone()));
-        let old = match &new {
-            Some(new) => state.objects.insert(Arc::clone(&shared), Arc::clone(new)),
-            None => state.objects.remove(&key),
-        };
+        let (shared, old) = state.swap(&key, new.as_ref());
         let states = [old.as_deref(), new.as_deref()];
         let owners = states.map(|object| Some(object?.controller().map_or("", |owner| owner.uid.as_str())));
         let nodes = states.map(|object| object.map(self.node_of).filter(|node| !node.is_empty()));
@@ -265,6 +261,23 @@ impl<K: Projected> Store<K> {
 }
 
 impl<K> State<K> {
+    /// Returns the key that the indexes share, and the object that was there. An update searches only once.
+    fn swap(&mut self, key: &ObjectKey, new: Option<&Arc<K>>) -> (Arc<ObjectKey>, Option<Arc<K>>) {
+        match (self.objects.entry(Arc::new(key.clone())), new.cloned()) {
+            (Entry::Occupied(mut known), Some(new)) => (Arc::clone(known.key()), Some(known.insert(new))),
+            (Entry::Occupied(known), None) => {
+                let (shared, old) = known.remove_entry();
+                (shared, Some(old))
+            }
+            (Entry::Vacant(free), Some(new)) => {
+                let shared = Arc::clone(free.key());
+                free.insert(new);
+                (shared, None)
+            }
+            (Entry::Vacant(free), None) => (free.into_key(), None),
+        }
+    }
+
     fn relabel(&mut self, key: &Arc<ObjectKey>, [before, after]: [Option<&Labels>; 2]) {
         if before == after {
             return;

@@ -132,6 +132,11 @@ impl Graph {
         woken
     }
 
+    /// `None` if the object is not known.
+    pub(super) fn set_version(&mut self, uid: &str, version: &str) -> Option<()> {
+        self.items.get_mut(uid).map(|item| version.clone_into(&mut item.resource_version))
+    }
+
     /// Returns the uids that the loss concerns.
     pub fn remove(&mut self, uid: &str) -> Vec<String> {
         let Some(item) = self.items.remove(uid) else { return Vec::new() };

@@ -13,7 +13,7 @@ use super::{Item, Shared};
 use crate::control_loop::ControllerLoop;
 use crate::informer::{Cache, Change, Delta, NODE_LEASES, RETRY_INITIAL, RETRY_MAX};
 use crate::kind::{Kind, ResourceType};
-use crate::objects::Projected;
+use crate::objects::{Lease, Projected};
 
 /// The kinds that reach the graph through the shared cache, which has decoded them already.
 pub(super) struct CachedKinds([Arc<ResourceType>; 3]);
@@ -31,6 +31,7 @@ impl CachedKinds {
         match change {
             Change::Pod(delta) => absorb(shared, pods, delta),
             Change::Node(delta) => absorb(shared, nodes, delta),
+            Change::Lease(delta) if note_renewal(shared, delta).is_some() => Vec::new(),
             Change::Lease(delta) => absorb(shared, leases, delta),
             _ => Vec::new(),
         }
@@ -40,6 +41,14 @@ impl CachedKinds {
 /// Whether the shared cache has all objects of the resource.
 pub(super) fn is_cached(resource: &ResourceType) -> bool {
     Kind::Pod.is(resource) || Kind::Node.is(resource)
+}
+
+/// `None` unless only the version of a known Lease has changed for the graph. A pass that this version fails is retried anyway.
+fn note_renewal(shared: &Shared, delta: &Delta<Lease>) -> Option<()> {
+    let (old, new) = delta.old.as_ref().zip(delta.new.as_ref())?;
+    let is_same = old.uid() == new.uid() && old.owners() == new.owners();
+    (is_same && !new.is_deleting() && old.metadata.finalizers == new.metadata.finalizers).then_some(())?;
+    shared.graph().set_version(new.uid(), new.resource_version())
 }
 
 fn absorb<K: Projected>(shared: &Shared, resource: &Arc<ResourceType>, delta: &Delta<K>) -> Vec<String> {
