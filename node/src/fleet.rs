@@ -169,7 +169,7 @@ impl Fleet {
             Access::Connected { servers, roots } => {
                 let own = access::connect(&self.pod_client, name, (servers, roots), &self.env, scope).await?;
                 let own = keeping_retry_after(own);
-                self.deliveries.add_node(name, &own, &self.env, scope);
+                self.deliveries.add_node(&own, &self.env, scope);
                 let (objects, node) = (Objects::start(own.clone(), scope), own_node::follow(name, &own, scope));
                 objects.wait_for_services().await;
                 return Ok(Clients { heartbeats: own.clone(), pods: own, objects, node });

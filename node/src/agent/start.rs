@@ -56,7 +56,8 @@ pub(super) async fn start(
     resources.check().map_err(AgentError::Part)?;
     let rest = resources.allocatable();
     let node = Allocatable { cpu_milli: rest.cpu_milli, memory_bytes: rest.memory_bytes };
-    let persistent = Persistent::start(&config, &objects, &events, &env, &scopes.node).await;
+    let own_node = crate::own_node::follow(&config.name, &client, &scopes.node);
+    let persistent = Persistent::start(&config, &objects, own_node.clone(), &events, &env, &scopes.node).await;
     let (csi, devices) = (persistent.drivers(), restore_devices(&config, &client, &events, &env).await);
     let volumes = Volumes::new(config.pods_dir(), objects.clone(), env.clone(), node.clone());
     let host = host_parts(&config, volumes.with_persistent(persistent), &env).await?;
@@ -76,7 +77,7 @@ pub(super) async fn start(
             .with_settings(&settings.fleet, &resources)
             .with_devices(devices.clone())
             .with_pressure(shared.pressure.subscribe())
-            .watching(crate::own_node::follow(&config.name, &client, &scopes.node))
+            .watching(own_node)
             .with_claim(claim.clone());
     claim.acquire(&scopes.node).await;
     let registered = registration.register().await;

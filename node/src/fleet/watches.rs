@@ -98,8 +98,8 @@ impl Deliveries {
         }
     }
 
-    /// Opens the watches of a real node's network and volumes, and reads them without acting on them.
-    pub(super) fn add_node(self: &Arc<Self>, name: &str, client: &kube::Client, env: &Env, scope: &Scope) {
+    /// Opens the watches of a real node's network, and reads them without acting on them.
+    pub(super) fn add_node(self: &Arc<Self>, client: &kube::Client, env: &Env, scope: &Scope) {
         let (this, revision) = (Arc::clone(self), Arc::new(AtomicU64::new(0)));
         self.revisions.lock().push(Arc::clone(&revision));
         let mut frames = Frames::new(member_feed::NETWORK, client, env);
@@ -115,6 +115,5 @@ impl Deliveries {
         let policies = quorate_reflector::lean_watcher(Api::<NetworkPolicy>::all(client.clone()), long_watch());
         let policies = policies.backoff(watch_backoff()).for_each(|_| std::future::ready(()));
         scope.spawn_lasting_until_cancelled("policies", policies);
-        drop(own_node::follow(name, client, scope));
     }
 }

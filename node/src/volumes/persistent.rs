@@ -25,6 +25,7 @@ use crate::csi::Drivers;
 use crate::events::Recorder;
 use crate::locks::Locks;
 use crate::objects::Objects;
+use crate::own_node::OwnNode;
 use crate::pod_spec::PodKey;
 
 mod claim;
@@ -134,6 +135,7 @@ impl Persistent {
     pub(crate) async fn start(
         config: &Config,
         objects: &Objects,
+        own_node: OwnNode,
         events: &Recorder,
         env: &Env,
         scope: &Scope,
@@ -166,7 +168,7 @@ impl Persistent {
             locks: Locks::new(),
         });
         let (follower, drivers) = (Arc::clone(&this), this.drivers());
-        scope.spawn_lasting_until_cancelled("volumes", async move { follower.follow_node().await });
+        scope.spawn_lasting_until_cancelled("volumes", async move { follower.follow_node(own_node).await });
         if !is_simulated {
             let (limited, updates) = (Arc::clone(&drivers), scope.clone());
             scope.spawn_lasting_until_cancelled("csi-limits", async move { limited.follow_limits(&updates).await });

@@ -6,15 +6,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::StreamExt;
 use k8s_openapi::api::core::v1::Node;
-use kube::api::{Api, ApiResource, DynamicObject};
-use kube::runtime::WatchStreamExt;
 use quorate_env::blocking;
 use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 
 use super::{NODES, Persistent, PersistentError, checked, directories};
+use crate::own_node::OwnNode;
 
 pub(crate) const VOLUMES_DIRECTORY: &str = "quorate.io/volumes-directory";
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
@@ -40,28 +38,21 @@ impl Persistent {
         NODES.path("", &self.node)
     }
 
-    pub(super) async fn follow_node(&self) {
-        let api: Api<DynamicObject> = Api::all_with(self.objects.client(), &ApiResource::erase::<Node>(&()));
-        let own = crate::outage::long_watch().fields(&format!("metadata.name={}", self.node));
-        let mut events = std::pin::pin!(
-            quorate_reflector::watcher(api, own).backoff(crate::outage::watch_backoff()).applied_objects()
-        );
+    pub(super) async fn follow_node(&self, mut own: OwnNode) {
         let mut node = Value::Null;
+        own.mark_changed();
         loop {
-            match self.env.clock.timeout(REPAIR_PERIOD, events.next()).await {
-                Ok(Some(Ok(new))) if new.metadata.name.as_ref() == Some(&self.node) => {
+            match self.env.clock.timeout(REPAIR_PERIOD, own.changed()).await {
+                Ok(Ok(())) => {
+                    let Some(new) = own.borrow_and_update().clone() else { continue };
                     if node["uid"].as_str() != new.metadata.uid.as_deref() {
                         self.drivers.publish_again();
                     }
-                    let in_use = &new.data["status"]["volumesInUse"];
+                    let in_use = new.status.as_ref().map(|status| &status.volumes_in_use);
                     node = json!({"uid": new.metadata.uid, "annotations": new.metadata.annotations, "inUse": in_use});
                 }
-                Ok(Some(Err(error))) => {
-                    tracing::debug!(%error, "the watch of the Node object was interrupted");
-                    continue;
-                }
-                Ok(None) => return,
-                Ok(Some(Ok(_))) | Err(_) => {}
+                Ok(Err(_ended)) => return,
+                Err(_elapsed) => {}
             }
             if !node.is_null()
                 && let Err(why) = Box::pin(self.reconcile(&node["annotations"], &node["inUse"])).await
