@@ -9,6 +9,7 @@ mod filters;
 pub(crate) mod gate;
 mod memory;
 pub(crate) mod observe;
+pub(crate) mod slow;
 pub(crate) mod stages;
 
 use std::panic::AssertUnwindSafe;

@@ -37,6 +37,7 @@ use crate::aggregate::Aggregator;
 use crate::audit::{self, Auditor};
 use crate::binding_guards::BindingGuards;
 use crate::chain;
+use crate::chain::slow::SlowRequests;
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{Config, Options};
 pub use crate::config::ServerConfig;
@@ -98,6 +99,7 @@ struct Shared {
     started: jiff::Timestamp,
     access_metrics: Arc<access::metrics::Metrics>,
     refusals: Refusals,
+    slow_requests: SlowRequests,
     authenticator: Authenticator,
     authorizer: Authorizer,
     admission: Admission,
@@ -175,6 +177,7 @@ impl Server {
             started: env.clock.wall(),
             access_metrics: kit.metrics,
             refusals: Refusals::default(),
+            slow_requests: SlowRequests::default(),
             authorizer,
             admission,
             auditor: auditor.transpose()?,
@@ -400,6 +403,10 @@ impl Server {
 
     pub(crate) fn access_metrics(&self) -> &access::metrics::Metrics {
         &self.0.access_metrics
+    }
+
+    pub(crate) fn slow_requests(&self) -> &SlowRequests {
+        &self.0.slow_requests
     }
 
     pub(crate) fn refusals(&self) -> &Refusals {

@@ -131,7 +131,10 @@ impl Observation {
             metrics.response_sizes.with_label_values(&about).observe(bytes.into());
         }
         // Time in a queue is left to the metrics: a flood must not flood the log too.
-        if worked >= SLOW_REQUEST && !self.is_of_stranger {
+        if worked >= SLOW_REQUEST
+            && !self.is_of_stranger
+            && let Some(left_out) = self.server.slow_requests().admit(self.server.env().clock.wall())
+        {
             tracing::warn!(
                 audit_id = self.audit_id,
                 verb = self.verb,
@@ -139,6 +142,7 @@ impl Observation {
                 code = code.as_u16(),
                 took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
                 stages = self.stages.describe(),
+                left_out = (left_out > 0).then_some(left_out),
                 "slow request"
             );
         }
