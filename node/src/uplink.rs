@@ -1,11 +1,13 @@
 //! A node's one HTTP/2 connection to a member (`docs/decisions/0075-one-connection-and-one-feed.md`).
 //!
 //! All requests and watches share it. Its [`keeper`] probes `/readyz` on it, at the pace that the member asks for and when
-//! a request is slow, and moves to another member if this one is gone, silent or not ready. A connection is given up
-//! only for a better one, so a member that stalls is not also met by a storm of handshakes.
+//! a request is slow, and moves to another member if this one is gone, silent or not ready. Streamed renewals can stand in
+//! for the regular probes ([`tag`]). A connection is given up only for a better one, so a member that stalls is not also met by a storm
+//! of handshakes.
 
 mod keeper;
 mod link;
+mod tag;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +33,8 @@ const CONNECTION_WAIT: Duration = Duration::from_secs(2);
 /// A request without an answer for this long has the member probed.
 const SLOW: Duration = Duration::from_secs(1);
 const MEMBERS_PATH: &str = "/quorate/v1/members";
+/// The media type of a stream of Lease renewals, and of its answers.
+pub(crate) const RENEWALS: &str = "application/vnd.quorate.renewals";
 /// On a probe's answer and on that of [`MEMBERS_PATH`]: equal while the latter would be.
 const MEMBERS_DIGEST: HeaderName = HeaderName::from_static("quorate-members-digest");
 

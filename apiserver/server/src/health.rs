@@ -45,6 +45,10 @@ pub(crate) fn handle(call: &Call, probe: &'static str) -> Response<Body> {
     respond::text(code, text)
 }
 
+pub(crate) fn is_ready(call: &Call) -> bool {
+    checks(call, "readyz").iter().all(|check| check.failure.is_none())
+}
+
 /// The checks of a probe.
 pub(crate) fn names(call: &Call, probe: &str) -> Vec<&'static str> {
     checks(call, probe).into_iter().map(|check| check.name).collect()

@@ -1,6 +1,7 @@
 //! The short path of Lease renewals gives what the full path gives.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
@@ -132,7 +133,13 @@ impl Stream {
     }
 
     async fn is_committed(&mut self) -> bool {
-        self.1.frame().await.is_some_and(|frame| frame.unwrap().into_data().unwrap() == "+")
+        self.tag().await.is_some()
+    }
+
+    /// Of the next answer, if there is one.
+    async fn tag(&mut self) -> Option<String> {
+        let answer = self.1.frame().await?.unwrap().into_data().unwrap();
+        Some(std::str::from_utf8(&answer).unwrap().strip_prefix('+').unwrap().to_owned())
     }
 }
 
@@ -158,4 +165,20 @@ async fn a_stream_renews_only_its_own_lease_and_ends_at_another_write_or_a_polic
     deny_updates(&world).await;
     assert!(!stream.renew(time(6)).await);
     assert_eq!(renewed().await, time(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stream_confirms_a_probe_only_while_the_member_is_ready() {
+    let world = World::with_authority().await;
+    let version = create(&world, SHORT, "n").await["metadata"]["resourceVersion"].take();
+    let mut stream = Stream::open(&world, "n", version.as_str().unwrap(), time(1)).await.unwrap();
+    let mut tag_at = async |second| {
+        world.server.env().clock.sleep(Duration::from_secs(10)).await;
+        stream.0.send(time(second)).await.unwrap();
+        stream.tag().await.unwrap()
+    };
+    let probe = world.by(Identity::node("n"), Method::GET, "/readyz", &Value::Null).await.expect(200);
+    assert_eq!(tag_at(2).await, probe.headers["quorate-probe-tag"].to_str().unwrap());
+    world.server.begin_drain();
+    assert_eq!(tag_at(3).await, "");
 }

@@ -200,8 +200,17 @@ impl Keeper {
             clock.sleep(env.random.jitter(hurried, PAUSE_JITTER)).await;
             if is_served || current.is_none() { self.uplink.doubt.notified().await } else { clock.sleep(hurried).await }
         };
+        let due = async {
+            let is_confirmed = |now| current.as_ref().is_some_and(|link| link.tag.is_confirmed(now));
+            loop {
+                clock.sleep(env.random.jitter(self.pause, PAUSE_JITTER)).await;
+                if !is_served || clock.now() >= self.rebalance_at || !is_confirmed(clock.now()) {
+                    return;
+                }
+            }
+        };
         tokio::select! {
-            () = clock.sleep(env.random.jitter(self.pause, PAUSE_JITTER)) => {}
+            () = due => {}
             () = closed => {}
             () = doubted => {}
             Ok(()) = self.config.tls.changed() => {}

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::USER_AGENT;
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderName, HeaderValue, Request, StatusCode, Uri};
 use http_body_util::BodyExt;
+use hyper::body::Frame;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -19,7 +21,8 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 
-use super::{Answer, MEMBERS_DIGEST};
+use super::tag::{self, Tag};
+use super::{Answer, MEMBERS_DIGEST, RENEWALS};
 use crate::balancer::pool::Finding;
 use crate::balancer::splice::{CONNECT_DEADLINE, dial};
 
@@ -50,6 +53,7 @@ pub(super) struct Link {
     sender: SendRequest<Body>,
     watches: Arc<Semaphore>,
     overflow: OnceCell<SendRequest<Body>>,
+    pub(super) tag: Arc<Tag>,
     /// Cancelled when it takes no new requests. Those under way may still be answered.
     pub(super) closed: CancellationToken,
     /// Cancel it to end the connection and everything on it.
@@ -112,8 +116,8 @@ impl Link {
         let authority = target.member.parse().map_err(|_invalid| Finding::Refused)?;
         let closed = life.child_token();
         let sender = connect(&target, &life, closed.clone(), env).await?;
-        let watches = Arc::new(Semaphore::new(WATCHES_MAX));
-        Ok(Self { target, authority, sender, watches, overflow: OnceCell::new(), closed, life, env: env.clone() })
+        let (watches, overflow, tag) = (Arc::new(Semaphore::new(WATCHES_MAX)), OnceCell::new(), Arc::default());
+        Ok(Self { target, authority, sender, watches, overflow, tag, closed, life, env: env.clone() })
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -146,6 +150,14 @@ impl Link {
         *request.uri_mut() =
             Uri::builder().scheme(Scheme::HTTPS).authority(self.authority.clone()).path_and_query(path).build()?;
         let answer = sender.send_request(request).await?;
+        if answer.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == RENEWALS) {
+            let (tag, clock) = (Arc::clone(&self.tag), self.env.clock.clone());
+            let noting = move |frame: Frame<Bytes>| {
+                frame.data_ref().inspect(|data| tag.note_renewal(data, clock.now()));
+                frame
+            };
+            return Ok(answer.map(|body| body.map_frame(noting).map_err(BoxError::from).boxed()));
+        }
         Ok(answer.map(|body| {
             let holding_seat = move |error| {
                 let _seat = &seat;
@@ -165,6 +177,7 @@ impl Link {
         let (head, body) = answer.into_parts();
         // A stream that is dropped unread is reset, and members count resets.
         drop(body.collect().await);
+        self.tag.note_probe(head.headers.get(tag::HEADER));
         // Another member would refuse the node's certificate too.
         let is_refused = matches!(head.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let pause = head.headers.get(PROBE_PAUSE).and_then(|value| value.to_str().ok()?.parse().ok());

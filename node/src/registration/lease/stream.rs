@@ -15,12 +15,13 @@ use kube::client::Body;
 use quorate_env::Env;
 use tokio::sync::mpsc;
 
+use crate::uplink::RENEWALS;
+
 /// On the answer to an ordinary renewal.
 pub(super) const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
-const MEDIA_TYPE: &str = "application/vnd.quorate.renewals";
 /// From half an hour's to nearly an hour's, so that nodes do not open their next streams together. The request announces its
 /// length, by which the member reserves memory for it.
-const RENEWALS: Range<u64> = 180..340;
+const LENGTHS: Range<u64> = 180..340;
 
 pub(super) struct Stream {
     times: mpsc::Sender<Bytes>,
@@ -31,10 +32,10 @@ pub(super) struct Stream {
 impl Stream {
     /// Opens it with its first renewal. `None` unless that is committed.
     pub(super) async fn open(client: &kube::Client, lease_path: &str, version: &str, env: &Env) -> Option<Self> {
-        let left = RENEWALS.start + env.random.below(RENEWALS.end - RENEWALS.start);
+        let left = LENGTHS.start + env.random.below(LENGTHS.end - LENGTHS.start);
         let ((times, body), first) = (piped_body(usize::try_from(left).ok()?).await?, encoded(env.clock.wall()));
         let request = Request::patch(format!("{lease_path}?resourceVersion={version}"))
-            .header(CONTENT_TYPE, MEDIA_TYPE)
+            .header(CONTENT_TYPE, RENEWALS)
             .header(CONTENT_LENGTH, left * first.len() as u64);
         times.try_send(first).ok()?;
         let response = client.send(request.body(body).ok()?).await.ok().filter(|own| own.status().is_success())?;
@@ -55,7 +56,7 @@ impl Stream {
     async fn answer(&mut self) -> Option<()> {
         self.left = self.left.checked_sub(1)?;
         let answer = self.answers.frame().await?.ok()?.into_data().ok()?;
-        (answer == "+").then_some(())
+        answer.starts_with(b"+").then_some(())
     }
 }
 

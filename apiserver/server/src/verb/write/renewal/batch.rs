@@ -17,6 +17,7 @@ use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction}
 use tokio::sync::{mpsc, oneshot};
 
 use super::repeat::Memory;
+use super::stream::Answer;
 
 /// The least time between two batches. A renewal that comes later than this after the last one is committed at once.
 const PERIOD: Duration = Duration::from_millis(50);
@@ -36,6 +37,7 @@ const ATTEMPTS_MAX: usize = 4;
 pub(crate) struct Renewals {
     queue: mpsc::Sender<Renewal>,
     pub(super) memory: Memory,
+    pub(super) answer: Answer,
     /// In a second.
     rate: Arc<AtomicU64>,
 }
@@ -103,7 +105,7 @@ impl Renewals {
             });
             batches.for_each_concurrent(BATCHES_IN_FLIGHT, |batch| commit(&storage, batch, &committed)).await;
         });
-        Self { queue, memory: Memory::default(), rate }
+        Self { queue, memory: Memory::default(), answer: Answer::default(), rate }
     }
 
     pub(super) fn are_many(&self) -> bool {

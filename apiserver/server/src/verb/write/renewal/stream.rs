@@ -2,8 +2,10 @@
 //!
 //! The body of the PATCH is a series of times, sent one by one. Each sets `spec.renewTime` provided that the Lease is
 //! still as the time before it, or `?resourceVersion=`, has left it. It is authorized, matched against webhooks and
-//! policies, and answered with one byte once it is committed. The built-in plugins admit the first for all: they read only
+//! policies, and answered with one frame once it is committed. The built-in plugins admit the first for all: they read only
 //! the user and fields that stay. At anything unusual the response ends, and the node sends an ordinary request.
+//!
+//! An answer is `+` and, from a ready member, the tag that a probe would get, which spares the node that probe.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, Method, Response, Version};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
+use parking_lot::Mutex;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_admission::Operation;
@@ -23,11 +26,13 @@ use quorate_apiserver_auth::authorize::{Detail, Opinion};
 use quorate_apiserver_outbound::body::{Body, RequestBody};
 use quorate_apiserver_registry::Row;
 use quorate_apiserver_storage::Stored;
+use quorate_env::clock::Instant;
 use serde_json::json;
 
 use super::{Asked, RENEW_TIME, is_canonical, is_node_lease, repeat};
 use crate::call::{Call, Lasting};
 use crate::chain::deleted_nodes::Revoked;
+use crate::join::probes;
 use crate::memory::Charged;
 use crate::present::typed;
 use crate::verb::write::Writer;
@@ -37,9 +42,22 @@ const MEDIA_TYPE: &str = "application/vnd.quorate.renewals";
 const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
 /// As `2026-01-01T00:00:00.000000Z`.
 const TIME_BYTES: usize = 27;
-const COMMITTED: Bytes = Bytes::from_static(b"+");
+const COMMITTED: &str = "+";
+/// All streams share an answer for this long.
+const ANSWER_LIFE: Duration = Duration::from_secs(1);
 /// The credentials are checked again after this at the latest, as those of a watch are.
 const LIFE: Duration = Duration::from_hours(1);
+
+/// The latest answer, and when it was made.
+#[derive(Debug, Default)]
+pub(super) struct Answer(Mutex<Option<(Bytes, Instant)>>);
+
+fn answer(call: &Call) -> Bytes {
+    let (now, mut latest) = (call.server.env().clock.now(), call.server.renewals().answer.0.lock());
+    latest.take_if(|(_, made)| now >= *made + ANSWER_LIFE);
+    let make = || ([COMMITTED, &probes::tag(call).unwrap_or_default()].concat().into(), now);
+    latest.get_or_insert_with(make).0.clone()
+}
 
 pub(crate) fn is_asked(call: &Call) -> bool {
     is_node_lease(&call.info)
@@ -91,9 +109,10 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
             _ = interruption.next() => None,
             time = next_time(&mut renewer.body) => time,
         };
-        renewer.renew(&time?).await.map(|()| (COMMITTED, (renewer, interruption)))
+        renewer.renew(&time?).await.map(|()| (answer(&renewer.call), (renewer, interruption)))
     });
-    let answers = futures::stream::iter([COMMITTED]).chain(rest).map(|answer| Ok::<_, Infallible>(Frame::data(answer)));
+    let answers = futures::stream::iter([answer(call)]).chain(rest);
+    let answers = answers.map(|answer| Ok::<_, Infallible>(Frame::data(answer)));
     let mut response = typed(Body::boxed(StreamBody::new(answers)), MEDIA_TYPE);
     response.extensions_mut().insert(Charged);
     response.extensions_mut().insert(Lasting);
