@@ -67,6 +67,7 @@ async fn filter(call: &mut Call, deadline: Duration) -> Result<Response<Body>, R
     let rest = async {
         filters::authorize(call).await?;
         call.server.fairness().admit_event(call)?;
+        crate::verb::write::renewal::capacity::admit_node(call).await?;
         Ok(router::dispatch(call).await?)
     };
     // On the heap: in one piece with all steps around it, it is too deep a type for the compiler.

@@ -182,3 +182,31 @@ async fn a_stream_confirms_a_probe_only_while_the_member_is_ready() {
     world.server.begin_drain();
     assert_eq!(tag_at(3).await, "");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_with_late_heartbeats_refuses_new_nodes_but_not_one_that_restarts() {
+    let world = World::with_authority().await;
+    let register = async |name: &str| {
+        world.by(Identity::node(name), Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": name}})).await
+    };
+    let renew = async |number| {
+        world.merge(&format!("{SHORT}/n{number}"), &json!({"spec": {"renewTime": time(1)}})).await.expect(200);
+    };
+    register("old").await.expect(201);
+    for number in 0..=150 {
+        create(&world, SHORT, &format!("n{number}")).await;
+    }
+    // The others then wait for the next batch, and the stall comes before that.
+    renew(0).await;
+    let clock = &world.server.env().clock;
+    let stall = async {
+        clock.sleep(Duration::from_millis(10)).await;
+        tokio::time::advance(Duration::from_millis(1200)).await;
+    };
+    tokio::join!(futures::future::join_all((1..=150).map(renew)), stall);
+
+    assert!(register("new").await.expect(429).message().starts_with("the member is at its limit of nodes"));
+    register("old").await.expect(409);
+    clock.sleep(Duration::from_secs(20)).await;
+    register("new").await.expect(201);
+}

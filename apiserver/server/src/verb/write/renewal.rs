@@ -4,6 +4,7 @@
 //! runs as for any write, and the commit compares the revision that was read. Whatever is unusual takes the full path.
 
 mod batch;
+pub(crate) mod capacity;
 mod repeat;
 pub(crate) mod stream;
 
@@ -67,7 +68,10 @@ impl Writer<'_> {
         if let Some(unseat) = call.parts.extensions.get::<Unseat>() {
             unseat.now();
         }
+        let submitted = server.env().clock.now();
         let Some(revision) = server.measured("update", self.row, committed).await? else { return Ok(None) };
+        let now = server.env().clock.now();
+        server.renewals().capacity.note(now - submitted, now);
         call.stages.pass(Stage::Committed);
         open(stored.key, value, revision).map(Some)
     }

@@ -16,6 +16,7 @@ use quorate_env::clock::Instant;
 use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction};
 use tokio::sync::{mpsc, oneshot};
 
+use super::capacity::Capacity;
 use super::repeat::Memory;
 use super::stream::Answer;
 
@@ -37,6 +38,7 @@ const ATTEMPTS_MAX: usize = 4;
 pub(crate) struct Renewals {
     queue: mpsc::Sender<Renewal>,
     pub(super) memory: Memory,
+    pub(super) capacity: Capacity,
     pub(super) answer: Answer,
     /// In a second.
     rate: Arc<AtomicU64>,
@@ -105,7 +107,7 @@ impl Renewals {
             });
             batches.for_each_concurrent(BATCHES_IN_FLIGHT, |batch| commit(&storage, batch, &committed)).await;
         });
-        Self { queue, memory: Memory::default(), answer: Answer::default(), rate }
+        Self { queue, memory: Memory::default(), capacity: Capacity::default(), answer: Answer::default(), rate }
     }
 
     pub(super) fn are_many(&self) -> bool {
