@@ -123,23 +123,20 @@ impl Stream {
             return Err(response.status().as_u16());
         }
         let mut stream = Self(times, response.into_body());
-        assert!(stream.is_committed().await);
+        assert!(stream.frame().await.starts_with('+'));
         Ok(stream)
     }
 
-    async fn renew(&mut self, time: String) -> bool {
+    /// The frame that answers it.
+    async fn renew(&mut self, time: String) -> String {
         self.0.send(time).await.unwrap();
-        self.is_committed().await
+        self.frame().await
     }
 
-    async fn is_committed(&mut self) -> bool {
-        self.tag().await.is_some()
-    }
-
-    /// Of the next answer, if there is one.
-    async fn tag(&mut self) -> Option<String> {
-        let answer = self.1.frame().await?.unwrap().into_data().unwrap();
-        Some(std::str::from_utf8(&answer).unwrap().strip_prefix('+').unwrap().to_owned())
+    /// Empty at the end.
+    async fn frame(&mut self) -> String {
+        let frame = self.1.frame().await.map(|frame| frame.unwrap().into_data().unwrap());
+        String::from_utf8(frame.unwrap_or_default().into()).unwrap()
     }
 }
 
@@ -154,16 +151,24 @@ async fn a_stream_renews_only_its_own_lease_and_ends_at_another_write_or_a_polic
     assert_eq!((refusals.map(Result::err), renewed().await), ([403, 400, 409].map(Some), json!(time(0))));
 
     let mut stream = open("n", time(1)).await.unwrap();
-    assert!(stream.renew(time(2)).await);
-    assert_eq!((renewed().await, batched(&world).await), (json!(time(2)), 2));
+    for second in [9, 2] {
+        assert!(stream.renew(time(second)).await.starts_with('~'));
+    }
+    world.await_field(&path, "/spec/renewTime", |renewed| *renewed == time(2)).await;
     world.merge(&path, &json!({"metadata": {"annotations": {"a": "b"}}})).await.expect(200);
-    assert!(!stream.renew(time(3)).await);
+    assert!(stream.renew(time(3)).await.starts_with('~'));
+    assert_eq!([stream.frame().await, stream.frame().await], ["-", ""]);
     assert_eq!(world.get(&path).await.field("/metadata/annotations/a"), "b");
+    assert_eq!((renewed().await, batched(&world).await), (json!(time(2)), 3));
 
-    assert!(!open("n", time(4)).await.unwrap().renew("\"".repeat(27)).await);
+    // What was answered is written, also if its stream is dropped at once.
+    assert!(open("n", time(7)).await.unwrap().renew(time(8)).await.starts_with('~'));
+    world.await_field(&path, "/spec/renewTime", |renewed| *renewed == time(8)).await;
+
+    assert_eq!(open("n", time(4)).await.unwrap().renew("\"".repeat(27)).await, "");
     let mut stream = open("n", time(5)).await.unwrap();
     deny_updates(&world).await;
-    assert!(!stream.renew(time(6)).await);
+    assert_eq!(stream.renew(time(6)).await, "");
     assert_eq!(renewed().await, time(5));
 }
 
@@ -174,8 +179,7 @@ async fn a_stream_confirms_a_probe_only_while_the_member_is_ready() {
     let mut stream = Stream::open(&world, "n", version.as_str().unwrap(), time(1)).await.unwrap();
     let mut tag_at = async |second| {
         world.server.env().clock.sleep(Duration::from_secs(10)).await;
-        stream.0.send(time(second)).await.unwrap();
-        stream.tag().await.unwrap()
+        stream.renew(time(second)).await.strip_prefix('~').unwrap().to_owned()
     };
     let probe = world.by(Identity::node("n"), Method::GET, "/readyz", &Value::Null).await.expect(200);
     assert_eq!(tag_at(2).await, probe.headers["quorate-probe-tag"].to_str().unwrap());

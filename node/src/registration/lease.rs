@@ -5,6 +5,7 @@ mod stream;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
@@ -51,6 +52,7 @@ impl Registration {
     pub(super) async fn lease_loop(&self) {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.clone());
         let (clock, mut renewed_at, mut repetition) = (&self.env.clock, None, Repetition::default());
+        let mut due = clock.now();
         loop {
             let began = clock.now();
             let renewed = match self.repeat(&mut repetition).await {
@@ -67,11 +69,22 @@ impl Registration {
                 clock.sleep(delay).await;
                 continue;
             }
-            renewed_at = Some(began);
             backoff.reset();
-            let waited = (clock.now() - began).min(BATCH_WAIT_MAX);
-            let lead = if waited.is_zero() { Duration::ZERO } else { BATCH_LEAD };
-            clock.sleep_until(began + waited + LEASE_PERIOD - lead).await;
+            due = if repetition.stream.as_ref().is_some_and(Stream::is_queued) {
+                // From the planned time, so that late timers do not scatter the nodes of a batch.
+                (due + LEASE_PERIOD).max(began + LEASE_PERIOD - BATCH_WAIT_MAX)
+            } else {
+                let waited = (clock.now() - began).min(BATCH_WAIT_MAX);
+                let lead = if waited.is_zero() { Duration::ZERO } else { BATCH_LEAD };
+                began + waited + LEASE_PERIOD - lead
+            };
+            tokio::select! {
+                biased;
+                () = clock.sleep_until(due) => renewed_at = Some(began),
+                Some(()) = OptionFuture::from(repetition.stream.as_mut().map(|stream| stream.lost(clock))) => {
+                    repetition = Repetition { pause: STREAM_PAUSE, ..Repetition::default() };
+                }
+            }
         }
     }
 
@@ -79,7 +92,7 @@ impl Registration {
         self.claim.as_ref().map(|claim| claim.annotations()).filter(|all| !all.is_empty())
     }
 
-    /// `None` unless the renewal is committed.
+    /// `None` unless the renewal is committed or queued.
     async fn repeat(&self, repetition: &mut Repetition) -> Option<()> {
         let (offered, stream) = (repetition.offered.take(), repetition.stream.take());
         let (lease, annotations) = offered.filter(|(_, annotations)| *annotations == self.annotations())?;
@@ -97,13 +110,13 @@ impl Registration {
             repetition.pause = STREAM_PAUSE;
             return None;
         };
-        // The member has compared the version, so only the time differs from this.
+        // The member compares the version, so only the time differs from this.
         if let Some(claim) = &self.claim {
             claim.renewed(&lease, &self.events);
         }
-        if !stream.is_used_up() {
-            (repetition.offered, repetition.stream) = (Some((lease, annotations)), Some(stream));
-        }
+        // One that is used up may yet report that its last renewal is lost.
+        (repetition.offered, repetition.stream) =
+            ((!stream.is_used_up()).then_some((lease, annotations)), Some(stream));
         Some(())
     }
 

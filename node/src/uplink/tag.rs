@@ -26,7 +26,7 @@ impl Tag {
 
     pub(super) fn note_renewal(&self, answer: &[u8], now: Instant) {
         let mut state = self.0.lock();
-        let is_same = state.probed.as_deref().is_some_and(|probed| answer.strip_prefix(b"+") == Some(probed));
+        let is_same = state.probed.as_deref().is_some_and(|probed| answer.get(1..) == Some(probed));
         state.confirmed_at = is_same.then_some(now);
     }
 
@@ -48,7 +48,7 @@ mod tests {
         };
         assert_eq!(["+", "+a"].map(after), [false, false]);
         tag.note_probe(Some(&HeaderValue::from_static("a")));
-        assert_eq!(["+a", "+", "+b", "+a"].map(after), [true, false, false, true]);
+        assert_eq!(["+a", "-", "+b", "~a"].map(after), [true, false, false, true]);
         assert!(!tag.is_confirmed(now + CONFIRMED_FOR));
     }
 }

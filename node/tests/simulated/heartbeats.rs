@@ -1,6 +1,5 @@
 //! An agent whose member offers to take its renewals as a stream, in simulated time.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,9 +17,19 @@ use quorate_node::{AgentConfig, run_agent};
 use crate::api::Api;
 use crate::config;
 
+#[derive(Clone, Copy)]
+enum Then {
+    Ends,
+    FallsSilent,
+    /// These follow answers that only say that the renewal is queued.
+    ReportsLoss,
+    Breaks,
+    Closes,
+}
+
 /// A letter for each renewal of 95 s: `r` for a request, `s` for one on a stream. A stream answers `answered` of them, and then
-/// ends or falls silent.
-async fn renewals(answered: usize, falls_silent: bool) -> String {
+/// does as `then` says.
+async fn renewals(answered: usize, then: Then) -> String {
     let (api, env) = (Api::new(), Env::simulated("2026-06-01T00:00:00Z".parse().unwrap(), 1));
     let (inner, seen) = (api.client(), Arc::new(Mutex::new(String::new())));
     let noted = Arc::clone(&seen);
@@ -32,10 +41,16 @@ async fn renewals(answered: usize, falls_silent: bool) -> String {
                 let answers = request.into_body().into_data_stream().take(answered).map(move |time| {
                     std::str::from_utf8(&time.unwrap()).unwrap().parse::<jiff::Timestamp>().unwrap();
                     noted.lock().push('s');
-                    Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"+")))
+                    Ok(Frame::data(Bytes::from(if matches!(then, Then::Ends | Then::FallsSilent) { "+" } else { "~" })))
                 });
-                let answers = answers.chain(futures::stream::pending().take(usize::from(falls_silent)));
-                return Ok(Response::new(StreamBody::new(answers).map_err(tower::BoxError::from).boxed_unsync()));
+                let last: Option<Result<_, tower::BoxError>> = match then {
+                    Then::ReportsLoss => Some(Ok(Frame::data(Bytes::from("-")))),
+                    Then::Breaks => Some(Err("reset".into())),
+                    Then::Ends | Then::FallsSilent | Then::Closes => None,
+                };
+                let silence = futures::stream::pending().take(usize::from(matches!(then, Then::FallsSilent)));
+                let answers = answers.chain(futures::stream::iter(last)).chain(silence);
+                return Ok(Response::new(StreamBody::new(answers).boxed_unsync()));
             }
             let is_renewal = request.method() == Method::PATCH && request.uri().path().ends_with("/leases/n1");
             let mut response = inner.send(request).await?;
@@ -55,7 +70,16 @@ async fn renewals(answered: usize, falls_silent: bool) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn no_renewal_is_missed_when_a_stream_ends_or_falls_silent() {
-    assert_eq!(renewals(usize::MAX, false).await, "rrssssssss");
-    assert_eq!(renewals(2, false).await, "rrssrrrssr");
-    assert_eq!(renewals(2, true).await, "rrssrrrssr");
+    assert_eq!(renewals(usize::MAX, Then::Ends).await, "rrssssssss");
+    assert_eq!(renewals(2, Then::Ends).await, "rrssrrrssr");
+    assert_eq!(renewals(2, Then::FallsSilent).await, "rrssrrrssr");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queued_renewal_is_repeated_at_once_if_it_may_be_lost() {
+    assert_eq!(renewals(usize::MAX, Then::Closes).await, "rrssssssss");
+    assert_eq!(renewals(2, Then::Closes).await, "rrssrrrssr");
+    for then in [Then::ReportsLoss, Then::Breaks] {
+        assert_eq!(renewals(2, then).await, "rrssrrrssrrr");
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::convert::Infallible;
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -12,7 +13,7 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use jiff::Timestamp;
 use kube::client::Body;
-use quorate_env::Env;
+use quorate_env::{Clock, Env};
 use tokio::sync::mpsc;
 
 use crate::uplink::RENEWALS;
@@ -23,10 +24,21 @@ pub(super) const OFFER: HeaderName = HeaderName::from_static("quorate-renewals")
 /// length, by which the member reserves memory for it.
 const LENGTHS: Range<u64> = 180..340;
 
+/// A connection that breaks later than this after a queued renewal has outlived that renewal's batch.
+const COMMITTED_WITHIN: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Answer {
+    Committed,
+    /// It is in the member's next batch, and the member will say so if that fails.
+    Queued,
+}
+
 pub(super) struct Stream {
     times: mpsc::Sender<Bytes>,
     answers: Body,
     left: u64,
+    last: Answer,
 }
 
 impl Stream {
@@ -39,14 +51,32 @@ impl Stream {
             .header(CONTENT_LENGTH, left * first.len() as u64);
         times.try_send(first).ok()?;
         let response = client.send(request.body(body).ok()?).await.ok().filter(|own| own.status().is_success())?;
-        let mut stream = Self { times, answers: response.into_body(), left };
+        let mut stream = Self { times, answers: response.into_body(), left, last: Answer::Committed };
         stream.answer().await.map(|()| stream)
     }
 
-    /// `None` unless it is committed.
+    /// `None` unless it is committed or queued.
     pub(super) async fn renew(&mut self, now: Timestamp) -> Option<()> {
         self.times.try_send(encoded(now)).ok()?;
         self.answer().await
+    }
+
+    pub(super) fn is_queued(&self) -> bool {
+        self.last == Answer::Queued
+    }
+
+    /// Resolves if the last renewal was only queued, and may not have been committed.
+    pub(super) async fn lost(&mut self, clock: &Clock) {
+        let doubtful_until = clock.now() + COMMITTED_WITHIN;
+        let is_lost = self.is_queued()
+            && match self.answers.frame().await {
+                Some(Ok(frame)) => frame.data_ref().is_some_and(|data| data == "-"),
+                Some(Err(_broken)) => clock.now() < doubtful_until,
+                None => false,
+            };
+        if !is_lost {
+            std::future::pending::<()>().await;
+        }
     }
 
     pub(super) fn is_used_up(&self) -> bool {
@@ -56,7 +86,12 @@ impl Stream {
     async fn answer(&mut self) -> Option<()> {
         self.left = self.left.checked_sub(1)?;
         let answer = self.answers.frame().await?.ok()?.into_data().ok()?;
-        answer.starts_with(b"+").then_some(())
+        self.last = match answer.first()? {
+            b'+' => Answer::Committed,
+            b'~' => Answer::Queued,
+            _ => return None,
+        };
+        Some(())
     }
 }
 

@@ -64,7 +64,9 @@ impl Writer<'_> {
         let (call, server) = (self.call, &self.call.server);
         let Some((stored, value)) = prepared else { return Ok(None) };
         call.stages.pass(Stage::Admitted);
-        let Some(committed) = server.renewals().submit(&stored, value.clone()) else { return Ok(None) };
+        let Some(answered) = server.renewals().submit(&stored, value.clone(), None) else { return Ok(None) };
+        let unknown = |_stopped| Err(Status::timeout("the member stopped while the Lease was being written", 0));
+        let committed = async { answered.await.unwrap_or_else(unknown) };
         if let Some(unseat) = call.parts.extensions.get::<Unseat>() {
             unseat.now();
         }

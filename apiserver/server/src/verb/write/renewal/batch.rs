@@ -1,9 +1,8 @@
 //! Commits the renewals that arrive close together as one transaction.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,13 +11,15 @@ use prometheus::IntCounter;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::reflector::Source;
 use quorate_apiserver_storage::{Storage, Stored};
+use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_raft_store::{Compare, Numbering, Op, Outcome, Revision, Transaction};
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use super::capacity::Capacity;
 use super::repeat::Memory;
-use super::stream::Answer;
+use super::stream::Answers;
 
 /// The least time between two batches. A renewal that comes later than this after the last one is committed at once.
 const PERIOD: Duration = Duration::from_millis(50);
@@ -33,15 +34,24 @@ const BATCHES_IN_FLIGHT: usize = 4;
 const QUEUED_MAX: usize = 16 * BATCH_MAX;
 /// Each attempt leaves out one Lease that has changed meanwhile.
 const ATTEMPTS_MAX: usize = 4;
+/// A commit that takes longer raises the alarms of its renewals. It is what a node waits for an answer on its stream.
+const ALARM_AFTER: Duration = Duration::from_millis(2500);
+
+/// Of a renewal whose outcome is not awaited: cancelled unless it is committed in time.
+pub(super) type Alarm = Arc<CancellationToken>;
+/// The Lease's new revision, or `None` if nothing was written.
+pub(super) type Written = Result<Option<Revision>, Status>;
 
 #[derive(Debug)]
 pub(crate) struct Renewals {
     queue: mpsc::Sender<Renewal>,
     pub(super) memory: Memory,
     pub(super) capacity: Capacity,
-    pub(super) answer: Answer,
+    pub(super) answers: Answers,
     /// In a second.
     rate: Arc<AtomicU64>,
+    /// Batches that are being committed.
+    in_flight: Arc<AtomicUsize>,
 }
 
 #[derive(Debug)]
@@ -49,13 +59,26 @@ struct Renewal {
     key: Bytes,
     read: Revision,
     value: Bytes,
-    answer: oneshot::Sender<Result<Option<Revision>, Status>>,
+    answer: oneshot::Sender<Written>,
+    alarm: Option<Alarm>,
 }
 
 impl Renewal {
-    fn answer(self, outcome: Result<Option<Revision>, Status>) {
+    fn answer(self, outcome: Written) {
+        if !matches!(outcome, Ok(Some(_))) {
+            self.raise_alarm();
+        }
         // Its request may have ended.
         drop(self.answer.send(outcome));
+    }
+
+    fn raise_alarm(&self) {
+        self.alarm.as_deref().into_iter().for_each(CancellationToken::cancel);
+    }
+
+    /// One that was answered already must be written even if its stream is gone.
+    fn is_abandoned(&self) -> bool {
+        self.alarm.is_none() && self.answer.is_closed()
     }
 }
 
@@ -92,8 +115,8 @@ impl Renewals {
     pub(crate) fn start(source: Source<'_>, committed: IntCounter) -> Self {
         let (queue, inbox) = mpsc::channel(QUEUED_MAX);
         let (storage, clock) = (source.storage.clone(), source.env.clock.clone());
-        let rate = Arc::default();
-        let pace = Pace::new(clock.now(), Arc::clone(&rate));
+        let (rate, in_flight) = (Arc::default(), Arc::<AtomicUsize>::default());
+        let (pace, committing) = (Pace::new(clock.now(), Arc::clone(&rate)), Arc::clone(&in_flight));
         source.scope.spawn_until_cancelled("lease-renewals", async move {
             let clock = &clock;
             let batches = futures::stream::unfold((inbox, pace), |(mut inbox, mut pace)| async move {
@@ -105,33 +128,49 @@ impl Renewals {
                 pace.note_batch(batch.len(), clock.now());
                 Some((batch, (inbox, pace)))
             });
-            batches.for_each_concurrent(BATCHES_IN_FLIGHT, |batch| commit(&storage, batch, &committed)).await;
+            let counted = |batch| async {
+                committing.fetch_add(1, Ordering::Relaxed);
+                commit(&storage, clock, batch, &committed).await;
+                committing.fetch_sub(1, Ordering::Relaxed);
+            };
+            batches.for_each_concurrent(BATCHES_IN_FLIGHT, counted).await;
         });
-        Self { queue, memory: Memory::default(), capacity: Capacity::default(), answer: Answer::default(), rate }
+        let (memory, capacity, answers) = Default::default();
+        Self { queue, memory, capacity, answers, rate, in_flight }
     }
 
     pub(super) fn are_many(&self) -> bool {
         self.rate.load(Ordering::Relaxed) >= LONG_PERIOD_RATES.start
     }
 
-    /// `None` if the queue is full. The future gives the Lease's new revision, or `None` if nothing was written.
+    /// Whether a renewal would be in the next batch, and that batch would wait for no other. Only then is its alarm on time.
+    pub(super) fn are_prompt(&self) -> bool {
+        self.in_flight.load(Ordering::Relaxed) <= 1 && QUEUED_MAX - self.queue.capacity() < BATCH_MAX
+    }
+
+    /// `None` if the queue is full.
     pub(super) fn submit(
         &self,
         stored: &Stored,
         value: Bytes,
-    ) -> Option<impl Future<Output = Result<Option<Revision>, Status>> + use<>> {
+        alarm: Option<Alarm>,
+    ) -> Option<oneshot::Receiver<Written>> {
         let (answer, answered) = oneshot::channel();
-        self.queue.try_send(Renewal { key: stored.key.clone(), read: stored.revision, value, answer }).ok()?;
-        let unknown = |_stopped| Err(Status::timeout("the member stopped while the Lease was being written", 0));
-        Some(async move { answered.await.unwrap_or_else(unknown) })
+        self.queue.try_send(Renewal { key: stored.key.clone(), read: stored.revision, value, answer, alarm }).ok()?;
+        Some(answered)
     }
 }
 
-async fn commit(storage: &Storage, mut batch: Vec<Renewal>, committed: &IntCounter) {
-    let mut keys = BTreeSet::new();
-    for left_out in batch.extract_if(.., |renewal| renewal.answer.is_closed() || !keys.insert(renewal.key.clone())) {
+async fn commit(storage: &Storage, clock: &Clock, mut batch: Vec<Renewal>, committed: &IntCounter) {
+    // In this order, the searches of the store and of the caches each begin near the one before.
+    batch.sort_by(|a, b| a.key.cmp(&b.key));
+    let mut last = None;
+    let is_left_out =
+        |own: &mut Renewal| own.is_abandoned() || last.replace(own.key.clone()).is_some_and(|last| last == own.key);
+    for left_out in batch.extract_if(.., is_left_out) {
         left_out.answer(Ok(None));
     }
+    let alarm_at = clock.now() + ALARM_AFTER;
     for _attempt in 0..ATTEMPTS_MAX {
         if batch.is_empty() {
             return;
@@ -140,7 +179,16 @@ async fn commit(storage: &Storage, mut batch: Vec<Renewal>, committed: &IntCount
         let puts = batch.iter().map(|own| Op::Put { key: own.key.clone(), value: own.value.clone(), ttl: None });
         let transaction =
             Transaction { compares: compares.collect(), then: puts.collect(), numbering: Numbering::PerObject };
-        match storage.commit(transaction).await {
+        let mut committing = std::pin::pin!(storage.commit(transaction));
+        let outcome = if let Ok(outcome) =
+            clock.timeout(alarm_at.saturating_duration_since(clock.now()), &mut committing).await
+        {
+            outcome
+        } else {
+            batch.iter().for_each(Renewal::raise_alarm);
+            committing.await
+        };
+        match outcome {
             Ok(Outcome::Committed { results, .. }) => {
                 committed.inc_by(batch.len() as u64);
                 for (renewal, result) in batch.into_iter().zip(results) {

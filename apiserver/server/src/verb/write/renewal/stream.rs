@@ -2,10 +2,16 @@
 //!
 //! The body of the PATCH is a series of times, sent one by one. Each sets `spec.renewTime` provided that the Lease is
 //! still as the time before it, or `?resourceVersion=`, has left it. It is authorized, matched against webhooks and
-//! policies, and answered with one frame once it is committed. The built-in plugins admit the first for all: they read only
-//! the user and fields that stay. At anything unusual the response ends, and the node sends an ordinary request.
+//! policies, and answered with one frame. The built-in plugins admit the first for all: they read only the user and
+//! fields that stay. At anything unusual the response ends, and the node sends an ordinary request.
 //!
-//! An answer is `+` and, from a ready member, the tag that a probe would get, which spares the node that probe.
+//! | frame | meaning |
+//! |---|---|
+//! | `+TAG` | The renewal is committed. |
+//! | `~TAG` | It is in the next batch, and the one before it is committed. |
+//! | `-` | The renewal that got `~` was not committed in time. This is the last frame. |
+//!
+//! A ready member gives the tag that a probe would get, which spares the node that probe.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,35 +34,48 @@ use quorate_apiserver_registry::Row;
 use quorate_apiserver_storage::Stored;
 use quorate_env::clock::Instant;
 use serde_json::json;
+use tokio::sync::oneshot;
 
+use super::batch::{Alarm, Written};
 use super::{Asked, RENEW_TIME, is_canonical, is_node_lease, repeat};
 use crate::call::{Call, Lasting};
 use crate::chain::deleted_nodes::Revoked;
 use crate::join::probes;
 use crate::memory::Charged;
 use crate::present::typed;
-use crate::verb::write::Writer;
+use crate::verb::write::{Writer, open};
 
 const MEDIA_TYPE: &str = "application/vnd.quorate.renewals";
 /// On the answer to a renewal: the next ones may be sent as a stream.
 const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
 /// As `2026-01-01T00:00:00.000000Z`.
 const TIME_BYTES: usize = 27;
-const COMMITTED: &str = "+";
+const LOST: Bytes = Bytes::from_static(b"-");
 /// All streams share an answer for this long.
 const ANSWER_LIFE: Duration = Duration::from_secs(1);
 /// The credentials are checked again after this at the latest, as those of a watch are.
 const LIFE: Duration = Duration::from_hours(1);
 
-/// The latest answer, and when it was made.
-#[derive(Debug, Default)]
-pub(super) struct Answer(Mutex<Option<(Bytes, Instant)>>);
+#[derive(Clone, Copy)]
+enum Answer {
+    Committed,
+    Queued,
+}
 
-fn answer(call: &Call) -> Bytes {
-    let (now, mut latest) = (call.server.env().clock.now(), call.server.renewals().answer.0.lock());
-    latest.take_if(|(_, made)| now >= *made + ANSWER_LIFE);
-    let make = || ([COMMITTED, &probes::tag(call).unwrap_or_default()].concat().into(), now);
-    latest.get_or_insert_with(make).0.clone()
+/// The latest frame of each [`Answer`], and when they were made.
+#[derive(Debug, Default)]
+pub(super) struct Answers(Mutex<Option<([Bytes; 2], Instant)>>);
+
+impl Answer {
+    fn frame(self, call: &Call) -> Bytes {
+        let (now, mut latest) = (call.server.env().clock.now(), call.server.renewals().answers.0.lock());
+        latest.take_if(|(_, made)| now >= *made + ANSWER_LIFE);
+        let make = || {
+            let tag = probes::tag(call).unwrap_or_default();
+            (["+", "~"].map(|sign| [sign, &tag].concat().into()), now)
+        };
+        latest.get_or_insert_with(make).0[self as usize].clone()
+    }
 }
 
 pub(crate) fn is_asked(call: &Call) -> bool {
@@ -90,9 +109,10 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
     let stored = writer.commit_renewal(prepared).await?;
     let stored = stored.ok_or_else(|| Status::conflict(&row.group_resource, &call.info.name, why))?;
 
-    let outline = writer.outline(&stored)?;
+    let (outline, alarm) = (writer.outline(&stored)?, Alarm::default());
 
     let (server, revoked) = (call.server.clone(), call.parts.extensions.remove::<Revoked>().unwrap_or_default());
+    let raised = Arc::clone(&alarm);
     // The set polls its member only when that is woken, so a renewal takes none of these shared locks.
     let interruption = FuturesUnordered::from_iter([async move {
         tokio::select! {
@@ -100,18 +120,24 @@ pub(crate) async fn handle(call: &mut Call, row: &Arc<Row>) -> Result<Response<B
             () = server.closing().cancelled() => {}
             () = server.cut_off() => {}
             () = revoked.0.cancelled() => {}
+            () = raised.cancelled() => {}
         }
     }]);
-    let renewer = Box::new(Renewer { call: call.outline(), row: Arc::clone(row), body, stored, outline });
-    let rest = futures::stream::unfold((renewer, interruption), |(mut renewer, mut interruption)| async move {
+    let renewer = Renewer { call: call.outline(), row: Arc::clone(row), body, stored, outline, queued: None, alarm };
+    let rest = futures::stream::unfold(Some((Box::new(renewer), interruption)), |state| async move {
+        let (mut renewer, mut interruption) = state?;
         let time = tokio::select! {
             biased;
             _ = interruption.next() => None,
             time = next_time(&mut renewer.body) => time,
         };
-        renewer.renew(&time?).await.map(|()| (answer(&renewer.call), (renewer, interruption)))
+        if renewer.settle().await.is_none() {
+            return Some((LOST, None));
+        }
+        let answer = renewer.renew(&time?).await?;
+        Some((answer.frame(&renewer.call), Some((renewer, interruption))))
     });
-    let answers = futures::stream::iter([answer(call)]).chain(rest);
+    let answers = futures::stream::iter([Answer::Committed.frame(call)]).chain(rest);
     let answers = answers.map(|answer| Ok::<_, Infallible>(Frame::data(answer)));
     let mut response = typed(Body::boxed(StreamBody::new(answers)), MEDIA_TYPE);
     response.extensions_mut().insert(Charged);
@@ -133,14 +159,30 @@ struct Renewer {
     call: Call,
     row: Arc<Row>,
     body: RequestBody,
-    /// As the last renewal has left it.
+    /// As the last committed renewal has left it.
     stored: Stored,
     outline: Object,
+    /// The value of a renewal that was answered before its commit. Its outcome is read only in the next turn: to wake the
+    /// stream and its connection again, when they have left the processor's cache, would cost a sixth more.
+    queued: Option<(Bytes, oneshot::Receiver<Written>)>,
+    alarm: Alarm,
 }
 
 impl Renewer {
-    /// `None` unless it is committed.
-    async fn renew(&mut self, time: &str) -> Option<()> {
+    /// `None` unless the last renewal is committed.
+    async fn settle(&mut self) -> Option<()> {
+        let Some((value, written)) = self.queued.take() else { return Some(()) };
+        let revision = tokio::select! {
+            biased;
+            written = written => written.ok()?.ok()??,
+            () = self.alarm.cancelled() => return None,
+        };
+        self.stored = open(self.stored.key.clone(), value, revision).ok()?;
+        Some(())
+    }
+
+    /// `None` if it is refused or has failed.
+    async fn renew(&mut self, time: &str) -> Option<Answer> {
         let verdict = self.call.server.authorizer().judge(&self.call.attributes(), Detail::Bare).await;
         if verdict.opinion != Opinion::Allow {
             return None;
@@ -151,8 +193,14 @@ impl Renewer {
             return None;
         }
         let value = repeat::with_times(&self.stored, time, &format!("{:.0}", self.call.now()))?;
-        let stored = writer.commit_renewal(Some((self.stored.clone(), value))).await.ok()??;
-        self.stored = stored;
-        Some(())
+        let (renewals, now) = (self.call.server.renewals(), self.call.server.env().clock.now());
+        if !renewals.are_prompt() {
+            self.stored = writer.commit_renewal(Some((self.stored.clone(), value))).await.ok()??;
+            return Some(Answer::Committed);
+        }
+        let written = renewals.submit(&self.stored, value.clone(), Some(Arc::clone(&self.alarm)))?;
+        renewals.capacity.note(Duration::ZERO, now);
+        self.queued = Some((value, written));
+        Some(Answer::Queued)
     }
 }
