@@ -75,6 +75,11 @@ pub(crate) fn explains(error: &kube::Error) -> bool {
     }
 }
 
+pub(crate) fn is_forbidden_watch(error: &watcher::Error) -> bool {
+    use watcher::Error::{InitialListFailed, WatchStartFailed};
+    matches!(error, InitialListFailed(kube::Error::Api(status)) | WatchStartFailed(kube::Error::Api(status)) if status.is_forbidden())
+}
+
 pub(crate) fn explains_watch(error: &watcher::Error) -> bool {
     use watcher::Error::{InitialListFailed, WatchFailed, WatchStartFailed};
     matches!(error, InitialListFailed(error) | WatchStartFailed(error) | WatchFailed(error) if explains(error))

@@ -24,6 +24,8 @@ pub(crate) fn follow(name: &str, client: &kube::Client, scope: &Scope) -> OwnNod
         match event {
             Ok(Event::Init) => drop(publisher.send_replace(None)),
             Ok(event) => publish(event, |named| (named == name).then_some(&publisher)),
+            // The deletion of a Node revokes its agent's watches, perhaps before they have told of it.
+            Err(error) if crate::outage::is_forbidden_watch(&error) => drop(publisher.send_replace(None)),
             Err(error) => tracing::debug!(%error, "the watch of the Node object was interrupted"),
         }
         std::future::ready(())

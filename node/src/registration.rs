@@ -384,7 +384,16 @@ impl Registration {
         {
             return Ok(());
         }
-        let stored = status_patch::write(&api, &self.config.name, &status).await?;
+        let stored = match status_patch::write(&api, &self.config.name, &status).await {
+            // The Node was deleted before its first report, or its watch has not shown that.
+            Err(kube::Error::Api(refusal))
+                if matches!(refusal.code, 403 | 404) && api.get_opt(&self.config.name).await?.is_none() =>
+            {
+                self.try_register().await?;
+                status_patch::write(&api, &self.config.name, &status).await?
+            }
+            written => written?,
+        };
         let was_ready = reported.as_ref().map(|reported| is_ready(&reported.status));
         if was_ready != Some(is_ready(&status)) {
             let (reason, text) =

@@ -9,6 +9,8 @@ mod certificates;
 mod clocks;
 #[path = "support/contract.rs"]
 mod contract;
+#[path = "simulated/deleted.rs"]
+mod deleted;
 #[path = "simulated/heartbeats.rs"]
 mod heartbeats;
 #[path = "support/https.rs"]
