@@ -164,6 +164,21 @@ async fn the_breaker_shortens_the_wait_and_closes_with_the_first_answer() {
 }
 
 #[tokio::test]
+async fn an_optional_webhook_that_hangs_stops_no_heartbeat_and_keeps_its_time_for_other_writes() {
+    let (world, (remote, works)) = (World::with_authority().await, late().await);
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    register(&world, &remote, "validating", "late", json!({"failurePolicy": "Ignore", "timeoutSeconds": 30})).await;
+    let lease = json!({"metadata": {"generateName": "n"}});
+    for answer in join_all((0..5).map(|_| world.post(leases, &lease))).await {
+        answer.expect(201);
+    }
+    world.post(leases, &lease).await.expect(201);
+    works.store(true, Ordering::Relaxed);
+    world.config_map("c", &json!({})).await.expect(201);
+    assert_eq!(uris(&remote), [2, 2, 2, 2, 2, 1, 30].map(|seconds| format!("/late?timeout={seconds}s")));
+}
+
+#[tokio::test]
 async fn dead_webhooks_share_one_budget() {
     let world = World::with(configured(|config| config.webhook_budget = Duration::from_millis(1100))).await;
     let (remote, _) = late().await;

@@ -12,6 +12,8 @@ use quorate_api::validate::qualified_name;
 use quorate_apiserver_outbound::{Client, ConfigError};
 use quorate_apiserver_registry::admission_registration::language::environment;
 use quorate_apiserver_registry::display::{field, items_at};
+use quorate_env::Clock;
+use quorate_env::clock::Instant;
 use serde_json::Value;
 
 use super::review::{self, Failure, Verdict, Version};
@@ -24,6 +26,11 @@ use crate::versioned_attributes::Shown;
 use crate::webhook::circuit_breaker::Breaker;
 
 const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
+/// The timeout for a node's Lease if the webhook's failure is ignored. Nodes give up on a heartbeat after 5 s, and on the
+/// renewal for at-most-one pods after 2 s, so a longer wait would stop them although the webhook is optional.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A call whose client leaves after this is logged as a failure. It would otherwise hang without a trace.
+const ABANDONED_AFTER: Duration = Duration::from_secs(4);
 /// Some webhooks send the request back, with both objects, beside a patch as large as one.
 const MAX_REPLY_BYTES: usize = 4 * MAX_BODY_BYTES;
 
@@ -40,13 +47,34 @@ pub(super) struct Hook {
     pub(super) fails_open: bool,
     pub(super) wants_second_call: bool,
     pub(super) has_side_effects: bool,
-    pub(super) breaker: Mutex<Breaker>,
+    breaker: Mutex<Breaker>,
+    /// For calls with [`HEARTBEAT_TIMEOUT`], whose timeouts say nothing about the full one.
+    heartbeat_breaker: Mutex<Breaker>,
     timeout: Duration,
     version: Option<Version>,
     client_config: Value,
     client: OnceLock<Result<Client, ConfigError>>,
     /// Whether the last call failed: the log tells of the changes only.
     is_failing: AtomicBool,
+}
+
+/// A call that is under way, until `since` is cleared.
+struct Waiting<'a> {
+    hook: &'a Hook,
+    clock: &'a Clock,
+    since: Option<Instant>,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let Self { hook, clock, since } = self;
+        if since.is_some_and(|since| clock.now() - since >= ABANDONED_AFTER)
+            && !hook.is_failing.swap(true, Ordering::Relaxed)
+        {
+            let failure = "a client has given up waiting for its answer";
+            tracing::warn!(webhook = hook.key, ignored = hook.fails_open, failure, "an admission webhook fails");
+        }
+    }
 }
 
 impl Hook {
@@ -64,6 +92,7 @@ impl Hook {
             wants_second_call: source["reinvocationPolicy"] == "IfNeeded",
             has_side_effects: !matches!(field(source, "sideEffects"), "None" | "NoneOnDryRun"),
             breaker: Mutex::default(),
+            heartbeat_breaker: Mutex::default(),
             timeout: Duration::from_secs(source["timeoutSeconds"].as_u64().unwrap_or(DEFAULT_TIMEOUT_SECONDS)),
             version: source["admissionReviewVersions"].as_array().into_iter().flatten().find_map(Version::named),
             client_config: source["clientConfig"].clone(),
@@ -73,8 +102,25 @@ impl Hook {
         items_at(configuration, "/webhooks").iter().map(read).collect()
     }
 
+    pub(super) fn is_breaker_open(&self) -> bool {
+        self.breaker.lock().is_open() || self.heartbeat_breaker.lock().is_open()
+    }
+
+    fn breaker_and_timeout(&self, request: &AdmissionRequest<'_>) -> (&Mutex<Breaker>, Duration) {
+        let resource = &request.row.group_resource;
+        let is_lease = resource.resource == "leases" && resource.group == "coordination.k8s.io";
+        if self.fails_open && is_lease && request.namespace == "kube-node-lease" {
+            (&self.heartbeat_breaker, self.timeout.min(HEARTBEAT_TIMEOUT))
+        } else {
+            (&self.breaker, self.timeout)
+        }
+    }
+
     pub(super) async fn call(&self, shown: &Shown<'_>) -> Result<Verdict, Failure> {
+        let clock = shown.request.clock();
+        let mut waiting = Waiting { hook: self, clock, since: Some(clock.now()) };
         let outcome = self.ask(shown).await;
+        waiting.since = None;
         match (&outcome, self.is_failing.swap(outcome.is_err(), Ordering::Relaxed)) {
             (Err(failure), false) => {
                 tracing::warn!(webhook = self.key, ignored = self.fails_open, %failure, "an admission webhook fails");
@@ -110,8 +156,9 @@ impl Hook {
         let connect = || Ok(admission.outbound.webhook_as(&self.client_config, credentials)?.bounded(MAX_REPLY_BYTES));
         let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
         let (begun, before) = (clock.now(), request.context.progress.waited.lock().unwrap_or_default());
-        let granted = self.breaker.lock().grant(self.timeout, begun);
-        let least = self.breaker.lock().least();
+        let (breaker, timeout) = self.breaker_and_timeout(request);
+        let granted = breaker.lock().grant(timeout, begun);
+        let least = breaker.lock().least();
         let limit = granted.min(admission.settings.webhook_budget.saturating_sub(before).max(least));
         let query = format!("timeout={}s", limit.as_millis().div_ceil(1000));
         let reply = client.post(&query, question, limit).await;
@@ -120,9 +167,9 @@ impl Hook {
         let mut waited = request.context.progress.waited.lock();
         *waited = (*waited).max(Some(before + (now - begun)));
         match &reply {
-            Ok(_) => self.breaker.lock().answered(now - begun),
+            Ok(_) => breaker.lock().answered(now - begun),
             Err(error) if !error.is_timeout() => {}
-            Err(_) if limit == self.timeout => self.breaker.lock().timed_out(now),
+            Err(_) if limit == timeout => breaker.lock().timed_out(now),
             Err(_) => {
                 let by = if limit == granted { "breaker" } else { "budget" };
                 request.context.annotate(&format!("{}/cut-short-by", self.name), by);

@@ -71,7 +71,7 @@ impl Metrics {
         let rejected = if rejection.is_some() { "true" } else { "false" };
         self.calls.with_label_values(&[name, phase, operation, &code, rejected]).inc();
         self.call_times.with_label_values(&[name, phase, operation, rejected]).observe(took.as_secs_f64());
-        self.open.with_label_values(&[name, phase]).set(hook.breaker.lock().is_open().into());
+        self.open.with_label_values(&[name, phase]).set(hook.is_breaker_open().into());
         if let Some(why) = rejection {
             self.rejections.with_label_values(&[name, phase, operation, why, &code]).inc();
         } else if outcome.is_err() {
