@@ -70,10 +70,8 @@ impl Writer<'_> {
         if let Some(unseat) = call.parts.extensions.get::<Unseat>() {
             unseat.now();
         }
-        let submitted = server.env().clock.now();
+        let _waiting = server.renewals().capacity.waiting(&server.env().clock);
         let Some(revision) = server.measured("update", self.row, committed).await? else { return Ok(None) };
-        let now = server.env().clock.now();
-        server.renewals().capacity.note(now - submitted, now);
         call.stages.pass(Stage::Committed);
         open(stored.key, value, revision).map(Some)
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_api::resource::Verb;
 use quorate_api::status::Status;
+use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_raft_store::Consistency;
 
@@ -32,7 +33,25 @@ struct Tally {
     full_until: Option<Instant>,
 }
 
+/// Counts a renewal when it is dropped, so also one that has failed or whose node has given up.
+pub(super) struct Waiting<'a> {
+    capacity: &'a Capacity,
+    clock: &'a Clock,
+    since: Instant,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let now = self.clock.now();
+        self.capacity.note(now - self.since, now);
+    }
+}
+
 impl Capacity {
+    pub(super) fn waiting<'a>(&'a self, clock: &'a Clock) -> Waiting<'a> {
+        Waiting { capacity: self, clock, since: clock.now() }
+    }
+
     /// Takes the time from a renewal's admission to its commit.
     pub(super) fn note(&self, took: Duration, now: Instant) {
         let mut tally = self.0.lock();
@@ -65,8 +84,8 @@ pub(crate) async fn admit_node(call: &Call) -> Result<(), Status> {
         return Ok(());
     }
     let why = format!(
-        "the member is at its limit of nodes: their heartbeats take more than {LATE:?}, so it accepts no new node for now; \
-         give the members more processors or a faster disk, or reduce their load"
+        "the member is at its limit of nodes: their heartbeats have just taken more than {LATE:?}, so it accepts no new \
+         node for now; if this lasts, give the members more processors or a faster disk, or reduce their load"
     );
     call.log_refusal(429, &why);
     Err(Status::too_many_requests(why, RETRY_AFTER_SECONDS))
@@ -78,7 +97,7 @@ mod tests {
 
     #[test]
     fn a_member_is_full_while_a_tenth_of_many_heartbeats_is_late() {
-        let start = quorate_env::Clock::real().now();
+        let start = Clock::real().now();
         let after = |timely: u32, late: u32| {
             let capacity = Capacity::default();
             (0..timely).for_each(|_| capacity.note(LATE, start));
