@@ -61,7 +61,7 @@ const RANGE_POLL: Duration = Duration::from_millis(50);
 /// Given to the nodes' tasks to end.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the pod network has no range left; delete \
-                        unused nodes or run `quorate pod-ranges add`, and then delete this one";
+                        unused nodes or run `quorate pod-ranges add`, and then delete this one and start the simulated nodes again";
 
 /// Runs one simulated node for each of `configs` until `scope` is cancelled. Their runtime, addresses and server
 /// settings are not used. `client` must be allowed to act for all of them.

@@ -50,7 +50,7 @@ pub(crate) fn run(task: &PodRanges) -> anyhow::Result<()> {
                     |own: &Value| [text(own, "/cidr").to_owned(), own["nodes"].to_string(), own["room"].to_string()];
                 command::table(
                     &mut shown,
-                    ["RANGE", "NODES", "ROOM FOR"],
+                    ["RANGE", "NODES", "CAPACITY"],
                     items(&ranges, "").iter().map(row).collect(),
                 );
             }

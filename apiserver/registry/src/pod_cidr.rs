@@ -1,7 +1,10 @@
 //! Each node's share of the pod network, given out once: reserved when a machine joins, or when its Node is created,
 //! and given back when the Node goes away. All of it happens in transactions, so no two nodes ever share a range.
+//!
+//! A range without a Node is only held: its records expire, unless the Node is created meanwhile.
 
 mod added;
+mod unusual;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -15,7 +18,7 @@ use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::record::{FORMAT, Record};
 use quorate_apiserver_storage::{Home, Storage, StoredError, key, read_status, stored_status};
-use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Transaction};
+use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Seconds, Transaction};
 use serde_json::{Value, json};
 
 pub use self::added::{add, usage};
@@ -28,6 +31,8 @@ const BLIND_CHOICES: usize = 12;
 /// Up to this many ranges are given out in order. That takes a count of the taken ones, and concurrent creates conflict.
 const ORDERED_RANGES: u32 = 256;
 const EXHAUSTED: &str = "the pod network has no range left; delete unused nodes, or run `quorate pod-ranges add`";
+/// A machine that has joined may need repairs before it registers, or may be gone.
+const HELD_FOR_JOINED: Seconds = Seconds(24 * 3600);
 /// Of a node's IPv6 range.
 const IPV6_NODE_PREFIX: u8 = 64;
 const BY_RANGE: &str = "pod-cidr";
@@ -103,84 +108,136 @@ pub async fn recorded(storage: &Storage) -> Result<Option<PodNetwork>, Status> {
 /// The range of `node`, reserved now if it has none.
 pub async fn reserve(storage: &Storage, node: &str) -> Result<Ipv4Net, Status> {
     for _attempt in 0..MAX_ATTEMPTS {
-        let Some(plan) = plan(storage, node).await? else {
+        let Some(Plan { range, is_own }) = plan(storage, node).await? else {
             return Err(Status::service_unavailable(EXHAUSTED));
         };
-        if plan.guards.ops.is_empty() {
-            return Ok(plan.range);
+        if is_own {
+            return Ok(range);
         }
-        let Guards { compares, ops, .. } = plan.guards;
-        let outcome = storage.commit(Transaction { compares, then: ops, numbering: Numbering::PerObject }).await?;
+        let expires = can_hold(storage) && !exists(storage, node).await?;
+        let (compares, then) = (untaken(node, range), records(node, range, expires.then_some(HELD_FOR_JOINED)));
+        let outcome = storage.commit(Transaction { compares, then, numbering: Numbering::PerObject }).await?;
         if matches!(outcome, Outcome::Committed { .. }) {
-            return Ok(plan.range);
+            return Ok(range);
         }
     }
     Err(Status::service_unavailable("too many machines join at once; try again"))
 }
 
-/// What the Node's own transaction adds: its range on create, the range's return on delete.
+/// What the Node's own transaction adds: its range when it gets one, the range's return on delete.
 pub fn guards(request: GuardRequest<'_>) -> Pin<Box<dyn Future<Output = Result<Guards, Status>> + Send + '_>> {
+    guards_holding(request, None)
+}
+
+/// The same, but the range of a Node that is deleted is `held` for its agent, whose pods still have addresses of it.
+pub(crate) fn guards_holding(
+    request: GuardRequest<'_>,
+    held: Option<Seconds>,
+) -> BoxFuture<'_, Result<Guards, Status>> {
     Box::pin(async move {
+        let storage = request.storage;
         match (request.new, request.old) {
-            (Some(new), None) => created(request.storage, new).await,
-            (None, Some(old)) => returned(request.storage, old.name()).await,
-            (Some(_), Some(_)) | (None, None) => Ok(Guards::default()),
+            (Some(new), None) => created(storage, new).await,
+            (None, Some(old)) => returned(storage, old.name(), held).await,
+            (Some(new), Some(old)) => match (chosen(old), chosen(new)) {
+                (None, Some(wish)) => claimed(storage, new.name(), wish).await,
+                _ => Ok(Guards::default()),
+            },
+            (None, None) => Ok(Guards::default()),
         }
     })
 }
 
+fn chosen(node: &Object) -> Option<&str> {
+    node.get("/spec/podCIDR").and_then(Value::as_str).filter(|range| !range.is_empty())
+}
+
+async fn exists(storage: &Storage, node: &str) -> Result<bool, Status> {
+    Ok(storage.get(&Home::new("", "nodes"), "", node, Consistency::Linearizable).await?.is_some())
+}
+
+/// A member of an earlier release would create the Node, and leave its records to expire.
+fn can_hold(storage: &Storage) -> bool {
+    storage.store().feature_level() >= added::FEATURE_LEVEL
+}
+
 async fn created(storage: &Storage, node: &mut Object) -> Result<Guards, Status> {
     let name = node.name().to_owned();
-    if let Some(wish) = node.get("/spec/podCIDR").and_then(Value::as_str).filter(|wish| !wish.is_empty()) {
-        let wish = wish.to_owned();
-        return claimed(storage, &name, &wish).await;
+    if let Some(wish) = chosen(node) {
+        // The create is refused for its name, which an agent that restarts relies on.
+        return match claimed(storage, &name, wish).await {
+            Err(_refusal) if exists(storage, &name).await? => {
+                Err(Status::already_exists(&GroupResource::new("", "nodes"), &name))
+            }
+            claimed => claimed,
+        };
     }
-    let Some(plan) = plan(storage, &name).await? else {
+    let Some(Plan { range, is_own }) = plan(storage, &name).await? else {
         // A node without a range is of use to those who bring a network of their own.
         tracing::warn!(node = name, "{EXHAUSTED}");
         return Ok(Guards::default());
     };
-    let range = plan.range.to_string();
-    node.set("/spec/podCIDRs", json!([range])).map_err(Status::internal)?;
-    node.set("/spec/podCIDR", range).map_err(Status::internal)?;
-    Ok(plan.guards)
+    node.set("/spec/podCIDRs", json!([range.to_string()])).map_err(Status::internal)?;
+    node.set("/spec/podCIDR", range.to_string()).map_err(Status::internal)?;
+    Ok(if is_own { keeping(&name, range) } else { taking(&name, range) })
 }
 
-/// A range that the Node's creator chose.
+/// A range that the Node's writer chose.
 async fn claimed(storage: &Storage, node: &str, wish: &str) -> Result<Guards, Status> {
     let Ok(range) = wish.parse::<Ipv4Net>() else { return Ok(Guards::default()) };
     let why = match (read(storage, range_key(range)).await?, read(storage, node_key(node)).await?) {
-        (None, None) => return Ok(taking(node, range)),
-        (Some(owner), _) if owner.text == node => return Ok(Guards::default()),
-        (Some(owner), _) => format!("pod CIDR {range} belongs to node {:?}", owner.text),
-        // The create is refused for its name.
-        (None, Some(_)) if storage.get(&Home::new("", "nodes"), "", node, Consistency::Local).await?.is_some() => {
-            return Ok(taking(node, range));
+        (None, None) => return Ok(taking(node, range).and(unusual::covering(storage, node, range).await?)),
+        (Some(owner), Some(own)) if owner.text == node && own.text == range.to_string() => {
+            return Ok(keeping(node, range));
+        }
+        (Some(owner), _) => return Err(taken(node, range, &owner.text)),
+        // To delete a Node and create it again is the way to change its range. The former one stays held.
+        (None, Some(own)) if has_had_node(storage, node).await? => {
+            let unchanged = Compare::ModRevision { key: node_key(node), revision: own.revision };
+            let compares = vec![Compare::Absent { key: range_key(range) }, unchanged];
+            return Ok(Guards { compares, ..taking(node, range) }.and(unusual::covering(storage, node, range).await?));
         }
         (None, Some(own)) => format!("it was given the pod CIDR {} when it joined", own.text),
     };
     Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why))
 }
 
-async fn returned(storage: &Storage, node: &str) -> Result<Guards, Status> {
+/// A join writes the node's record once, and the deletion of its Node writes it again.
+async fn has_had_node(storage: &Storage, node: &str) -> Result<bool, Status> {
+    let (found, _revision) =
+        storage.store().get(node_key(node), Consistency::Linearizable).await.map_err(read_status)?;
+    Ok(found.is_some_and(|record| record.version > 1))
+}
+
+fn taken(node: &str, range: Ipv4Net, owner: &str) -> Status {
+    let why = format!(
+        "pod CIDR {range} belongs to node {owner:?}; choose another range, or let the machine join again with an empty data \
+         directory"
+    );
+    Status::forbidden(&GroupResource::new("", "nodes"), node, why)
+}
+
+async fn returned(storage: &Storage, node: &str, held: Option<Seconds>) -> Result<Guards, Status> {
     let Some(record) = read(storage, node_key(node)).await? else { return Ok(Guards::default()) };
     let range: Ipv4Net = record.parse().map_err(stored_status)?;
+    let uncovering = unusual::uncovering(storage, node, range).await?;
+    if held.is_some() && can_hold(storage) && uncovering.ops.is_empty() {
+        return Ok(Guards { ops: records(node, range, held), ..Guards::default() });
+    }
     let ops = vec![Op::Delete { key: range_key(range) }, Op::Delete { key: node_key(node) }];
-    Ok(Guards { ops, ..Guards::default() })
+    Ok(Guards { ops, ..Guards::default() }.and(uncovering))
 }
 
 struct Plan {
     range: Ipv4Net,
-    /// Without operations the range is the node's already.
-    guards: Guards,
+    /// The range is the node's already.
+    is_own: bool,
 }
 
 /// `None`: all ranges are taken.
 async fn plan(storage: &Storage, node: &str) -> Result<Option<Plan>, Status> {
     if let Some(record) = read(storage, node_key(node)).await? {
-        let range = record.parse().map_err(stored_status)?;
-        let compares = vec![Compare::Value { key: node_key(node), value: record.text.into() }];
-        return Ok(Some(Plan { range, guards: Guards { compares, ..Guards::default() } }));
+        return Ok(Some(Plan { range: record.parse().map_err(stored_status)?, is_own: true }));
     }
     // The newest first: a range is added when the others are nearly full.
     let networks: Vec<PodNetwork> = added::networks(storage).await?.0.into_iter().rev().collect();
@@ -196,13 +253,13 @@ async fn plan(storage: &Storage, node: &str) -> Result<Option<Plan>, Status> {
     for network in &networks {
         for range in network.ranges_from(first).take(BLIND_CHOICES) {
             if read(storage, range_key(range)).await?.is_none() {
-                return Ok(Some(Plan { range, guards: taking(node, range) }));
+                return Ok(Some(Plan { range, is_own: false }));
             }
         }
     }
     let taken = all_taken(storage).await?;
     let mut rest = networks.iter().flat_map(|network| network.ranges_from(first).skip(BLIND_CHOICES));
-    Ok(rest.find(|range| !taken.contains(&range_key(*range))).map(|range| Plan { range, guards: taking(node, range) }))
+    Ok(rest.find(|range| !taken.contains(&range_key(*range))).map(|range| Plan { range, is_own: false }))
 }
 
 async fn all_taken(storage: &Storage) -> Result<BTreeSet<Bytes>, Status> {
@@ -218,16 +275,28 @@ async fn all_taken(storage: &Storage) -> Result<BTreeSet<Bytes>, Status> {
     }
 }
 
+fn records(node: &str, range: Ipv4Net, ttl: Option<Seconds>) -> Vec<Op> {
+    vec![
+        Op::Put { key: range_key(range), value: node.to_owned().into(), ttl },
+        Op::Put { key: node_key(node), value: range.to_string().into(), ttl },
+    ]
+}
+
+fn untaken(node: &str, range: Ipv4Net) -> Vec<Compare> {
+    vec![Compare::Absent { key: range_key(range) }, Compare::Absent { key: node_key(node) }]
+}
+
 fn taking(node: &str, range: Ipv4Net) -> Guards {
-    let (by_range, by_node) = (range_key(range), node_key(node));
-    Guards {
-        compares: vec![Compare::Absent { key: by_range.clone() }, Compare::Absent { key: by_node.clone() }],
-        ops: vec![
-            Op::Put { key: by_range, value: node.to_owned().into(), ttl: None },
-            Op::Put { key: by_node, value: range.to_string().into(), ttl: None },
-        ],
-        ..Guards::default()
-    }
+    Guards { compares: untaken(node, range), ops: records(node, range, None), ..Guards::default() }
+}
+
+/// Writes the node's records again, so that those which were only held no longer expire.
+fn keeping(node: &str, range: Ipv4Net) -> Guards {
+    let compares = vec![
+        Compare::Value { key: range_key(range), value: node.to_owned().into() },
+        Compare::Value { key: node_key(node), value: range.to_string().into() },
+    ];
+    Guards { compares, ops: records(node, range, None), ..Guards::default() }
 }
 
 async fn network(storage: &Storage) -> Result<PodNetwork, Status> {
@@ -272,7 +341,7 @@ mod tests {
         assert!(plan(&storage, "late").await.unwrap().is_none());
         assert_eq!(reserve(&storage, "late").await.unwrap_err().code, 503);
         // Far from where the count of those taken points to.
-        let back = returned(&storage, "n9").await.unwrap();
+        let back = returned(&storage, "n9", None).await.unwrap();
         let transaction = Transaction { compares: Vec::new(), then: back.ops, numbering: Numbering::PerObject };
         storage.commit(transaction).await.unwrap();
         assert_eq!(reserve(&storage, "late").await.unwrap().to_string(), "10.244.9.0/24");
@@ -320,7 +389,7 @@ mod tests {
         let expected = "what is stored as local/-/pod-cidr-of/n is damaged: \"10.200.0.0\": invalid IP address syntax";
         let internal = |why: &str| (500, format!("Internal error occurred: {why}"));
         assert_eq!(refusal(reserve(&storage, "n").await.unwrap_err()), internal(expected));
-        assert_eq!(refusal(returned(&storage, "n").await.unwrap_err()), internal(expected));
+        assert_eq!(refusal(returned(&storage, "n", None).await.unwrap_err()), internal(expected));
 
         damage(network_key(), "2 10.200.0.0/16 20").await;
         let expected = "what is stored as local/-/network/pods has format 2, this version reads 1";

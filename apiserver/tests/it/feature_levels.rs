@@ -99,7 +99,7 @@ async fn expect_ipv6_only(world: &World) {
     assert_eq!(world.get("/api/v1/nodes/n0").await.field("/spec/podCIDRs"), json!(["fd00:10:244::/64"]));
     let taken = json!({"metadata": {"name": "n1"}, "spec": {"podCIDR": "fd00:10:244::/64"}});
     let refusal = world.post("/api/v1/nodes", &taken).await.expect(403).message();
-    assert!(refusal.ends_with("pod CIDR fd00:10:244::/64 belongs to node \"n0\""), "{refusal}");
+    assert!(refusal.contains("pod CIDR fd00:10:244::/64 belongs to node \"n0\";"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

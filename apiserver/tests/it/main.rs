@@ -36,6 +36,7 @@ mod outbound;
 mod owners;
 mod plugins;
 mod pod_groups;
+mod pod_ranges;
 mod pods;
 mod policies;
 mod reads;

@@ -13,10 +13,10 @@ use serde_json::Value;
 use super::{PodNetwork, all_taken, network, range_key, read};
 
 /// A member below it gives out no added range, and its binary must not open the cluster's data.
-const FEATURE_LEVEL: u32 = 8;
+pub(super) const FEATURE_LEVEL: u32 = 8;
 const ADDED_MAX: usize = 32;
 /// No pod may have an address in these.
-const SPECIAL: [&str; 4] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4"];
+const SPECIAL: [&str; 5] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32"];
 
 fn added_key() -> Bytes {
     key::internal("network", "added-pods")

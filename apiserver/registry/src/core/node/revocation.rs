@@ -86,7 +86,9 @@ pub(crate) fn guards(request: GuardRequest<'_>) -> BoxFuture<'_, Result<Guards, 
             Some(node) => deletion(request.storage, node, request.env.clock.wall().as_second()).await?,
             None => Vec::new(),
         };
-        Ok(crate::pod_cidr::guards(request).await?.and(Guards { ops, ..Guards::default() }))
+        let has_agent = |node: &&Object| !items_at(node, "/status/conditions").is_empty() && may_return(node);
+        let held = request.old.filter(|_| request.new.is_none()).filter(has_agent).map(|_| RETURN_WITHIN);
+        Ok(crate::pod_cidr::guards_holding(request, held).await?.and(Guards { ops, ..Guards::default() }))
     })
 }
 

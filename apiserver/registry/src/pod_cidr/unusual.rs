@@ -1,0 +1,93 @@
+//! Ranges of another size than the cluster gives out. Their Nodes also take the records of the usual ranges that they
+//! overlap, so that none of those is given out.
+
+use ipnet::Ipv4Net;
+use quorate_api::name::GroupResource;
+use quorate_api::status::Status;
+use quorate_apiserver_storage::record::Record;
+use quorate_apiserver_storage::{Storage, key};
+use quorate_raft_store::{Compare, Op};
+
+use super::{BY_RANGE, added, all_taken, range_key, read, taken};
+use crate::guard::Guards;
+
+/// The owner of a usual range that smaller ones lie in. No node has this name.
+const SHARED: &str = "(with a smaller range)";
+/// Keeps the records within one transaction.
+const COVERED_MAX: usize = 256;
+
+/// The usual ranges that `range` overlaps, except itself, with their records. One more than [`COVERED_MAX`] at most.
+async fn covered(storage: &Storage, range: Ipv4Net) -> Result<Vec<(Ipv4Net, Option<Record>)>, Status> {
+    let networks = added::networks(storage).await?.0;
+    let usual = networks.iter().filter(|network| overlap(network.cidr, range)).filter_map(|network| {
+        let inner = if network.cidr.contains(&range) { range } else { network.cidr };
+        let whole = Ipv4Net::new(inner.network(), inner.prefix_len().min(network.node_prefix)).ok()?.trunc();
+        whole.subnets(network.node_prefix).ok()
+    });
+    let usual: Vec<Ipv4Net> = usual.flatten().filter(|usual| *usual != range).take(COVERED_MAX + 1).collect();
+    let mut all = Vec::new();
+    for usual in usual {
+        all.push((usual, read(storage, range_key(usual)).await?));
+    }
+    Ok(all)
+}
+
+fn overlap(one: Ipv4Net, other: Ipv4Net) -> bool {
+    one.contains(&other) || other.contains(&one)
+}
+
+async fn taken_ranges(storage: &Storage) -> Result<Vec<Ipv4Net>, Status> {
+    let prefix = key::internal(BY_RANGE, "");
+    let parse = |key: &[u8]| std::str::from_utf8(key.get(prefix.len()..)?).ok()?.parse().ok();
+    Ok(all_taken(storage).await?.iter().filter_map(|key| parse(key)).collect())
+}
+
+/// A shared record is written by every change within it, so that two of them conflict.
+fn rewritten(usual: Ipv4Net, known: Option<&Record>, owner: Option<&str>) -> Guards {
+    let key = range_key(usual);
+    let compare = match known {
+        Some(known) => Compare::ModRevision { key: key.clone(), revision: known.revision },
+        None => Compare::Absent { key: key.clone() },
+    };
+    let op = match owner {
+        Some(owner) => Op::Put { key, value: owner.to_owned().into(), ttl: None },
+        None => Op::Delete { key },
+    };
+    Guards { compares: vec![compare], ops: vec![op], ..Guards::default() }
+}
+
+/// What `node` takes beside `range` itself.
+pub(super) async fn covering(storage: &Storage, node: &str, range: Ipv4Net) -> Result<Guards, Status> {
+    let refuse = |why: String| Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why));
+    let (covered, mut guards) = (covered(storage, range).await?, Guards::default());
+    if covered.len() > COVERED_MAX {
+        return refuse(format!(
+            "pod CIDR {range} takes the ranges of more than {COVERED_MAX} nodes; choose a smaller one"
+        ));
+    }
+    for (usual, known) in &covered {
+        let owner = if usual.contains(&range) { SHARED } else { node };
+        if let Some(known) = known.as_ref().filter(|known| known.text != owner) {
+            return Err(taken(node, *usual, &known.text));
+        }
+        guards = guards.and(rewritten(*usual, known.as_ref(), Some(owner)));
+    }
+    let others = if covered.is_empty() { Vec::new() } else { taken_ranges(storage).await? };
+    let is_covered = |other: Ipv4Net| covered.iter().any(|(usual, _)| *usual == other);
+    match others.into_iter().find(|other| overlap(*other, range) && !is_covered(*other)) {
+        Some(other) => refuse(format!("pod CIDR {range} overlaps {other} of another node; choose another range")),
+        None => Ok(guards),
+    }
+}
+
+/// What `node` gives back beside `range` itself.
+pub(super) async fn uncovering(storage: &Storage, node: &str, range: Ipv4Net) -> Result<Guards, Status> {
+    let mut guards = Guards::default();
+    for (usual, known) in covered(storage, range).await? {
+        let Some(known) = known.filter(|known| known.text == node || known.text == SHARED) else { continue };
+        let is_neighbour = |other: &Ipv4Net| usual.contains(other) && ![usual, range].contains(other);
+        let stays = known.text == SHARED && taken_ranges(storage).await?.iter().any(is_neighbour);
+        guards = guards.and(rewritten(usual, Some(&known), stays.then_some(SHARED)));
+    }
+    Ok(guards)
+}

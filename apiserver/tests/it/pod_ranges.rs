@@ -1,0 +1,86 @@
+//! No two nodes share addresses, and no range is lost.
+
+use std::time::Duration;
+
+use quorate_apiserver::pod_cidr;
+use serde_json::{Value, json};
+
+use crate::world::{Answer, World, configured};
+
+const NODES: &str = "/api/v1/nodes";
+
+/// With room for four nodes.
+async fn small() -> World {
+    World::bootstrapped(configured(|config| config.cluster.pod_network.cidr = "10.244.0.0/22".parse().unwrap())).await
+}
+
+async fn create(world: &World, name: &str, range: Option<&str>) -> Answer {
+    world.post(NODES, &json!({"metadata": {"name": name}, "spec": {"podCIDR": range}})).await
+}
+
+async fn delete(world: &World, name: &str) {
+    world.delete(&format!("{NODES}/{name}"), &json!({})).await.expect(200);
+}
+
+async fn used(world: &World) -> usize {
+    pod_cidr::usage(world.server.storage()).await.unwrap()[0].2
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_of_another_size_keeps_the_usual_ones_from_other_nodes() {
+    let world = small().await;
+    for (name, range) in [("large", "10.244.0.0/23"), ("one", "10.244.2.0/26"), ("two", "10.244.2.64/26")] {
+        create(&world, name, Some(range)).await.expect(201);
+    }
+    for range in ["10.244.1.0/24", "10.244.1.0/25", "10.244.2.0/25", "10.244.2.0/24", "10.244.2.0/23", "10.0.0.0/8"] {
+        create(&world, "other", Some(range)).await.expect(403);
+    }
+    create(&world, "large", Some("10.244.0.0/23")).await.expect(409);
+    assert_eq!(create(&world, "usual", None).await.field("/spec/podCIDR"), "10.244.3.0/24");
+    let mut left = Vec::new();
+    for name in ["one", "two", "large"] {
+        delete(&world, name).await;
+        left.push(used(&world).await);
+    }
+    assert_eq!(left, [4, 3, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_that_an_update_sets_is_taken_too() {
+    let world = small().await;
+    create(&world, "all", Some("10.244.0.0/22")).await.expect(201);
+    assert_eq!(create(&world, "late", None).await.field("/spec/podCIDR"), Value::Null);
+    let set = async || world.merge(&format!("{NODES}/late"), &json!({"spec": {"podCIDR": "10.244.1.0/24"}})).await;
+    set().await.expect(403);
+    delete(&world, "all").await;
+    set().await.expect(200);
+    create(&world, "other", Some("10.244.1.0/24")).await.expect(403);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_range_without_a_node_is_held_for_a_time_and_kept_if_the_node_comes() {
+    let world = small().await;
+    let wait = |minutes| world.server.env().clock.sleep(Duration::from_mins(minutes));
+    for (name, range) in [("returns", "10.244.0.0/24"), ("gone", "10.244.1.0/24")] {
+        create(&world, name, Some(range)).await.expect(201);
+        let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        world.merge(&format!("{NODES}/{name}/status"), &ready).await.expect(200);
+        delete(&world, name).await;
+        create(&world, "other", Some(range)).await.expect(403);
+    }
+    create(&world, "returns", Some("10.244.0.0/24")).await.expect(201);
+    create(&world, "gone", Some("10.9.0.0/24")).await.expect(201);
+    wait(11).await;
+    assert_eq!(used(&world).await, 1);
+    create(&world, "other", Some("10.9.0.0/24")).await.expect(403);
+
+    let range = pod_cidr::reserve(world.server.storage(), "comes").await.unwrap().to_string();
+    pod_cidr::reserve(world.server.storage(), "never").await.unwrap();
+    create(&world, "comes", Some(&range)).await.expect(201);
+    assert_eq!(used(&world).await, 3);
+    for _hour in 0..25 {
+        tokio::time::advance(Duration::from_hours(1)).await;
+    }
+    wait(1).await;
+    assert_eq!(used(&world).await, 2);
+}
