@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
+use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta, OwnerReference};
@@ -32,6 +33,10 @@ const BATCH_LEAD: Duration = Duration::from_millis(100);
 /// A later answer does not delay the next renewal further.
 const BATCH_WAIT_MAX: Duration = Duration::from_millis(300);
 
+/// An answer that a renewal is queued says nothing of its batch. Nodes then keep to multiples of this on their wall clocks,
+/// so that the member still wakes once for many.
+const SLOT: Duration = Duration::from_millis(200);
+
 /// A renewal on a stream that has no answer after this is sent again as a request, which has the member probed if it is slow.
 const STREAM_LIMIT: Duration = Duration::from_millis(2500);
 /// After a stream has failed, this many renewals are requests.
@@ -52,7 +57,6 @@ impl Registration {
     pub(super) async fn lease_loop(&self) {
         let mut backoff = Backoff::new(RETRY_INITIAL, RETRY_MAX, self.env.random.clone());
         let (clock, mut renewed_at, mut repetition) = (&self.env.clock, None, Repetition::default());
-        let mut due = clock.now();
         loop {
             let began = clock.now();
             let renewed = match self.repeat(&mut repetition).await {
@@ -70,9 +74,9 @@ impl Registration {
                 continue;
             }
             backoff.reset();
-            due = if repetition.stream.as_ref().is_some_and(Stream::is_queued) {
-                // From the planned time, so that late timers do not scatter the nodes of a batch.
-                (due + LEASE_PERIOD).max(began + LEASE_PERIOD - BATCH_WAIT_MAX)
+            let due = if repetition.stream.as_ref().is_some_and(Stream::is_queued) {
+                let left = (began + LEASE_PERIOD).saturating_duration_since(clock.now());
+                clock.now() + to_nearest_slot(left, clock.wall())
             } else {
                 let waited = (clock.now() - began).min(BATCH_WAIT_MAX);
                 let lead = if waited.is_zero() { Duration::ZERO } else { BATCH_LEAD };
@@ -178,8 +182,29 @@ impl Registration {
     }
 }
 
+/// `wait`, changed by at most half a [`SLOT`], so that it ends when one begins.
+fn to_nearest_slot(wait: Duration, now: Timestamp) -> Duration {
+    let latest = wait + SLOT / 2;
+    let into_slot = (now.as_duration().unsigned_abs() + latest).as_nanos() % SLOT.as_nanos();
+    latest.saturating_sub(Duration::from_nanos(u64::try_from(into_slot).unwrap_or_default()))
+}
+
 /// How much of a Retry-After is honoured when the Lease has this age. One that has expired, or that an earlier agent may
 /// have left, is tried as often as after any other failure.
 pub(super) fn throttle_limit(age: Option<Duration>) -> Duration {
     age.filter(|age| *age < LEASE_DURATION).map_or(RETRY_MAX, |age| THROTTLED_AGE_MAX.saturating_sub(age))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_that_renew_near_a_slot_next_renew_together() {
+        let due = |now: i64| {
+            now + i64::try_from(to_nearest_slot(LEASE_PERIOD, Timestamp::from_millisecond(now).unwrap()).as_millis())
+                .unwrap()
+        };
+        assert_eq!([901, 1000, 1099, 1100].map(due), [11_000, 11_000, 11_000, 11_200]);
+    }
 }
