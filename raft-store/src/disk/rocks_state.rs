@@ -25,6 +25,11 @@ const CRAMPED_EXTRA_BYTES: usize = 12 << 20;
 const BLOCK_BYTES: usize = 8 << 10;
 /// What was flushed is merged when there are so many files of it: each time writes most of the state anew.
 const FLUSHED_FILES: i32 = 8;
+/// The same for replaced values while the memtables are large. They are seldom read, and most are removed by then.
+const FLUSHED_HISTORY_FILES: i32 = 20;
+/// With so many more files writes are slowed, and then stopped. For [`FLUSHED_FILES`] these give RocksDB's defaults.
+const SLOWING_FILES: i32 = 12;
+const STOPPING_FILES: i32 = 28;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// More than a write batch adds to a key and its value.
 const RECORD_BYTES: usize = 24;
@@ -68,9 +73,19 @@ impl Db {
     }
 
     fn set_memtable_bytes(&self, bytes: usize) {
-        for family in Family::ALL.into_iter().filter_map(|family| family_of(&self.handle, family).ok()) {
+        for family in Family::ALL {
+            let Ok(handle) = family_of(&self.handle, family) else { continue };
+            let is_busy_history = family == Family::Old && bytes > Buffers::LEAST.memtable;
+            let files = if is_busy_history { FLUSHED_HISTORY_FILES } else { FLUSHED_FILES };
+            let [merged, slowed, stopped] = [0, SLOWING_FILES, STOPPING_FILES].map(|more| (files + more).to_string());
+            let options = [
+                ("write_buffer_size", &*bytes.to_string()),
+                ("level0_file_num_compaction_trigger", &merged),
+                ("level0_slowdown_writes_trigger", &slowed),
+                ("level0_stop_writes_trigger", &stopped),
+            ];
             // It has taken effect even if the file that records it could not be written.
-            if let Err(error) = self.handle.set_options_cf(family, &[("write_buffer_size", &bytes.to_string())]) {
+            if let Err(error) = self.handle.set_options_cf(handle, &options) {
                 tracing::debug!(%error, "the size of a memtable was not recorded");
             }
         }
