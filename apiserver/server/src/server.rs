@@ -140,9 +140,8 @@ impl Server {
         let (storage, metrics) = (Storage::new(store), Metrics::register(&config.metrics)?);
         let outbound = Outbound::new(storage.clone(), env.clone(), &scope);
         let source = Source { storage: &storage, env: &env, scope: &scope, unheard: &metrics.unheard };
-        let namespaces = Namespaces::start(source);
+        let (namespaces, converter) = (Namespaces::start(source), metrics.converter(&env, &outbound));
         let definitions = Arc::new(Definitions::start(source, config.registry()));
-        let converter = metrics.converter(&env, &outbound);
         let access_metrics = Arc::new(access::metrics::Metrics::register(&config.metrics)?);
         let kit = Kit { env: env.clone(), scope: scope.clone(), outbound: outbound.clone(), metrics: access_metrics };
         let authenticator = Authenticator::start(&config.access, config.pki.as_deref(), source, &kit)?;

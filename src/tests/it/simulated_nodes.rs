@@ -87,7 +87,7 @@ async fn simulated_nodes_run_a_job_and_one_without_a_range_says_so() {
     let later = create(&client, "/api/v1/nodes", &json!({"metadata": {"name": "later"}})).await;
     assert_eq!(later["spec"]["podCIDR"], "10.245.0.0/28");
     assert_eq!(
-        said(add("10.245.0.0/28")).split_whitespace().skip(4).collect::<Vec<_>>().join(" "),
+        said(add("10.245.0.0/28")).split_whitespace().skip(3).collect::<Vec<_>>().join(" "),
         "10.244.0.0/26 4 4 10.245.0.0/28 1 1"
     );
     drop((nodes, server));
