@@ -162,8 +162,8 @@ struct Renewer {
     /// As the last committed renewal has left it.
     stored: Stored,
     outline: Object,
-    /// The value of a renewal that was answered before its commit. Its outcome is read only in the next turn: to wake the
-    /// stream and its connection again, when they have left the processor's cache, would cost a sixth more.
+    /// The value of a renewal that was answered before its commit. Its outcome is read only in the next turn, so that a
+    /// commit wakes neither the stream nor its connection.
     queued: Option<(Bytes, oneshot::Receiver<Written>)>,
     alarm: Alarm,
 }
