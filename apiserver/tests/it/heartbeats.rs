@@ -7,8 +7,9 @@ use bytes::Bytes;
 use http::Method;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use quorate_apiserver::Identity;
 use quorate_apiserver::body::Body;
+use quorate_apiserver::{Identity, ServerConfig};
+use quorate_raft_store::{Config as StoreConfig, Disk, SimulatedDisk};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tower::ServiceExt;
@@ -173,6 +174,20 @@ async fn a_stream_renews_only_its_own_lease_and_ends_at_another_write_or_a_polic
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_queued_renewal_is_reported_as_lost_when_the_disk_stalls() {
+    let (disk, mut store) = (SimulatedDisk::default(), StoreConfig::in_memory("m1"));
+    store.disk = Disk::Simulated(disk.clone());
+    let world = World::bootstrapped_on(ServerConfig::default(), store).await;
+    let version = create(&world, SHORT, "n").await["metadata"]["resourceVersion"].take();
+    let mut stream = Stream::open(&world, "n", version.as_str().unwrap(), time(1)).await.unwrap();
+    disk.set_stalled(true);
+    assert!(stream.renew(time(2)).await.starts_with('~'));
+    let (clock, answered) = (&world.server.env().clock, world.server.env().clock.now());
+    assert_eq!([stream.frame().await, stream.frame().await], ["-", ""]);
+    assert_eq!((clock.now() - answered).as_secs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stream_confirms_a_probe_only_while_the_member_is_ready() {
     let world = World::with_authority().await;
     let version = create(&world, SHORT, "n").await["metadata"]["resourceVersion"].take();
@@ -188,7 +203,7 @@ async fn a_stream_confirms_a_probe_only_while_the_member_is_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_with_late_heartbeats_refuses_new_nodes_but_not_one_that_restarts() {
+async fn a_member_with_late_heartbeats_refuses_new_nodes_but_not_one_that_restarts_or_returns() {
     let world = World::with_authority().await;
     let register = async |name: &str| {
         world.by(Identity::node(name), Method::POST, "/api/v1/nodes", &json!({"metadata": {"name": name}})).await
@@ -197,6 +212,8 @@ async fn a_member_with_late_heartbeats_refuses_new_nodes_but_not_one_that_restar
         world.merge(&format!("{SHORT}/n{number}"), &json!({"spec": {"renewTime": time(1)}})).await.expect(200);
     };
     register("old").await.expect(201);
+    register("deleted").await.expect(201);
+    world.delete("/api/v1/nodes/deleted", &Value::Null).await.expect(200);
     for number in 0..=150 {
         create(&world, SHORT, &format!("n{number}")).await;
     }
@@ -211,6 +228,7 @@ async fn a_member_with_late_heartbeats_refuses_new_nodes_but_not_one_that_restar
 
     assert!(register("new").await.expect(429).message().starts_with("the member is at its limit of nodes"));
     register("old").await.expect(409);
+    register("deleted").await.expect(201);
     clock.sleep(Duration::from_secs(20)).await;
     register("new").await.expect(201);
 }

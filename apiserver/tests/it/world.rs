@@ -87,11 +87,15 @@ impl World {
         Self::bootstrapped(ServerConfig::default()).await
     }
 
-    pub(crate) async fn bootstrapped(mut config: ServerConfig) -> Self {
+    pub(crate) async fn bootstrapped(config: ServerConfig) -> Self {
+        Self::bootstrapped_on(config, StoreConfig::in_memory("m1")).await
+    }
+
+    pub(crate) async fn bootstrapped_on(mut config: ServerConfig, store: StoreConfig) -> Self {
         let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
         let (scope, home) = (Scope::root("test"), tempfile::tempdir().unwrap());
         config.pki = Some(quorate_apiserver::pki::Pki::create(&home.path().join("pki"), &env).unwrap().into());
-        let store = Store::open(StoreConfig::in_memory("m1"), env.clone(), scope.child("store")).await.unwrap();
+        let store = Store::open(store, env.clone(), scope.child("store")).await.unwrap();
         let world = Self::of(Server::start(config, store, env, scope.child("api")).unwrap());
         quorate_apiserver::bootstrap::start(&world.server, &scope);
         world.await_field("/version", "", |_| world.server.ready()).await;

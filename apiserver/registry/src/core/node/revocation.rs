@@ -123,6 +123,11 @@ pub async fn validity(storage: &Storage, peer: &Peer, node: &str) -> Result<Vali
     }
 }
 
+/// Whether the Node was deleted a moment ago while its agent ran, by this member's own state.
+pub async fn is_returning(storage: &Storage, node: &str) -> Result<bool, Status> {
+    Ok(storage.store().get_unconfirmed(key::internal(RETURNING, node)).await.map_err(read_status)?.is_some())
+}
+
 async fn confirm(storage: &Storage, node: &str, issued: i64) -> Result<Validity, Status> {
     // The order of the reads matters: a concurrent return removes this record and lowers the next in one transaction.
     let returning = find(storage, RETURNING, node).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_api::resource::Verb;
 use quorate_api::status::Status;
+use quorate_apiserver_registry::core::node::revocation::is_returning;
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
 use quorate_raft_store::Consistency;
@@ -73,6 +74,7 @@ impl Capacity {
 }
 
 /// Refuses a node that registers for the first time. An agent that restarts sends the same request, and is let through.
+/// So is one whose Node was just deleted: its pods still run, and its certificate is lost unless it registers soon.
 pub(crate) async fn admit_node(call: &Call) -> Result<(), Status> {
     let (server, info) = (&call.server, &call.info);
     let registers = info.action.verb() == Some(Verb::Create) && info.resource == "nodes" && info.group.is_empty();
@@ -80,7 +82,8 @@ pub(crate) async fn admit_node(call: &Call) -> Result<(), Status> {
     let now = server.env().clock.now();
     let row = server.registry().row(&info.group_version(), &info.resource).cloned();
     let Some(row) = row.filter(|_| server.renewals().capacity.is_full(now)) else { return Ok(()) };
-    if server.storage().get(&row.home, "", node, Consistency::Local).await?.is_some() {
+    let storage = server.storage();
+    if storage.get(&row.home, "", node, Consistency::Local).await?.is_some() || is_returning(storage, node).await? {
         return Ok(());
     }
     let why = format!(
