@@ -21,6 +21,7 @@ use quorate_apiserver_storage::{Home, Storage, StoredError, key, read_status, st
 use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Seconds, Transaction};
 use serde_json::{Value, json};
 
+pub(crate) use self::added::keep_apart;
 pub use self::added::{add, usage};
 use crate::guard::{GuardRequest, Guards};
 

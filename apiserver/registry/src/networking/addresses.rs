@@ -17,6 +17,7 @@ pub(crate) static SERVICE_CIDR: Strategy = Strategy {
     prepare_status: keep_metadata,
     validate_create: validate_cidr,
     validate_update: validate_cidr_update,
+    guards: Some(|request| Box::pin(crate::pod_cidr::keep_apart(request))),
     columns: &[NAME, text("CIDRs", "The networks."), AGE],
     cells: |cidr, now| {
         let networks: Vec<&str> = items_at(cidr, "/spec/cidrs").iter().filter_map(Value::as_str).collect();

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use ipnet::{IpNet, Ipv4Net};
+use quorate_api::name::GroupResource;
+use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::record::FORMAT;
 use quorate_apiserver_storage::{Home, Storage, key, stored_status};
@@ -11,6 +13,8 @@ use quorate_raft_store::{Compare, Numbering, Op, Outcome, Transaction};
 use serde_json::Value;
 
 use super::{PodNetwork, all_taken, network, range_key, read};
+use crate::display::items_at;
+use crate::guard::{GuardRequest, Guards};
 
 /// A member below it gives out no added range, and its binary must not open the cluster's data.
 pub(super) const FEATURE_LEVEL: u32 = 8;
@@ -67,8 +71,7 @@ pub async fn add(storage: &Storage, cidr: Ipv4Net, members: &[IpAddr]) -> Result
     used.extend(SPECIAL.iter().filter_map(|own| Some((own.parse().ok()?, "the reserved range".to_owned()))));
     used.extend(members.iter().map(|address| ((*address).into(), "the address of a member".to_owned())));
     used.extend(in_objects(storage, new).await?);
-    let overlaps = |other: &IpNet| other.contains(&IpNet::V4(cidr)) || IpNet::V4(cidr).contains(other);
-    if let Some((other, what)) = used.iter().find(|(other, _)| overlaps(other)) {
+    if let Some((other, what)) = used.iter().find(|(other, _)| overlap(*other, cidr.into())) {
         return refuse(format!("it overlaps {what}, {other}; choose a range that nothing uses"));
     }
     let list: Vec<String> = all[1..].iter().chain([&new]).map(|own| own.cidr.to_string()).collect();
@@ -78,6 +81,32 @@ pub async fn add(storage: &Storage, cidr: Ipv4Net, members: &[IpAddr]) -> Result
         Outcome::Committed { .. } => Ok(()),
         _ => refuse("another range was added meanwhile; try again".to_owned()),
     }
+}
+
+/// The guards of a ServiceCIDR, whose Services would otherwise take over the addresses of pods.
+pub(crate) async fn keep_apart(request: GuardRequest<'_>) -> Result<Guards, Status> {
+    let ranges = |cidr: &Object| -> Vec<IpNet> {
+        items_at(cidr, "/spec/cidrs").iter().filter_map(|own| own.as_str()?.parse().ok()).collect()
+    };
+    let Some(new) = request.new.as_deref() else { return Ok(Guards::default()) };
+    // Those of the flags are checked at the member's start, and the leader must be able to put them back.
+    let known = [request.old.map(ranges).unwrap_or_default(), request.cluster.service_cidrs()].concat();
+    let wanted: Vec<IpNet> = ranges(new).into_iter().filter(|range| !known.contains(range)).collect();
+    if wanted.is_empty() {
+        return Ok(Guards::default());
+    }
+    let (all, unchanged) = networks(request.storage).await?;
+    for range in wanted {
+        if let Some(PodNetwork { cidr, .. }) = all.iter().find(|own| overlap(range, own.cidr.into())) {
+            let why = format!("{range} overlaps the pod range {cidr}; pods and Services need ranges of their own");
+            return Err(Status::forbidden(&GroupResource::new("networking.k8s.io", "servicecidrs"), new.name(), why));
+        }
+    }
+    Ok(Guards { compares: vec![unchanged], ..Guards::default() })
+}
+
+fn overlap(one: IpNet, other: IpNet) -> bool {
+    one.contains(&other) || other.contains(&one)
 }
 
 /// The ranges of Services, and the addresses and own pod ranges of Nodes.

@@ -53,6 +53,21 @@ async fn add_range(world: &World, name: &str, range: &str) {
     world.post(CIDRS, &cidr).await.expect(201);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_range_of_services_is_refused_if_pods_have_addresses_in_it() {
+    let world = World::new().await;
+    let cidr = |range: &str| json!({"metadata": {"name": "more"}, "spec": {"cidrs": [range]}});
+    for range in ["10.244.7.0/24", "10.240.0.0/12"] {
+        let refusal = world.post(CIDRS, &cidr(range)).await.expect(403).message();
+        assert!(refusal.contains(&format!("{range} overlaps the pod range 10.244.0.0/16")), "{refusal}");
+    }
+    add_range(&world, "more", "fd00::/112").await;
+    let widen = async |range| {
+        world.merge(&format!("{CIDRS}/more"), &json!({"spec": {"cidrs": ["fd00::/112", range]}})).await.code
+    };
+    assert_eq!([widen("10.244.0.0/24").await, widen("10.245.0.0/24").await], [403, 200]);
+}
+
 /// The sorted status codes of so many creates at once.
 async fn race(world: &World, prefix: &str, count: usize, spec: &Value) -> Vec<u16> {
     let writes = (0..count).map(|index| async move { create(world, &format!("{prefix}{index}"), spec).await.code });
