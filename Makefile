@@ -25,7 +25,7 @@ QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARG
 endef
 PEER_TIERS = peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
-  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long chaos-federation $(PEER_TIERS) diff-api
+  test-backup test-machine test-network test-tutorial test-arm64 test-browser scenarios scenarios-long chaos-long chaos-federation $(PEER_TIERS) diff-api
 BENCHMARKS = bench bench-api bench-schedule bench-scale bench-backup bench-jobs bench-flood bench-overload bench-autoscale bench-policy bench-node \
   bench-store bench-federation failover calm
 ZONE_LOSS = $(QUICK)/quorate-cluster --nodes 3 --zones-apart 20 --member-flags=--zone-failover -- python3 -B tests/zone_loss.py $(QUICK)/quorate
@@ -158,9 +158,12 @@ simulation-control-plane-long: build ## The same, optimised, with SEEDS=N (2,000
 seeded-bugs: setup ## Bugs seeded on purpose, which the checks of the simulations must find
 	$(CARGO) test --release $(FEATURES) -p quorate-chaos --features quorate-chaos/seeded-bugs --test seeded_bugs
 
+chaos_for = $(BUILT)/quorate-chaos run --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),$(1))) --seed $(or $(SEED),$$RANDOM)
 chaos: root build seeded-bugs scenarios ## The ready scenarios, then the same for MINUTES=N or HOURS=N, drawn from SEED=N
-	$(BUILT)/quorate-chaos run \
-	  --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),10)) --seed $(or $(SEED),$$RANDOM)
+	$(call chaos_for,10)
+
+chaos-long: root build ## Three real members of the store under random faults for an hour
+	$(call chaos_for,60)
 
 scenarios: root build ## The scenarios of examples/chaos/, with reports in the target directory; the upgrade is from UPGRADE_FROM=FILE
 	images/build "$${QUORATE_CACHE:-$${XDG_CACHE_HOME:-$$HOME/.cache}/quorate}/images" pause probe busybox nginx redis
