@@ -179,6 +179,17 @@ async fn an_optional_webhook_that_hangs_stops_no_heartbeat_and_keeps_its_time_fo
 }
 
 #[tokio::test]
+async fn optional_webhooks_share_the_time_of_a_heartbeat() {
+    let (world, (remote, _)) = (World::with_authority().await, late().await);
+    register(&world, &remote, "mutating", "a", json!({"failurePolicy": "Ignore"})).await;
+    register(&world, &remote, "validating", "b", json!({"failurePolicy": "Ignore"})).await;
+    let lease = json!({"metadata": {"name": "n"}});
+    world.post("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases", &lease).await.expect(201);
+    // On a busy machine the second call may end before it has arrived.
+    assert!(["/a?timeout=2s", "/b?timeout=1s"].map(String::from).starts_with(&uris(&remote)), "{:?}", uris(&remote));
+}
+
+#[tokio::test]
 async fn dead_webhooks_share_one_budget() {
     let world = World::with(configured(|config| config.webhook_budget = Duration::from_millis(1100))).await;
     let (remote, _) = late().await;

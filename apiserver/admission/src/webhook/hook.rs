@@ -29,6 +29,8 @@ const DEFAULT_TIMEOUT_SECONDS: u64 = 10;
 /// The timeout for a node's Lease if the webhook's failure is ignored. Nodes give up on a heartbeat after 5 s, and on the
 /// renewal for at-most-one pods after 2 s, so a longer wait would stop them although the webhook is optional.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The optional webhooks of one heartbeat share that time. Each that comes after it is used up still gets this much.
+const HEARTBEAT_LEAST: Duration = Duration::from_millis(100);
 /// A call whose client leaves after this is logged as a failure. It would otherwise hang without a trace.
 const ABANDONED_AFTER: Duration = Duration::from_secs(4);
 /// Some webhooks send the request back, with both objects, beside a patch as large as one.
@@ -106,13 +108,16 @@ impl Hook {
         self.breaker.lock().is_open() || self.heartbeat_breaker.lock().is_open()
     }
 
-    fn breaker_and_timeout(&self, request: &AdmissionRequest<'_>) -> (&Mutex<Breaker>, Duration) {
+    /// The breaker, the timeout, and what is left of the request's budget after it has `waited`.
+    fn limits(&self, request: &AdmissionRequest<'_>, waited: Duration) -> (&Mutex<Breaker>, Duration, Duration) {
         let resource = &request.row.group_resource;
         let is_lease = resource.resource == "leases" && resource.group == "coordination.k8s.io";
         if self.fails_open && is_lease && request.namespace == "kube-node-lease" {
-            (&self.heartbeat_breaker, self.timeout.min(HEARTBEAT_TIMEOUT))
+            let left = HEARTBEAT_TIMEOUT.saturating_sub(waited).max(HEARTBEAT_LEAST);
+            (&self.heartbeat_breaker, self.timeout.min(HEARTBEAT_TIMEOUT), left)
         } else {
-            (&self.breaker, self.timeout)
+            let left = request.admission().settings.webhook_budget.saturating_sub(waited);
+            (&self.breaker, self.timeout, left.max(self.breaker.lock().least()))
         }
     }
 
@@ -156,10 +161,9 @@ impl Hook {
         let connect = || Ok(admission.outbound.webhook_as(&self.client_config, credentials)?.bounded(MAX_REPLY_BYTES));
         let client = self.client.get_or_init(connect).as_ref().map_err(|error| Failure::NoClient(error.clone()))?;
         let (begun, before) = (clock.now(), request.context.progress.waited.lock().unwrap_or_default());
-        let (breaker, timeout) = self.breaker_and_timeout(request);
+        let (breaker, timeout, left) = self.limits(request, before);
         let granted = breaker.lock().grant(timeout, begun);
-        let least = breaker.lock().least();
-        let limit = granted.min(admission.settings.webhook_budget.saturating_sub(before).max(least));
+        let limit = granted.min(left);
         let query = format!("timeout={}s", limit.as_millis().div_ceil(1000));
         let reply = client.post(&query, question, limit).await;
         let now = clock.now();
