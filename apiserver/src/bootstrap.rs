@@ -26,6 +26,7 @@ use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use quorate_api::status::Status;
 use quorate_apiserver_pki::identity::Identity;
+use quorate_apiserver_registry::pod_cidr;
 pub use quorate_apiserver_registry::settings::Settings;
 use quorate_apiserver_server::ledger_check;
 use quorate_apiserver_server::loopback::{self, Client};
@@ -43,6 +44,7 @@ use policy::Repair;
 const CONCURRENT_WRITES: usize = 32;
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
+const BACKFILL_RETRY_MAX: Duration = Duration::from_mins(5);
 /// The steps of start-up as `/readyz` names them.
 const ROLES_CHECK: &str = "poststarthook/rbac/bootstrap-roles";
 const OBJECTS_CHECK: &str = "poststarthook/bootstrap-controller";
@@ -124,9 +126,18 @@ async fn work(server: &Server, term: u64) {
         ledger_check::keep(server, &fence),
         Box::pin(pod_groups::keep(server, &client)),
         Box::pin(quorate_apiserver_server::binding_guards::anchors::keep(server)),
+        Box::pin(backfill_pod_ranges(server)),
         flow_control::keep(server, &client),
         service_cidr::keep(server, &client, &fence)
     );
+}
+
+async fn backfill_pod_ranges(server: &Server) {
+    let mut backoff = Backoff::new(RETRY_MAX, BACKFILL_RETRY_MAX, server.env().random.clone());
+    while let Err(status) = pod_cidr::backfill(server.storage()).await {
+        tracing::warn!(%status, "the pod ranges of existing Nodes are checked again");
+        server.env().clock.sleep(backoff.next_delay()).await;
+    }
 }
 
 async fn begin(server: &Server, term: u64) -> Result<(Client, Fence), Status> {

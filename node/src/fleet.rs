@@ -60,8 +60,9 @@ const RANGE_LIMIT: Duration = Duration::from_secs(30);
 const RANGE_POLL: Duration = Duration::from_millis(50);
 /// Given to the nodes' tasks to end.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
-const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the pod network has no range left; delete \
-                        unused nodes or run `quorate pod-ranges add`, and then delete this one and start the simulated nodes again";
+const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the pod network has no range left; run \
+                        `quorate pod-ranges add`, or delete unused nodes and wait 10 minutes; then delete this one and start the \
+                        simulated nodes again";
 
 /// Runs one simulated node for each of `configs` until `scope` is cancelled. Their runtime, addresses and server
 /// settings are not used. `client` must be allowed to act for all of them.

@@ -4,6 +4,7 @@
 //! A range without a Node is only held: its records expire, unless the Node is created meanwhile.
 
 mod added;
+mod backfill;
 mod unusual;
 
 use std::collections::BTreeSet;
@@ -18,11 +19,14 @@ use quorate_api::object::Object;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::record::{FORMAT, Record};
 use quorate_apiserver_storage::{Home, Storage, StoredError, key, read_status, stored_status};
-use quorate_raft_store::{Compare, Consistency, Numbering, Op, Outcome, Range, Seconds, Transaction};
+use quorate_raft_store::{
+    Compare, Consistency, KeyValue, Numbering, Op, Outcome, Range, Revision, Seconds, Transaction,
+};
 use serde_json::{Value, json};
 
 pub(crate) use self::added::keep_apart;
 pub use self::added::{add, usage};
+pub use self::backfill::backfill;
 use crate::guard::{GuardRequest, Guards};
 
 /// Joins that race for the same range try the next one, so often at most.
@@ -31,7 +35,8 @@ const MAX_ATTEMPTS: u32 = 32;
 const BLIND_CHOICES: usize = 12;
 /// Up to this many ranges are given out in order. That takes a count of the taken ones, and concurrent creates conflict.
 const ORDERED_RANGES: u32 = 256;
-const EXHAUSTED: &str = "the pod network has no range left; delete unused nodes, or run `quorate pod-ranges add`";
+const EXHAUSTED: &str = "the pod network has no range left; run `quorate pod-ranges add`, or delete unused nodes, whose \
+                         ranges are free within 10 minutes";
 /// A machine that has joined may need repairs before it registers, or may be gone.
 const HELD_FOR_JOINED: Seconds = Seconds(24 * 3600);
 /// Of a node's IPv6 range.
@@ -109,14 +114,17 @@ pub async fn recorded(storage: &Storage) -> Result<Option<PodNetwork>, Status> {
 /// The range of `node`, reserved now if it has none.
 pub async fn reserve(storage: &Storage, node: &str) -> Result<Ipv4Net, Status> {
     for _attempt in 0..MAX_ATTEMPTS {
-        let Some(Plan { range, is_own }) = plan(storage, node).await? else {
+        let Some(Plan { range, own }) = plan(storage, node).await? else {
             return Err(Status::service_unavailable(EXHAUSTED));
         };
-        if is_own {
-            return Ok(range);
-        }
         let expires = can_hold(storage) && !exists(storage, node).await?;
-        let (compares, then) = (untaken(node, range), records(node, range, expires.then_some(HELD_FOR_JOINED)));
+        let compares = match own {
+            None => untaken(node, range),
+            // The hold may be about to end. The creation of the Node writes this record too.
+            Some(revision) if expires => vec![Compare::ModRevision { key: node_key(node), revision }],
+            Some(_) => return Ok(range),
+        };
+        let then = records(node, range, expires.then_some(HELD_FOR_JOINED));
         let outcome = storage.commit(Transaction { compares, then, numbering: Numbering::PerObject }).await?;
         if matches!(outcome, Outcome::Committed { .. }) {
             return Ok(range);
@@ -173,14 +181,14 @@ async fn created(storage: &Storage, node: &mut Object) -> Result<Guards, Status>
             claimed => claimed,
         };
     }
-    let Some(Plan { range, is_own }) = plan(storage, &name).await? else {
+    let Some(Plan { range, own }) = plan(storage, &name).await? else {
         // A node without a range is of use to those who bring a network of their own.
         tracing::warn!(node = name, "{EXHAUSTED}");
         return Ok(Guards::default());
     };
     node.set("/spec/podCIDRs", json!([range.to_string()])).map_err(Status::internal)?;
     node.set("/spec/podCIDR", range.to_string()).map_err(Status::internal)?;
-    Ok(if is_own { keeping(&name, range) } else { taking(&name, range) })
+    Ok(if own.is_some() { keeping(&name, range) } else { taking(&name, range) })
 }
 
 /// A range that the Node's writer chose.
@@ -191,19 +199,19 @@ async fn claimed(storage: &Storage, node: &str, wish: &str) -> Result<Guards, St
         (Some(owner), Some(own)) if owner.text == node && own.text == range.to_string() => {
             return Ok(keeping(node, range));
         }
-        (Some(owner), _) => return Err(taken(node, range, &owner.text)),
+        (Some(owner), None) => return Err(taken(node, range, &owner.text)),
+        (Some(owner), _) if owner.text != node => return Err(taken(node, range, &owner.text)),
         // To delete a Node and create it again is the way to change its range. The former one stays held.
-        (None, Some(own)) if has_had_node(storage, node).await? => {
-            let unchanged = Compare::ModRevision { key: node_key(node), revision: own.revision };
-            let compares = vec![Compare::Absent { key: range_key(range) }, unchanged];
+        (held, Some(own)) if has_had_node(storage, node).await? => {
+            let compares = vec![unchanged(range_key(range), held.as_ref()), unchanged(node_key(node), Some(&own))];
             return Ok(Guards { compares, ..taking(node, range) }.and(unusual::covering(storage, node, range).await?));
         }
-        (None, Some(own)) => format!("it was given the pod CIDR {} when it joined", own.text),
+        (_, Some(own)) => format!("it was given the pod CIDR {} when it joined", own.text),
     };
     Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why))
 }
 
-/// A join writes the node's record once, and the deletion of its Node writes it again.
+/// The first join writes the node's record, and the deletion of its Node, or another join, writes it again.
 async fn has_had_node(storage: &Storage, node: &str) -> Result<bool, Status> {
     let (found, _revision) =
         storage.store().get(node_key(node), Consistency::Linearizable).await.map_err(read_status)?;
@@ -231,14 +239,14 @@ async fn returned(storage: &Storage, node: &str, held: Option<Seconds>) -> Resul
 
 struct Plan {
     range: Ipv4Net,
-    /// The range is the node's already.
-    is_own: bool,
+    /// Of the node's record, if the range is its own already.
+    own: Option<Revision>,
 }
 
 /// `None`: all ranges are taken.
 async fn plan(storage: &Storage, node: &str) -> Result<Option<Plan>, Status> {
     if let Some(record) = read(storage, node_key(node)).await? {
-        return Ok(Some(Plan { range: record.parse().map_err(stored_status)?, is_own: true }));
+        return Ok(Some(Plan { range: record.parse().map_err(stored_status)?, own: Some(record.revision) }));
     }
     // The newest first: a range is added when the others are nearly full.
     let networks: Vec<PodNetwork> = added::networks(storage).await?.0.into_iter().rev().collect();
@@ -254,26 +262,43 @@ async fn plan(storage: &Storage, node: &str) -> Result<Option<Plan>, Status> {
     for network in &networks {
         for range in network.ranges_from(first).take(BLIND_CHOICES) {
             if read(storage, range_key(range)).await?.is_none() {
-                return Ok(Some(Plan { range, is_own: false }));
+                return Ok(Some(Plan { range, own: None }));
             }
         }
     }
     let taken = all_taken(storage).await?;
     let mut rest = networks.iter().flat_map(|network| network.ranges_from(first).skip(BLIND_CHOICES));
-    Ok(rest.find(|range| !taken.contains(&range_key(*range))).map(|range| Plan { range, is_own: false }))
+    Ok(rest.find(|range| !taken.contains(&range_key(*range))).map(|range| Plan { range, own: None }))
 }
 
 async fn all_taken(storage: &Storage) -> Result<BTreeSet<Bytes>, Status> {
-    let mut range = Range { keys_only: true, ..Range::prefix(key::internal(BY_RANGE, "")) };
-    let mut taken = BTreeSet::new();
+    let range = Range { keys_only: true, ..Range::prefix(key::internal(BY_RANGE, "")) };
+    Ok(all_of(storage, range).await?.into_iter().map(|item| item.key).collect())
+}
+
+async fn all_of(storage: &Storage, mut range: Range) -> Result<Vec<KeyValue>, Status> {
+    let mut all = Vec::new();
     loop {
         let page = storage.page(range.clone(), Consistency::Linearizable).await?;
-        taken.extend(page.items.iter().map(|item| item.key.clone()));
-        match page.next_start() {
+        let next = page.next_start();
+        all.extend(page.items);
+        match next {
             Some(next) => range = Range { start: next, revision: Some(page.revision), ..range },
-            None => return Ok(taken),
+            None => return Ok(all),
         }
     }
+}
+
+fn unchanged(key: Bytes, known: Option<&Record>) -> Compare {
+    match known {
+        Some(known) => Compare::ModRevision { key, revision: known.revision },
+        None => Compare::Absent { key },
+    }
+}
+
+/// Not while a snapshot is imported: the network is known only at the first start.
+async fn is_recorded(storage: &Storage) -> Result<bool, Status> {
+    Ok(read(storage, network_key()).await?.is_some())
 }
 
 fn records(node: &str, range: Ipv4Net, ttl: Option<Seconds>) -> Vec<Op> {

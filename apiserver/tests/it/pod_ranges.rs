@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use quorate_apiserver::pod_cidr;
+use quorate_apiserver::storage::key;
+use quorate_raft_store::{Numbering, Op, Transaction};
 use serde_json::{Value, json};
 
 use crate::world::{Answer, World, configured};
@@ -63,9 +65,7 @@ async fn a_range_without_a_node_is_held_for_a_time_and_kept_if_the_node_comes() 
     let wait = |minutes| world.server.env().clock.sleep(Duration::from_mins(minutes));
     for (name, range) in [("returns", "10.244.0.0/24"), ("gone", "10.244.1.0/24")] {
         create(&world, name, Some(range)).await.expect(201);
-        let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
-        world.merge(&format!("{NODES}/{name}/status"), &ready).await.expect(200);
-        delete(&world, name).await;
+        delete_ready(&world, name).await;
         create(&world, "other", Some(range)).await.expect(403);
     }
     create(&world, "returns", Some("10.244.0.0/24")).await.expect(201);
@@ -83,4 +83,45 @@ async fn a_range_without_a_node_is_held_for_a_time_and_kept_if_the_node_comes() 
     }
     wait(1).await;
     assert_eq!(used(&world).await, 2);
+}
+
+async fn delete_ready(world: &World, name: &str) {
+    let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+    world.merge(&format!("{NODES}/{name}/status"), &ready).await.expect(200);
+    delete(world, name).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_held_range_is_held_anew_by_a_join_and_never_refused_to_its_own_node() {
+    let world = small().await;
+    for range in ["10.244.0.0/24", "10.244.1.0/24", "10.244.0.0/24", "10.244.0.0/25"] {
+        create(&world, "moves", Some(range)).await.expect(201);
+        delete_ready(&world, "moves").await;
+    }
+    create(&world, "joins", Some("10.244.2.0/24")).await.expect(201);
+    delete_ready(&world, "joins").await;
+    pod_cidr::reserve(world.server.storage(), "joins").await.unwrap();
+    world.server.env().clock.sleep(Duration::from_mins(11)).await;
+    assert_eq!(used(&world).await, 1);
+    create(&world, "other", Some("10.244.2.0/24")).await.expect(403);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_ranges_of_older_nodes_are_recorded_afterwards() {
+    let world = small().await;
+    for (name, range) in [("large", "10.244.0.0/23"), ("updated", "10.244.2.0/24")] {
+        create(&world, name, Some(range)).await.expect(201);
+    }
+    let ranges = [0, 1, 2].map(|third| key::internal("pod-cidr", &format!("10.244.{third}.0/24")));
+    let then = ranges.into_iter().chain([key::internal("pod-cidr-of", "updated")]).map(|key| Op::Delete { key });
+    let forget = Transaction { compares: Vec::new(), then: then.collect(), numbering: Numbering::PerObject };
+    world.server.storage().commit(forget).await.unwrap();
+    assert_eq!(used(&world).await, 0);
+    for _twice in 0..2 {
+        pod_cidr::backfill(world.server.storage()).await.unwrap();
+        assert_eq!(used(&world).await, 3);
+    }
+    delete(&world, "large").await;
+    delete(&world, "updated").await;
+    assert_eq!(used(&world).await, 0);
 }

@@ -12,7 +12,7 @@ use quorate_apiserver_storage::{Home, Storage, key, stored_status};
 use quorate_raft_store::{Compare, Numbering, Op, Outcome, Transaction};
 use serde_json::Value;
 
-use super::{PodNetwork, all_taken, network, range_key, read};
+use super::{PodNetwork, all_taken, is_recorded, network, range_key, read, unchanged};
 use crate::display::items_at;
 use crate::guard::{GuardRequest, Guards};
 
@@ -24,6 +24,11 @@ const SPECIAL: [&str; 5] = ["0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0
 
 fn added_key() -> Bytes {
     key::internal("network", "added-pods")
+}
+
+/// Written with every new range of Services, so that a concurrent `add` notices it.
+fn services_key() -> Bytes {
+    key::internal("network", "added-services")
 }
 
 /// The range that the cluster was created with, then the added ones; and the condition that no other is added.
@@ -54,7 +59,8 @@ pub async fn usage(storage: &Storage) -> Result<Vec<(Ipv4Net, u32, usize)>, Stat
 /// Adding a range twice is no error. `members` are addresses that it must not contain.
 pub async fn add(storage: &Storage, cidr: Ipv4Net, members: &[IpAddr]) -> Result<(), Status> {
     let refuse = |why: String| Err(Status::bad_request(format!("{cidr} cannot be added: {why}")));
-    let (all, unchanged) = networks(storage).await?;
+    let (all, same_pods) = networks(storage).await?;
+    let same_services = unchanged(services_key(), read(storage, services_key()).await?.as_ref());
     let new = PodNetwork { cidr, ..all[0] };
     if all.contains(&new) {
         return Ok(());
@@ -76,7 +82,8 @@ pub async fn add(storage: &Storage, cidr: Ipv4Net, members: &[IpAddr]) -> Result
     }
     let list: Vec<String> = all[1..].iter().chain([&new]).map(|own| own.cidr.to_string()).collect();
     let put = Op::Put { key: added_key(), value: format!("{FORMAT} {}", list.join(",")).into(), ttl: None };
-    let transaction = Transaction { compares: vec![unchanged], then: vec![put], numbering: Numbering::PerObject };
+    let transaction =
+        Transaction { compares: vec![same_pods, same_services], then: vec![put], numbering: Numbering::PerObject };
     match storage.commit(transaction).await? {
         Outcome::Committed { .. } => Ok(()),
         _ => refuse("another range was added meanwhile; try again".to_owned()),
@@ -92,17 +99,19 @@ pub(crate) async fn keep_apart(request: GuardRequest<'_>) -> Result<Guards, Stat
     // Those of the flags are checked at the member's start, and the leader must be able to put them back.
     let known = [request.old.map(ranges).unwrap_or_default(), request.cluster.service_cidrs()].concat();
     let wanted: Vec<IpNet> = ranges(new).into_iter().filter(|range| !known.contains(range)).collect();
-    if wanted.is_empty() {
+    if wanted.is_empty() || !is_recorded(request.storage).await? {
         return Ok(Guards::default());
     }
-    let (all, unchanged) = networks(request.storage).await?;
+    let (all, same_pods) = networks(request.storage).await?;
     for range in wanted {
         if let Some(PodNetwork { cidr, .. }) = all.iter().find(|own| overlap(range, own.cidr.into())) {
             let why = format!("{range} overlaps the pod range {cidr}; pods and Services need ranges of their own");
             return Err(Status::forbidden(&GroupResource::new("networking.k8s.io", "servicecidrs"), new.name(), why));
         }
     }
-    Ok(Guards { compares: vec![unchanged], ..Guards::default() })
+    let mark = Op::Put { key: services_key(), value: format!("{FORMAT} {}", new.name()).into(), ttl: None };
+    let can_add = request.storage.store().feature_level() >= FEATURE_LEVEL;
+    Ok(Guards { compares: vec![same_pods], ops: can_add.then_some(mark).into_iter().collect(), ..Guards::default() })
 }
 
 fn overlap(one: IpNet, other: IpNet) -> bool {

@@ -6,9 +6,9 @@ use quorate_api::name::GroupResource;
 use quorate_api::status::Status;
 use quorate_apiserver_storage::record::Record;
 use quorate_apiserver_storage::{Storage, key};
-use quorate_raft_store::{Compare, Op};
+use quorate_raft_store::Op;
 
-use super::{BY_RANGE, added, all_taken, range_key, read, taken};
+use super::{BY_RANGE, added, all_taken, is_recorded, range_key, read, taken, unchanged};
 use crate::guard::Guards;
 
 /// The owner of a usual range that smaller ones lie in. No node has this name.
@@ -26,6 +26,9 @@ async fn covered(storage: &Storage, range: Ipv4Net) -> Result<Vec<(Ipv4Net, Opti
     });
     let usual: Vec<Ipv4Net> = usual.flatten().filter(|usual| *usual != range).take(COVERED_MAX + 1).collect();
     let mut all = Vec::new();
+    if usual.is_empty() || !is_recorded(storage).await? {
+        return Ok(all);
+    }
     for usual in usual {
         all.push((usual, read(storage, range_key(usual)).await?));
     }
@@ -45,10 +48,7 @@ async fn taken_ranges(storage: &Storage) -> Result<Vec<Ipv4Net>, Status> {
 /// A shared record is written by every change within it, so that two of them conflict.
 fn rewritten(usual: Ipv4Net, known: Option<&Record>, owner: Option<&str>) -> Guards {
     let key = range_key(usual);
-    let compare = match known {
-        Some(known) => Compare::ModRevision { key: key.clone(), revision: known.revision },
-        None => Compare::Absent { key: key.clone() },
-    };
+    let compare = unchanged(key.clone(), known);
     let op = match owner {
         Some(owner) => Op::Put { key, value: owner.to_owned().into(), ttl: None },
         None => Op::Delete { key },
@@ -66,8 +66,8 @@ pub(super) async fn covering(storage: &Storage, node: &str, range: Ipv4Net) -> R
         ));
     }
     for (usual, known) in &covered {
-        let owner = if usual.contains(&range) { SHARED } else { node };
-        if let Some(known) = known.as_ref().filter(|known| known.text != owner) {
+        let owner = owner(*usual, node, range);
+        if let Some(known) = known.as_ref().filter(|known| known.text != owner && known.text != node) {
             return Err(taken(node, *usual, &known.text));
         }
         guards = guards.and(rewritten(*usual, known.as_ref(), Some(owner)));
@@ -78,6 +78,18 @@ pub(super) async fn covering(storage: &Storage, node: &str, range: Ipv4Net) -> R
         Some(other) => refuse(format!("pod CIDR {range} overlaps {other} of another node; choose another range")),
         None => Ok(guards),
     }
+}
+
+/// The same for a Node that exists already: whatever is still free.
+pub(super) async fn uncovered(storage: &Storage, node: &str, range: Ipv4Net) -> Result<Guards, Status> {
+    let free = covered(storage, range).await?.into_iter().filter(|(_, known)| known.is_none());
+    Ok(free
+        .map(|(usual, _)| rewritten(usual, None, Some(owner(usual, node, range))))
+        .fold(Guards::default(), Guards::and))
+}
+
+fn owner(usual: Ipv4Net, node: &str, range: Ipv4Net) -> &str {
+    if usual.contains(&range) { SHARED } else { node }
 }
 
 /// What `node` gives back beside `range` itself.

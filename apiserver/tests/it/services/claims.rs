@@ -55,7 +55,9 @@ async fn add_range(world: &World, name: &str, range: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_range_of_services_is_refused_if_pods_have_addresses_in_it() {
-    let world = World::new().await;
+    // An import has no pod network yet.
+    add_range(&World::new().await, "imported", "10.244.0.0/16").await;
+    let world = World::with_authority().await;
     let cidr = |range: &str| json!({"metadata": {"name": "more"}, "spec": {"cidrs": [range]}});
     for range in ["10.244.7.0/24", "10.240.0.0/12"] {
         let refusal = world.post(CIDRS, &cidr(range)).await.expect(403).message();
