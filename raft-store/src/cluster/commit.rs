@@ -90,11 +90,11 @@ impl Committer {
         }
     }
 
-    /// Put a command of the etcd API that this member has decided on as the leader into its own log. Nobody else gets it, and it
-    /// is not sent again: another leader decides for itself.
-    pub(crate) async fn commit_as_leader(&self, command: &etcd::Command) -> Result<(), CommitError> {
+    /// Put a command of the etcd API that this member has decided on as the leader of `term` into its own log. It is not
+    /// forwarded or sent again, and a later term refuses it: each leader decides for itself.
+    pub(crate) async fn commit_as_leader(&self, term: u64, command: &etcd::Command) -> Result<(), CommitError> {
         let submission = self.submission(Proposal::Etcd(command.encode_to_vec().into()));
-        Ok(self.proposer.submit(&submission).await.map(drop)?)
+        Ok(self.proposer.submit_in(Some(term), &submission).await.map(drop)?)
     }
 
     /// The same for the bytes of a command of the etcd API, which the caller has checked.

@@ -2,7 +2,8 @@
 //! run out. Renewals are not replicated, so a new leader gives every lease its full time again.
 //!
 //! No lease ends early: a renewal counts from when it arrived, and is acknowledged only after a quorum has confirmed, later
-//! still, that this member leads. Whoever leads afterwards begins to count after that.
+//! still, that this member leads. Whoever leads afterwards begins to count after that, and a revocation enters the log only in
+//! the term that has decided on it.
 //!
 //! Time in which the leader stood still, or could not have confirmed a renewal, is added to every lease.
 
@@ -24,6 +25,7 @@ use crate::proto::etcd::quorate::etcd::v1 as proto;
 use crate::raft::machine::StateMachine;
 use crate::state::etcd::records::{self, Lease};
 use crate::state::read::Reader;
+use crate::status::Leadership;
 
 /// Between two looks at what has run out.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -177,8 +179,7 @@ impl Lessor {
     }
 
     /// Follow which leases there are; returns those whose time is over, and where they were granted.
-    async fn look(&self) -> Result<Vec<(i64, u64)>, ReadError> {
-        let now = self.leader.now();
+    async fn look(&self, now: Leadership) -> Result<Vec<(i64, u64)>, ReadError> {
         let begins = self.times.lock().term != now.term;
         if !now.is_self || (begins && !self.is_confirmed().await) {
             *self.times.lock() = Times::default();
@@ -219,7 +220,8 @@ impl Lessor {
 pub(crate) async fn run_as_leader(lessor: Arc<Lessor>, committer: Committer) {
     loop {
         lessor.clock.sleep(LOOK_EVERY).await;
-        let over = match lessor.look().await {
+        let now = lessor.leader.now();
+        let over = match lessor.look(now).await {
             Ok(over) => over,
             Err(error) => {
                 tracing::warn!(%error, "cannot look for expired leases");
@@ -230,7 +232,7 @@ pub(crate) async fn run_as_leader(lessor: Arc<Lessor>, committer: Committer) {
             let command = proto::command::Command::Revoke(LeaseRevokeRequest { id });
             let command =
                 proto::Command { command: Some(command), by_store: true, granted, ..proto::Command::default() };
-            match committer.commit_as_leader(&command).await {
+            match committer.commit_as_leader(now.term, &command).await {
                 Ok(()) => tracing::debug!(id, "a lease expired"),
                 Err(error) => {
                     tracing::warn!(id, %error, "an expired lease remains until the next check");
@@ -243,7 +245,22 @@ pub(crate) async fn run_as_leader(lessor: Arc<Lessor>, committer: Committer) {
 
 #[cfg(test)]
 mod tests {
+    use quorate_env::{Env, Scope};
+
     use super::*;
+    use crate::{CommitError, Config, Consistency, Store};
+
+    #[tokio::test(start_paused = true)]
+    async fn what_the_leader_of_an_earlier_term_has_decided_is_not_committed() {
+        let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
+        let store = Store::open(Config::in_memory("m1"), env, Scope::root("test")).await.unwrap();
+        store.confirm(Consistency::Linearizable).await.unwrap();
+        let term = store.leadership().wait_for(|now| now.is_self).await.unwrap().term;
+        let (committer, command) = (&store.0.committer, proto::Command::default());
+        let outdated = committer.commit_as_leader(term - 1, &command).await;
+        assert!(matches!(outdated, Err(CommitError::Unavailable(_))), "{outdated:?}");
+        committer.commit_as_leader(term, &command).await.unwrap();
+    }
 
     #[test]
     fn stalls_and_time_without_a_quorum_are_given_back() {

@@ -16,7 +16,7 @@ use crate::error::CommitError;
 use crate::limits::MAX_TRANSACTION_BYTES;
 use crate::raft::log::Writer;
 use crate::raft::machine::StateMachine;
-use crate::raft::{Answer, Body, Raft, Written};
+use crate::raft::{Answer, Body, LeaderId, Raft, Written};
 use crate::state::apply::{Reply, Scalars};
 use crate::state::entry::{self, FRUGAL_FROM_LEVEL, SEVERAL_FROM_LEVEL, Submission};
 use crate::state::fence::Fence;
@@ -50,6 +50,8 @@ pub(crate) struct Proposer {
 /// A proposal that is to be put into the log.
 struct Waiting {
     body: Bytes,
+    /// It must not enter the log in another term.
+    term: Option<u64>,
     caller: Caller,
 }
 
@@ -169,11 +171,16 @@ impl Proposer {
 
     /// Returns the entry's index and what applying it answered, here.
     pub(crate) async fn submit(&self, submission: &Submission) -> Result<(u64, Reply), Refused> {
+        self.submit_in(None, submission).await
+    }
+
+    /// The same, but only while this member leads in `term`. A proposal can wait here until the member leads again.
+    pub(crate) async fn submit_in(&self, term: Option<u64>, submission: &Submission) -> Result<(u64, Reply), Refused> {
         let body = submission.encode(self.wall_ms());
         if self.space() == Space::Ample && self.room.allows(body.len()).await {
-            self.enter(body).await
+            self.enter(body, term).await
         } else if self.space() != Space::Nothing && submission.proposal.adds_nothing() {
-            self.enter(self.frugal(body)).await
+            self.enter(self.frugal(body), term).await
         } else {
             Err(Refused::DiskFull)
         }
@@ -192,10 +199,10 @@ impl Proposer {
             tracing::error!(%error, bytes = body.len(), "an entry that could not be applied is not proposed");
             return Err(Refused::Unfit);
         }
-        self.enter(body).await
+        self.enter(body, None).await
     }
 
-    async fn enter(&self, body: Bytes) -> Result<(u64, Reply), Refused> {
+    async fn enter(&self, body: Bytes, term: Option<u64>) -> Result<(u64, Reply), Refused> {
         // Another member is about to lead.
         if self.fence.is_raised() || self.elections.leads_in_vain() {
             return Err(Refused::NotLeader);
@@ -203,7 +210,7 @@ impl Proposer {
         let place = self.in_flight.place(body.len()).ok_or(Refused::Overloaded)?;
         let (answer, answered) = oneshot::channel();
         let caller = Caller { answer, _place: place };
-        if self.waiting.send(Waiting { body, caller }).await.is_err() {
+        if self.waiting.send(Waiting { body, term, caller }).await.is_err() {
             return Err(Refused::NotLeader);
         }
         answered.await.unwrap_or(Err(Refused::Lost))
@@ -241,6 +248,8 @@ impl Proposer {
     async fn send(&self, waiting: &mut VecDeque<Waiting>, way: Option<OwnedSemaphorePermit>) {
         let together = self.scalars.borrow().feature_level >= SEVERAL_FROM_LEVEL;
         let (mut bodies, mut callers, mut bytes) = (Vec::new(), Vec::new(), 0);
+        // If the entry is refused for it, the other proposals are sent again.
+        let mut term = None;
         while (bodies.is_empty() || together && bytes < ENTRY_BYTES)
             && let Some(next) = waiting.pop_front()
         {
@@ -249,6 +258,7 @@ impl Proposer {
                 continue;
             }
             bytes += next.body.len();
+            term = term.into_iter().chain(next.term).min();
             bodies.push(next.body);
             callers.push(next.caller);
         }
@@ -263,8 +273,12 @@ impl Proposer {
             drop(way);
             tell(callers, written);
         });
+        let mut write = self.raft.write(Body(body)).responder(answer);
+        if let Some(term) = term {
+            write = write.with_leader(LeaderId { term, node_id: *self.raft.node_id() });
+        }
         // If the library has stopped, the callers go with the answer.
-        self.raft.client_write_ff(Body(body), Some(answer)).await.ok();
+        write.await.ok();
     }
 }
 
