@@ -8,7 +8,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{CertificateSigningRequest, CertificateSigningRequestSpec};
 use kube::api::{Api, DeleteParams, ObjectMeta, Patch, PatchParams, PostParams};
 use parking_lot::Mutex;
-use quorate_env::{Env, Scope};
+use quorate_env::{Backoff, Env, Scope};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -26,6 +26,8 @@ const MEMBERS_NAME: &str = "kubernetes";
 const SIGNING_POLL: Duration = Duration::from_millis(100);
 const SIGNING_POLL_MAX: Duration = Duration::from_secs(1);
 const SIGNING_LIMIT: Duration = Duration::from_secs(60);
+/// Between the attempts at a server that answers 429.
+const BUSY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// How simulated nodes reach the API.
 #[derive(Clone, Debug, Default)]
@@ -79,8 +81,14 @@ pub(super) async fn connect(
     scope: &Scope,
 ) -> Result<kube::Client, BoxError> {
     let key = KeyPair::generate()?;
-    let signed = env.clock.timeout(SIGNING_LIMIT, certify(administrator, node, &key, env)).await;
-    let chain = signed.map_err(|_elapsed| "no controller has signed its CertificateSigningRequest")??;
+    let mut backoff = Backoff::new(SIGNING_POLL_MAX, BUSY_PAUSE_MAX, env.random.clone());
+    let chain = loop {
+        let signed = env.clock.timeout(SIGNING_LIMIT, certify(administrator, node, &key, env)).await;
+        match signed.map_err(|_elapsed| "no controller has signed its CertificateSigningRequest")? {
+            Err(error) if is_busy(&error) => env.clock.sleep(backoff.next_delay()).await,
+            signed => break signed?,
+        }
+    };
     let mut trusted = RootCertStore::empty();
     roots.iter().try_for_each(|root| trusted.add(CertificateDer::from_slice(root)))?;
     let mut tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -99,6 +107,10 @@ pub(super) async fn connect(
     pool.configure(servers);
     let config = uplink::Config { pool: Arc::new(Mutex::new(pool)), tls: watch::channel(Arc::new(tls)).1, server_name };
     Ok(uplink::start(config, env, scope))
+}
+
+fn is_busy(error: &BoxError) -> bool {
+    matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == 429)
 }
 
 async fn certify(administrator: &kube::Client, node: &str, key: &KeyPair, env: &Env) -> Result<Vec<u8>, BoxError> {
