@@ -146,13 +146,16 @@ impl Client {
             Ok(response) => response,
             Err(never) => match never {},
         };
-        let success = response.status().is_success();
+        let code = response.status();
         let collected = response.into_body().collect().await.map_err(Status::internal)?;
         let bytes = collected.to_bytes();
-        if success {
+        if code.is_success() {
             return Ok(bytes);
         }
-        Err(serde_json::from_slice(&bytes).unwrap_or_else(Status::internal))
+        // Priority and fairness refuses in plain text.
+        let plain =
+            |_| quorate_api::status::without_reason(String::from_utf8_lossy(&bytes).trim()).with_code(code.as_u16());
+        Err(serde_json::from_slice(&bytes).unwrap_or_else(plain))
     }
 }
 
