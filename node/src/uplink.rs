@@ -7,12 +7,14 @@
 
 mod keeper;
 mod link;
+mod restraint;
 mod tag;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, Method, Request, Response};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
@@ -67,6 +69,17 @@ struct Uplink {
     watches_from: Mutex<Option<Instant>>,
 }
 
+/// Among the extensions of a stream of renewals, whose slow answers the uplink does not see.
+#[derive(Clone)]
+pub(crate) struct Doubt(Arc<Uplink>);
+
+impl Doubt {
+    /// Awaits `answer`, and has the member probed if that is slow.
+    pub(crate) async fn unless_answered<T>(&self, limit: Duration, answer: impl Future<Output = T>) -> T {
+        self.0.doubting_after(limit, answer).await
+    }
+}
+
 /// A client whose connection lasts as long as `scope`.
 pub(crate) fn start(config: Config, env: &Env, scope: &Scope) -> kube::Client {
     let (link, doubt, members_digest, members, watches_from, trusted_until, trust) = Default::default();
@@ -79,7 +92,11 @@ pub(crate) fn start(config: Config, env: &Env, scope: &Scope) -> kube::Client {
             if request.method() == Method::GET && request.uri() == MEMBERS_PATH {
                 return Box::pin(uplink.list_members(request)).await;
             }
-            uplink.send(request).await
+            let mut answer = uplink.send(request).await?;
+            if answer.headers().get(CONTENT_TYPE).is_some_and(|kind| kind == RENEWALS) {
+                answer.extensions_mut().insert(Doubt(uplink));
+            }
+            Ok(answer)
         }
     });
     kube::Client::new(service, "default")
@@ -93,21 +110,27 @@ impl Uplink {
             self.env.clock.sleep_until(from).await;
             link = self.usable_link().await?;
         }
-        let mut sent = std::pin::pin!(link.send(request));
-        let answer = if let Ok(answer) = self.env.clock.timeout(SLOW, &mut sent).await {
-            answer
-        } else {
-            if self.trusted_until.lock().is_none_or(|until| until <= self.env.clock.now()) {
-                self.doubt.notify_one();
-            }
-            sent.await
-        };
+        let answer = self.doubting_after(SLOW, std::pin::pin!(link.send(request))).await;
         if answer.as_ref().map_or(true, |answer| answer.status() == http::StatusCode::SERVICE_UNAVAILABLE) {
             self.doubt.notify_one();
         } else {
             *self.trusted_until.lock() = Some(self.env.clock.now() + *self.trust.lock());
         }
         answer
+    }
+
+    /// The member is probed once `answer` has taken `limit` and the member is no longer trusted.
+    async fn doubting_after<T>(&self, limit: Duration, answer: impl Future<Output = T>) -> T {
+        let (clock, mut answer, mut wait) = (&self.env.clock, std::pin::pin!(answer), limit);
+        while !wait.is_zero() {
+            if let Ok(answer) = clock.timeout(wait, &mut answer).await {
+                return answer;
+            }
+            wait =
+                self.trusted_until.lock().map(|until| until.saturating_duration_since(clock.now())).unwrap_or_default();
+        }
+        self.doubt.notify_one();
+        answer.await
     }
 
     async fn usable_link(&self) -> Result<Arc<Link>, BoxError> {

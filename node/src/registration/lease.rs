@@ -26,6 +26,9 @@ const LEASE_DURATION: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs(
 const THROTTLED_AGE_MAX: Duration = Duration::from_secs(25);
 /// A renewal that takes longer is begun again, perhaps at another member.
 const LEASE_LIMIT: Duration = Duration::from_secs(5);
+/// The same in a large cluster, where the repetitions of all nodes would keep a slow member slow. A renewal also fails as
+/// soon as the node has moved to another member.
+const CROWDED_LEASE_LIMIT: Duration = Duration::from_secs(15);
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// A large cluster's member answers renewals in batches. The next one is timed from the answer, less this, so that the nodes
 /// of a batch return together and the member wakes once for all.
@@ -37,8 +40,6 @@ const BATCH_WAIT_MAX: Duration = Duration::from_millis(300);
 /// so that the member still wakes once for many.
 const SLOT: Duration = Duration::from_millis(200);
 
-/// A renewal on a stream that has no answer after this is sent again as a request, which has the member probed if it is slow.
-const STREAM_LIMIT: Duration = Duration::from_millis(2500);
 /// After a stream has failed, this many renewals are requests.
 const STREAM_PAUSE: u32 = 3;
 
@@ -59,9 +60,11 @@ impl Registration {
         let (clock, mut renewed_at, mut repetition) = (&self.env.clock, None, Repetition::default());
         loop {
             let began = clock.now();
+            let limit =
+                if self.is_in_large_cluster.load(Ordering::Relaxed) { CROWDED_LEASE_LIMIT } else { LEASE_LIMIT };
             let renewed = match self.repeat(&mut repetition).await {
                 Some(()) => Ok(Ok(())),
-                None => clock.timeout(LEASE_LIMIT, Box::pin(self.renew(&mut repetition))).await,
+                None => clock.timeout(limit, Box::pin(self.renew(&mut repetition))).await,
             };
             if !matches!(renewed, Ok(Ok(()))) {
                 tracing::debug!(?renewed, "the node's lease is not renewed");
@@ -110,7 +113,7 @@ impl Registration {
                 }
             }
         };
-        let Ok(Some(stream)) = clock.timeout(STREAM_LIMIT, renewed).await else {
+        let Ok(Some(stream)) = clock.timeout(CROWDED_LEASE_LIMIT, renewed).await else {
             repetition.pause = STREAM_PAUSE;
             return None;
         };

@@ -1,15 +1,21 @@
 //! Chooses the member that the node is connected to.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
 
 use super::link::{Health, Link, Target};
+use super::restraint::Restraint;
 use super::{Config, Uplink};
 use crate::balancer::health::{PROBE_PAUSE, READY_DEADLINE};
 use crate::balancer::pool::Finding;
+use crate::balancer::splice::{CONNECT_DEADLINE, dial};
 
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 const PAUSE_JITTER: f64 = 0.2;
@@ -25,6 +31,17 @@ const HANDSHAKE_LIMIT_MAX: Duration = Duration::from_secs(12);
 const RETIREMENT: Duration = Duration::from_secs(6);
 /// A connection moves on after this plus up to as much again, so that a member that has returned gets its share of nodes.
 const REBALANCE_AFTER: Duration = Duration::from_mins(30);
+/// A member that asks for this pause has 500 connections, and is more likely overloaded than gone when it is slow.
+const CROWDED_PAUSE: Duration = Duration::from_secs(15);
+/// Such a member gets a second connection only if a probe is unanswered for this long.
+const RECONNECT_AFTER: Duration = Duration::from_secs(20);
+
+/// A probe that is under way.
+struct Probe {
+    link: Arc<Link>,
+    sent: Instant,
+    answer: BoxFuture<'static, Health>,
+}
 
 struct Keeper {
     config: Config,
@@ -35,12 +52,29 @@ struct Keeper {
     rebalance_at: Instant,
     /// The log has reported that no member serves.
     is_cut_off: bool,
+    /// A crowded member's is awaited further instead of being repeated.
+    unanswered: Mutex<Option<Probe>>,
+    restraint: Restraint,
+    /// Set by a search that has begun a handshake.
+    has_connected: AtomicBool,
 }
 
 pub(super) async fn run(config: Config, uplink: Arc<Uplink>, scope: Scope) {
     let env = uplink.env.clone();
     let (pause, handshake_limit, rebalance_at) = (PROBE_PAUSE, READY_DEADLINE, env.clock.now());
-    let mut keeper = Keeper { config, uplink, scope, pause, handshake_limit, rebalance_at, is_cut_off: false };
+    let (is_cut_off, unanswered, restraint, has_connected) = Default::default();
+    let mut keeper = Keeper {
+        config,
+        uplink,
+        scope,
+        pause,
+        handshake_limit,
+        rebalance_at,
+        is_cut_off,
+        unanswered,
+        restraint,
+        has_connected,
+    };
     // The pool takes its members in turn, and not every node must begin with the first.
     let members = keeper.config.pool.lock().states().len();
     for _ in 0..env.random.below(members.max(1) as u64) {
@@ -72,18 +106,17 @@ impl Keeper {
     /// Whether the node is connected to a ready member afterwards.
     async fn check(&mut self) -> bool {
         let (clock, current) = (self.uplink.env.clock.clone(), self.current());
+        let unanswered = self.unanswered.get_mut().take();
         let Some(link) = current else {
             let found = self.search(None, true).await;
             return self.adopt(found, RETIREMENT);
         };
-        let mut probe = std::pin::pin!(link.probe());
-        let Ok(health) = clock.timeout(self.patience(), &mut probe).await else {
-            // A new connection to the same member counts too: after a partition the old one may wait long to retransmit.
-            let found = tokio::select! {
-                health = probe => return self.note(&health),
-                found = self.search(None, false) => found,
-            };
-            return self.adopt(found, Duration::ZERO);
+        let mut probe = unanswered.filter(|probe| Arc::ptr_eq(&probe.link, &link)).unwrap_or_else(|| {
+            let probed = Arc::clone(&link);
+            Probe { link: Arc::clone(&link), sent: clock.now(), answer: async move { probed.probe().await }.boxed() }
+        });
+        let Ok(health) = clock.timeout(self.patience(), &mut probe.answer).await else {
+            return self.race(probe).await;
         };
         let is_ready = self.note(&health);
         let is_outdated = !Arc::ptr_eq(&link.target.tls, &self.config.tls.borrow());
@@ -95,6 +128,31 @@ impl Keeper {
         let except = Some(link.target.member.as_str()).filter(|_| !is_outdated && !is_broken);
         let found = self.search(except, is_outdated || is_broken).await;
         self.adopt(found, RETIREMENT) || is_ready
+    }
+
+    /// Looks for a better connection while a late probe is awaited. Returns whether a ready member has answered.
+    async fn race(&mut self, mut probe: Probe) -> bool {
+        let (env, is_crowded) = (self.uplink.env.clone(), self.pause >= CROWDED_PAUSE);
+        if is_crowded && !self.restraint.allows(env.clock.now()) {
+            *self.unanswered.get_mut() = Some(probe);
+            return false;
+        }
+        // A new connection to the same member counts too: after a partition the old one may wait long to retransmit.
+        let is_spared = is_crowded && env.clock.now() < probe.sent + RECONNECT_AFTER;
+        let except = is_spared.then_some(probe.link.target.member.as_str());
+        *self.has_connected.get_mut() = false;
+        let (health, found) = tokio::select! {
+            health = &mut probe.answer => (Some(health), None),
+            found = self.search(except, false) => (None, found),
+        };
+        if is_crowded && *self.has_connected.get_mut() {
+            self.restraint.note_handshake(env.clock.now(), &env.random);
+        }
+        if let Some(health) = health {
+            return self.note(&health);
+        }
+        *self.unanswered.get_mut() = (is_crowded && found.is_none()).then_some(probe);
+        self.adopt(found, Duration::ZERO)
     }
 
     fn note(&mut self, health: &Health) -> bool {
@@ -117,7 +175,9 @@ impl Keeper {
             let life = self.scope.token().child_token();
             let unless_chosen = life.clone().drop_guard();
             let attempt = async {
-                let link = Link::open(Target { member: member.clone(), tls, server_name }, life, env).await?;
+                let stream = dial(&member, CONNECT_DEADLINE, &env.clock).await?;
+                self.has_connected.store(true, Ordering::Relaxed);
+                let link = Link::open(stream, Target { member: member.clone(), tls, server_name }, life, env).await?;
                 let health = link.probe().await;
                 if health.finding == Finding::Refused { Err(Finding::Silent) } else { Ok((link, health)) }
             };

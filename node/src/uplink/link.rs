@@ -16,6 +16,7 @@ use kube::client::Body;
 use quorate_env::Env;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
@@ -80,12 +81,11 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Until {
 }
 
 async fn connect(
+    stream: TcpStream,
     target: &Target,
     life: &CancellationToken,
     closed: CancellationToken,
-    env: &Env,
 ) -> Result<SendRequest<Body>, Finding> {
-    let stream = dial(&target.member, CONNECT_DEADLINE, &env.clock).await?;
     let handshake = async {
         stream.set_nodelay(true)?;
         let stream = TlsConnector::from(target.tls.clone()).connect(target.server_name.clone(), stream).await?;
@@ -112,10 +112,15 @@ pub(super) fn is_watch(request: &Request<Body>) -> bool {
 
 impl Link {
     /// The caller bounds the wait for the handshake.
-    pub(super) async fn open(target: Target, life: CancellationToken, env: &Env) -> Result<Self, Finding> {
+    pub(super) async fn open(
+        stream: TcpStream,
+        target: Target,
+        life: CancellationToken,
+        env: &Env,
+    ) -> Result<Self, Finding> {
         let authority = target.member.parse().map_err(|_invalid| Finding::Refused)?;
         let closed = life.child_token();
-        let sender = connect(&target, &life, closed.clone(), env).await?;
+        let sender = connect(stream, &target, &life, closed.clone()).await?;
         let (watches, overflow, tag) = (Arc::new(Semaphore::new(WATCHES_MAX)), OnceCell::new(), Arc::default());
         Ok(Self { target, authority, sender, watches, overflow, tag, closed, life, env: env.clone() })
     }
@@ -129,7 +134,12 @@ impl Link {
         let mut sender = match &seat {
             Some(Err(_full)) => {
                 // If it breaks, both connections are replaced.
-                let open = || Box::pin(connect(&self.target, &self.life, self.closed.clone(), &self.env));
+                let open = || {
+                    Box::pin(async {
+                        let stream = dial(&self.target.member, CONNECT_DEADLINE, &self.env.clock).await?;
+                        connect(stream, &self.target, &self.life, self.closed.clone()).await
+                    })
+                };
                 self.overflow
                     .get_or_try_init(open)
                     .await

@@ -69,10 +69,10 @@ async fn renewals(answered: usize, then: Then) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_renewal_is_missed_when_a_stream_ends_or_falls_silent() {
+async fn no_renewal_is_missed_when_a_stream_ends_and_a_silent_one_is_awaited_for_a_time() {
     assert_eq!(renewals(usize::MAX, Then::Ends).await, "rrssssssss");
     assert_eq!(renewals(2, Then::Ends).await, "rrssrrrssr");
-    assert_eq!(renewals(2, Then::FallsSilent).await, "rrssrrrssr");
+    assert_eq!(renewals(2, Then::FallsSilent).await, "rrssrrrss");
 }
 
 #[tokio::test(start_paused = true)]

@@ -16,7 +16,7 @@ use kube::client::Body;
 use quorate_env::{Clock, Env};
 use tokio::sync::mpsc;
 
-use crate::uplink::RENEWALS;
+use crate::uplink::{Doubt, RENEWALS};
 
 /// On the answer to an ordinary renewal.
 pub(super) const OFFER: HeaderName = HeaderName::from_static("quorate-renewals");
@@ -24,6 +24,8 @@ pub(super) const OFFER: HeaderName = HeaderName::from_static("quorate-renewals")
 /// length, by which the member reserves memory for it.
 const LENGTHS: Range<u64> = 180..340;
 
+/// A renewal that has no answer after this has the member probed.
+const SLOW: Duration = Duration::from_millis(2500);
 /// A connection that breaks later than this after a queued renewal has outlived that renewal's batch.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(3);
 
@@ -37,6 +39,8 @@ enum Answer {
 pub(super) struct Stream {
     times: mpsc::Sender<Bytes>,
     answers: Body,
+    /// Simulated nodes that share a connection have none.
+    doubt: Option<Doubt>,
     left: u64,
     last: Answer,
 }
@@ -51,14 +55,18 @@ impl Stream {
             .header(CONTENT_LENGTH, left * first.len() as u64);
         times.try_send(first).ok()?;
         let response = client.send(request.body(body).ok()?).await.ok().filter(|own| own.status().is_success())?;
-        let mut stream = Self { times, answers: response.into_body(), left, last: Answer::Committed };
+        let doubt = response.extensions().get::<Doubt>().cloned();
+        let mut stream = Self { times, answers: response.into_body(), doubt, left, last: Answer::Committed };
         stream.answer().await.map(|()| stream)
     }
 
     /// `None` unless it is committed or queued.
     pub(super) async fn renew(&mut self, now: Timestamp) -> Option<()> {
         self.times.try_send(encoded(now)).ok()?;
-        self.answer().await
+        match self.doubt.clone() {
+            Some(doubt) => doubt.unless_answered(SLOW, self.answer()).await,
+            None => self.answer().await,
+        }
     }
 
     pub(super) fn is_queued(&self) -> bool {

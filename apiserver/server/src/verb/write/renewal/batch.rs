@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,13 +28,16 @@ const LONG_PERIOD: Duration = Duration::from_millis(200);
 const LONG_PERIOD_RATES: Range<u64> = 50..2500;
 /// The rate is measured over the period of a node's heartbeat.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// Renewals count as many for this many windows after the last one in which they were: a stall or an overload lowers the
+/// rate, and nodes must not answer that by leaving their streams.
+const MANY_FOR_WINDOWS: u32 = 30;
 const BATCH_MAX: usize = 1000;
 const BATCHES_IN_FLIGHT: usize = 4;
 /// Further renewals take the full path.
 const QUEUED_MAX: usize = 16 * BATCH_MAX;
 /// Each attempt leaves out one Lease that has changed meanwhile.
 const ATTEMPTS_MAX: usize = 4;
-/// A commit that takes longer raises the alarms of its renewals. It is what a node waits for an answer on its stream.
+/// A commit that takes longer raises the alarms of its renewals. A node doubts its member after as long without an answer.
 const ALARM_AFTER: Duration = Duration::from_millis(2500);
 
 /// Of a renewal whose outcome is not awaited: cancelled unless it is committed in time.
@@ -48,8 +51,8 @@ pub(crate) struct Renewals {
     pub(super) memory: Memory,
     pub(super) capacity: Capacity,
     pub(super) answers: Answers,
-    /// In a second.
-    rate: Arc<AtomicU64>,
+    /// See [`MANY_FOR_WINDOWS`].
+    many_for: Arc<AtomicU32>,
     /// Batches that are being committed.
     in_flight: Arc<AtomicUsize>,
 }
@@ -88,12 +91,12 @@ struct Pace {
     period: Duration,
     window_began: Instant,
     in_window: u64,
-    rate: Arc<AtomicU64>,
+    many_for: Arc<AtomicU32>,
 }
 
 impl Pace {
-    fn new(now: Instant, rate: Arc<AtomicU64>) -> Self {
-        Self { allowed_at: now, period: PERIOD, window_began: now, in_window: 0, rate }
+    fn new(now: Instant, many_for: Arc<AtomicU32>) -> Self {
+        Self { allowed_at: now, period: PERIOD, window_began: now, in_window: 0, many_for }
     }
 
     fn note_batch(&mut self, size: usize, now: Instant) {
@@ -101,7 +104,9 @@ impl Pace {
         let age = now.saturating_duration_since(self.window_began);
         if age >= RATE_WINDOW {
             let rate = std::mem::take(&mut self.in_window) / age.as_secs();
-            self.rate.store(rate, Ordering::Relaxed);
+            let left = self.many_for.load(Ordering::Relaxed).saturating_sub(1);
+            self.many_for
+                .store(if rate >= LONG_PERIOD_RATES.start { MANY_FOR_WINDOWS } else { left }, Ordering::Relaxed);
             (self.period, self.window_began) =
                 (if LONG_PERIOD_RATES.contains(&rate) { LONG_PERIOD } else { PERIOD }, now);
         }
@@ -115,8 +120,8 @@ impl Renewals {
     pub(crate) fn start(source: Source<'_>, committed: IntCounter) -> Self {
         let (queue, inbox) = mpsc::channel(QUEUED_MAX);
         let (storage, clock) = (source.storage.clone(), source.env.clock.clone());
-        let (rate, in_flight) = (Arc::default(), Arc::<AtomicUsize>::default());
-        let (pace, committing) = (Pace::new(clock.now(), Arc::clone(&rate)), Arc::clone(&in_flight));
+        let (many_for, in_flight) = (Arc::default(), Arc::<AtomicUsize>::default());
+        let (pace, committing) = (Pace::new(clock.now(), Arc::clone(&many_for)), Arc::clone(&in_flight));
         source.scope.spawn_until_cancelled("lease-renewals", async move {
             let clock = &clock;
             let batches = futures::stream::unfold((inbox, pace), |(mut inbox, mut pace)| async move {
@@ -136,11 +141,11 @@ impl Renewals {
             batches.for_each_concurrent(BATCHES_IN_FLIGHT, counted).await;
         });
         let (memory, capacity, answers) = Default::default();
-        Self { queue, memory, capacity, answers, rate, in_flight }
+        Self { queue, memory, capacity, answers, many_for, in_flight }
     }
 
     pub(super) fn are_many(&self) -> bool {
-        self.rate.load(Ordering::Relaxed) >= LONG_PERIOD_RATES.start
+        self.many_for.load(Ordering::Relaxed) > 0
     }
 
     /// Whether a renewal would be in the next batch, and that batch would wait for no other. Only then is its alarm on time.
@@ -205,5 +210,26 @@ async fn commit(storage: &Storage, clock: &Clock, mut batch: Vec<Renewal>, commi
     }
     for renewal in batch {
         renewal.answer(Ok(None));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn renewals_stay_many_through_a_stall_but_not_for_good() {
+        let mut now = Clock::real().now();
+        let mut pace = Pace::new(now, Arc::default());
+        let mut are_many_after = |size, windows| {
+            now += RATE_WINDOW * windows;
+            pace.note_batch(size, now);
+            pace.many_for.load(Ordering::Relaxed) > 0
+        };
+        assert_eq!(
+            [(499, 1), (500, 1), (500, 100)].map(|(size, windows)| are_many_after(size, windows)),
+            [false, true, true]
+        );
+        assert_eq!((0..100).filter(|_| are_many_after(1, 1)).count(), 28);
     }
 }

@@ -12,7 +12,7 @@ use quorate_raft_store::Consistency;
 
 use crate::call::Call;
 
-/// A node doubts its member after this, and soon afterwards repeats the renewal as a costlier request.
+/// Soon after this a node doubts its member, and adds a probe to its load.
 const LATE: Duration = Duration::from_secs(1);
 /// Every node renews once in this time.
 const WINDOW: Duration = Duration::from_secs(10);
