@@ -13,7 +13,7 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use ipnet::{Ipv4Net, Ipv6Net};
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use quorate_api::name::GroupResource;
 use quorate_api::object::Object;
 use quorate_api::status::Status;
@@ -287,6 +287,11 @@ async fn all_of(storage: &Storage, mut range: Range) -> Result<Vec<KeyValue>, St
             None => return Ok(all),
         }
     }
+}
+
+fn overlap(one: impl Into<IpNet>, other: impl Into<IpNet>) -> bool {
+    let (one, other): (IpNet, IpNet) = (one.into(), other.into());
+    one.contains(&other) || other.contains(&one)
 }
 
 fn unchanged(key: Bytes, known: Option<&Record>) -> Compare {

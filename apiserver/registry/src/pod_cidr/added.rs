@@ -12,7 +12,7 @@ use quorate_apiserver_storage::{Home, Storage, key, stored_status};
 use quorate_raft_store::{Compare, Numbering, Op, Outcome, Transaction};
 use serde_json::Value;
 
-use super::{PodNetwork, all_taken, is_recorded, network, range_key, read, unchanged};
+use super::{PodNetwork, all_taken, is_recorded, network, overlap, range_key, read, unchanged};
 use crate::display::items_at;
 use crate::guard::{GuardRequest, Guards};
 
@@ -77,7 +77,7 @@ pub async fn add(storage: &Storage, cidr: Ipv4Net, members: &[IpAddr]) -> Result
     used.extend(SPECIAL.iter().filter_map(|own| Some((own.parse().ok()?, "the reserved range".to_owned()))));
     used.extend(members.iter().map(|address| ((*address).into(), "the address of a member".to_owned())));
     used.extend(in_objects(storage, new).await?);
-    if let Some((other, what)) = used.iter().find(|(other, _)| overlap(*other, cidr.into())) {
+    if let Some((other, what)) = used.iter().find(|(other, _)| overlap(*other, cidr)) {
         return refuse(format!("it overlaps {what}, {other}; choose a range that nothing uses"));
     }
     let list: Vec<String> = all[1..].iter().chain([&new]).map(|own| own.cidr.to_string()).collect();
@@ -104,7 +104,7 @@ pub(crate) async fn keep_apart(request: GuardRequest<'_>) -> Result<Guards, Stat
     }
     let (all, same_pods) = networks(request.storage).await?;
     for range in wanted {
-        if let Some(PodNetwork { cidr, .. }) = all.iter().find(|own| overlap(range, own.cidr.into())) {
+        if let Some(PodNetwork { cidr, .. }) = all.iter().find(|own| overlap(range, own.cidr)) {
             let why = format!("{range} overlaps the pod range {cidr}; pods and Services need ranges of their own");
             return Err(Status::forbidden(&GroupResource::new("networking.k8s.io", "servicecidrs"), new.name(), why));
         }
@@ -112,10 +112,6 @@ pub(crate) async fn keep_apart(request: GuardRequest<'_>) -> Result<Guards, Stat
     let mark = Op::Put { key: services_key(), value: format!("{FORMAT} {}", new.name()).into(), ttl: None };
     let can_add = request.storage.store().feature_level() >= FEATURE_LEVEL;
     Ok(Guards { compares: vec![same_pods], ops: can_add.then_some(mark).into_iter().collect(), ..Guards::default() })
-}
-
-fn overlap(one: IpNet, other: IpNet) -> bool {
-    one.contains(&other) || other.contains(&one)
 }
 
 /// The ranges of Services, and the addresses and own pod ranges of Nodes.

@@ -8,7 +8,7 @@ use quorate_apiserver_storage::record::Record;
 use quorate_apiserver_storage::{Storage, key};
 use quorate_raft_store::Op;
 
-use super::{BY_RANGE, added, all_taken, is_recorded, range_key, read, taken, unchanged};
+use super::{BY_RANGE, added, all_taken, is_recorded, overlap, range_key, read, taken, unchanged};
 use crate::guard::Guards;
 
 /// The owner of a usual range that smaller ones lie in. No node has this name.
@@ -33,10 +33,6 @@ async fn covered(storage: &Storage, range: Ipv4Net) -> Result<Vec<(Ipv4Net, Opti
         all.push((usual, read(storage, range_key(usual)).await?));
     }
     Ok(all)
-}
-
-fn overlap(one: Ipv4Net, other: Ipv4Net) -> bool {
-    one.contains(&other) || other.contains(&one)
 }
 
 async fn taken_ranges(storage: &Storage) -> Result<Vec<Ipv4Net>, Status> {
