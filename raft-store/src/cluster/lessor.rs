@@ -2,7 +2,7 @@
 //! run out. Renewals are not replicated, so a new leader gives every lease its full time again.
 //!
 //! No lease ends early: a renewal counts from when it arrived, and is acknowledged only after a quorum has confirmed, later
-//! still, that this member leads. Whoever leads afterwards begins to count after that, and a revocation enters the log only in
+//! still, that this member leads. A later leader begins to count after that, and a revocation enters the log only in
 //! the term that has decided on it.
 //!
 //! Time in which the leader stood still, or could not have confirmed a renewal, is added to every lease.
