@@ -58,6 +58,8 @@ const QUEUED_EVENTS: usize = 64;
 /// kube-controller-manager gives a Node its range after the Node is created.
 const RANGE_LIMIT: Duration = Duration::from_secs(30);
 const RANGE_POLL: Duration = Duration::from_millis(50);
+/// The deletion of a Node revokes the certificates that are issued until the end of that second.
+const REVOCATION_REACH: Duration = Duration::from_secs(1);
 /// Given to the nodes' tasks to end.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the pod network has no range left; run \
@@ -83,7 +85,9 @@ pub fn run_agents(
                 publishers.insert(config.node.name.clone(), publisher);
                 nodes.insert(config.node.name.clone(), node);
             }
-            if !is_connected {
+            if is_connected {
+                env.clock.sleep(REVOCATION_REACH).await;
+            } else {
                 watches::route_nodes(&client, publishers, &parts);
             }
             let pod_client = limited(&client, POD_REQUESTS_IN_FLIGHT);
