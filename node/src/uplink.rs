@@ -82,9 +82,7 @@ impl Doubt {
 
 /// A client whose connection lasts as long as `scope`.
 pub(crate) fn start(config: Config, env: &Env, scope: &Scope) -> kube::Client {
-    let (link, doubt, members_digest, members, watches_from, trusted_until, trust) = Default::default();
-    let uplink =
-        Arc::new(Uplink { env: env.clone(), link, doubt, members_digest, members, watches_from, trusted_until, trust });
+    let uplink = Uplink::new(env);
     scope.spawn_lasting_until_cancelled("uplink", keeper::run(config, Arc::clone(&uplink), scope.clone()));
     let service = tower::service_fn(move |request: Request<Body>| {
         let uplink = Arc::clone(&uplink);
@@ -103,6 +101,11 @@ pub(crate) fn start(config: Config, env: &Env, scope: &Scope) -> kube::Client {
 }
 
 impl Uplink {
+    fn new(env: &Env) -> Arc<Self> {
+        let (link, doubt, members_digest, members, watches_from, trusted_until, trust) = Default::default();
+        Arc::new(Self { env: env.clone(), link, doubt, members_digest, members, watches_from, trusted_until, trust })
+    }
+
     async fn send(&self, request: Request<Body>) -> Result<Answer, BoxError> {
         let mut link = self.usable_link().await?;
         let watches_from = *self.watches_from.lock();

@@ -22,7 +22,7 @@ use crate::outage::lease_delay;
 const LEASE_PERIOD: Duration = Duration::from_secs(10);
 const LEASE_SECONDS: i32 = 40;
 const LEASE_DURATION: Duration = Duration::from_secs(LEASE_SECONDS.unsigned_abs() as u64);
-/// Retry-After delays a renewal until the Lease is this old at most, which leaves time for three more attempts.
+/// Retry-After delays a renewal until the Lease is this old at most, which leaves time for further attempts.
 const THROTTLED_AGE_MAX: Duration = Duration::from_secs(25);
 /// A renewal that takes longer is begun again, perhaps at another member.
 const LEASE_LIMIT: Duration = Duration::from_secs(5);

@@ -1,7 +1,6 @@
 //! Chooses the member that the node is connected to.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -11,7 +10,7 @@ use quorate_env::Scope;
 use quorate_env::clock::Instant;
 
 use super::link::{Health, Link, Target};
-use super::restraint::Restraint;
+use super::restraint::{OTHERS_WAIT_MAX, OWN_WAIT_MAX, Restraint};
 use super::{Config, Uplink};
 use crate::balancer::health::{PROBE_PAUSE, READY_DEADLINE};
 use crate::balancer::pool::Finding;
@@ -33,14 +32,39 @@ const RETIREMENT: Duration = Duration::from_secs(6);
 const REBALANCE_AFTER: Duration = Duration::from_mins(30);
 /// A member that asks for this pause has 500 connections, and is more likely overloaded than gone when it is slow.
 const CROWDED_PAUSE: Duration = Duration::from_secs(15);
-/// Such a member gets a second connection only if a probe is unanswered for this long.
-const RECONNECT_AFTER: Duration = Duration::from_secs(20);
+/// Such a member gets a second connection only if a probe is unanswered for this long. The Lease is 30 s old by then at most.
+const RECONNECT_AFTER: Duration = Duration::from_secs(15);
 
 /// A probe that is under way.
 struct Probe {
     link: Arc<Link>,
     sent: Instant,
     answer: BoxFuture<'static, Health>,
+}
+
+impl Probe {
+    fn send(link: Arc<Link>, sent: Instant) -> Self {
+        let probed = Arc::clone(&link);
+        Self { link, sent, answer: async move { probed.probe().await }.boxed() }
+    }
+}
+
+/// The members that a search tries.
+#[derive(Clone, Copy)]
+enum Among<'a> {
+    All,
+    Except(&'a str),
+    Only(&'a str),
+}
+
+impl Among<'_> {
+    fn includes(self, member: &str) -> bool {
+        match self {
+            Self::All => true,
+            Self::Except(other) => member != other,
+            Self::Only(only) => member == only,
+        }
+    }
 }
 
 struct Keeper {
@@ -54,27 +78,13 @@ struct Keeper {
     is_cut_off: bool,
     /// A crowded member's is awaited further instead of being repeated.
     unanswered: Mutex<Option<Probe>>,
-    restraint: Restraint,
-    /// Set by a search that has begun a handshake.
-    has_connected: AtomicBool,
+    own_restraint: Restraint,
+    others_restraint: Restraint,
 }
 
 pub(super) async fn run(config: Config, uplink: Arc<Uplink>, scope: Scope) {
     let env = uplink.env.clone();
-    let (pause, handshake_limit, rebalance_at) = (PROBE_PAUSE, READY_DEADLINE, env.clock.now());
-    let (is_cut_off, unanswered, restraint, has_connected) = Default::default();
-    let mut keeper = Keeper {
-        config,
-        uplink,
-        scope,
-        pause,
-        handshake_limit,
-        rebalance_at,
-        is_cut_off,
-        unanswered,
-        restraint,
-        has_connected,
-    };
+    let mut keeper = Keeper::new(config, uplink, scope);
     // The pool takes its members in turn, and not every node must begin with the first.
     let members = keeper.config.pool.lock().states().len();
     for _ in 0..env.random.below(members.max(1) as u64) {
@@ -88,6 +98,21 @@ pub(super) async fn run(config: Config, uplink: Arc<Uplink>, scope: Scope) {
 }
 
 impl Keeper {
+    fn new(config: Config, uplink: Arc<Uplink>, scope: Scope) -> Self {
+        Self {
+            rebalance_at: uplink.env.clock.now(),
+            config,
+            uplink,
+            scope,
+            pause: PROBE_PAUSE,
+            handshake_limit: READY_DEADLINE,
+            is_cut_off: false,
+            unanswered: Mutex::default(),
+            own_restraint: Restraint::new(OWN_WAIT_MAX),
+            others_restraint: Restraint::new(OTHERS_WAIT_MAX),
+        }
+    }
+
     /// It grows with the number of the member's nodes: 10 s for 10,000.
     fn hurried(&self) -> Duration {
         (self.pause / HURRIED_PART).max(HURRIED_MIN)
@@ -108,15 +133,13 @@ impl Keeper {
         let (clock, current) = (self.uplink.env.clock.clone(), self.current());
         let unanswered = self.unanswered.get_mut().take();
         let Some(link) = current else {
-            let found = self.search(None, true).await;
+            let found = self.search(Among::All, true, None).await;
             return self.adopt(found, RETIREMENT);
         };
-        let mut probe = unanswered.filter(|probe| Arc::ptr_eq(&probe.link, &link)).unwrap_or_else(|| {
-            let probed = Arc::clone(&link);
-            Probe { link: Arc::clone(&link), sent: clock.now(), answer: async move { probed.probe().await }.boxed() }
-        });
+        let unanswered = unanswered.filter(|probe| Arc::ptr_eq(&probe.link, &link));
+        let mut probe = unanswered.unwrap_or_else(|| Probe::send(Arc::clone(&link), clock.now()));
         let Ok(health) = clock.timeout(self.patience(), &mut probe.answer).await else {
-            return self.race(probe).await;
+            return Box::pin(self.race(probe)).await;
         };
         let is_ready = self.note(&health);
         let is_outdated = !Arc::ptr_eq(&link.target.tls, &self.config.tls.borrow());
@@ -125,34 +148,40 @@ impl Keeper {
         }
         self.postpone_rebalance();
         let is_broken = health.finding == Finding::Refused;
-        let except = Some(link.target.member.as_str()).filter(|_| !is_outdated && !is_broken);
-        let found = self.search(except, is_outdated || is_broken).await;
+        let among = if is_outdated || is_broken { Among::All } else { Among::Except(&link.target.member) };
+        let found = self.search(among, is_outdated || is_broken, None).await;
         self.adopt(found, RETIREMENT) || is_ready
     }
 
     /// Looks for a better connection while a late probe is awaited. Returns whether a ready member has answered.
     async fn race(&mut self, mut probe: Probe) -> bool {
-        let (env, is_crowded) = (self.uplink.env.clone(), self.pause >= CROWDED_PAUSE);
-        if is_crowded && !self.restraint.allows(env.clock.now()) {
-            *self.unanswered.get_mut() = Some(probe);
-            return false;
-        }
+        let is_crowded = self.pause >= CROWDED_PAUSE;
         // A new connection to the same member counts too: after a partition the old one may wait long to retransmit.
-        let is_spared = is_crowded && env.clock.now() < probe.sent + RECONNECT_AFTER;
-        let except = is_spared.then_some(probe.link.target.member.as_str());
-        *self.has_connected.get_mut() = false;
         let (health, found) = tokio::select! {
+            biased;
             health = &mut probe.answer => (Some(health), None),
-            found = self.search(except, false) => (None, found),
+            found = self.search(Among::All, false, None), if !is_crowded => (None, found),
+            found = self.search_sparing(&probe.link.target.member, probe.sent), if is_crowded => (None, found),
         };
-        if is_crowded && *self.has_connected.get_mut() {
-            self.restraint.note_handshake(env.clock.now(), &env.random);
-        }
         if let Some(health) = health {
             return self.note(&health);
         }
         *self.unanswered.get_mut() = (is_crowded && found.is_none()).then_some(probe);
         self.adopt(found, Duration::ZERO)
+    }
+
+    /// Tries the other members, and `own` once the probe that was `sent` to it is overdue.
+    async fn search_sparing(&self, own: &str, sent: Instant) -> Option<(Link, Health)> {
+        let (clock, overdue) = (&self.uplink.env.clock, sent + RECONNECT_AFTER);
+        loop {
+            if let Some(found) = self.search(Among::Except(own), false, Some(&self.others_restraint)).await {
+                return Some(found);
+            }
+            if clock.now() >= overdue {
+                return self.search(Among::Only(own), false, Some(&self.own_restraint)).await;
+            }
+            clock.sleep_until(overdue.min(clock.now() + self.patience())).await;
+        }
     }
 
     fn note(&mut self, health: &Health) -> bool {
@@ -165,18 +194,24 @@ impl Keeper {
     }
 
     /// The first member that is ready, or else one that answers if `takes_unready`.
-    async fn search(&self, except: Option<&str>, takes_unready: bool) -> Option<(Link, Health)> {
-        let (env, candidates) = (&self.uplink.env, self.config.pool.lock().candidates());
-        let mut unready = None;
-        for member in
-            candidates.into_iter().map(|candidate| candidate.name).filter(|name| Some(name.as_str()) != except)
-        {
+    async fn search(
+        &self,
+        among: Among<'_>,
+        takes_unready: bool,
+        restraint: Option<&Restraint>,
+    ) -> Option<(Link, Health)> {
+        let env = &self.uplink.env;
+        if restraint.is_some_and(|restraint| !restraint.allows(env.clock.now())) {
+            return None;
+        }
+        let (candidates, mut unready) = (self.config.pool.lock().candidates(), None);
+        for member in candidates.into_iter().map(|candidate| candidate.name).filter(|name| among.includes(name)) {
             let (tls, server_name) = (self.config.tls.borrow().clone(), self.config.server_name.clone());
             let life = self.scope.token().child_token();
             let unless_chosen = life.clone().drop_guard();
             let attempt = async {
                 let stream = dial(&member, CONNECT_DEADLINE, &env.clock).await?;
-                self.has_connected.store(true, Ordering::Relaxed);
+                restraint.inspect(|restraint| restraint.note_handshake(env.clock.now(), &env.random));
                 let link = Link::open(stream, Target { member: member.clone(), tls, server_name }, life, env).await?;
                 let health = link.probe().await;
                 if health.finding == Finding::Refused { Err(Finding::Silent) } else { Ok((link, health)) }
@@ -277,3 +312,6 @@ impl Keeper {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,17 +2,24 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_env::Random;
 use quorate_env::clock::Instant;
 
 const WAIT_FIRST: Duration = Duration::from_secs(5);
-const WAIT_MAX: Duration = Duration::from_mins(2);
+/// For the member that the node is connected to.
+pub(super) const OWN_WAIT_MAX: Duration = Duration::from_mins(2);
+/// For the others, one of which a node must find before its Lease expires.
+pub(super) const OTHERS_WAIT_MAX: Duration = Duration::from_secs(10);
 const WAIT_JITTER: f64 = 0.5;
 /// The wait starts over after this long without such a handshake.
 const FORGOTTEN_AFTER: Duration = Duration::from_mins(5);
 
-#[derive(Debug, Default)]
-pub(super) struct Restraint(Option<Last>);
+#[derive(Debug)]
+pub(super) struct Restraint {
+    wait_max: Duration,
+    last: Mutex<Option<Last>>,
+}
 
 #[derive(Debug)]
 struct Last {
@@ -22,14 +29,19 @@ struct Last {
 }
 
 impl Restraint {
-    pub(super) fn allows(&self, now: Instant) -> bool {
-        self.0.as_ref().is_none_or(|last| last.allowed_at <= now)
+    pub(super) fn new(wait_max: Duration) -> Self {
+        Self { wait_max, last: Mutex::default() }
     }
 
-    pub(super) fn note_handshake(&mut self, now: Instant, random: &Random) {
-        let recent = self.0.take().filter(|last| now < last.at + FORGOTTEN_AFTER);
-        let wait = recent.map_or(WAIT_FIRST, |last| (last.wait * 2).min(WAIT_MAX));
-        self.0 = Some(Last { at: now, wait, allowed_at: now + random.jitter(wait, WAIT_JITTER) });
+    pub(super) fn allows(&self, now: Instant) -> bool {
+        self.last.lock().as_ref().is_none_or(|last| last.allowed_at <= now)
+    }
+
+    pub(super) fn note_handshake(&self, now: Instant, random: &Random) {
+        let mut last = self.last.lock();
+        let recent = last.take().filter(|last| now < last.at + FORGOTTEN_AFTER);
+        let wait = recent.map_or(WAIT_FIRST, |last| (last.wait * 2).min(self.wait_max));
+        *last = Some(Last { at: now, wait, allowed_at: now + random.jitter(wait, WAIT_JITTER) });
     }
 }
 
@@ -39,7 +51,7 @@ mod tests {
 
     #[test]
     fn the_first_handshake_is_free_and_further_ones_get_rarer_until_the_trouble_ends() {
-        let (env, mut restraint) = (quorate_env::Env::real(), Restraint::default());
+        let (env, restraint) = (quorate_env::Env::real(), Restraint::new(OWN_WAIT_MAX));
         let mut now = env.clock.now();
         assert!(restraint.allows(now));
         for (wait, then) in [(5, 8), (10, 15), (20, 30), (40, 60), (80, 120), (120, 300), (5, 8)] {
