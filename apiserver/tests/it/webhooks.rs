@@ -190,6 +190,21 @@ async fn optional_webhooks_share_the_time_of_a_heartbeat() {
 }
 
 #[tokio::test]
+async fn the_heartbeat_breaker_opens_for_a_webhook_that_follows_another() {
+    let (world, (healthy, works), (hanging, _)) = (World::with_authority().await, late().await, late().await);
+    works.store(true, Ordering::Relaxed);
+    register(&world, &healthy, "mutating", "a", json!({"failurePolicy": "Ignore"})).await;
+    register(&world, &hanging, "validating", "b", json!({"failurePolicy": "Ignore"})).await;
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    let lease = json!({"metadata": {"generateName": "n"}});
+    for answer in join_all((0..5).map(|_| world.post(leases, &lease))).await {
+        answer.expect(201);
+    }
+    world.post(leases, &lease).await.expect(201);
+    assert_eq!(uris(&hanging).last().unwrap(), "/b?timeout=1s");
+}
+
+#[tokio::test]
 async fn dead_webhooks_share_one_budget() {
     let world = World::with(configured(|config| config.webhook_budget = Duration::from_millis(1100))).await;
     let (remote, _) = late().await;

@@ -108,11 +108,15 @@ impl Hook {
         self.breaker.lock().is_open() || self.heartbeat_breaker.lock().is_open()
     }
 
-    /// The breaker, the timeout, and what is left of the request's budget after it has `waited`.
-    fn limits(&self, request: &AdmissionRequest<'_>, waited: Duration) -> (&Mutex<Breaker>, Duration, Duration) {
+    fn is_optional_for_heartbeat(&self, request: &AdmissionRequest<'_>) -> bool {
         let resource = &request.row.group_resource;
         let is_lease = resource.resource == "leases" && resource.group == "coordination.k8s.io";
-        if self.fails_open && is_lease && request.namespace == "kube-node-lease" {
+        self.fails_open && is_lease && request.namespace == "kube-node-lease"
+    }
+
+    /// The breaker, the timeout, and what is left of the request's budget after it has `waited`.
+    fn limits(&self, request: &AdmissionRequest<'_>, waited: Duration) -> (&Mutex<Breaker>, Duration, Duration) {
+        if self.is_optional_for_heartbeat(request) {
             let left = HEARTBEAT_TIMEOUT.saturating_sub(waited).max(HEARTBEAT_LEAST);
             (&self.heartbeat_breaker, self.timeout.min(HEARTBEAT_TIMEOUT), left)
         } else {
@@ -170,10 +174,12 @@ impl Hook {
         // Calls that run side by side count once.
         let mut waited = request.context.progress.waited.lock();
         *waited = (*waited).max(Some(before + (now - begun)));
+        // Heartbeats share one timeout, so a webhook that follows another never gets all of it.
+        let is_fair = limit == timeout || (self.is_optional_for_heartbeat(request) && limit > breaker.lock().least());
         match &reply {
             Ok(_) => breaker.lock().answered(now - begun),
             Err(error) if !error.is_timeout() => {}
-            Err(_) if limit == timeout => breaker.lock().timed_out(now),
+            Err(_) if is_fair => breaker.lock().timed_out(now),
             Err(_) => {
                 let by = if limit == granted { "breaker" } else { "budget" };
                 request.context.annotate(&format!("{}/cut-short-by", self.name), by);
