@@ -43,6 +43,8 @@ const HELD_FOR_JOINED: Seconds = Seconds(24 * 3600);
 const IPV6_NODE_PREFIX: u8 = 64;
 const BY_RANGE: &str = "pod-cidr";
 const BY_NODE: &str = "pod-cidr-of";
+/// Marks the hold of a deleted Node, and expires with it.
+const DELETED: &str = "pod-cidr-deleted";
 
 /// The pod network, and how much of it one node gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,27 +197,25 @@ async fn created(storage: &Storage, node: &mut Object) -> Result<Guards, Status>
 async fn claimed(storage: &Storage, node: &str, wish: &str) -> Result<Guards, Status> {
     let Ok(range) = wish.parse::<Ipv4Net>() else { return Ok(Guards::default()) };
     let why = match (read(storage, range_key(range)).await?, read(storage, node_key(node)).await?) {
-        (None, None) => return Ok(taking(node, range).and(unusual::covering(storage, node, range).await?)),
         (Some(owner), Some(own)) if owner.text == node && own.text == range.to_string() => {
             return Ok(keeping(node, range));
         }
-        (Some(owner), None) => return Err(taken(node, range, &owner.text)),
         (Some(owner), _) if owner.text != node => return Err(taken(node, range, &owner.text)),
         // To delete a Node and create it again is the way to change its range. The former one stays held.
-        (held, Some(own)) if has_had_node(storage, node).await? => {
-            let compares = vec![unchanged(range_key(range), held.as_ref()), unchanged(node_key(node), Some(&own))];
+        (_, Some(own)) if !is_held_since_deletion(storage, node, &own).await? => {
+            format!("it was given the pod CIDR {} when it joined", own.text)
+        }
+        (held, own) => {
+            let compares = vec![unchanged(range_key(range), held.as_ref()), unchanged(node_key(node), own.as_ref())];
             return Ok(Guards { compares, ..taking(node, range) }.and(unusual::covering(storage, node, range).await?));
         }
-        (_, Some(own)) => format!("it was given the pod CIDR {} when it joined", own.text),
     };
     Err(Status::forbidden(&GroupResource::new("", "nodes"), node, why))
 }
 
-/// The first join writes the node's record, and the deletion of its Node, or another join, writes it again.
-async fn has_had_node(storage: &Storage, node: &str) -> Result<bool, Status> {
-    let (found, _revision) =
-        storage.store().get(node_key(node), Consistency::Linearizable).await.map_err(read_status)?;
-    Ok(found.is_some_and(|record| record.version > 1))
+/// A join or a creation after the deletion writes the node's `own` record again.
+async fn is_held_since_deletion(storage: &Storage, node: &str, own: &Record) -> Result<bool, Status> {
+    Ok(read(storage, key::internal(DELETED, node)).await?.is_some_and(|mark| mark.revision >= own.revision))
 }
 
 fn taken(node: &str, range: Ipv4Net, owner: &str) -> Status {
@@ -230,11 +230,18 @@ async fn returned(storage: &Storage, node: &str, held: Option<Seconds>) -> Resul
     let Some(record) = read(storage, node_key(node)).await? else { return Ok(Guards::default()) };
     let range: Ipv4Net = record.parse().map_err(stored_status)?;
     let uncovering = unusual::uncovering(storage, node, range).await?;
+    let owner = read(storage, range_key(range)).await?;
+    let compares = vec![unchanged(range_key(range), owner.as_ref())];
+    if owner.is_some_and(|owner| owner.text != node) {
+        return Ok(Guards { ops: vec![Op::Delete { key: node_key(node) }], ..Guards::default() }.and(uncovering));
+    }
     if held.is_some() && can_hold(storage) && uncovering.ops.is_empty() {
-        return Ok(Guards { ops: records(node, range, held), ..Guards::default() });
+        let mut ops = records(node, range, held);
+        ops.push(Op::Put { key: key::internal(DELETED, node), value: range.to_string().into(), ttl: held });
+        return Ok(Guards { compares, ops, ..Guards::default() });
     }
     let ops = vec![Op::Delete { key: range_key(range) }, Op::Delete { key: node_key(node) }];
-    Ok(Guards { ops, ..Guards::default() }.and(uncovering))
+    Ok(Guards { compares, ops, ..Guards::default() }.and(uncovering))
 }
 
 struct Plan {
@@ -380,6 +387,23 @@ mod tests {
             claimed(&storage, "late", "10.9.0.0/24").await.unwrap_err().message,
             "nodes \"late\" is forbidden: it was given the pod CIDR 10.244.9.0/24 when it joined"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_deleted_node_that_has_not_joined_again_may_choose_another_range() {
+        let env = Env::simulated("2026-01-01T00:00:00Z".parse().unwrap(), 7);
+        let storage = Storage::new(Store::open(Config::in_memory("m1"), env, Scope::root("test")).await.unwrap());
+        record(&storage, PodNetwork::default()).await.unwrap();
+        let is_refused = async || claimed(&storage, "n", "10.244.9.0/24").await.is_err_and(|status| status.code == 403);
+        for _join in 0..2 {
+            reserve(&storage, "n").await.unwrap();
+            assert!(is_refused().await);
+        }
+        let then = returned(&storage, "n", Some(Seconds(600))).await.unwrap().ops;
+        storage.commit(Transaction { compares: Vec::new(), then, numbering: Numbering::PerObject }).await.unwrap();
+        claimed(&storage, "n", "10.244.9.0/24").await.unwrap();
+        reserve(&storage, "n").await.unwrap();
+        assert!(is_refused().await);
     }
 
     #[tokio::test(start_paused = true)]

@@ -125,3 +125,38 @@ async fn the_ranges_of_older_nodes_are_recorded_afterwards() {
     delete(&world, "updated").await;
     assert_eq!(used(&world).await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_range_that_older_nodes_share_is_kept_until_both_are_gone() {
+    for (older, deleted_first, used_then) in
+        [("10.244.0.0/24", "older", 1), ("10.244.0.0/24", "owner", 1), ("10.244.0.0/23", "owner", 2)]
+    {
+        let world = small().await;
+        let storage = world.server.storage();
+        create(&world, "older", Some(older)).await.expect(201);
+        let then = [0, 1].map(|third| Op::Delete { key: key::internal("pod-cidr", &format!("10.244.{third}.0/24")) });
+        let forget = Transaction { compares: Vec::new(), then: then.into(), numbering: Numbering::PerObject };
+        storage.commit(forget).await.unwrap();
+        create(&world, "owner", Some("10.244.0.0/24")).await.expect(201);
+
+        pod_cidr::backfill(storage).await.unwrap_err();
+        let message = pod_cidr::backfill(storage).await.unwrap_err().message;
+        assert!(message.starts_with("several nodes use the pod range 10.244.0.0/24 (older, owner)"), "{message}");
+        delete(&world, deleted_first).await;
+        create(&world, "third", Some("10.244.0.0/24")).await.expect(403);
+        pod_cidr::backfill(storage).await.unwrap();
+        assert_eq!(used(&world).await, used_then);
+        delete(&world, if deleted_first == "older" { "owner" } else { "older" }).await;
+        assert_eq!(used(&world).await, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_gets_back_a_former_range_that_is_still_held() {
+    let world = small().await;
+    create(&world, "moves", Some("10.244.0.0/24")).await.expect(201);
+    delete_ready(&world, "moves").await;
+    create(&world, "moves", Some("10.244.1.0/24")).await.expect(201);
+    delete(&world, "moves").await;
+    create(&world, "moves", Some("10.244.0.0/24")).await.expect(201);
+}

@@ -17,7 +17,7 @@ const SHARED: &str = "(with a smaller range)";
 const COVERED_MAX: usize = 256;
 
 /// The usual ranges that `range` overlaps, except itself, with their records. One more than [`COVERED_MAX`] at most.
-async fn covered(storage: &Storage, range: Ipv4Net) -> Result<Vec<(Ipv4Net, Option<Record>)>, Status> {
+pub(super) async fn covered(storage: &Storage, range: Ipv4Net) -> Result<Vec<(Ipv4Net, Option<Record>)>, Status> {
     let networks = added::networks(storage).await?.0;
     let usual = networks.iter().filter(|network| overlap(network.cidr, range)).filter_map(|network| {
         let inner = if network.cidr.contains(&range) { range } else { network.cidr };
@@ -42,7 +42,7 @@ async fn taken_ranges(storage: &Storage) -> Result<Vec<Ipv4Net>, Status> {
 }
 
 /// A shared record is written by every change within it, so that two of them conflict.
-fn rewritten(usual: Ipv4Net, known: Option<&Record>, owner: Option<&str>) -> Guards {
+pub(super) fn rewritten(usual: Ipv4Net, known: Option<&Record>, owner: Option<&str>) -> Guards {
     let key = range_key(usual);
     let compare = unchanged(key.clone(), known);
     let op = match owner {
@@ -76,15 +76,7 @@ pub(super) async fn covering(storage: &Storage, node: &str, range: Ipv4Net) -> R
     }
 }
 
-/// The same for a Node that exists already: whatever is still free.
-pub(super) async fn uncovered(storage: &Storage, node: &str, range: Ipv4Net) -> Result<Guards, Status> {
-    let free = covered(storage, range).await?.into_iter().filter(|(_, known)| known.is_none());
-    Ok(free
-        .map(|(usual, _)| rewritten(usual, None, Some(owner(usual, node, range))))
-        .fold(Guards::default(), Guards::and))
-}
-
-fn owner(usual: Ipv4Net, node: &str, range: Ipv4Net) -> &str {
+pub(super) fn owner(usual: Ipv4Net, node: &str, range: Ipv4Net) -> &str {
     if usual.contains(&range) { SHARED } else { node }
 }
 
