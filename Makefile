@@ -276,6 +276,7 @@ bench-schedule: root tools ## Created to bound, beside kube-scheduler: NODES=N s
 	bench/schedule
 
 bench-scale: root tools ## What up to 100,000 simulated nodes and their pods cost a member: ROWS='ACCESS:NODES:PODS:IDLE_SECONDS …'
+	$(BUILT)/quorate-cluster --members 1 --nodes 1 -- bench/writes
 	bench/scale
 
 bench-backup: root tools ## A restore of 50,000 pods from S3, an undo of 1,000 objects, and what backups cost (needs micromamba)
