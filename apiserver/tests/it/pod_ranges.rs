@@ -139,7 +139,6 @@ async fn a_range_that_older_nodes_share_is_kept_until_both_are_gone() {
         storage.commit(forget).await.unwrap();
         create(&world, "owner", Some("10.244.0.0/24")).await.expect(201);
 
-        pod_cidr::backfill(storage).await.unwrap_err();
         let message = pod_cidr::backfill(storage).await.unwrap_err().message;
         assert!(message.starts_with("several nodes use the pod range 10.244.0.0/24 (older, owner)"), "{message}");
         delete(&world, deleted_first).await;

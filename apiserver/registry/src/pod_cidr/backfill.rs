@@ -17,12 +17,31 @@ use crate::guard::Guards;
 
 /// The owner of a range that several Nodes use. No node has this name.
 const CONTESTED: &str = "(several nodes)";
+/// Contested ranges in one line of the log.
+const REPORTED_MAX: usize = 20;
 
 /// The Nodes that use a contested range, each with the owner that it would record.
 type Claims = BTreeMap<String, String>;
 
 /// Writes what is missing. Fails while ranges overlap, so that it is repeated.
 pub async fn backfill(storage: &Storage) -> Result<(), Status> {
+    let mut open = pass(storage).await?;
+    if !open.is_empty() {
+        // The pass that finds a contest has not counted the range's former owner.
+        open = pass(storage).await?;
+    }
+    if open.is_empty() {
+        return Ok(());
+    }
+    open.truncate(REPORTED_MAX);
+    let ranges = open.join(" and ");
+    Err(Status::service_unavailable(format!(
+        "several nodes use the pod range {ranges}; reset all but one, and join them again"
+    )))
+}
+
+/// Returns the ranges that are still contested, each with its Nodes.
+async fn pass(storage: &Storage) -> Result<Vec<String>, Status> {
     let owners = records(storage, BY_RANGE).await?;
     let known = owners.iter().filter(|(_, owner)| *owner == CONTESTED).filter_map(|(range, _)| range.parse().ok());
     let known: BTreeSet<Ipv4Net> = known.collect();
@@ -32,19 +51,15 @@ pub async fn backfill(storage: &Storage) -> Result<(), Status> {
             contests.entry(range).or_default().insert(node.clone(), owner);
         }
     }
-    let mut open = Ok(());
+    let mut open = Vec::new();
     for (range, claims) in contests {
-        // In the pass that finds a contest, the former owner has not been counted.
         if known.contains(&range) && claims.values().collect::<BTreeSet<_>>().len() <= 1 {
             settle(storage, range, &claims).await?;
         } else {
-            let nodes = claims.into_keys().collect::<Vec<_>>().join(", ");
-            let why =
-                format!("several nodes use the pod range {range} ({nodes}); reset all but one, and join them again");
-            open = Err(Status::service_unavailable(why));
+            open.push(format!("{range} ({})", claims.into_keys().collect::<Vec<_>>().join(", ")));
         }
     }
-    open
+    Ok(open)
 }
 
 async fn records(storage: &Storage, area: &str) -> Result<BTreeMap<String, String>, Status> {
