@@ -282,6 +282,7 @@ impl Keeper {
     }
 
     async fn rest(&mut self, is_served: bool) {
+        let is_probing = self.unanswered.get_mut().is_some();
         let (env, current) = (&self.uplink.env, self.current());
         let (clock, hurried) = (&env.clock, self.hurried());
         let closed = async {
@@ -293,7 +294,11 @@ impl Keeper {
         };
         let doubted = async {
             clock.sleep(env.random.jitter(hurried, PAUSE_JITTER)).await;
-            if is_served || current.is_none() { self.uplink.doubt.notified().await } else { clock.sleep(hurried).await }
+            if is_served || current.is_none() {
+                self.uplink.doubt.notified().await;
+            } else if !is_probing {
+                clock.sleep(hurried).await;
+            }
         };
         let due = async {
             let is_confirmed = |now| current.as_ref().is_some_and(|link| link.tag.is_confirmed(now));
