@@ -233,7 +233,8 @@ async fn returned(storage: &Storage, node: &str, held: Option<Seconds>) -> Resul
     let owner = read(storage, range_key(range)).await?;
     let compares = vec![unchanged(range_key(range), owner.as_ref())];
     if owner.is_some_and(|owner| owner.text != node) {
-        return Ok(Guards { ops: vec![Op::Delete { key: node_key(node) }], ..Guards::default() }.and(uncovering));
+        let ops = vec![Op::Delete { key: node_key(node) }];
+        return Ok(Guards { compares, ops, ..Guards::default() }.and(uncovering));
     }
     if held.is_some() && can_hold(storage) && uncovering.ops.is_empty() {
         let mut ops = records(node, range, held);
