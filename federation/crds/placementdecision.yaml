@@ -114,6 +114,7 @@ spec:
                     description: For each such object that was recreated, the first revision that has it.
                     type: object
                     additionalProperties: {type: integer}
+                  drained: {type: array, items: {type: string}, description: The clusters that the namespace left by a drain.}
                   hasFailedOver: {type: boolean}
                   history:
                     type: array

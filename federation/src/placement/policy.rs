@@ -290,25 +290,40 @@ impl Spec {
     }
 
     pub fn untolerated<'a>(&self, cluster: &'a Candidate, effect: TaintEffect) -> Option<&'a Taint> {
-        let tolerates = |taint: &Taint| {
-            self.tolerations.iter().any(|toleration| {
-                toleration.key == taint.key
-                    && toleration.value.as_ref().is_none_or(|value| *value == taint.value)
-                    && toleration.effect.is_none_or(|effect| effect == taint.effect)
-            })
-        };
-        cluster.taints.iter().find(|taint| taint.effect == effect && (taint.key == DRAIN_TAINT || !tolerates(taint)))
+        let mut taints = cluster.taints.iter();
+        taints.find(|taint| taint.effect == effect && (taint.key == DRAIN_TAINT || !self.tolerates(taint)))
+    }
+
+    fn tolerates(&self, taint: &Taint) -> bool {
+        self.tolerations.iter().any(|toleration| {
+            toleration.key == taint.key
+                && toleration.value.as_ref().is_none_or(|value| *value == taint.value)
+                && toleration.effect.is_none_or(|effect| effect == taint.effect)
+        })
+    }
+
+    /// Whether it tolerates all taints but that of a drain.
+    pub(crate) fn tolerates_own_taints(&self, cluster: &Candidate) -> bool {
+        cluster.taints.iter().all(|taint| taint.key == DRAIN_TAINT || self.tolerates(taint))
+    }
+
+    pub(crate) fn selects(&self, cluster: &Candidate) -> bool {
+        self.excludes(cluster).is_none()
+    }
+
+    fn excludes(&self, cluster: &Candidate) -> Option<&'static str> {
+        match self.share(&cluster.name) {
+            _ if !self.clusters.matches(&cluster.name, &cluster.labels) => Some("is not selected by spec.clusters"),
+            None => Some("is not listed in spec.divide.clusters"),
+            Some(Share { weight: Some(0), min_replicas: 0, .. }) => Some("has weight 0"),
+            Some(_) => None,
+        }
     }
 
     /// Why the cluster may not hold this policy's objects, whatever its health.
     pub fn rejects(&self, cluster: &Candidate) -> Option<String> {
-        if !self.clusters.matches(&cluster.name, &cluster.labels) {
-            return Some("is not selected by spec.clusters".to_owned());
-        }
-        match self.share(&cluster.name) {
-            None => return Some("is not listed in spec.divide.clusters".to_owned()),
-            Some(Share { weight: Some(0), min_replicas: 0, .. }) => return Some("has weight 0".to_owned()),
-            Some(_) => {}
+        if let Some(reason) = self.excludes(cluster) {
+            return Some(reason.to_owned());
         }
         if cluster.is_drained() {
             return Some(format!("is drained (undo: quorate federation drain --undo {})", cluster.name));

@@ -46,6 +46,9 @@ pub(crate) struct Progress {
     /// For each such object that was recreated since `good`, the first revision that has it. It is never rolled back further.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub recreated: BTreeMap<String, u32>,
+    /// The clusters that the namespace left by a drain. It is expected back there until a rebalance decides otherwise.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub drained: BTreeSet<String>,
     /// A failover has happened since the last step.
     pub has_failed_over: bool,
     /// Oldest first.
@@ -85,7 +88,7 @@ pub(crate) struct Site<'a> {
     pub stage: Option<usize>,
     pub is_placed: bool,
     pub is_reachable: bool,
-    /// The namespace has failed over from it, or would be there but for a drain.
+    /// The namespace has failed over from it, or would be there but for a drain or an outage.
     pub is_displaced: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Moves each rollout on by its clusters' health, its timers and its approvals, and says where it stands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::health::{Health, Proven};
@@ -8,6 +8,8 @@ use super::revisions::{Changed, Unsaved};
 use super::{Planner, Unit};
 use crate::placement::behaviour::Behaviour;
 use crate::placement::decide::{Note, listed};
+use crate::placement::decision::Decision;
+use crate::placement::fleet::{Candidate, Fleet};
 use crate::placement::policy::{Policy, PolicyName};
 use crate::placement::record::Record;
 use crate::placement::rollout::{Evidence, Phase, Progress, Site, Strategy, Timer, Verdict};
@@ -57,12 +59,27 @@ impl Watch {
     }
 }
 
+/// The next value of [`Progress::drained`].
+fn drained(old: &Record, next: &Decision, fleet: &Fleet) -> BTreeSet<String> {
+    let (before, involved) = (old.involved(), next.involved());
+    let known = |name: &str| old.rollout.as_ref().is_some_and(|progress| progress.drained.contains(name));
+    let is_missed = |cluster: &&Candidate| match (known(&cluster.name), cluster.is_drained()) {
+        _ if involved.contains(&*cluster.name) => false,
+        (true, is_drained) => is_drained || !cluster.is_reachable() || old.rebalance == next.rebalance,
+        (false, is_drained) => is_drained && before.contains(&*cluster.name),
+    };
+    fleet.clusters.values().filter(is_missed).map(|cluster| cluster.name.clone()).collect()
+}
+
 impl Unit {
     /// Puts the rollout into the next record.
-    pub(super) fn carry_rollout(&self, record: &mut Record) {
+    pub(super) fn carry_rollout(&self, record: &mut Record, fleet: &Fleet) {
         let progress = self.staging.proposed.as_ref().or(self.progress());
         record.rollout = progress.filter(|_| self.strategy(&record.namespace).is_some()).cloned();
         if let Some(progress) = &mut record.rollout {
+            if let Some(old) = &self.decision {
+                progress.drained = drained(old, &record.decision, fleet);
+            }
             let known = self.decision.as_ref().map(|old| &old.displaced);
             progress.has_failed_over |=
                 !progress.updated.is_empty() && known.is_some_and(|it| !record.decision.displaced.is_subset(it));
@@ -169,9 +186,11 @@ impl Planner {
 
     fn sites(&self, strategy: &Strategy, policy: &Policy, record: &Record) -> Vec<Site<'_>> {
         let (spec, is_everywhere) = (&policy.spec, policy.spec.count().is_none());
-        let is_drained = |name: &str| {
-            let drained = self.fleet.clusters.get(name).filter(|cluster| is_everywhere && cluster.is_drained());
-            drained.is_some_and(|cluster| spec.clusters.matches(name, &cluster.labels) && spec.share(name).is_some())
+        let is_displaced = |cluster: &Candidate| {
+            let has_left = record.displaced.contains(&cluster.name)
+                || record.rollout.as_ref().is_some_and(|progress| progress.drained.contains(&cluster.name));
+            // Without a count, only a drain or an outage keeps the namespace out of a cluster that it selects and tolerates.
+            spec.selects(cluster) && (has_left || is_everywhere && spec.tolerates_own_taints(cluster))
         };
         let involved = record.involved();
         let sites = self.peers.iter().map(|(name, peer)| Site {
@@ -182,7 +201,7 @@ impl Planner {
                 .position(|it| it.clusters.matches(name, &peer.member.cluster.metadata.labels)),
             is_placed: involved.contains(&**name),
             is_reachable: peer.member.reach != crate::members::Reach::Unreachable,
-            is_displaced: record.displaced.contains(name) || is_drained(name),
+            is_displaced: !involved.contains(&**name) && self.fleet.clusters.get(&**name).is_some_and(is_displaced),
         });
         sites.collect()
     }

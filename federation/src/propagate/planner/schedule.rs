@@ -123,7 +123,7 @@ impl Planner {
             Some(policy) if unit.follows_releases(namespace) => (self.mirror_clusters(policy, previous), Vec::new()),
             Some(policy) => self.advance(policy, previous, unit),
         };
-        unit.carry_rollout(&mut record);
+        unit.carry_rollout(&mut record, &self.fleet);
         record.orphan = unit.orphans;
         record.moving =
             record.divided && (unit.moving.is_some() || unit.decision.is_some() && previous.moves_to(&record));

@@ -25,6 +25,7 @@ pub(super) struct Lab {
     pub us: Server,
     /// The members that the hub cannot reach.
     pub lost: BTreeSet<&'static str>,
+    pub drained: BTreeSet<&'static str>,
     /// Fields of the Clusters' status, by name.
     pub statuses: Value,
     pub strains: BTreeMap<&'static str, Arc<Strain>>,
@@ -53,6 +54,7 @@ impl Lab {
             eu,
             us,
             lost: BTreeSet::new(),
+            drained: BTreeSet::new(),
             statuses,
             strains,
             fetch: crate::fetch::without_network(),
@@ -88,6 +90,9 @@ impl Lab {
             let metadata = json!({"name": name, "uid": format!("{name}-{}", self.joins)});
             let mut cluster = json!({"metadata": metadata, "status": self.statuses[name]});
             cluster["status"]["clusterID"] = json!(name);
+            if self.drained.contains(name) {
+                cluster["spec"]["taints"] = json!([{"key": crate::placement::DRAIN_TAINT, "effect": "NoExecute"}]);
+            }
             let member = Member {
                 cluster: Arc::new(Cluster::deserialize(&cluster).unwrap()),
                 since: rest.env().clock.now(),

@@ -134,6 +134,54 @@ async fn a_failover_uses_the_last_good_revision() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stage_whose_drain_ends_while_it_is_unreachable_is_not_skipped() {
+    let mut lab = shop(staged(json!({}))).await;
+    lab.drained.insert("eu");
+    succeed(&mut lab, &["web"]).await;
+    lab.lost = std::mem::take(&mut lab.drained);
+    set_image(&lab, "web", "v2");
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!((images(&lab), lab.reasons("shop")), (json!([null, "v1"]), vec!["RolloutBlocked".to_owned()]));
+    lab.lost.clear();
+    lab.settle().await;
+    assert_eq!(images(&lab), json!(["v2", "v1"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stage_that_was_unreachable_when_the_namespace_was_placed_is_not_skipped() {
+    let mut lab = Lab::new();
+    lab.lost.insert("eu");
+    set_image(&lab, "web", "v1");
+    lab.place("shop", staged(json!({}))).await;
+    succeed(&mut lab, &["web"]).await;
+    set_image(&lab, "web", "v2");
+    lab.settle().await;
+    assert_eq!((images(&lab), lab.reasons("shop")), (json!([null, "v1"]), vec!["RolloutBlocked".to_owned()]));
+    lab.place("shop", with(staged(json!({})), "clusters", json!({"names": ["us"]}))).await;
+    assert_eq!(images(&lab), json!([null, "v2"]), "a stage that the Placement excludes is skipped");
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_a_cluster_count_a_drained_stage_blocks_also_after_the_drain_and_under_the_next_leader() {
+    let spec = with(staged(json!({})), "clusterCount", json!(1));
+    let mut lab = shop(with(spec.clone(), "clusters", json!({"names": ["eu"]}))).await;
+    lab.place("shop", spec.clone()).await;
+    lab.drained.insert("eu");
+    succeed(&mut lab, &["web"]).await;
+    set_image(&lab, "web", "v2");
+    for _leader in 0..2 {
+        succeed(&mut lab, &["web"]).await;
+        assert_eq!((images(&lab), lab.reasons("shop")), (json!([null, "v1"]), vec!["RolloutBlocked".to_owned()]));
+        lab.drained.clear();
+        lab.depose();
+    }
+    let rebalanced = json!({"metadata": {"annotations": {crate::placement::REBALANCE_ANNOTATION: "now"}}});
+    lab.hub.patch("placements", "shop", "shop", &rebalanced);
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!(lab.reasons("shop"), ["RolledOut"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rollback_neither_removes_nor_shrinks_nor_recreates_what_has_data() {
     let mut lab = shop(staged(json!({}))).await;
     for name in ["grown", "deleted"] {
