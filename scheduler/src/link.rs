@@ -82,6 +82,19 @@ type Question = Arc<Mutex<Option<(Reclaim, oneshot::Sender<Verdict>)>>>;
 pub(crate) type Tried = Arc<Mutex<BTreeMap<PodKey, Vec<String>>>>;
 
 impl Admission {
+    /// The pod's pool, if that passes the pod on only for a diagnosis while it reclaims for one of the `promised` pods. The pool's
+    /// plan does not count such a pod, so its binding would take the capacity that the evictions free.
+    pub(crate) fn reclaims_for_another<'a>(
+        &self,
+        pod: &PodInfo,
+        mut promised: impl Iterator<Item = &'a PodKey>,
+    ) -> Option<&str> {
+        let pool = self.namespaces.get(pod.namespace())?;
+        let is_uncounted = self.pods.contains(&pod.uid) && !self.standing.contains_key(&pod.uid);
+        let is_rival = |key: &PodKey| *key != pod.key && self.namespaces.get(&key.0) == Some(pool);
+        (is_uncounted && promised.any(is_rival)).then_some(pool)
+    }
+
     /// Whether a pool keeps `victim` from being preempted by `pod`: the victim's replacement would reclaim its place.
     pub(crate) fn shields(&self, victim: &PodInfo, pod: &PodInfo) -> bool {
         let (own, other) = (self.namespaces.get(pod.namespace()), self.namespaces.get(victim.namespace()));

@@ -297,6 +297,24 @@ fn a_borrowers_replacement_cannot_preempt_the_pod_that_it_was_evicted_for() {
 }
 
 #[test]
+fn a_pod_that_the_plan_does_not_count_waits_while_its_pool_reclaims_for_another() {
+    let admission = Admission {
+        namespaces: [("a", "p"), ("b", "p"), ("c", "q")].map(|(name, pool)| (name.to_owned(), pool.to_owned())).into(),
+        pods: ["counted", "passed"].map(str::to_owned).into(),
+        standing: [("counted".to_owned(), Standing::Share)].into(),
+        ..Admission::default()
+    };
+    let waits = |name: &str, promised: (&str, &str)| {
+        let pod = json!({"metadata": {"namespace": "a", "name": name, "uid": name}, "spec": {}});
+        let promised = (promised.0.to_owned(), promised.1.to_owned());
+        admission.reclaims_for_another(&PodInfo::from_json(&pod).unwrap(), [&promised].into_iter())
+    };
+    assert_eq!([waits("passed", ("a", "other")), waits("passed", ("b", "other"))], [Some("p"); 2]);
+    assert_eq!([waits("passed", ("c", "other")), waits("passed", ("a", "passed"))], [None; 2]);
+    assert_eq!([waits("counted", ("a", "other")), waits("waiting", ("a", "other"))], [None; 2]);
+}
+
+#[test]
 fn a_pod_that_never_preempts_comes_first_by_its_priority_and_displaces_nothing() {
     let mut world = World::new(2, &[(1, 0)]);
     world.submit(0, "running", 1, 1, 0);

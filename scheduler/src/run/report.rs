@@ -119,6 +119,10 @@ impl Reporter {
         }
     }
 
+    pub(super) fn has_told(&self, key: &PodKey) -> bool {
+        self.told().contains_key(key)
+    }
+
     /// The pod is gone: one of the same name is told anew.
     pub(super) fn forget(&self, key: &PodKey) {
         self.told().remove(key);

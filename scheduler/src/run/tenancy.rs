@@ -64,6 +64,11 @@ impl Tenancy {
     pub(super) fn holds_back(&self, pod: &PodInfo) -> bool {
         let admission = self.state.admission.as_ref();
         admission.is_some_and(|own| own.namespaces.contains_key(pod.namespace()) && !own.pods.contains(&pod.uid))
+            || self.reclaiming_pool(pod).is_some()
+    }
+
+    fn reclaiming_pool(&self, pod: &PodInfo) -> Option<&str> {
+        self.state.admission.as_ref()?.reclaims_for_another(pod, self.promised.keys())
     }
 
     pub(super) fn is_promised(&self, pod: &PodKey) -> bool {
@@ -237,8 +242,15 @@ impl Scheduler {
         if !self.tenancy.is_promised(&pod.key) {
             self.withdraw_nomination(&pod.key);
         }
-        // The pool overwrites the pod's condition.
-        self.reporter.forget(&pod.key);
+        match self.tenancy.reclaiming_pool(pod) {
+            // An earlier diagnosis says more.
+            Some(_) if self.reporter.has_told(&pod.key) => {}
+            Some(pool) => {
+                self.reporter.unschedulable(pod, &format!("QuotaPool {pool} is reclaiming resources for another pod"));
+            }
+            // The pool overwrites the pod's condition.
+            None => self.reporter.forget(&pod.key),
+        }
         self.tenancy.parked.insert(pod.key.clone());
         true
     }
