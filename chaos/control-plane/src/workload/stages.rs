@@ -5,11 +5,18 @@ use serde_json::{Value, json};
 
 use super::manifests::{deployment, namespace, object};
 use super::{ROUNDS, Users, path};
+use crate::object::text;
 
 /// The name of the namespace and of its objects.
 pub(crate) const STAGED: &str = "staged";
 pub(crate) const FIRST_STAGE: &str = "east";
 const BAD_ROUND: u32 = 1;
+
+/// Whether this is the Deployment, or one of its pods, in the version that never starts.
+pub(crate) fn is_bad_version(object: &Value) -> bool {
+    let pod = object["spec"].get("template").unwrap_or(object);
+    object["metadata"]["namespace"] == STAGED && text(&pod["metadata"]["annotations"]["round"]).parse() == Ok(BAD_ROUND)
+}
 
 fn placement() -> Value {
     let rollout = json!({
