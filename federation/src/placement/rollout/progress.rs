@@ -236,7 +236,9 @@ impl Progress {
                 self.start(&stage.name, self.members.clone());
             } else if members.is_empty() {
                 let (name, lost) = (&stage.name, listed(names(&lost), ", "));
-                let message = format!("stage {name} has lost its clusters ({lost}); wait, or approve to skip it");
+                let message = format!(
+                    "stage {name} has lost its clusters ({lost}); wait, rebalance if they are back, or approve to skip it"
+                );
                 (self.phase, self.message) = (Phase::Blocked, message);
             } else if let Some(doubt) = doubt {
                 (self.phase, self.message) = (Phase::AwaitingApproval, doubt);

@@ -66,7 +66,7 @@ fn drained(old: &Record, next: &Decision, fleet: &Fleet) -> BTreeSet<String> {
     let is_missed = |cluster: &&Candidate| match (known(&cluster.name), cluster.is_drained()) {
         _ if involved.contains(&*cluster.name) => false,
         (true, is_drained) => is_drained || !cluster.is_reachable() || old.rebalance == next.rebalance,
-        (false, is_drained) => is_drained && before.contains(&*cluster.name),
+        (false, is_drained) => is_drained && (before.contains(&*cluster.name) || old.displaced.contains(&cluster.name)),
     };
     fleet.clusters.values().filter(is_missed).map(|cluster| cluster.name.clone()).collect()
 }

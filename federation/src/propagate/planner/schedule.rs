@@ -20,6 +20,12 @@ use crate::propagate::{FIELD_MANAGER, RETRY_MAX, RETRY_MIN};
 
 const UNSCHEDULABLE: &str = "Unschedulable";
 
+/// Whether a cluster without ready nodes counts as lost.
+fn counts_nodes(namespace: &str, unit: &Unit) -> bool {
+    let fails_over = unit.policy.as_ref().is_some_and(|policy| policy.spec.failover_after().is_some());
+    unit.behaviour.lost_without_nodes && fails_over && !namespace.is_empty()
+}
+
 impl Planner {
     pub(super) fn schedule(&mut self, namespace: &Arc<str>) {
         let covering = self.covering(namespace);
@@ -123,7 +129,7 @@ impl Planner {
             Some(policy) if unit.follows_releases(namespace) => (self.mirror_clusters(policy, previous), Vec::new()),
             Some(policy) => self.advance(policy, previous, unit),
         };
-        unit.carry_rollout(&mut record, &self.fleet);
+        unit.carry_rollout(&mut record, if counts_nodes(namespace, unit) { &self.serving_fleet } else { &self.fleet });
         record.orphan = unit.orphans;
         record.moving =
             record.divided && (unit.moving.is_some() || unit.decision.is_some() && previous.moves_to(&record));
@@ -153,10 +159,8 @@ impl Planner {
     fn advance(&self, policy: &Policy, previous: &Record, unit: &Unit) -> (Record, Vec<Note>) {
         let (namespace, behaviour) = (&previous.namespace, &unit.behaviour);
         let (stateful, owners) = self.find_data(namespace, unit);
-        let counts_nodes =
-            behaviour.lost_without_nodes && policy.spec.failover_after().is_some() && !namespace.is_empty();
         // If no cluster has nodes, the copies wait for them in the members.
-        let serving = counts_nodes.then(|| previous.advance(policy, &self.serving_fleet, &stateful));
+        let serving = counts_nodes(namespace, unit).then(|| previous.advance(policy, &self.serving_fleet, &stateful));
         let serving = serving.filter(|(_, notes)| notes.iter().all(|note| note.reason != "NoCluster"));
         let (mut record, notes) = serving.unwrap_or_else(|| previous.advance(policy, &self.fleet, &stateful));
         record.owners = owners;

@@ -53,6 +53,11 @@ async fn shop(spec: Value) -> Lab {
     lab
 }
 
+fn rebalance(lab: &Lab) {
+    let annotations = json!({crate::placement::REBALANCE_ANNOTATION: "now"});
+    lab.hub.patch("placements", "shop", "shop", &json!({"metadata": {"annotations": annotations}}));
+}
+
 async fn rollout(lab: &Lab) -> Rollout {
     Rollout::read(&lab.hub.rest(), "shop").await.unwrap().remove(0)
 }
@@ -175,10 +180,23 @@ async fn under_a_cluster_count_a_drained_stage_blocks_also_after_the_drain_and_u
         lab.drained.clear();
         lab.depose();
     }
-    let rebalanced = json!({"metadata": {"annotations": {crate::placement::REBALANCE_ANNOTATION: "now"}}});
-    lab.hub.patch("placements", "shop", "shop", &rebalanced);
+    rebalance(&lab);
     succeed(&mut lab, &["web"]).await;
     assert_eq!(lab.reasons("shop"), ["RolledOut"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stage_that_is_drained_after_its_failover_stays_blocked_through_a_rebalance() {
+    let spec = with(with(staged(json!({})), "clusterCount", json!(1)), "failover", json!({"after": "1s"}));
+    let mut lab = shop(with(spec.clone(), "clusters", json!({"names": ["eu"]}))).await;
+    lab.place("shop", spec).await;
+    lab.lost.insert("eu");
+    succeed(&mut lab, &["web"]).await;
+    lab.drained = std::mem::take(&mut lab.lost);
+    rebalance(&lab);
+    set_image(&lab, "web", "v2");
+    succeed(&mut lab, &["web"]).await;
+    assert_eq!((images(&lab), lab.reasons("shop")), (json!([null, "v1"]), vec!["RolloutBlocked".to_owned()]));
 }
 
 #[tokio::test(start_paused = true)]
