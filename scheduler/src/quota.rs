@@ -26,6 +26,7 @@ use quorate_reflector::client::Client;
 use quorate_reflector::events::Severity;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::api::{self, BUDGETS, POD_GROUPS, PODS, POOLS, Subject};
 use crate::gang::Rules;
@@ -46,6 +47,8 @@ pub(crate) const WAITING: &str = "WaitingForQuota";
 const PAUSE: Duration = Duration::from_millis(25);
 /// After a failed write, and while time alone may change a plan.
 const RETRY: Duration = Duration::from_secs(1);
+/// So long do pools with gangs wait for the list of PodGroups, which a server may not serve at all.
+const GROUPS_LIMIT: Duration = Duration::from_secs(10);
 /// Requests in flight at once; also the conditions that are written per pool and round.
 const WRITES_AT_ONCE: usize = 64;
 
@@ -54,8 +57,8 @@ struct Controller {
     wake: Arc<Notify>,
     pods: Mirror<Pod>,
     budgets: Mirror<Budget>,
-    /// Watched from the first pod that names one.
-    groups: Option<Mirror<(String, Rules)>>,
+    groups: Mirror<(String, Rules)>,
+    started: Instant,
     /// Watched from the first pod that has one.
     claims: Option<devices::Claims>,
     scope: Scope,
@@ -84,7 +87,8 @@ pub(crate) async fn run(client: Client, link: Link, scope: Scope) {
             budgets: Mirror::start(&client, &scope, (BUDGETS, None), Budget::from_json, &wake),
             client: client.clone(),
             wake: Arc::clone(&wake),
-            groups: None,
+            groups: Mirror::start(&client, &scope, (POD_GROUPS, None), |group| Some(model::group(group)), &wake),
+            started: client.env().clock.now(),
             claims: None,
             scope: scope.clone(),
             memory: BTreeMap::new(),
@@ -111,7 +115,10 @@ impl Controller {
                 .namespaces
                 .extend(spec.tenants.iter().map(|tenant| (tenant.namespace.clone(), pool.key.1.clone())));
             let mut memory = self.memory.remove(&pool.uid).unwrap_or_default();
-            let Some((plan, is_waiting)) = self.plan(pool, spec, link, &mut memory).await else { continue };
+            let Some((plan, is_waiting)) = self.plan(pool, spec, link, &mut memory).await else {
+                is_settled = false;
+                continue;
+            };
             let refusal = memory.protected.values().next().map(|(_, why)| why.as_str());
             is_settled &=
                 self.publish(pool, status::valid(pool, spec, &plan, refusal, &self.client.now())).await && !is_waiting;
@@ -146,7 +153,8 @@ impl Controller {
                 claims.charge(&tenant.namespace, pods, &memory.evicted)?;
             }
         }
-        let (groups, budgets) = (&self.groups(spec, &pods), &self.budgets.all()?.into_values().collect::<Vec<_>>());
+        let (groups, budgets) =
+            (&self.groups(spec, &pods, now)?, &self.budgets.all()?.into_values().collect::<Vec<_>>());
         let (client, pool, evicted) = (&self.client, &pool.key.1, Vec::new());
         let (plan, is_due) =
             Round { client, link, pool, spec, pods: &pods, groups, budgets, memory, now, evicted }.run().await;
@@ -159,13 +167,12 @@ impl Controller {
         Some((plan, is_waiting))
     }
 
-    fn groups(&mut self, spec: &Spec, pods: &[Pods]) -> Vec<BTreeMap<String, Rules>> {
-        if self.groups.is_none() && pods.iter().flatten().any(|pod| pod.group.is_some()) {
-            let project = |group: &Value| Some(model::group(group));
-            self.groups = Some(Mirror::start(&self.client, &self.scope, (POD_GROUPS, None), project, &self.wake));
-        }
-        let of = |namespace: &str| self.groups.as_ref().and_then(|groups| groups.within(namespace)).unwrap_or_default();
-        spec.tenants.iter().map(|tenant| of(&tenant.namespace).iter().map(|own| (**own).clone()).collect()).collect()
+    /// None while gangs wait for the list: without its PodGroup, a gang would lose its place and the capacity reclaimed for it.
+    fn groups(&self, spec: &Spec, pods: &[Pods], now: Instant) -> Option<Vec<BTreeMap<String, Rules>>> {
+        let waits = now < self.started + GROUPS_LIMIT && pods.iter().flatten().any(|pod| pod.group.is_some());
+        let of = |namespace: &str| self.groups.within(namespace).or_else(|| (!waits).then(Vec::new));
+        let rules = |groups: Vec<Arc<(String, Rules)>>| groups.iter().map(|own| (**own).clone()).collect();
+        spec.tenants.iter().map(|tenant| of(&tenant.namespace).map(rules)).collect()
     }
 
     async fn publish(&self, pool: &Pool, status: Value) -> bool {

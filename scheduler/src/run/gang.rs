@@ -214,8 +214,8 @@ impl Scheduler {
             None => format!("{min_count} pods (minCount)"),
         };
         let why = format!("waiting for {pods} of one scheduler, within quota and without scheduling gates");
-        // The group's condition is final once the gang has run.
-        if self.gangs.groups.was_scheduled(key) {
+        // The group's condition is final once the gang has run, and an earlier reason of the pod's must not stay.
+        if self.gangs.groups.was_scheduled(key) || self.reporter.has_reported(&pod.key) {
             self.reporter.unschedulable(pod, &format!("PodGroup {:?} is {why}", key.1));
         }
         self.gangs.groups.report(key, Condition::unschedulable("Unschedulable", why));

@@ -119,7 +119,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn has_told(&self, key: &PodKey) -> bool {
+    pub(super) fn has_reported(&self, key: &PodKey) -> bool {
         self.told().contains_key(key)
     }
 

@@ -244,7 +244,7 @@ impl Scheduler {
         }
         match self.tenancy.reclaiming_pool(pod) {
             // An earlier diagnosis says more.
-            Some(_) if self.reporter.has_told(&pod.key) => {}
+            Some(_) if self.reporter.has_reported(&pod.key) => {}
             Some(pool) => {
                 self.reporter.unschedulable(pod, &format!("QuotaPool {pool} is reclaiming resources for another pod"));
             }
