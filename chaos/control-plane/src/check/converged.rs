@@ -12,7 +12,7 @@ use crate::object::{
     text, uid,
 };
 use crate::workload::AT_MOST_ONE;
-use crate::workload::stages::is_bad_version;
+use crate::workload::stages::{FIRST_STAGE, is_bad_version};
 
 const ENDPOINT_SLICES: &str = "discovery.k8s.io/endpointslices";
 
@@ -30,7 +30,7 @@ pub(super) fn pending(history: &History) -> Vec<String> {
                 // A held member keeps its copy, so there may be two, of which one cannot start.
                 _ if is_hub_held && namespace(object) == AT_MOST_ONE => true,
                 // Nor is it rolled back from a version whose pods never start.
-                _ if is_hub_held && is_bad_version(object) => true,
+                _ if is_hub_held && *cluster == FIRST_STAGE && is_bad_version(object) => true,
                 DEPLOYMENTS if *cluster == HUB => is_hub_held || is_propagated(history, object),
                 // Where they have been, they stay.
                 CLAIMS | DATABASES | STATEFUL_SETS if *cluster == HUB => {
