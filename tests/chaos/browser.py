@@ -33,7 +33,10 @@ def the_report_shows_a_failed_run():
     chromium = shutil.which("chromium") or shutil.which("chromium-browser")
     assert chromium, "install the package chromium"
     with tempfile.TemporaryDirectory() as folder:
-        scenario(HERE / "too-strict.yaml", 1, "--report", f"{folder}/report.html", "--report", f"{folder}/report.json")
+        # An election ends within the default timeout, and the report must have failed requests to show.
+        plan = Path(folder, "impatient.yaml")
+        plan.write_text((HERE / "too-strict.yaml").read_text().replace("apiWrites:", "timeout: 100ms, apiWrites:"))
+        scenario(plan, 1, "--report", f"{folder}/report.html", "--report", f"{folder}/report.json")
         report = json.loads(Path(folder, "report.json").read_text())
         Path(folder, "inspector.html").write_text(INSPECTOR)
         words = [chromium, *FLAGS.split(), *["--no-sandbox"] * (os.geteuid() == 0), f"--user-data-dir={folder}/profile"]
