@@ -1,6 +1,8 @@
 # Quorate: `make demo` shows the main job, `make test` proves it, `make help` lists the rest.
 SHELL := /bin/bash
 CARGO ?= cargo
+# It may have arguments, but tests that find it in their environment take it for a path.
+unexport CARGO
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 # Optimised programs: for users, figures and long runs.
 BUILT = $(TARGET)/release
