@@ -180,7 +180,7 @@ impl Writer {
             while let Err(error) = self.0.write(disk, &ops) {
                 self.0.note_full(&error);
                 if self.0.queue.lock().closed {
-                    return WriterShared::fail(jobs);
+                    return self.0.fail(jobs);
                 }
                 std::thread::sleep(RETRY_FULL);
                 WriterShared::recover(disk);
@@ -213,7 +213,7 @@ impl Writer {
             while let Err(error) = self.0.write(&*disk, &ops) {
                 self.0.note_full(&error);
                 if self.0.queue.lock().closed {
-                    return WriterShared::fail(jobs);
+                    return self.0.fail(jobs);
                 }
                 self.0.clock.sleep(RETRY_FULL).await;
                 WriterShared::recover(&*disk);
@@ -327,9 +327,10 @@ impl WriterShared {
         }
     }
 
-    /// Nothing of it was acknowledged.
-    fn fail(jobs: Vec<Job>) {
-        for job in jobs {
+    /// Nothing of it was acknowledged. The queue fails too: Raft cannot stop while it waits for a vote that is queued there.
+    fn fail(&self, jobs: Vec<Job>) {
+        let queued = std::mem::take(&mut self.queue.lock().jobs);
+        for job in jobs.into_iter().chain(queued) {
             job.finish(Err(closing()));
         }
     }
@@ -354,6 +355,30 @@ impl WriterShared {
                 Job::Run(ops, _) => ops.iter().for_each(|op| self.note_removal(op)),
             }
             job.finish(Ok(()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::disk::log::MemoryLog;
+
+    #[tokio::test(start_paused = true)]
+    async fn closing_on_a_full_disk_also_answers_the_writes_behind_the_refused_one() {
+        let (writer, disk) = (Writer::new(Metrics::new(), Clock::real()), MemoryLog::default());
+        disk.set_full(true);
+        let write = || Box::pin(writer.put_meta("vote", "a".into()));
+        let (mut refused, mut queued, mut task) = (write(), write(), Box::pin(writer.run_task(Arc::new(disk))));
+        assert!((&mut refused).now_or_never().is_none());
+        assert!((&mut task).now_or_never().is_none() && writer.is_full());
+        assert!((&mut queued).now_or_never().is_none());
+        writer.close();
+        task.await;
+        for write in [refused, queued] {
+            assert_eq!(write.now_or_never().unwrap().unwrap_err().to_string(), "the store is closing");
         }
     }
 }
