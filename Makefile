@@ -269,7 +269,7 @@ e2e: root tools ## The same for upstream's tests of tests/conformance/e2e.tsv; w
 ##@ Benchmarks
 
 bench: root tools ## The figures of docs/benchmarks.md; PEER=1 puts kube-apiserver and etcd beside them
-	bench/run $(if $(PEER),--peer)
+	CARGO="$(CARGO)" bench/run $(if $(PEER),--peer)
 
 bench-api: root tools ## The API server beside kube-apiserver and etcd (needs Go; compiles them once)
 	bench/api $(TARGET)/bench-api.md
@@ -303,7 +303,7 @@ bench-node: root build ## Pod start and exit beside the kubelet; memory and the 
 	tests/node/run figures $(BUILT)/quorate
 
 bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd once)
-	bench/store $(TARGET)/bench-store.md
+	CARGO="$(CARGO)" bench/store $(TARGET)/bench-store.md
 
 bench-federation: root build ## The figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs openssl)
 	$(TEST_OPTIMISED) --test federation -- --bench
