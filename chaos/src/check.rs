@@ -134,24 +134,27 @@ pub fn check(history: &History) -> Report {
     report
 }
 
-/// A history that shows nothing is a failure of its own.
-fn reached_enough(history: &History, log: &Log<'_>, report: &mut Report) {
+/// What clients and watchers have got done, of each kind that the checks need.
+pub(crate) fn work_done(history: &History) -> [(&'static str, usize); 3] {
     let count = |judge: fn(&Call, &Outcome) -> bool| {
         history.operations.iter().filter(|operation| judge(&operation.call, &operation.outcome)).count()
     };
     let writes = count(|_, outcome| matches!(outcome, Outcome::Committed { .. }));
     let reads = count(|_, outcome| matches!(outcome, Outcome::Found { .. }));
-    let faults = history.faults.iter().filter(|fault| fault.evidence.is_some()).count();
     let received = history.watches.iter().flat_map(|watch| &watch.streams).flat_map(|stream| &stream.received);
     let events = received.filter(|received| matches!(received, Received::Events { .. })).count();
+    [("acknowledged writes", writes), ("answered reads", reads), ("messages with events", events)]
+}
+
+/// A history that shows nothing is a failure of its own.
+fn reached_enough(history: &History, log: &Log<'_>, report: &mut Report) {
+    let faults = history.faults.iter().filter(|fault| fault.evidence.is_some()).count();
     let demands = history.demands;
-    for (what, is, least) in [
-        ("acknowledged writes", writes, demands.acknowledged),
-        ("answered reads", reads, demands.acknowledged),
-        ("messages with events", events, demands.acknowledged),
+    let work = work_done(history).map(|(what, is)| (what, is, demands.acknowledged));
+    for (what, is, least) in work.into_iter().chain([
         ("faults that hit", faults, demands.faults),
         ("members looked at in the end", history.endings.len(), history.members.len().max(1)),
-    ] {
+    ]) {
         if is < least {
             report.add(Promise::Vacuous, format!("{is} {what}, {least} are the least"));
         }

@@ -58,6 +58,8 @@ const LAST_ANSWERS: Duration = Duration::from_secs(10);
 /// Clients of distant members wait so many round trips longer for an answer, and work so many longer after the faults.
 const TRIPS_PER_REQUEST: u32 = 4;
 const TRIPS_OF_WORK: u32 = 60;
+/// Where the faults left clients too little time for the checks, they work on for at most so many seconds.
+const SECONDS_OF_EXTRA_WORK: u32 = 10;
 
 /// A run takes less than a second; one that takes longer than this stands still.
 const SEED_LIMIT: Duration = Duration::from_secs(30);
@@ -149,6 +151,7 @@ async fn under_faults(
     let clock = recorder.clock();
     workload::prove_recovery(&members, plan.clients, recorder, RECOVERY).await;
     clock.sleep(plan.round_trip() * TRIPS_OF_WORK).await;
+    await_enough_work(recorder).await;
     stop.cancel();
     let working = scope.close(LAST_ANSWERS).await;
     troubles.extend(working.into_iter().map(|task| format!("{task} did not end")));
@@ -159,4 +162,14 @@ async fn under_faults(
     workload::look_at_the_end(&members, plan.clients, recorder, RECOVERY).await;
     watching.close(LAST_ANSWERS).await;
     troubles
+}
+
+async fn await_enough_work(recorder: &Recorder) {
+    for _ in 0..SECONDS_OF_EXTRA_WORK {
+        let history = recorder.history();
+        if check::work_done(&history).iter().all(|(_, done)| *done >= history.demands.acknowledged) {
+            return;
+        }
+        recorder.clock().sleep(Duration::from_secs(1)).await;
+    }
 }

@@ -19,6 +19,12 @@ fn a_seed_does_the_same_again_and_another_does_not() {
     assert_ne!(trace(1), trace(2));
 }
 
+#[test]
+fn clients_make_up_for_the_time_that_faults_took() {
+    let said = run(717);
+    assert!(said.ends_with("violations: 0\n"), "{said}");
+}
+
 fn control_plane(arguments: &[&str]) -> std::process::Output {
     Command::new(env!("CARGO_BIN_EXE_quorate-chaos")).arg("control-plane").args(arguments).output().unwrap()
 }
