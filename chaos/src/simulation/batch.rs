@@ -60,7 +60,8 @@ struct Seen {
 }
 
 impl Batch {
-    pub(super) async fn run(&self) -> Total {
+    /// `failed` hears of a seed at once, because finding its fewest faults and ending the batch can take long.
+    pub(super) async fn run(&self, mut failed: impl FnMut(u64)) -> Total {
         let clock = Clock::real();
         let deadline = clock.now() + self.time;
         let last = self.first + self.seeds;
@@ -76,6 +77,7 @@ impl Batch {
                 *total.faults.entry(kind).or_default() += hit;
             }
             if seen.violations > 0 {
+                failed(seed);
                 total.failures.push(self.fewer_faults(seed, seen.said).await);
             }
         }
@@ -168,7 +170,9 @@ case ",$4," in *,1,*) echo "violations: 0" ;; *) echo "violations: 3" ;; esac
         std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
         let batch =
             Batch { subject: subject(), program: program.clone(), first: 7, seeds: 1, time: Duration::ZERO, jobs: 2 };
-        let total = batch.run().await;
+        let mut failed = Vec::new();
+        let total = batch.run(|seed| failed.push(seed)).await;
+        assert_eq!(failed, [7]);
 
         let others = (0..Plan::of(7).faults.len()).filter(|number| *number != 1).map(|number| number.to_string());
         let arguments = format!("seed 7 --without {}", others.collect::<Vec<_>>().join(","));

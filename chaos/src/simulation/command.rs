@@ -108,7 +108,10 @@ impl Simulate {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let clock = Clock::real();
         let begun = clock.now();
-        let total = runtime.block_on(batch.run());
+        let total = runtime.block_on(batch.run(|seed| {
+            // If standard output is broken, the lines below report it.
+            answer::say(format_args!("seed {seed} has failed; its details follow at the end")).ok();
+        }));
         let seconds = clock.now().saturating_duration_since(begun).as_secs().max(1);
         for failure in &total.failures {
             answer::say(format_args!("{failure}\n"))?;
