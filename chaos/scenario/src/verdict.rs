@@ -143,8 +143,9 @@ fn recovery(failovers: &[&Failover], within: Duration) -> Finding {
     if let Some(late) =
         failovers.iter().find(|failover| failover.seconds.is_none_or(|seconds| seconds > within.as_secs_f64()))
     {
-        let outcome =
-            late.seconds.map_or("never recovered".to_owned(), |seconds| format!("took {} to recover", time(seconds)));
+        let outcome = late.seconds.map_or("had not recovered when the run ended".to_owned(), |seconds| {
+            format!("took {} to recover", time(seconds))
+        });
         let failure = late.last_failure.as_ref().map(|request| format!("; the last failure was {}", describe(request)));
         let text =
             format!("after {} at {:.2} s, requests {outcome}{}", late.event, late.at, failure.unwrap_or_default());
