@@ -164,13 +164,13 @@ func divide(tests []test, spare int) [][]test {
 	for _, test := range tests {
 		index := spare
 		if test.Burns > 0 {
-			index = spare + 1
-		} else if test.isDualStack() {
-			index = spare + 2
-		} else if test.isCSIMock() {
-			index = spare + 3
-		} else if test.isDRA() {
 			index = spare + 4
+		} else if test.isDualStack() {
+			index = spare + 3
+		} else if test.isCSIMock() {
+			index = spare + 2
+		} else if test.isDRA() {
+			index = spare + 1
 		} else if test.isSerial() && !test.Crowds && spare > 0 {
 			index = slices.Index(lengths, slices.Min(lengths))
 			lengths[index] += test.Waits + usualTime

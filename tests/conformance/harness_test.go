@@ -4,7 +4,9 @@ import (
 	"errors"
 	"reflect"
 	"regexp"
+	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -48,6 +50,20 @@ func TestSerialTestsAreSharedOutByTheirLength(t *testing.T) {
 func TestTestsThatBurnCPUHaveAClusterOfTheirOwn(t *testing.T) {
 	plain, burning := test{Name: "plain"}, test{Name: "burning", Burns: 500}
 	expect(t, divide([]test{burning, plain}, 2), [][]test{{plain}, {burning}})
+}
+
+func TestClustersTakeTurnsAndOneThatBurnsCPURunsAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shares := [][]test{{{Waits: time.Second}}, {{Waits: 5 * time.Second}}, {{Waits: 2 * time.Second}}, {{Burns: 1}}}
+		begun, starts := time.Now(), make([]time.Duration, len(shares))
+		err := inTurns(t.Context(), shares, 2, func(tests []test) error {
+			starts[slices.IndexFunc(shares, func(share []test) bool { return &share[0] == &tests[0] })] = time.Since(begun)
+			time.Sleep(tests[0].Waits)
+			return nil
+		})
+		expect(t, err, nil)
+		expect(t, starts, []time.Duration{0, 0, time.Second, 5 * time.Second})
+	})
 }
 
 func TestATestOutsideConformanceIsFocusedByItsWholeName(t *testing.T) {

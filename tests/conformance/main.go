@@ -23,6 +23,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // The word by which this program is started beside a cluster.
@@ -96,20 +98,37 @@ func runAll(ctx context.Context) error {
 		return err
 	}
 	fmt.Printf("conformance: %d tests; their logs are in %s\n", len(chosen), kept)
-	shares := divide(chosen, *spare)
-	failures := make([]error, len(shares))
-	var clusters sync.WaitGroup
-	for index, tests := range shares {
+	failure := inTurns(ctx, divide(chosen, *spare), *spare+1, func(tests []test) error {
 		share, nodes := share{tests, kept, *limit, *workers, *millicores, strings.TrimSpace(binary + " " + *label)}, list.nodes
 		if tests[0].Burns > 0 {
 			nodes = burningNodes
 		} else if tests[0].isCSIMock() {
 			nodes = csiMockNodes
 		}
-		clusters.Go(func() { failures[index] = startCluster(share, nodes) })
+		return startCluster(share, nodes)
+	})
+	return errors.Join(failure, ctx.Err(), conclude(list, all, chosen, kept))
+}
+
+// inTurns runs the shares in their order, at most `together` at a time. One that burns CPU has the machine to itself.
+func inTurns(ctx context.Context, shares [][]test, together int, run func([]test) error) error {
+	turns, failures := semaphore.NewWeighted(int64(together)), make([]error, len(shares))
+	var running sync.WaitGroup
+	for index, tests := range shares {
+		weight := int64(1)
+		if tests[0].Burns > 0 {
+			weight = int64(together)
+		}
+		if turns.Acquire(ctx, weight) != nil {
+			break
+		}
+		running.Go(func() {
+			failures[index] = run(tests)
+			turns.Release(weight)
+		})
 	}
-	clusters.Wait()
-	return errors.Join(append(failures, ctx.Err(), conclude(list, all, chosen, kept))...)
+	running.Wait()
+	return errors.Join(failures...)
 }
 
 // choose picks what is to run, and forgets its former results.
