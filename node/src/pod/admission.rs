@@ -209,7 +209,11 @@ fn fields(pod: &Pod) -> Map<String, Value> {
 
 /// What the pod's specification requests, whatever its status says.
 pub(crate) fn requests(pod: &Pod) -> Resources {
-    // Only what counts: a worker asks in each round, and most of a specification is about other things.
+    pod_requests(&Map::from_iter([("spec".to_owned(), sized_spec(pod))])).unwrap_or_default()
+}
+
+/// Only what counts for a pod's requests: a worker asks in each round, and most of a specification is about other things.
+pub(super) fn sized_spec(pod: &Pod) -> Value {
     let sized = |containers: &[Container]| -> Vec<_> {
         containers
             .iter()
@@ -217,11 +221,10 @@ pub(crate) fn requests(pod: &Pod) -> Resources {
             .collect()
     };
     let own = spec(pod);
-    let counted = json!({
+    json!({
         "containers": sized(&own.containers), "initContainers": sized(own.init_containers.as_deref().unwrap_or_default()),
         "resources": own.resources, "overhead": own.overhead,
-    });
-    pod_requests(&Map::from_iter([("spec".to_owned(), counted)])).unwrap_or_default()
+    })
 }
 
 /// A node under pressure admits only critical pods. Under memory pressure alone it rejects just the BestEffort pods that

@@ -8,14 +8,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quorate_api::quantity::{Format, Quantity};
-use quorate_api::requests::CPU;
+use quorate_api::quota::{Amounts, Side};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 
 use super::Worker;
 use crate::events::Level;
-use crate::pod::admission::{Refusal, requests};
+use crate::pod::admission::{Refusal, sized_spec};
 use crate::pod::memory::after;
 use crate::pod::resize::{Change, Inherited, Sizes};
 use crate::pod::run::Situation;
@@ -118,15 +117,11 @@ impl Resize {
 
 /// The requests of the whole pod, its overhead included. `pod` has the allocated sizes.
 fn allocated_to(pod: &Pod) -> Option<BTreeMap<String, ApiQuantity>> {
-    let shown = |(name, amount): (&str, i64)| {
-        let quantity = match name {
-            CPU => Quantity::from_milli(amount, Format::DecimalSi),
-            _ if name.contains('/') => Quantity::new(amount, Format::DecimalSi),
-            _ => Quantity::new(amount, Format::BinarySi),
-        };
-        (name.to_owned(), ApiQuantity(quantity.to_string()))
-    };
-    Some(requests(pod).iter().map(shown).collect::<BTreeMap<_, _>>()).filter(|all| !all.is_empty())
+    let spec = sized_spec(pod);
+    let mut total = Amounts::asked_by(&spec, Side::Requests);
+    total.add(&Amounts::read(spec.get("overhead")));
+    let shown = total.iter().map(|(name, amount)| (name.to_owned(), ApiQuantity(amount.to_string())));
+    (!total.is_empty()).then(|| shown.collect())
 }
 
 impl Worker {
@@ -221,5 +216,24 @@ impl Worker {
         };
         self.scope.spawn_until_cancelled("resize", work.in_current_span());
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_allocated_total_is_exact_and_keeps_its_units() {
+        let total = |spec| json!(allocated_to(&serde_json::from_value(json!({"spec": spec})).unwrap()));
+        let asking = |memory: &str| json!({"name": memory, "resources": {"requests": {"memory": memory}}});
+        let whole = json!({"containers": [{"name": "c"}], "resources": {"requests": {"cpu": "4m", "memory": "10m"}}});
+        assert_eq!(total(whole), json!({"cpu": "4m", "memory": "10m"}));
+        let parts = json!({"containers": [asking("100M"), asking("50M")], "overhead": {"cpu": "250m", "memory": "1M"}});
+        assert_eq!(total(parts), json!({"cpu": "250m", "memory": "151M"}));
+        assert_eq!(total(json!({"containers": [asking("512Mi"), asking("1536Mi")]})), json!({"memory": "2Gi"}));
+        assert_eq!(total(json!({"containers": [{"name": "c"}]})), json!(null));
     }
 }
