@@ -258,13 +258,14 @@ diff-api: tools ## The same generated requests to kube-apiserver and to ours; wr
 	$(BUILT)/quorate-diff --fresh --document docs/compatibility.md
 
 conformance e2e: export PATTERN = $(value FOCUS)
+conformance e2e: LABEL = -label "commit $$(git rev-parse --short=8 HEAD)"
 conformance: root tools ## Upstream's conformance tests, or those of FOCUS='PATTERN'; writes docs/conformance.md (needs Go; compiles them once)
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -built $(BUILT) -document docs/conformance.md -focus "$$PATTERN" $(FLAGS)
+	tests/conformance/run -built $(BUILT) $(LABEL) -document docs/conformance.md -focus "$$PATTERN" $(FLAGS)
 
 e2e: root tools ## The same for upstream's tests of tests/conformance/e2e.tsv; writes docs/e2e.md
 	GOTOOLCHAIN=local CGO_ENABLED=0 go test -C tests/conformance -trimpath -vet=off .
-	tests/conformance/run -list e2e -limit 5m -built $(BUILT) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
+	tests/conformance/run -list e2e -limit 5m -built $(BUILT) $(LABEL) -document docs/e2e.md -focus "$$PATTERN" $(FLAGS)
 
 ##@ Benchmarks
 
