@@ -55,6 +55,9 @@ def answer(call: str, request: Message, context: grpc.ServicerContext) -> bytes:
         return b""
     handle = request.text(1)
     log(handle, call, request.text(PATH_FIELDS.get(call, 2)).removeprefix(sys.argv[1]))
+    if handle == "offline" and call in ("NodePublishVolume", "NodeExpandVolume"):
+        # The claim changes between the node's read and its write.
+        subprocess.run(["kubectl", "annotate", "--overwrite", "pvc", handle, f"call={call}"], capture_output=True, check=True)
     if code := FAILURES.get((handle, call)):
         context.abort(code, "as the test wants")
     if (handle, call) == ("busy", "NodeUnstageVolume") and os.path.exists(handle):

@@ -3,7 +3,7 @@
 //! A failed expansion never fails a mount: the pod runs with the old size.
 
 use quorate_api::quantity::Quantity;
-use quorate_reflector::client::{items, text};
+use quorate_reflector::client::{Request, items, text};
 use serde_json::{Value, json};
 use tonic::Code;
 
@@ -17,6 +17,8 @@ const IN_PROGRESS: &str = "NodeResizeInProgress";
 const ERROR: &str = "NodeResizeError";
 /// Set by the resizer if the driver needs no call on nodes.
 const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
+/// How often a status is sent to a claim that others keep changing. The next periodic check begins again.
+const REPORT_ATTEMPTS: usize = 5;
 
 #[derive(Debug, PartialEq, Eq)]
 struct Expansion {
@@ -58,6 +60,12 @@ impl Bound {
             && items(&self.claim, "/spec/accessModes").iter().any(|mode| mode == "ReadWriteMany")
             && self.claim["metadata"]["annotations"].get(NOT_REQUIRED).is_none();
         is_behind.then(|| Expansion { size: text(status, "/capacity/storage").to_owned(), is_reported: true })
+    }
+
+    fn expanded_status(&self, size: &str) -> Value {
+        let conditions = items(&self.claim, "/status/conditions").iter();
+        let others: Vec<&Value> = conditions.filter(|own| !text(own, "/type").contains("Resiz")).collect();
+        json!({"capacity": {"storage": size}, "conditions": others, "allocatedResourceStatuses": null})
     }
 
     /// The claim's status after a final error. The resizer recovers from an infeasible size once the request is lowered.
@@ -115,7 +123,7 @@ impl Persistent {
     async fn try_expand(&self, at: Use<'_>, bound: &mut Bound, expansion: &Expansion) -> Result<(), PersistentError> {
         let (Some(mut record), size) = (self.record(&at.key()), &expansion.size) else { return Ok(()) };
         if !expansion.is_reported {
-            self.report(bound, json!({"allocatedResourceStatuses": {"storage": IN_PROGRESS}})).await?;
+            self.report(bound, |_| json!({"allocatedResourceStatuses": {"storage": IN_PROGRESS}})).await?;
         }
         let grown = match &record.csi {
             Some(_) => Box::pin(self.expand_csi(at, bound, &record, Quantity::parse(size)?.value())).await,
@@ -131,8 +139,8 @@ impl Persistent {
                     .for_each(|own| own.refuses_expansion = true);
             }
             if !expansion.is_reported && is_final(&error) {
-                let status = bound.failed_status(size, &error, &self.api.now());
-                if let Err(why) = self.report(bound, status).await {
+                let now = self.api.now();
+                if let Err(why) = self.report(bound, |own| own.failed_status(size, &error, &now)).await {
                     tracing::debug!(%why, "a failed expansion was not recorded in its claim");
                 }
             }
@@ -143,18 +151,33 @@ impl Persistent {
         if expansion.is_reported {
             return Ok(());
         }
-        let conditions = items(&bound.claim, "/status/conditions").iter();
-        let others: Vec<&Value> = conditions.filter(|own| !text(own, "/type").contains("Resiz")).collect();
-        let status = json!({"capacity": {"storage": size}, "conditions": others, "allocatedResourceStatuses": null});
-        self.report(bound, status).await
+        self.report(bound, |own| own.expanded_status(size)).await
     }
 
-    async fn report(&self, bound: &mut Bound, status: Value) -> Result<(), PersistentError> {
+    /// A change of the claim that leaves the expansion as it is causes a retry. Such a change is common: the claim's `Unused`
+    /// condition is written while the node mounts the volume for its first pod.
+    async fn report(&self, bound: &mut Bound, status: impl Fn(&Bound) -> Value) -> Result<(), PersistentError> {
         let metadata = &bound.claim["metadata"];
-        let patch = json!({"metadata": {"resourceVersion": metadata["resourceVersion"]}, "status": status});
-        let path = CLAIMS.path(text(metadata, "/namespace"), text(metadata, "/name")) + "/status";
-        bound.claim = self.api.patch(&path, &patch).await?;
-        Ok(())
+        let path = CLAIMS.path(text(metadata, "/namespace"), text(metadata, "/name"));
+        let task = |own: &Bound| (own.claim["metadata"]["uid"].clone(), own.expansion(None));
+        let (begun, mut attempts) = (task(bound), 0);
+        loop {
+            let version = &bound.claim["metadata"]["resourceVersion"];
+            let patch = json!({"metadata": {"resourceVersion": version}, "status": status(bound)});
+            attempts += 1;
+            match self.api.patch(&format!("{path}/status"), &patch).await {
+                Err(error) if error.is_conflict() && attempts < REPORT_ATTEMPTS => {
+                    bound.claim = self.api.request(&Request::get(&path)).await?;
+                    if task(bound) != begun {
+                        return Err(error.into());
+                    }
+                }
+                outcome => {
+                    bound.claim = outcome?;
+                    return Ok(());
+                }
+            }
+        }
     }
 }
 
