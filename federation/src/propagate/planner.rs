@@ -264,6 +264,10 @@ impl Planner {
                 next_tick = now + TICK;
             }
             warm = warm || now > started + WARM_UP || self.peers.values().all(Peer::is_known);
+            // A rebalance is served only once, so it must see what was done just before it, such as the end of a drain.
+            if self.read_changes() {
+                self.read_members(true);
+            }
             self.plan();
             // A change of health plans every copy again. Back to back, that would starve the probes and so cause more.
             if reads_health {
@@ -310,8 +314,8 @@ impl Planner {
         self.members.now()
     }
 
-    /// Works off everything that changes what the members should have.
-    fn plan(&mut self) {
+    /// Empties the inbox. Returns whether a rebalance is requested.
+    fn read_changes(&mut self) -> bool {
         let new = std::mem::take(&mut *self.hub.inbox.lock());
         if new.definitions {
             self.store.follow(&self.definitions.all());
@@ -333,11 +337,15 @@ impl Planner {
         self.dirty.objects.extend(new.objects);
         self.dirty.statuses.extend(new.statuses);
         self.dirty.reports.extend(new.reports);
-        self.read_policies();
+        self.dirty.webhooks |= new.webhooks;
+        self.read_policies()
+    }
+
+    /// Works off everything that changes what the members should have.
+    fn plan(&mut self) {
         let concerns_webhooks =
             |key: &ObjectKey| &*key.kind == kinds::SERVICE || kinds::is_webhook_configuration(&key.kind);
         let reviews_webhooks = std::mem::take(&mut self.dirty.webhooks)
-            || new.webhooks
             || !self.dirty.namespaces.is_empty()
             || self.dirty.objects.iter().any(concerns_webhooks);
         for namespace in std::mem::take(&mut self.dirty.namespaces) {
@@ -365,7 +373,9 @@ impl Planner {
         cache.get(&name.namespace, &name.name)
     }
 
-    fn read_policies(&mut self) {
+    /// Returns whether a rebalance is requested.
+    fn read_policies(&mut self) -> bool {
+        let mut is_rebalanced = false;
         if std::mem::take(&mut self.dirty.all_policies) {
             let objects = self.placements.all().into_iter().chain(self.cluster_placements.all());
             let names = objects
@@ -386,7 +396,8 @@ impl Planner {
             if is_same && new.as_ref().map(version) == self.policies.get(&name).map(|old| version(old)) {
                 continue;
             }
-            self.policies.remove(&name);
+            let replaced = self.policies.remove(&name);
+            is_rebalanced |= replaced.zip(new.as_ref()).is_some_and(|(old, new)| old.rebalance != new.rebalance);
             self.policy_statuses.remove(&name);
             let behaviour = object.as_deref().map(|object| Arc::new(Behaviour::of(object)));
             if self.behaviours.remove(&name).iter().chain(&behaviour).any(|it| it.allow_cluster_objects) {
@@ -401,6 +412,7 @@ impl Planner {
             }
             self.dirty_policy_statuses.insert(name);
         }
+        is_rebalanced
     }
 
     fn dirty_all_namespaces(&mut self) {

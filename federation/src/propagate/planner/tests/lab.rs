@@ -123,6 +123,7 @@ impl Lab {
             self.show_members(&mut planner);
             planner.check_moves();
             planner.check_unschedulable();
+            planner.read_changes();
             planner.plan();
             planner.tend(true);
             planner.write_statuses();
