@@ -1,5 +1,7 @@
 //! The seam to the disk: the replicated state's column families, and the log, each with a RocksDB and a simulated twin.
 
+#[cfg(test)]
+mod after_full;
 mod ahead;
 mod appended;
 pub(crate) mod arena;

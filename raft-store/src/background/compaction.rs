@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::cluster::leader::LeaderLink;
 use crate::cluster::propose::Proposer;
 use crate::disk::record::{Changed, old_key, revision_key, split_revision_key};
+use crate::disk::space_guard::RETRY_FULL;
 use crate::disk::{Batch, DiskError, Family, StateDisk, View};
 use crate::model::Revision;
 use crate::pool::Pool;
@@ -106,6 +107,11 @@ pub(crate) async fn sweep(
                 Ok(Ok(false)) => {
                     told.send_modify(|swept| swept.gone = compacted);
                     break;
+                }
+                // While writes are refused there is no next compaction, and the history may be what fills the disk.
+                Ok(Err(DiskError::Full(_))) => {
+                    told.send_modify(|swept| swept.tried = compacted);
+                    clock.sleep(RETRY_FULL).await;
                 }
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "old history stays until the next compaction");

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use quorate_env::Random;
+use rocksdb::properties::BACKGROUND_ERRORS;
 use rocksdb::{DB, DBCompressionType, DBRecoveryMode, ReadOptions, WriteBatch, WriteBufferManager, WriteOptions};
 
 use super::ahead::{self, Ahead};
@@ -201,6 +203,8 @@ pub(crate) struct RocksLog {
     memory: WriteBufferManager,
     ahead: Ahead,
     synced: Synced,
+    /// Whether reopening may help: since the last time, entries were removed or [`LogDisk::reclaim`] has failed.
+    reclaimable: AtomicBool,
 }
 
 impl Drop for RocksLog {
@@ -238,6 +242,16 @@ fn first_index(db: &DB) -> Result<Option<u64>, DiskError> {
     iterator.key().map(index_of).transpose()
 }
 
+fn compact(db: &DB) -> Result<(), DiskError> {
+    db.flush().map_err(disk_error)?;
+    // Whole tables need no room to go. An empty log gives no bound that an append could not cross meanwhile.
+    if let Some(first) = first_index(db)?.filter(|first| *first > 0) {
+        db.delete_file_in_range(log_key(0), log_key(first - 1)).map_err(disk_error)?;
+    }
+    db.compact_range(ALL_KEYS, ALL_KEYS);
+    Ok(())
+}
+
 /// Just past the last log key.
 const LOG_END: &[u8] = b"M";
 
@@ -271,7 +285,18 @@ impl RocksLog {
     pub(crate) fn open(path: &Path, create: bool) -> Result<Self, DiskError> {
         let memory = WriteBufferManager::new_write_buffer_manager(MEMTABLE_BYTES, false);
         let db = RwLock::new(Some(open_log(path, &memory, create)?));
-        Ok(Self { path: path.to_owned(), db, memory, ahead: Ahead::default(), synced: Synced::default() })
+        let (ahead, synced) = (Ahead::default(), Synced::default());
+        Ok(Self { path: path.to_owned(), db, memory, ahead, synced, reclaimable: true.into() })
+    }
+
+    /// After a compaction has found the disk full, RocksDB refuses the next until as much is free as the tables hold, even if
+    /// all their entries are removed. Only reopening clears that error.
+    fn clear_background_error(&self) -> Result<(), DiskError> {
+        let errors = self.with(|db| db.property_int_value(BACKGROUND_ERRORS).map_err(disk_error))?;
+        if errors.is_some_and(|errors| errors > 0) && self.reclaimable.swap(false, Ordering::AcqRel) {
+            self.recover()?;
+        }
+        Ok(())
     }
 
     fn note_synced(&self) {
@@ -302,7 +327,11 @@ impl LogDisk for RocksLog {
         }
         let mut options = WriteOptions::default();
         options.set_sync(true);
-        self.synced.write(|| self.with(|db| db.write_opt(batch, &options).map_err(disk_error)))
+        self.synced.write(|| self.with(|db| db.write_opt(batch, &options).map_err(disk_error)))?;
+        if ops.iter().any(|op| matches!(op, LogOp::RemoveFrom { .. } | LogOp::RemoveThrough { .. })) {
+            self.reclaimable.store(true, Ordering::Release);
+        }
+        Ok(())
     }
 
     fn recover(&self) -> Result<(), DiskError> {
@@ -378,14 +407,9 @@ impl LogDisk for RocksLog {
         if space_guard::is_used_up(&self.path, self.memory.get_usage(), 0)? {
             return Err(DiskError::Full("not enough free disk space for a flush of the log".to_owned()));
         }
-        self.with(|db| {
-            db.flush().map_err(disk_error)?;
-            // Whole tables need no room to go, and to merge them RocksDB wants as much as they have.
-            let cut = first_index(db)?.map_or(u64::MAX, |first| first.saturating_sub(1));
-            db.delete_file_in_range(log_key(0), log_key(cut)).map_err(disk_error)?;
-            db.compact_range(ALL_KEYS, ALL_KEYS);
-            Ok(())
-        })
+        let reclaimed = self.clear_background_error().and_then(|()| self.with(compact));
+        self.reclaimable.fetch_or(reclaimed.is_err(), Ordering::AcqRel);
+        reclaimed
     }
 
     fn unflushed(&self) -> u64 {

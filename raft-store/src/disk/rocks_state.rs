@@ -503,6 +503,9 @@ impl StateDisk for RocksState {
             // Where it finds too little room it changes nothing.
             db.handle.compact_range_cf(family_of(&db.handle, family)?, ALL_KEYS, ALL_KEYS);
         }
+        // After a failed compaction, RocksDB refuses large ones until as much is free as the latest one has read. So a small
+        // one comes last.
+        db.handle.compact_range_cf_opt(family_of(&db.handle, Family::Meta)?, ALL_KEYS, ALL_KEYS, &whole_rewrite());
         Ok(())
     }
 
