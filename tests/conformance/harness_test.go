@@ -54,7 +54,10 @@ func TestTestsThatBurnCPUHaveAClusterOfTheirOwn(t *testing.T) {
 
 func TestClustersTakeTurnsAndOneThatBurnsCPURunsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shares := [][]test{{{Waits: time.Second}}, {{Waits: 5 * time.Second}}, {{Waits: 2 * time.Second}}, {{Burns: 1}}}
+		shares := [][]test{
+			{{Name: "[Serial]", Waits: time.Second}}, {{Name: "[Serial]", Waits: 5 * time.Second}},
+			{{Waits: 2 * time.Second}}, {{Waits: 4 * time.Second}}, {{Waits: time.Second}}, {{Burns: 1}},
+		}
 		begun, starts := time.Now(), make([]time.Duration, len(shares))
 		err := inTurns(t.Context(), shares, 2, func(tests []test) error {
 			starts[slices.IndexFunc(shares, func(share []test) bool { return &share[0] == &tests[0] })] = time.Since(begun)
@@ -62,7 +65,7 @@ func TestClustersTakeTurnsAndOneThatBurnsCPURunsAlone(t *testing.T) {
 			return nil
 		})
 		expect(t, err, nil)
-		expect(t, starts, []time.Duration{0, 0, time.Second, 5 * time.Second})
+		expect(t, starts, []time.Duration{0, 0, time.Second, 3 * time.Second, 7 * time.Second, 8 * time.Second})
 	})
 }
 

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -111,20 +112,26 @@ func runAll(ctx context.Context) error {
 }
 
 // inTurns runs the shares in their order, at most `together` at a time. One that burns CPU has the machine to itself.
+// Only one at a time runs tests in parallel: its workers already fill the CPU, and more would make tests time out.
 func inTurns(ctx context.Context, shares [][]test, together int, run func([]test) error) error {
 	turns, failures := semaphore.NewWeighted(int64(together)), make([]error, len(shares))
+	parallelTurn := semaphore.NewWeighted(1)
 	var running sync.WaitGroup
 	for index, tests := range shares {
-		weight := int64(1)
+		weight, parallelWeight := int64(1), int64(0)
 		if tests[0].Burns > 0 {
 			weight = int64(together)
 		}
-		if turns.Acquire(ctx, weight) != nil {
+		if slices.ContainsFunc(tests, func(test test) bool { return !test.isSerial() }) {
+			parallelWeight = 1
+		}
+		if parallelTurn.Acquire(ctx, parallelWeight) != nil || turns.Acquire(ctx, weight) != nil {
 			break
 		}
 		running.Go(func() {
 			failures[index] = run(tests)
 			turns.Release(weight)
+			parallelTurn.Release(parallelWeight)
 		})
 	}
 	running.Wait()
