@@ -10,11 +10,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 )
 
 // For a test that was stopped to remove what it made.
@@ -46,24 +45,18 @@ func runShare(ctx context.Context) error {
 			return fmt.Errorf("plain-volumes.yaml: %w", err)
 		}
 	}
+	if share.Tests[0].Burns > 0 {
+		return withinMillicores(ctx, share.Tests, share.Millicores, func(test test) error { return share.run(ctx, test) })
+	}
 	return errors.Join(share.runEach(ctx, false, share.Workers), share.runEach(ctx, true, 1))
 }
 
 func (s share) runEach(ctx context.Context, serial bool, workers int) error {
 	turns, failures := make(chan struct{}, workers), make([]error, len(s.Tests))
 	var running sync.WaitGroup
-	cpu := semaphore.NewWeighted(int64(s.Millicores))
 	for index, test := range s.Tests {
 		switch {
 		case test.isSerial() != serial || ctx.Err() != nil:
-		case test.Burns > 0:
-			burns := int64(min(test.Burns, s.Millicores))
-			if cpu.Acquire(ctx, burns) == nil {
-				running.Go(func() {
-					failures[index] = s.run(ctx, test)
-					cpu.Release(burns)
-				})
-			}
 		case test.Waits > 0 && !serial:
 			// It would keep a worker idle.
 			running.Go(func() { failures[index] = s.run(ctx, test) })
@@ -77,6 +70,36 @@ func (s share) runEach(ctx context.Context, serial bool, workers int) error {
 	}
 	running.Wait()
 	return errors.Join(failures...)
+}
+
+// withinMillicores always starts the first test that fits beside the running ones, so that a large test holds up no small ones.
+func withinMillicores(ctx context.Context, tests []test, millicores int, run func(test) error) error {
+	type ending struct {
+		freed   int
+		failure error
+	}
+	burns := func(test test) int {
+		if test.isSerial() {
+			return millicores
+		}
+		return min(test.Burns, millicores)
+	}
+	waiting, free, endings := slices.Clone(tests), millicores, make(chan ending)
+	var failures error
+	for {
+		next := slices.IndexFunc(waiting, func(test test) bool { return burns(test) <= free })
+		switch {
+		case next >= 0 && ctx.Err() == nil:
+			test := waiting[next]
+			waiting, free = slices.Delete(waiting, next, next+1), free-burns(test)
+			go func() { endings <- ending{burns(test), run(test)} }()
+		case free < millicores:
+			ended := <-endings
+			free, failures = free+ended.freed, errors.Join(failures, ended.failure)
+		default:
+			return failures
+		}
+	}
 }
 
 func (s share) run(ctx context.Context, test test) error {

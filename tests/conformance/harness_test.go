@@ -69,6 +69,24 @@ func TestClustersTakeTurnsAndOneThatBurnsCPURunsAlone(t *testing.T) {
 	})
 }
 
+func TestSmallTestsPassALargeOneThatWaitsForCPU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tests := []test{
+			{Name: "long", Burns: 300, Waits: 5 * time.Second}, {Name: "too large", Burns: 2000, Waits: time.Second},
+			{Name: "fits", Burns: 700, Waits: time.Second}, {Name: "follows", Burns: 100, Waits: time.Second},
+			{Name: "[Serial]", Burns: 1},
+		}
+		begun, starts := time.Now(), make([]time.Duration, len(tests))
+		err := withinMillicores(t.Context(), tests, 1000, func(one test) error {
+			starts[slices.Index(tests, one)] = time.Since(begun)
+			time.Sleep(one.Waits)
+			return nil
+		})
+		expect(t, err, nil)
+		expect(t, starts, []time.Duration{0, 5 * time.Second, 0, time.Second, 6 * time.Second})
+	})
+}
+
 func TestATestOutsideConformanceIsFocusedByItsWholeName(t *testing.T) {
 	listed := "The names:\n    a.go:1: [a] scales: up\n    a.go:2: [a] scales: up and down\n    b.go:3: [b] old [Conformance]\n\n"
 	tests := outsideConformance(listed)
