@@ -24,7 +24,7 @@ use super::{FIELD_MANAGER, Hub};
 use crate::client::{Error, Request, text};
 
 const RETRY_MIN: Duration = Duration::from_millis(50);
-const RETRY_MAX: Duration = Duration::from_secs(10);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(10);
 /// The fraction by which a retry is delayed at random, so that the retries of many copies do not arrive together.
 const RETRY_JITTER: f64 = 0.5;
 /// How often a conflict or a lost connection is retried before it is reported.

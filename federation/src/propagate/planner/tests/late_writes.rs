@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::propagate::restore::LATE_WRITES;
+use crate::propagate::write::RETRY_MAX;
 
 #[tokio::test(start_paused = true)]
 async fn a_scale_down_without_an_answer_cannot_land_after_the_move_is_reversed() {
@@ -19,6 +20,8 @@ async fn a_scale_down_without_an_answer_cannot_land_after_the_move_is_reversed()
         divide(&mut lab, 5).await;
         assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(3)], "{has_new_leader}");
         let deliver = lab.eu.resume_writes();
+        // With its jitter, the back-off after so many failures can be as long as `settle` waits.
+        lab.pass(RETRY_MAX).await;
         lab.settle().await;
         deliver();
         assert_eq!(lab.copies("deployments", "web"), [Some(5), Some(1)], "{has_new_leader}");

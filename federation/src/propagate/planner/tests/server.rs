@@ -10,7 +10,7 @@ use http::{Method, Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use kube::client::Body;
-use quorate_env::Env;
+use quorate_env::{Env, Random};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -191,7 +191,9 @@ impl Server {
                 Ok::<_, Infallible>(Response::builder().status(code).body(body).unwrap())
             }
         });
-        api_client(kube::Client::new(service, "default"), Env::real())
+        // Retries are the same in each run, and a later leader draws other identifiers.
+        let random = Random::seeded(self.0.borrow().log.len() as u64);
+        api_client(kube::Client::new(service, "default"), Env { random, ..Env::real() })
     }
 }
 
