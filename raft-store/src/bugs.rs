@@ -70,6 +70,12 @@ pub fn fired() -> u64 {
     FIRED.load(Ordering::Relaxed)
 }
 
+/// Whether members lose entries that they have acknowledged. The store would take that for a rolled-back disk and stop them
+/// before the checks had anything to find, so these bugs switch that detection off.
+pub(crate) fn loses_entries() -> bool {
+    matches!(ARMED.get(), Some(Bug::SkippedSync | Bug::NoQuorum))
+}
+
 /// There is an opportunity for `bug`: whether it happens.
 pub(crate) fn happens(bug: Bug) -> bool {
     let happens =

@@ -129,6 +129,10 @@ impl Acknowledged {
 
     /// Refuses if this member has never held the entry at `acknowledged` since its start, or was found behind before.
     pub(crate) fn check(&self, acknowledged: u64) -> Result<(), tonic::Status> {
+        #[cfg(feature = "seeded-bugs")]
+        if crate::bugs::loses_entries() {
+            return Ok(());
+        }
         let held = self.log.highest().max(self.machine.applied_index());
         if held < acknowledged && !self.is_behind() {
             let detail = format!(

@@ -123,7 +123,7 @@ impl LogDisk for MemoryLog {
             return Err(DiskError::Full("simulated".to_owned()));
         }
         #[cfg(feature = "seeded-bugs")]
-        let appends = ops.iter().all(|op| matches!(op, LogOp::Put { .. }));
+        let appends = ops.iter().all(|op| matches!(op, LogOp::Put { .. } | LogOp::Meta { name: "committed", .. }));
         #[cfg(feature = "seeded-bugs")]
         if !appends || !crate::bugs::happens(crate::bugs::Bug::SkippedSync) {
             content.synced = None;
