@@ -126,5 +126,5 @@ pub fn import(rest: Rest, scope: Scope) -> BoxFuture<'static, ()> {
 
 #[deprecated(note = "the hub withdraws from a cluster that leaves")]
 pub async fn withdraw(member: &Rest) -> Result<(), Error> {
-    services::withdraw_from(member.successor()).await.map_err(Error::of)
+    Box::pin(services::disconnect(&member.successor())).await.map_err(Error::of)
 }

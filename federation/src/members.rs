@@ -85,8 +85,8 @@ impl Member {
 
 pub type Snapshot = Arc<BTreeMap<String, Member>>;
 
-/// Removes from a member that has left what the hub's controllers have put there.
-pub(crate) type Withdraw = fn(Client) -> BoxFuture<'static, Result<(), Error>>;
+/// Removes from a member that has left what the controllers of the hub with this ID have put there.
+pub(crate) type Withdraw = fn(Client, String) -> BoxFuture<'static, Result<(), Error>>;
 
 /// The registry. Clones share it.
 #[derive(Clone, Debug)]
@@ -167,6 +167,10 @@ impl Members {
     /// Changes whenever a Cluster or its reachability does.
     pub fn subscribe(&self) -> Receiver<Snapshot> {
         self.0.snapshot.subscribe()
+    }
+
+    pub(crate) fn hub_id(&self) -> &str {
+        &self.0.hub_id
     }
 
     pub(crate) fn link(&self, name: &str) -> Option<Arc<Link>> {

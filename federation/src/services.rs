@@ -12,8 +12,9 @@
 //! Invariants:
 //! - what the hub cannot see of a cluster is kept as the importing cluster last received it, also across a restart of
 //!   the hub (`tests::exports_of_a_cluster_that_the_hub_has_not_reached_are_kept`);
-//! - each member has a task of its own on the hub, which writes only to that member;
-//! - a cluster without exports or imports costs two idle watches on the hub and one in the member.
+//! - each member has a task of its own on the hub, which writes only to that member, and only while no other hub owns
+//!   its services (`ownership`);
+//! - a cluster without exports or imports costs two idle watches and one poll on the hub, and one watch in the member.
 
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -34,6 +35,7 @@ mod mirror;
 mod model;
 mod offer;
 mod outdated;
+mod ownership;
 mod probe;
 mod projections;
 mod properties;
@@ -44,11 +46,12 @@ mod tunnel_plan;
 mod tunnel_record;
 mod tunnel_writer;
 mod weights;
+mod withdrawal;
 mod worker;
 
 pub use self::definitions::EXPORT_DEFINITION;
 pub(crate) use self::definitions::ZONE_DEFINITION;
-pub(crate) use self::exporter::{spawn, withdraw_from};
+pub(crate) use self::exporter::spawn;
 pub use self::global::server::serve_names;
 pub(crate) use self::importer::run_import;
 pub use self::settings::{
@@ -56,6 +59,7 @@ pub use self::settings::{
     WEIGHTS_ANNOTATION, validate_annotation,
 };
 pub use self::tiers::SpillOver;
+pub(crate) use self::withdrawal::{disconnect, withdraw_from};
 #[expect(deprecated, reason = "released paths")]
 pub use crate::compat::{import, start_services as start, withdraw};
 

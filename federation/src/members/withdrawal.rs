@@ -51,12 +51,13 @@ pub(super) async fn run(members: &Members, link: &Link, id: &str, (member, accou
                     Ok(())
                 };
             }
-            // After so long the member may have joined another hub, whose imports look the same.
+            // After so long the member may have joined a hub of an earlier release, whose imports look the same.
             let is_long_gone = members.now() >= deadline + RETRY_LATE;
-            let withdrawn =
-                if has_rejoined() || is_long_gone { Ok(()) } else { (members.0.withdraw)(member.clone()).await };
-            // A cluster that leaves right after joining does not serve the kinds.
-            let withdrawn = withdrawn.or_else(|error| if error.is_not_found() { Ok(()) } else { Err(error) });
+            let withdrawn = if has_rejoined() || is_long_gone {
+                Ok(())
+            } else {
+                (members.0.withdraw)(member.clone(), members.0.hub_id.clone()).await
+            };
             if let Some(account) = account.as_ref().filter(|_| withdrawn.is_ok() || is_late) {
                 revoke(members, link, member, &account.name).await?;
                 (must_revoke, unreported) = (false, None);

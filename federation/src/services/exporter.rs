@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_env::Scope;
 use serde_json::{Value, json};
@@ -11,19 +10,18 @@ use serde_json::{Value, json};
 use super::changes::Changes;
 use super::directory::{Directory, Settings};
 use super::export_plan::{self, Observed};
-use super::global::{NAMES, delegation, publisher};
+use super::global::{delegation, publisher};
 use super::mirror::{Index, Mirror};
-use super::model::{Record, Route};
 use super::offer::{self, Nodes};
-use super::properties::{self, PROPERTIES};
+use super::ownership::Ownership;
 use super::tunnel_record;
-use super::tunnel_writer::{self, TunnelWriter};
+use super::tunnel_writer::TunnelWriter;
 use super::worker::{Dirty, Queue, Worker};
-use super::{EXPORTS, RECORDS, SERVICE_LABEL, SERVICES, SLICES, definitions, gateway_name, hub_status, name, outdated};
-use crate::client::{Client, Error, Resource, api_client};
+use super::{EXPORTS, RECORDS, SERVICES, SLICES, definitions, hub_status, outdated, properties};
+use crate::client::{Client, Resource, api_client};
 use crate::cluster::{API_VERSION, Cluster};
 use crate::members::{Member, Members};
-use crate::watcher::{self, Source};
+use crate::watcher::Source;
 
 const NODES: Resource = Resource::new("v1", "nodes", "Node");
 const NAMESPACES: Resource = Resource::new("v1", "namespaces", "Namespace");
@@ -81,16 +79,8 @@ fn follow(
         site.settings = settings;
         if !running.contains_key(name) {
             let scope = parent.child(&format!("services of {name}"));
-            let worker = Worker::new(api_client(member.client.clone(), hub.env().clone()), Arc::clone(&site.queue));
-            let names = Worker::new(worker.rest.clone(), Arc::clone(&site.names_queue));
-            scope
-                .spawn_until_cancelled("names", publisher::run(name.clone(), names, Arc::clone(shared), scope.clone()));
-            scope.spawn_until_cancelled(
-                "properties",
-                properties::publish(name.clone(), worker.rest.clone(), hub.clone(), scope.clone()),
-            );
-            let exporter = run(Arc::clone(&member.cluster), hub.clone(), worker, Arc::clone(shared), scope.clone());
-            scope.spawn_until_cancelled("exporter", exporter);
+            let serving = serve(member.clone(), registry.clone(), hub.clone(), Arc::clone(shared), scope.clone());
+            scope.spawn_until_cancelled("ownership", serving);
             running.insert(name.clone(), (member.cluster.metadata.uid.clone(), scope));
             changed = true;
         }
@@ -112,10 +102,34 @@ fn settings(cluster: &Cluster, encrypt: Option<bool>) -> Settings {
     }
 }
 
-async fn run(cluster: Arc<Cluster>, hub: Client, mut worker: Worker, directory: Shared, scope: Scope) {
+/// Runs the tasks of one member while this hub owns its services. Otherwise the others treat it as unreachable.
+async fn serve(member: Member, registry: Members, hub: Client, shared: Shared, parent: Scope) {
+    let (name, rest) = (member.cluster.name(), api_client(member.client.clone(), hub.env().clone()));
+    definitions::install(&rest, definitions::MEMBER).await;
+    let mut ownership = Ownership::new(rest.clone(), registry.hub_id());
+    loop {
+        ownership.acquired(&hub, &reference(&member.cluster)).await;
+        let queues = shared.lock().sites.get(name).map(|site| [&site.queue, &site.names_queue].map(Arc::clone));
+        let (Some(queues), Some(current)) = (queues, registry.get(name)) else { return };
+        let ([worker, names], scope) = (queues.map(|queue| Worker::new(rest.clone(), queue)), parent.child("owned"));
+        let publisher = publisher::run(name.to_owned(), names, Arc::clone(&shared), scope.clone());
+        scope.spawn_until_cancelled("names", publisher);
+        let properties = properties::publish(name.to_owned(), rest.clone(), hub.clone(), scope.clone());
+        scope.spawn_until_cancelled("properties", properties);
+        let exporter = run(current.cluster, hub.clone(), worker, Arc::clone(&shared), scope.clone());
+        scope.spawn_until_cancelled("exporter", exporter);
+        ownership.lost().await;
+        scope.cancel();
+    }
+}
+
+fn reference(cluster: &Cluster) -> Value {
     let metadata = json!({"name": cluster.name(), "uid": cluster.metadata.uid});
-    let object = json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": metadata});
-    definitions::install(&worker.rest, definitions::MEMBER).await;
+    json!({"apiVersion": API_VERSION, "kind": "Cluster", "metadata": metadata})
+}
+
+async fn run(cluster: Arc<Cluster>, hub: Client, mut worker: Worker, directory: Shared, scope: Scope) {
+    let object = reference(&cluster);
     let mut tunnels = TunnelWriter::new(&cluster, &hub, &scope);
     let mut watches = Watches::new(&worker.rest, &worker.queue, scope);
     loop {
@@ -234,40 +248,4 @@ impl Watches {
         }
         plans
     }
-}
-
-/// For a cluster that leaves: closes the node ports of its exports and drops the other clusters' endpoints. Its own
-/// exports keep their `clusterset.local` names. It loses its global names and ClusterProperties.
-pub(crate) fn withdraw_from(member: Client) -> BoxFuture<'static, Result<(), Error>> {
-    Box::pin(async move { withdraw(&member).await })
-}
-
-async fn withdraw(member: &Client) -> Result<(), Error> {
-    for (resource, ours) in [(NAMES, SERVICE_LABEL), (PROPERTIES, definitions::API_LABEL)] {
-        let objects = match member.list(&resource, "", ours).await {
-            Err(error) if error.is_not_found() => continue,
-            list => list?.items,
-        };
-        for object in objects {
-            member.delete(&resource.path("", name(&object)), None).await?;
-        }
-    }
-    for object in member.list(&RECORDS, "", "").await?.items {
-        let key = watcher::key(&object);
-        let gateway = member.get(&SERVICES.path(&key.0, &gateway_name(&key.1))).await?;
-        let mut changes = Changes::new(&key);
-        changes.remove(&SERVICES, gateway.as_ref());
-        if let Some(mut record) = Record::of(Some(&object)) {
-            record.exports.retain(|export| export.route == Route::Local);
-            record.admitted.clear();
-            record.sources.clear();
-            if record.exports.is_empty() {
-                changes.remove(&RECORDS, Some(&object));
-            } else {
-                changes.ensure(&RECORDS, Some(&object), json!({ "metadata": { "name": key.1 }, "spec": record }));
-            }
-        }
-        changes.run(member).await?;
-    }
-    tunnel_writer::withdraw(member).await
 }
