@@ -3,6 +3,8 @@
 //! Requests are handled in batches, and each batch that grants anything makes one write on the hub. That write commits
 //! only while this leader's term lasts, so it is the confirmation by a quorum.
 
+mod turns;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
@@ -17,10 +19,11 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tokio::sync::Notify;
 
+use self::turns::Turns;
 use crate::client::{Client, Error, Resource, api_client, text};
 use crate::cluster::FENCING_LABEL;
 use crate::fencing::WORKLOAD_ANNOTATION;
-use crate::fencing::arbiter::{Answer, Arbiter, Assignment, Claim, Now, Origin, Record, Request, Verdict};
+use crate::fencing::arbiter::{Arbiter, Assignment, Claim, Now, Origin, Record, Request, Verdict};
 use crate::members::{Member, Members};
 use crate::object::{self, Meta};
 use crate::placement::DECISIONS;
@@ -141,7 +144,8 @@ impl Service {
             let Some(member) = members.get(&cluster) else { continue };
             if self.watched.insert(member.cluster.metadata.uid.clone()) {
                 let rest = api_client(member.client.clone(), self.hub.env().clone());
-                self.scope.spawn_until_cancelled("lease-requests", collect(member.clone(), rest, self.inbox.clone()));
+                let requests = collect(member.clone(), rest, self.members.hub_id().to_owned(), self.inbox.clone());
+                self.scope.spawn_until_cancelled("lease-requests", requests);
             }
         }
     }
@@ -197,6 +201,8 @@ impl Service {
             self.confirm_leadership().await?;
         }
         for (answer, node, member) in answers.into_iter().filter(|(answer, ..)| !answer.verdicts.is_empty()) {
+            let mut answer = json!(answer);
+            answer["hub"] = json!(self.members.hub_id());
             self.scope.spawn_until_cancelled("lease-answer", send(member, node, answer));
         }
         Ok(())
@@ -245,17 +251,16 @@ impl Service {
 }
 
 /// Puts the requests of one member's nodes into the inbox, until the member leaves.
-async fn collect(member: Member, rest: Client, inbox: Arc<Inbox>) {
+async fn collect(member: Member, rest: Client, hub_id: String, inbox: Arc<Inbox>) {
     let source = Source::new(&rest, LEASES).namespace(NODE_LEASES).labels(FENCING_LABEL);
     let cluster = &member.cluster.metadata;
-    // A node's heartbeat and our own answer change the same object, and are no new request.
-    let mut seen = BTreeMap::<String, (u64, u64)>::new();
+    let mut nodes = BTreeMap::<String, Turns>::new();
     let mut sink = |event: Event| {
         let leases = match event {
             Event::Listed(leases) => leases,
             Event::Changed(lease) => vec![lease],
             Event::Deleted(lease) => {
-                seen.remove(text(&lease, "/metadata/name"));
+                nodes.remove(text(&lease, "/metadata/name"));
                 return;
             }
             Event::Failed(_) => return,
@@ -265,8 +270,8 @@ async fn collect(member: Member, rest: Client, inbox: Arc<Inbox>) {
             let Some(request) = meta.annotations.get(REQUEST_ANNOTATION) else { continue };
             let request = serde_json::from_str::<Request>(request).map_err(|error| object::undecodable(&lease, &error));
             let Ok(request) = request else { continue };
-            let (node, id) = (meta.name, (request.session, request.sequence));
-            if seen.insert(node.clone(), id) != Some(id) {
+            let (answer, node) = (serde_json::from_str(meta.annotation(ANSWER_ANNOTATION)).ok(), meta.name);
+            if nodes.entry(node.clone()).or_default().is_due(&hub_id, &request, answer) {
                 let origin = Origin { cluster: cluster.name.clone(), cluster_uid: cluster.uid.clone(), node };
                 inbox.requests.lock().insert(origin, (request, rest.clone()));
                 inbox.wake.notify_one();
@@ -276,8 +281,8 @@ async fn collect(member: Member, rest: Client, inbox: Arc<Inbox>) {
     member.left.run_until_cancelled(Box::pin(watcher::run(&source, &mut sink))).await;
 }
 
-async fn send(member: Client, node: String, answer: Answer) {
-    let patch = json!({"metadata": {"annotations": {ANSWER_ANNOTATION: json!(answer).to_string()}}});
+async fn send(member: Client, node: String, answer: Value) {
+    let patch = json!({"metadata": {"annotations": {ANSWER_ANNOTATION: answer.to_string()}}});
     let path = LEASES.path(NODE_LEASES, &node);
     let sent = member.env().clock.timeout(ANSWER_TIMEOUT, Box::pin(member.patch(&path, &patch))).await;
     if !matches!(sent, Ok(Ok(_))) {
