@@ -18,7 +18,7 @@ fn row(arg: &Arg) -> String {
     };
     let mut help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     let choices: Vec<String> = arg.get_possible_values().iter().map(|one| one.get_name().to_owned()).collect();
-    if !choices.is_empty() && !arg.is_hide_possible_values_set() {
+    if arg.get_action().takes_values() && !choices.is_empty() && !arg.is_hide_possible_values_set() {
         write!(help, " [possible values: {}]", choices.join(", ")).unwrap();
     }
     let defaults: Vec<_> = arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect();

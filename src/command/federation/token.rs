@@ -22,7 +22,7 @@ const TTL_MIN: Duration = Duration::from_mins(10);
 pub(crate) struct Token {
     #[command(flatten)]
     description: Description,
-    /// Where the agent reaches the hub; it tries each in turn [default: the kubeconfig's server and the hub's members].
+    /// Where the agent reaches the hub; it tries each in turn [default: the kubeconfig's server and the hub's Raft members].
     #[arg(long, value_name = "URL", value_delimiter = ',', value_parser = hub_url)]
     hub_url: Vec<String>,
     /// How long the token stays valid if it is not used; at least 10m.
