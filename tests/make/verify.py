@@ -41,7 +41,7 @@ def run(records: Path, tier: str, commit: str) -> str | None:
     record, log, began = records / f"{tier}.json", records / f"{tier}.log", time.monotonic()
     record.unlink(missing_ok=True)
     print(f"verify: {tier}, with its output in {log}", flush=True)
-    command = ["make", "--no-print-directory", "OPTIMISED=1", tier]
+    command = ["make", "--no-print-directory", "OPTIMISED=1", "PEER=1", tier]
     with log.open("w") as output, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output) as make:
         try:
             status = make.wait()
