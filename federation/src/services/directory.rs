@@ -75,6 +75,8 @@ pub(super) struct Directory {
     /// `None` until they are listed.
     pub zones: Option<Zones>,
     pub sites: BTreeMap<String, Site>,
+    /// The members whose services another hub owns. They have no site, so that no plan waits for them.
+    pub excluded: BTreeMap<String, Settings>,
     /// The queue of the ServiceExports on the hub itself.
     pub hub_queue: Arc<Queue>,
 }
@@ -92,6 +94,18 @@ impl Directory {
                 site.names_queue.push_all();
             }
         }
+    }
+
+    pub(super) fn exclude(&mut self, cluster: &str, is_excluded: bool) {
+        if is_excluded && let Some((name, site)) = self.sites.remove_entry(cluster) {
+            self.excluded.insert(name, site.settings);
+        } else if !is_excluded && let Some((name, settings)) = self.excluded.remove_entry(cluster) {
+            self.sites.insert(name, Site { settings, ..Site::default() });
+        } else {
+            return;
+        }
+        self.wake_all();
+        self.hub_queue.push_all();
     }
 
     /// A zone that was known keeps the latest result of its check.

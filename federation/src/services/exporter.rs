@@ -68,13 +68,18 @@ fn follow(
         if !stays {
             scope.cancel();
             directory.sites.remove(name);
+            directory.excluded.remove(name);
             changed = true;
         }
         stays
     });
     for (name, member) in members.iter().filter(|(_, member)| !member.cluster.is_leaving()) {
-        let site = directory.sites.entry(name.clone()).or_default();
         let settings = settings(&member.cluster, registry.encrypts(name));
+        if let Some(excluded) = directory.excluded.get_mut(name) {
+            *excluded = settings;
+            continue;
+        }
+        let site = directory.sites.entry(name.clone()).or_default();
         changed |= site.settings != settings;
         site.settings = settings;
         if !running.contains_key(name) {
@@ -102,13 +107,14 @@ fn settings(cluster: &Cluster, encrypt: Option<bool>) -> Settings {
     }
 }
 
-/// Runs the tasks of one member while this hub owns its services. Otherwise the others treat it as unreachable.
+/// Runs the tasks of one member while this hub owns its services.
 async fn serve(member: Member, registry: Members, hub: Client, shared: Shared, parent: Scope) {
     let (name, rest) = (member.cluster.name(), api_client(member.client.clone(), hub.env().clone()));
     definitions::install(&rest, definitions::MEMBER).await;
     let mut ownership = Ownership::new(rest.clone(), registry.hub_id());
     loop {
-        ownership.acquired(&hub, &reference(&member.cluster)).await;
+        let exclude = |is_excluded| shared.lock().exclude(name, is_excluded);
+        ownership.acquired(&hub, &reference(&member.cluster), exclude).await;
         let queues = shared.lock().sites.get(name).map(|site| [&site.queue, &site.names_queue].map(Arc::clone));
         let (Some(queues), Some(current)) = (queues, registry.get(name)) else { return };
         let ([worker, names], scope) = (queues.map(|queue| Worker::new(rest.clone(), queue)), parent.child("owned"));

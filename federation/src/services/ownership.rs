@@ -1,7 +1,7 @@
 //! Decides which hub manages the services of a member cluster that has joined several.
 //!
 //! A cluster has one set of imports, global names and tunnels, so two hubs would delete each other's. The owner is named
-//! by an annotation in the member cluster, on a definition that every hub must be able to write anyway.
+//! by an annotation in the member cluster, on a definition that every hub installs anyway.
 //!
 //! Another hub asks once whether the owner still exists, and takes over only if no answer comes. So a hub that replaces a
 //! lost one needs no further step, and a later outage of the owner costs the cluster none of its imports.
@@ -25,6 +25,8 @@ const WAITING: &str = "waiting";
 const REASON: &str = "ServicesOwnedElsewhere";
 /// Polling saves the connection of one more watch for each member cluster.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Until a new owner writes. By then the old one has stopped, and clusters that were taken over together are all known.
+const HANDOVER: Duration = Duration::from_secs(10);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 /// Checks in a row that find no answer before a takeover. A failed one starts the count again.
 const UNANSWERED_MAX: u32 = 6;
@@ -39,17 +41,20 @@ pub(super) struct Ownership {
     member: Client,
     hub_id: String,
     unanswered: u32,
+    is_answered: bool,
 }
 
 impl Ownership {
     pub(super) fn new(member: Client, hub_id: &str) -> Self {
-        Self { member, hub_id: hub_id.to_owned(), unanswered: 0 }
+        Self { member, hub_id: hub_id.to_owned(), unanswered: 0, is_answered: false }
     }
 
-    /// Returns once this hub is the owner. Until then, `cluster` gets events on the hub.
-    pub(super) async fn acquired(&mut self, hub: &Client, cluster: &Value) {
+    /// Returns once this hub is the owner. Until then, `cluster` gets events on the hub, and `exclude` is called with
+    /// whether the other owner is known to exist.
+    pub(super) async fn acquired(&mut self, hub: &Client, cluster: &Value, exclude: impl Fn(bool)) {
         let mut checks = 0_u32;
         while let Some(owner) = self.other_owner().await {
+            exclude(self.is_answered);
             if checks.is_multiple_of(EVENT_CHECKS) {
                 let message = format!(
                     "The cluster neither exports nor imports in this federation while it belongs to the hub {owner}. \
@@ -64,6 +69,8 @@ impl Ownership {
             self.member.env().clock.sleep(INTERVAL).await;
         }
         if checks > 0 {
+            exclude(false);
+            self.member.env().clock.sleep(HANDOVER).await;
             let message = "The cluster now exports and imports in this federation.";
             record_event(hub, cluster, Severity::Normal, "ServicesTakenOver", message).await;
         }
@@ -81,15 +88,10 @@ impl Ownership {
 
     async fn other_owner(&mut self) -> Option<String> {
         let mut backoff = Backoff::new(RETRY_MIN, INTERVAL, self.member.env().random.clone());
-        let mut is_reported = false;
         loop {
             match Box::pin(self.check()).await {
                 Ok(owner) => return Some(owner).filter(|owner| *owner != self.hub_id),
                 Err(error) if error.is_not_found() => definitions::install(&self.member, definitions::MEMBER).await,
-                Err(error) if matches!(error.code(), Some(400 | 403 | 422)) && !is_reported => {
-                    is_reported = true;
-                    tracing::warn!(%error, "cannot annotate the definition {DEFINITION} in a member cluster; retrying");
-                }
                 Err(error) => tracing::debug!(%error, "retrying to read the owner of a member cluster's services"),
             }
             self.unanswered = 0;
@@ -100,10 +102,17 @@ impl Ownership {
     async fn check(&mut self) -> Result<String, Error> {
         let stored = read(&self.member).await?.ok_or_else(|| Error::status(404, "the definition was deleted"))?;
         let annotations = &stored["metadata"]["annotations"];
-        self.unanswered = if annotations[candidate(&self.hub_id)] == ASKING { self.unanswered + 1 } else { 0 };
+        let own = &annotations[candidate(&self.hub_id)];
+        (self.unanswered, self.is_answered) = (if own == ASKING { self.unanswered + 1 } else { 0 }, own == WAITING);
         let (owner, edits) = plan(annotations, &self.hub_id, self.unanswered >= UNANSWERED_MAX);
-        write(&self.member, &stored, &edits).await?;
-        Ok(owner.to_owned())
+        match write(&self.member, &stored, &edits).await {
+            // A cluster whose admission protects the definition must still get its services.
+            Err(error) if matches!(error.code(), Some(400 | 403 | 422 | 500)) => {
+                tracing::debug!(%error, "a member cluster refuses the annotations of its services' owner");
+                Ok(other(annotations, &self.hub_id).unwrap_or(&self.hub_id).to_owned())
+            }
+            written => written.map(|()| owner.to_owned()),
+        }
     }
 }
 

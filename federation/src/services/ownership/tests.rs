@@ -11,6 +11,7 @@ struct Cluster {
     annotations: Edits,
     revision: u32,
     failures: u32,
+    is_protected: bool,
     /// Requests for anything but the definition.
     others: u32,
 }
@@ -29,6 +30,9 @@ fn member() -> (Client, Arc<Mutex<Cluster>>) {
             return (404, json!({}));
         }
         if method == Method::PATCH {
+            if cluster.is_protected {
+                return (403, json!({}));
+            }
             if text(&body, "/metadata/resourceVersion").parse() != Ok(cluster.revision) {
                 return (409, json!({}));
             }
@@ -62,7 +66,15 @@ async fn an_owner_that_has_answered_keeps_the_cluster_through_its_outage() {
         assert_eq!(next_leader.other_owner().await.as_deref(), Some("a"));
     }
     assert_eq!(a.other_owner().await, None);
+    assert!(next_leader.is_answered);
     assert_eq!(cluster.lock().revision, 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_refuses_the_annotation_is_served() {
+    let (member, cluster) = member();
+    cluster.lock().is_protected = true;
+    assert_eq!(Ownership::new(member, "a").other_owner().await, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -77,9 +89,9 @@ async fn a_silent_owner_is_replaced_and_yields_when_it_returns() {
     });
     let (clock, object) = (&member.env().clock, json!({"metadata": {"name": "eu"}}));
     let began = clock.now();
-    a.acquired(&hub, &object).await;
-    b.acquired(&hub, &object).await;
-    assert_eq!((clock.now() - began).as_secs(), 30);
+    a.acquired(&hub, &object, |_| unreachable!()).await;
+    b.acquired(&hub, &object, |is_excluded| assert!(!is_excluded)).await;
+    assert_eq!((clock.now() - began).as_secs(), 40);
     assert_eq!(*reasons.lock(), [REASON, "ServicesTakenOver"]);
     clock.timeout(2 * INTERVAL, a.lost()).await.unwrap();
 }
