@@ -9,6 +9,7 @@ use quorate_env::{Clock, Random};
 use quorate_lab::small_disk::{SmallDisk, is_done_elsewhere};
 use tokio::sync::watch;
 
+use super::buffers::Buffers;
 use super::log::{LogDisk, LogOp, RocksLog};
 use super::rocks_state::RocksState;
 use super::{Batch, DiskError, Family, StateDisk};
@@ -125,9 +126,18 @@ async fn compacted_history_is_swept_without_a_further_compaction() {
     disk.fill().unwrap();
     let mut put = Batch::default();
     put.put(Family::Current, "key", incompressible(&Random::seeded(1)));
-    // A flush fails as soon as the memtables are full.
-    let refused = std::iter::repeat_with(|| state.write(&put)).take(100).find_map(Result::err);
-    assert!(matches!(refused, Some(DiskError::Full(_))), "{refused:?}");
+    // Enough for one flush. A write that fills the last memtable before that flush has failed waits until there is space.
+    let filling = std::iter::repeat_n(&put, (Buffers::LEAST.memtables >> 20) + 1);
+    let (clock, empty) = (Clock::real(), Batch::default());
+    let refused = clock.timeout(PATIENCE, async {
+        for batch in filling.chain(std::iter::repeat(&empty)) {
+            state.write(batch)?;
+            clock.sleep(Duration::from_millis(10)).await;
+        }
+        Ok::<_, DiskError>(())
+    });
+    let refused = refused.await;
+    assert!(matches!(refused, Ok(Err(DiskError::Full(_)))), "{refused:?}");
 
     let (_applier, scalars) = watch::channel(Scalars { compacted: 5, ..Scalars::default() });
     let (told, mut swept) = watch::channel(Swept::default());
@@ -136,7 +146,6 @@ async fn compacted_history_is_swept_without_a_further_compaction() {
         disk.free().unwrap();
         swept.wait_for(|swept| swept.gone == 5).await.unwrap();
     };
-    let clock = Clock::real();
     tokio::select! {
         () = sweep(state, Pool::inline(), scalars, clock.clone(), told) => panic!("the sweep has ended"),
         freed = clock.timeout(PATIENCE, freed) => assert!(freed.is_ok(), "the history stays"),
