@@ -7,6 +7,7 @@ mod appended;
 pub(crate) mod arena;
 mod buffers;
 pub(crate) mod checkpoint;
+mod compaction_steps;
 #[cfg(test)]
 mod contract;
 pub(crate) mod directory;
@@ -18,6 +19,7 @@ pub(crate) mod rocks_state;
 pub(crate) mod space_guard;
 mod synced;
 pub(crate) mod walk;
+mod write_stall;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -147,6 +149,10 @@ pub(crate) trait StateDisk: Send + Sync + 'static {
     }
     /// What is in memory only, in bytes: about what a flush writes.
     fn unflushed(&self) -> u64 {
+        0
+    }
+    /// The free space that pending compactions need beyond what a member always requires, in bytes.
+    fn compaction_debt(&self) -> u64 {
         0
     }
     /// Told again and again how much room the disk has. Without any, what is written stays in memory for longer.

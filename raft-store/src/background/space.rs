@@ -35,7 +35,8 @@ impl Watch {
         for look in (0..COUNT_EACH).cycle() {
             let (path, room, (state, log)) = (self.path.clone(), self.room.clone(), self.disks.clone());
             let looked = self.pool.run(move || {
-                let space = Reserve::new(&path).look(before, state.unflushed() + log.unflushed(), room.waits());
+                let unflushed = state.unflushed() + log.unflushed();
+                let space = Reserve::new(&path).look(before, unflushed, state.compaction_debt(), room.waits());
                 if let Ok((space, allowance)) = space {
                     room.set_space(space, allowance);
                     state.adapt(space);

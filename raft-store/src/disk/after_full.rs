@@ -9,9 +9,9 @@ use quorate_env::{Clock, Random};
 use quorate_lab::small_disk::{SmallDisk, is_done_elsewhere};
 use tokio::sync::watch;
 
-use super::buffers::Buffers;
 use super::log::{LogDisk, LogOp, RocksLog};
 use super::rocks_state::RocksState;
+use super::space_guard::{Reserve, Space};
 use super::{Batch, DiskError, Family, StateDisk};
 use crate::background::compaction::{Swept, sweep};
 use crate::pool::Pool;
@@ -101,7 +101,9 @@ async fn deleted_values_leave_the_disk_without_a_further_write() {
     puts.put(Family::Meta, "applied", "1");
     state.write(&puts).unwrap();
     state.rewrite().unwrap();
-    (0..DELETED).for_each(|key| deletes.delete(Family::Current, vec![key]));
+    // In every table.
+    let is_deleted = |key: &u8| key.is_multiple_of(VALUES.div_ceil(DELETED));
+    (0..VALUES).filter(is_deleted).for_each(|key| deletes.delete(Family::Current, vec![key]));
     state.write(&deletes).unwrap();
     fail_a_compaction(&disk, directory.path(), || state.reclaim()).await;
 
@@ -111,7 +113,7 @@ async fn deleted_values_leave_the_disk_without_a_further_write() {
     reclaim_until(directory.path(), free + u64::from(DELETED - 1) * MIB, || state.reclaim()).await;
     state.view(&mut |view| {
         let kept = (0..VALUES).filter(|key| view.get(Family::Current, &[*key]).unwrap().is_some());
-        assert!(kept.eq(DELETED..VALUES));
+        assert!(kept.eq((0..VALUES).filter(|key| !is_deleted(key))));
     });
 }
 
@@ -126,19 +128,11 @@ async fn compacted_history_is_swept_without_a_further_compaction() {
     disk.fill().unwrap();
     let mut put = Batch::default();
     put.put(Family::Current, "key", incompressible(&Random::seeded(1)));
-    // Enough for one flush. A write that fills the last memtable before that flush has failed waits until there is space.
-    let filling = std::iter::repeat_n(&put, (Buffers::LEAST.memtables >> 20) + 1);
-    let (clock, empty) = (Clock::real(), Batch::default());
-    let refused = clock.timeout(PATIENCE, async {
-        for batch in filling.chain(std::iter::repeat(&empty)) {
-            state.write(batch)?;
-            clock.sleep(Duration::from_millis(10)).await;
-        }
-        Ok::<_, DiskError>(())
-    });
-    let refused = refused.await;
-    assert!(matches!(refused, Ok(Err(DiskError::Full(_)))), "{refused:?}");
+    // Without pauses the memtables can fill up, and stall a write, before the first flush has failed.
+    let refused = (0..DISK_MIB).try_for_each(|_| state.write(&put));
+    assert!(matches!(refused, Err(DiskError::Full(_))), "{refused:?}");
 
+    let clock = Clock::real();
     let (_applier, scalars) = watch::channel(Scalars { compacted: 5, ..Scalars::default() });
     let (told, mut swept) = watch::channel(Swept::default());
     let freed = async {
@@ -150,4 +144,45 @@ async fn compacted_history_is_swept_without_a_further_compaction() {
         () = sweep(state, Pool::inline(), scalars, clock.clone(), told) => panic!("the sweep has ended"),
         freed = clock.timeout(PATIENCE, freed) => assert!(freed.is_ok(), "the history stays"),
     }
+}
+
+#[tokio::test]
+async fn scattered_deletes_leave_a_disk_that_cannot_hold_a_copy_of_the_rest() {
+    const VALUE_BYTES: usize = 256 << 10;
+    if is_done_elsewhere("disk::after_full::scattered_deletes_leave_a_disk_that_cannot_hold_a_copy_of_the_rest")
+        .unwrap()
+    {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let _disk = SmallDisk::mount(directory.path(), 480).unwrap();
+    let state = RocksState::open(&directory.path().join("state"), true).unwrap();
+    let look = || {
+        let reserve = Reserve::new(directory.path());
+        let (space, _) = reserve.look(Space::Ample, state.unflushed(), state.compaction_debt(), false).unwrap();
+        state.adapt(space);
+        space
+    };
+    let (random, mut keys) = (Random::seeded(1), Vec::new());
+    let value = incompressible(&random).slice(..VALUE_BYTES);
+    while look() == Space::Ample || (state.reclaim().is_ok() && look() == Space::Ample) {
+        let (key, mut put) = (random.u64().to_be_bytes().to_vec(), Batch::default());
+        put.put(Family::Current, key.clone(), value.clone());
+        put.put(Family::Meta, "applied", key.clone());
+        state.write(&put).unwrap();
+        keys.push(key);
+    }
+    assert!(keys.len() * VALUE_BYTES > 300 << 20, "only {} values fit", keys.len());
+
+    let ((deleted, kept), mut deletes) = (keys.split_at(keys.len() / 5), Batch::default());
+    for key in deleted {
+        deletes.delete(Family::Current, key.clone());
+    }
+    let wanted = available(directory.path()) + (deleted.len() * VALUE_BYTES) as u64 - 4 * MIB;
+    state.write(&deletes).unwrap();
+    reclaim_until(directory.path(), wanted, || state.reclaim()).await;
+    assert_eq!(look(), Space::Ample);
+    state.view(&mut |view| {
+        assert!(keys.iter().filter(|key| view.get(Family::Current, key).unwrap().as_ref() == Some(&value)).eq(kept));
+    });
 }

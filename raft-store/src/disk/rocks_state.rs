@@ -8,15 +8,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint as RocksCheckpoint;
-use rocksdb::properties::LIVE_SST_FILES_SIZE;
+use rocksdb::properties::{BACKGROUND_ERRORS, BASE_LEVEL, LIVE_SST_FILES_SIZE};
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType,
     DBRawIterator, FlushOptions, LogLevel, Options, ReadOptions, ReadTier, WriteBatch, WriteBufferManager,
-    WriteOptions,
 };
 
-use super::{Batch, Checkpoint, CheckpointDirectory, Cursor, DiskError, Family, StateDisk, View, appended};
+use super::{
+    Batch, Checkpoint, CheckpointDirectory, Cursor, DiskError, Family, StateDisk, View, appended, write_stall,
+};
 use crate::disk::buffers::{Buffers, Load};
+use crate::disk::compaction_steps::{self, FILE_BYTES, Steps};
 use crate::disk::space_guard::{self, Space};
 
 /// The memtables may hold this much more where there is no room to flush them to.
@@ -48,6 +50,8 @@ pub(crate) struct RocksState {
     cache: Cache,
     /// No room was found for a flush the last time that somebody looked. What is there now may be gone in a moment.
     cramped: AtomicBool,
+    /// Space was not ample then.
+    short: AtomicBool,
     /// Of the process; 0 while it is not known.
     memory_limit: AtomicUsize,
     /// Bytes since the last look at the load.
@@ -60,6 +64,7 @@ struct Db {
     handle: DB,
     memory: WriteBufferManager,
     buffers: Mutex<Buffers>,
+    steps: Mutex<Steps>,
     path: PathBuf,
     replaced: AtomicBool,
 }
@@ -70,6 +75,29 @@ impl Db {
             self.handle.property_int_value_cf(family_of(&self.handle, family).ok()?, LIVE_SST_FILES_SIZE).ok()?
         };
         usize::try_from(Family::ALL.into_iter().filter_map(of).sum::<u64>()).unwrap_or(usize::MAX)
+    }
+
+    /// Includes the output of running compactions.
+    fn table_bytes_on_disk(&self) -> u64 {
+        let files = std::fs::read_dir(&self.path).into_iter().flatten().flatten();
+        let tables = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "sst"));
+        tables.filter_map(|table| table.metadata().ok()).map(|table| table.len()).sum()
+    }
+
+    fn adapt_steps(&self, table_bytes: u64) {
+        let Ok(available) = space_guard::available(&self.path) else { return };
+        let mut steps = self.steps.lock();
+        let wanted = steps.next(table_bytes, available);
+        if std::mem::replace(&mut *steps, wanted) == wanted {
+            return;
+        }
+        let options = wanted.options().map(|(name, bytes)| (name, bytes.to_string()));
+        let options = options.each_ref().map(|(name, bytes)| (*name, bytes.as_str()));
+        for family in Family::ALL.into_iter().filter_map(|family| family_of(&self.handle, family).ok()) {
+            if let Err(error) = self.handle.set_options_cf(family, &options) {
+                tracing::debug!(%error, "the size of compactions was not recorded");
+            }
+        }
     }
 
     fn set_memtable_bytes(&self, bytes: usize) {
@@ -167,6 +195,7 @@ impl RocksState {
             next_directory: Arc::new(AtomicU64::new(newest.max(number) + 1)),
             cache,
             cramped: false.into(),
+            short: false.into(),
             memory_limit: 0.into(),
             written: 0.into(),
             load: Mutex::default(),
@@ -183,9 +212,7 @@ impl RocksState {
         if self.cramped.load(Ordering::Acquire) || space_guard::is_used_up(&self.root, db.memory.get_usage(), 0)? {
             return Err(DiskError::Full("not enough free disk space for a flush".to_owned()));
         }
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        db.handle.write_opt(WriteBatch::default(), &options).map_err(disk_error)
+        write_stall::check(&db.handle)
     }
 
     /// The same for another database beside this one.
@@ -196,6 +223,7 @@ impl RocksState {
             next_directory: Arc::clone(&self.next_directory),
             cache: self.cache.clone(),
             cramped: false.into(),
+            short: false.into(),
             memory_limit: 0.into(),
             written: 0.into(),
             load: Mutex::default(),
@@ -259,7 +287,8 @@ fn open_by(
     appended::check(path)?;
     let memory = WriteBufferManager::new_write_buffer_manager(Buffers::LEAST.memtables, false);
     let handle = open(&state_options(create, &memory)).map_err(disk_error)?;
-    Ok(Db { handle, memory, buffers: Mutex::new(Buffers::LEAST), path: path.to_owned(), replaced: false.into() })
+    let (buffers, steps) = (Mutex::new(Buffers::LEAST), Mutex::new(Steps::Large));
+    Ok(Db { handle, memory, buffers, steps, path: path.to_owned(), replaced: false.into() })
 }
 
 fn state_options(create: bool, memory: &WriteBufferManager) -> Options {
@@ -307,12 +336,31 @@ fn family_options(cache: &Cache) -> Options {
     options.set_compression_per_level(&[DBCompressionType::None, DBCompressionType::Lz4]);
     options.set_bottommost_compression_type(DBCompressionType::Lz4);
     options.set_level_zero_file_num_compaction_trigger(FLUSHED_FILES);
+    options.set_target_file_size_base(FILE_BYTES);
     options.set_level_compaction_dynamic_level_bytes(true);
     options
 }
 
 fn family_of(db: &DB, family: Family) -> Result<&rocksdb::ColumnFamily, DiskError> {
     db.cf_handle(family.name()).ok_or_else(|| DiskError::Corrupt(format!("column family {} is missing", family.name())))
+}
+
+fn write_batch(db: &DB, batch: &Batch) -> Result<WriteBatch, DiskError> {
+    let size = |(key, value): (&Bytes, &Option<Bytes>)| RECORD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
+    let mut writes = WriteBatch::with_capacity_bytes(batch.changes.iter().flatten().map(size).sum());
+    for (family, from, to) in &batch.removed_ranges {
+        writes.delete_range_cf(family_of(db, *family)?, from, to);
+    }
+    for (family, changes) in Family::ALL.iter().zip(&batch.changes) {
+        let family = family_of(db, *family)?;
+        for (key, value) in changes {
+            match value {
+                Some(value) => writes.put_cf(family, key, value),
+                None => writes.delete_cf(family, key),
+            }
+        }
+    }
+    Ok(writes)
 }
 
 struct RocksView<'a> {
@@ -416,25 +464,14 @@ impl StateDisk for RocksState {
 
     fn write(&self, batch: &Batch) -> Result<(), DiskError> {
         let db = self.db();
-        let size =
-            |(key, value): (&Bytes, &Option<Bytes>)| RECORD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
-        let mut writes = WriteBatch::with_capacity_bytes(batch.changes.iter().flatten().map(size).sum());
-        for (family, from, to) in &batch.removed_ranges {
-            writes.delete_range_cf(family_of(&db.handle, *family)?, from, to);
-        }
-        for (family, changes) in Family::ALL.iter().zip(&batch.changes) {
-            let family = family_of(&db.handle, *family)?;
-            for (key, value) in changes {
-                match value {
-                    Some(value) => writes.put_cf(family, key, value),
-                    None => writes.delete_cf(family, key),
-                }
-            }
-        }
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
+        let writes = write_batch(&db.handle, batch)?;
         self.written.fetch_add(writes.size_in_bytes(), Ordering::Relaxed);
-        db.handle.write_opt(writes, &options).map_err(disk_error)
+        if write_stall::try_write(&db.handle, writes)? {
+            return Ok(());
+        }
+        let has_failed = || matches!(db.handle.property_int_value(BACKGROUND_ERRORS), Ok(Some(1..)));
+        write_stall::wait(&db.handle, || self.short.load(Ordering::Acquire) && has_failed())?;
+        write_stall::write(&db.handle, write_batch(&db.handle, batch)?)
     }
 
     fn flush(&self) -> Result<(), DiskError> {
@@ -513,16 +550,33 @@ impl StateDisk for RocksState {
         self.db().memory.get_usage() as u64
     }
 
+    fn compaction_debt(&self) -> u64 {
+        let db = self.db();
+        if *db.steps.lock() == Steps::Large {
+            return 0;
+        }
+        let files = db.handle.live_files().unwrap_or_default();
+        let inputs = Family::ALL.into_iter().filter_map(|family| {
+            let base = db.handle.property_int_value_cf(family_of(&db.handle, family).ok()?, BASE_LEVEL).ok()??;
+            let own: Vec<_> = files.iter().filter(|file| file.column_family_name == family.name()).collect();
+            Some(compaction_steps::inputs(&own, i32::try_from(base).ok()?))
+        });
+        let written = db.table_bytes_on_disk().saturating_sub(files.iter().map(|file| file.size as u64).sum());
+        compaction_steps::debt(inputs.flatten(), written, space_guard::available(&db.path).unwrap_or(0))
+    }
+
     fn adapt(&self, space: Space) {
+        self.short.store(space != Space::Ample, Ordering::Release);
         let is_cramped = space == Space::Nothing;
         self.cramped.store(is_cramped, Ordering::Release);
         let (db, limit) = (self.db(), self.memory_limit.load(Ordering::Relaxed));
         let load = self.load.lock().look(self.written.swap(0, Ordering::Relaxed));
+        let table_bytes = db.table_bytes();
+        db.adapt_steps(table_bytes as u64);
         let mut buffers = db.buffers.lock();
         // On a full disk they stay as they are: smaller ones would ask for a flush, for which there is no room.
         if !is_cramped {
-            let wanted =
-                if space == Space::Ample { Buffers::of(db.table_bytes(), load, limit) } else { Buffers::LEAST };
+            let wanted = if space == Space::Ample { Buffers::of(table_bytes, load, limit) } else { Buffers::LEAST };
             if std::mem::replace(&mut *buffers, wanted) != wanted {
                 self.cache.clone().set_capacity(wanted.cache);
                 db.set_memtable_bytes(wanted.memtable);

@@ -48,6 +48,8 @@ struct Disk {
     held: u64,
     /// What is in memory and wants a file.
     unflushed: u64,
+    /// See [`super::StateDisk::compaction_debt`].
+    debt: u64,
 }
 
 /// Whether the disk of `directory`, or of what it will be in, is one on which what the log leaves behind counts.
@@ -67,7 +69,7 @@ impl Disk {
             Err(error) => return Err(io_error(error)),
         };
         let reserve = RESERVE_BYTES.min(stat.blocks() * size / RESERVE_PART);
-        Ok(Self { available: stat.blocks_available() * size, reserve, held, unflushed })
+        Ok(Self { available: stat.blocks_available() * size, reserve, held, unflushed, debt: 0 })
     }
 
     /// What is left is less than a flush may take.
@@ -78,7 +80,7 @@ impl Disk {
     /// It takes clearly more to be ample again than to stay so, the reserve included.
     fn space(self, before: Space) -> Space {
         let beside = if before == Space::Ample { self.reserve } else { self.reserve * 3 / 2 };
-        if self.available + self.held >= self.reserve + beside {
+        if self.available + self.held >= self.reserve + beside + self.debt {
             Space::Ample
         } else if self.is_used_up() {
             Space::Nothing
@@ -90,7 +92,9 @@ impl Disk {
     /// How many bytes may be written until somebody looks again, so that there is still as much room as there must be. Some
     /// for as long as space is ample.
     fn allowance(self) -> u64 {
-        (self.available + self.held).checked_sub(2 * self.reserve).map_or(0, |spare| (spare / COPIES).max(1))
+        (self.available + self.held)
+            .checked_sub(2 * self.reserve + self.debt)
+            .map_or(0, |spare| (spare / COPIES).max(1))
     }
 
     /// What to hold from now on. Half of the reserve goes at a time: whoever fills the disk may have stopped by then.
@@ -109,6 +113,10 @@ pub(crate) fn is_used_up(path: &Path, unflushed: usize, held: u64) -> Result<boo
     Ok(Disk { available: disk.available + held, ..disk }.is_used_up())
 }
 
+pub(super) fn available(path: &Path) -> Result<u64, DiskError> {
+    Ok(Disk::of(path, 0)?.available)
+}
+
 /// The file that holds the reserve, in a member's data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Reserve {
@@ -122,8 +130,14 @@ impl Reserve {
 
     /// Take of the reserve or let go of it, as the disk stands. Where a write `waits` for room, there is none, whatever is left.
     /// Returns how many bytes may be written until the next look, too.
-    pub(crate) fn look(&self, before: Space, unflushed: u64, waits: bool) -> Result<(Space, u64), DiskError> {
-        let disk = Disk::of(&self.directory, unflushed)?;
+    pub(crate) fn look(
+        &self,
+        before: Space,
+        unflushed: u64,
+        debt: u64,
+        waits: bool,
+    ) -> Result<(Space, u64), DiskError> {
+        let disk = Disk { debt, ..Disk::of(&self.directory, unflushed)? };
         let space = if waits { Space::Nothing } else { disk.space(before) };
         self.hold(disk.held, disk.holds(space))?;
         Ok((space, disk.allowance()))
@@ -270,7 +284,7 @@ mod tests {
     #[test]
     fn the_reserve_is_let_go_of_in_halves_and_taken_again_when_there_is_plenty() {
         let looked = |available, held, before| {
-            let disk = Disk { available, reserve: 100, held, unflushed: 30 };
+            let disk = Disk { available, reserve: 100, held, unflushed: 30, debt: 0 };
             let space = disk.space(before);
             (space, disk.holds(space))
         };
@@ -285,14 +299,16 @@ mod tests {
         assert_eq!(looked(50, 50, Space::Nothing), (Space::Short, 50), "the other half stays");
         assert_eq!(looked(249, 0, Space::Short), (Space::Short, 0));
         assert_eq!(looked(250, 0, Space::Short), (Space::Ample, 100));
-        let full = Disk { available: 50, reserve: 100, held: 50, unflushed: 51 };
+        let full = Disk { available: 50, reserve: 100, held: 50, unflushed: 51, debt: 0 };
         assert_eq!((full.space(Space::Short), full.holds(Space::Nothing)), (Space::Nothing, 0), "a flush needs more");
     }
 
     #[test]
     fn one_write_more_is_taken_than_leaves_what_there_must_be() {
-        let disk = Disk { available: 230, reserve: 100, held: 50, unflushed: 0 };
+        let disk = Disk { available: 230, reserve: 100, held: 50, unflushed: 0, debt: 0 };
         assert_eq!(disk.allowance(), 20);
+        let indebted = Disk { debt: 81, ..disk };
+        assert_eq!((indebted.allowance(), indebted.space(Space::Ample)), (0, Space::Short));
         let room = Room::default();
         assert!(room.take(usize::MAX), "nobody has looked");
         room.set_space(Space::Ample, 20);
@@ -302,7 +318,7 @@ mod tests {
     #[test]
     fn a_great_write_is_refused_only_where_room_is_being_made() {
         for available in 90..110 {
-            let disk = Disk { available, reserve: 100, held: 100, unflushed: 0 };
+            let disk = Disk { available, reserve: 100, held: 100, unflushed: 0, debt: 0 };
             let room = Room::default();
             room.set_space(disk.space(Space::Ample), disk.allowance());
             assert_eq!(room.take(5), room.space() == Space::Ample, "{available}");
@@ -320,9 +336,9 @@ mod tests {
             assert_eq!(held(), bytes);
             before = bytes;
         }
-        assert_eq!(reserve.look(Space::Ample, 0, false).unwrap().0, Space::Ample);
+        assert_eq!(reserve.look(Space::Ample, 0, 0, false).unwrap().0, Space::Ample);
         assert_eq!(held(), RESERVE_BYTES);
-        assert_eq!(reserve.look(Space::Ample, 0, true).unwrap().0, Space::Nothing);
+        assert_eq!(reserve.look(Space::Ample, 0, 0, true).unwrap().0, Space::Nothing);
         assert_eq!(held(), RESERVE_BYTES / 2);
     }
 }

@@ -257,6 +257,10 @@ impl StateDisk for SealedState {
         self.inner.unflushed()
     }
 
+    fn compaction_debt(&self) -> u64 {
+        self.inner.compaction_debt()
+    }
+
     fn reclaim(&self) -> Result<(), DiskError> {
         self.inner.reclaim()
     }
