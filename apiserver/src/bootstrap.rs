@@ -12,6 +12,7 @@ mod endpoints;
 mod flow_control;
 mod objects;
 mod pod_groups;
+mod pod_ranges;
 mod policy;
 mod rewrite;
 pub(crate) mod roles;
@@ -44,7 +45,6 @@ use policy::Repair;
 const CONCURRENT_WRITES: usize = 32;
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(1);
-const BACKFILL_RETRY_MAX: Duration = Duration::from_mins(5);
 /// The steps of start-up as `/readyz` names them.
 const ROLES_CHECK: &str = "poststarthook/rbac/bootstrap-roles";
 const OBJECTS_CHECK: &str = "poststarthook/bootstrap-controller";
@@ -126,18 +126,10 @@ async fn work(server: &Server, term: u64) {
         ledger_check::keep(server, &fence),
         Box::pin(pod_groups::keep(server, &client)),
         Box::pin(quorate_apiserver_server::binding_guards::anchors::keep(server)),
-        Box::pin(backfill_pod_ranges(server)),
+        Box::pin(pod_ranges::keep(server, &client)),
         flow_control::keep(server, &client),
         service_cidr::keep(server, &client, &fence)
     );
-}
-
-async fn backfill_pod_ranges(server: &Server) {
-    let mut backoff = Backoff::new(RETRY_MAX, BACKFILL_RETRY_MAX, server.env().random.clone());
-    while let Err(status) = pod_cidr::backfill(server.storage()).await {
-        tracing::warn!(%status, "the pod ranges of existing Nodes are checked again");
-        server.env().clock.sleep(backoff.next_delay()).await;
-    }
 }
 
 async fn begin(server: &Server, term: u64) -> Result<(Client, Fence), Status> {
@@ -162,6 +154,10 @@ async fn run(server: &Server, client: &Client, fence: &Fence) -> Result<(), Stat
     all.extend(objects::all(server));
     ensure(client, all).await?;
     flow_control::restore(client).await?;
+    // Machines join only after the mark, so none gets a range that overlaps an imported Node's.
+    if server.storage().store().get(mark(), Consistency::Local).await.map_err(read_status)?.0.is_none() {
+        Box::pin(pod_cidr::record_existing(server.storage())).await?;
+    }
     let put = Op::Put { key: mark(), value: Bytes::from_static(b"1"), ttl: None };
     let transaction = Transaction { compares: vec![fence.compare()], then: vec![put], numbering: Numbering::PerObject };
     server.storage().commit(transaction).await.map(drop)

@@ -63,7 +63,7 @@ const REVOCATION_REACH: Duration = Duration::from_secs(1);
 /// Given to the nodes' tasks to end.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
 const NO_RANGE: &str = "the node has no spec.podCIDR, so it runs no pods: the pod network has no range left; run \
-                        `quorate pod-ranges add`, or delete unused nodes and wait 10 minutes; then delete this one and start the \
+                        `quorate pod-ranges add`, or delete unused nodes and wait 10 minutes; then start the \
                         simulated nodes again";
 
 /// Runs one simulated node for each of `configs` until `scope` is cancelled. Their runtime, addresses and server

@@ -6,6 +6,7 @@
 mod added;
 mod backfill;
 mod unusual;
+pub mod waiting;
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -26,7 +27,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::added::keep_apart;
 pub use self::added::{add, usage};
-pub use self::backfill::backfill;
+pub use self::backfill::{backfill, record_existing};
 use crate::guard::{GuardRequest, Guards};
 
 /// Joins that race for the same range try the next one, so often at most.
@@ -186,7 +187,7 @@ async fn created(storage: &Storage, node: &mut Object) -> Result<Guards, Status>
     let Some(Plan { range, own }) = plan(storage, &name).await? else {
         // A node without a range is of use to those who bring a network of their own.
         tracing::warn!(node = name, "{EXHAUSTED}");
-        return Ok(Guards::default());
+        return Ok(waiting::beginning(storage, &name));
     };
     node.set("/spec/podCIDRs", json!([range.to_string()])).map_err(Status::internal)?;
     node.set("/spec/podCIDR", range.to_string()).map_err(Status::internal)?;
@@ -227,7 +228,7 @@ fn taken(node: &str, range: Ipv4Net, owner: &str) -> Status {
 }
 
 async fn returned(storage: &Storage, node: &str, held: Option<Seconds>) -> Result<Guards, Status> {
-    let Some(record) = read(storage, node_key(node)).await? else { return Ok(Guards::default()) };
+    let Some(record) = read(storage, node_key(node)).await? else { return Ok(waiting::ending(node)) };
     let range: Ipv4Net = record.parse().map_err(stored_status)?;
     let uncovering = unusual::uncovering(storage, node, range).await?;
     let owner = read(storage, range_key(range)).await?;

@@ -1,4 +1,4 @@
-//! Gives a new Node its IPv6 pod range. The range derives from the node's IPv4 range, which is reserved in the same
+//! Gives a Node its IPv6 pod range. The range derives from the node's IPv4 range, which is reserved in the same
 //! transaction, so it needs no record of its own. An IPv6-only cluster reserves such a range too, and never shows it.
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
@@ -20,6 +20,11 @@ pub(crate) struct Ipv6Ranges {
 impl Ipv6Ranges {
     pub(crate) fn of(config: &ServerConfig) -> Option<Self> {
         Some(Self { ipv4: config.cluster.pod_network, ipv6: config.ipv6_pod_network?, is_only: config.ipv6_only })
+    }
+
+    /// Whether an update may still set the Node's ranges.
+    pub(crate) fn is_open(node: &Object) -> bool {
+        first(node).is_empty()
     }
 
     /// The `spec.podCIDR` of the node that has reserved `range`.

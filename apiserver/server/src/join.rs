@@ -60,14 +60,12 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
     let request: JoinRequest = serde_json::from_slice(&body).map_err(|_other| {
         Status::bad_request("the body must be a JSON object with the texts node, clientCsr and servingCsr")
     })?;
-    let wrong = validate::name_is_dns_subdomain(&request.node, false);
-    if !wrong.is_empty() {
-        return Err(Status::bad_request(format!("{:?} is not a node name: {}", request.node, wrong.join(", "))));
-    }
-    if let Some(own) = call.identity.node_name().filter(|own| *own != request.node) {
-        return Err(Status::bad_request(format!("node {own:?} cannot join as {:?}", request.node)));
-    }
+    check_name(call, &request.node)?;
     let server = &call.server;
+    // The bootstrap records the pod network and the ranges in use.
+    if !server.has_started() {
+        return Err(Status::service_unavailable("this member is still starting; try again"));
+    }
     if call.identity.node_name().is_none() {
         check_name_is_free(server.storage(), &request.node).await?;
     } else if let Some(why) =
@@ -113,6 +111,17 @@ pub(crate) async fn join(call: &mut Call) -> Result<Response<Body>, Status> {
         "serviceCidr": settings.service_cidr_of_nodes().to_string(),
     });
     Ok(respond::json(StatusCode::OK, &answer))
+}
+
+fn check_name(call: &Call, node: &str) -> Result<(), Status> {
+    let wrong = validate::name_is_dns_subdomain(node, false);
+    if !wrong.is_empty() {
+        return Err(Status::bad_request(format!("{node:?} is not a node name: {}", wrong.join(", "))));
+    }
+    if let Some(own) = call.identity.node_name().filter(|own| *own != node) {
+        return Err(Status::bad_request(format!("node {own:?} cannot join as {node:?}")));
+    }
+    Ok(())
 }
 
 /// Of two machines under one name neither would work. A node that returns shows its own certificate and is not asked

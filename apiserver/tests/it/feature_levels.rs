@@ -2,10 +2,11 @@
 //!
 //! `tests/golden/level-7` is what [`write`] leaves: the mark of a federation hub, the anchors and version counters of the
 //! binding guards, and a PodGroup. `tests/golden/level-8` is a cluster that was bootstrapped with
-//! [`ipv6_only`], and has one Node. `tests/golden/level-8-ranges` has an added pod range. Left out are RocksDB's own logs and
-//! option files, and files without content.
+//! [`ipv6_only`], and has one Node. `tests/golden/level-8-ranges` has an added pod range, and `level-8-waiting` a Node that
+//! waits for one. Left out are RocksDB's own logs and option files, and files without content.
 
 use std::path::Path;
+use std::time::Duration;
 
 use quorate_apiserver::{Server, ServerConfig, founding, pod_cidr};
 use quorate_env::{Env, Scope};
@@ -140,5 +141,25 @@ async fn added_pod_ranges_are_stored_and_open() {
     let directory = tempfile::tempdir().unwrap();
     let world = open("tests/golden/level-8-ranges", directory.path()).await;
     assert_eq!(pod_cidr::usage(world.server.storage()).await.unwrap(), expected);
+    world.server.storage().store().clone().close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_waits_for_a_range_is_stored_and_opens() {
+    let directory = tempfile::tempdir().unwrap();
+    let world = start(ServerConfig::default(), directory.path(), &Scope::root("test")).await;
+    let network = pod_cidr::PodNetwork { cidr: "10.244.0.0/24".parse().unwrap(), node_prefix: 24 };
+    pod_cidr::record(world.server.storage(), network).await.unwrap();
+    for name in ["n0", "n1"] {
+        world.post("/api/v1/nodes", &json!({"metadata": {"name": name}})).await.expect(201);
+    }
+    world.server.storage().store().clone().close().await;
+    if let Some(place) = std::env::var_os(KEEP) {
+        copy(directory.path(), &Path::new(&place).join("level-8-waiting"));
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let world = open("tests/golden/level-8-waiting", directory.path()).await;
+    let waiting = pod_cidr::waiting::nodes(world.server.storage());
+    assert_eq!(Env::real().clock.timeout(Duration::from_mins(1), waiting).await.unwrap().unwrap(), ["n1"]);
     world.server.storage().store().clone().close().await;
 }

@@ -518,6 +518,9 @@ async fn a_machine_joins_with_a_token_only() {
         json!({"node": node, "clientCsr": csr, "servingCsr": csr})
     };
     let path = "/quorate/v1/join";
+    cluster.world.server.set_start_check("poststarthook/example", Some("not yet".to_owned()));
+    cluster.bearing(bearer, Method::POST, path, &request("n1")).await.expect(503);
+    cluster.world.server.set_start_check("poststarthook/example", None);
     let first = cluster.bearing(bearer, Method::POST, path, &request("n1")).await.expect(200);
     let second = cluster.bearing(bearer, Method::POST, path, &request("n2")).await.expect(200);
     let again = cluster.bearing(bearer, Method::POST, path, &request("n1")).await.expect(200);

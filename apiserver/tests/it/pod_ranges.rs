@@ -85,6 +85,45 @@ async fn a_range_without_a_node_is_held_for_a_time_and_kept_if_the_node_comes() 
     assert_eq!(used(&world).await, 2);
 }
 
+async fn ranges_soon(world: &World, name: &str) -> Value {
+    world.server.env().clock.sleep(Duration::from_secs(6)).await;
+    world.get(&format!("{NODES}/{name}")).await.field("/spec/podCIDRs")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_range_gets_one_that_is_added_or_freed() {
+    let world = small().await;
+    create(&world, "all", Some("10.244.0.0/22")).await.expect(201);
+    for name in ["deleted", "first", "second"] {
+        create(&world, name, None).await.expect(201);
+    }
+    delete(&world, "deleted").await;
+    assert_eq!(ranges_soon(&world, "first").await, Value::Null);
+    pod_cidr::add(world.server.storage(), "10.245.0.0/24".parse().unwrap(), &[]).await.unwrap();
+    assert_eq!(ranges_soon(&world, "first").await, json!(["10.245.0.0/24"]));
+    assert_eq!(ranges_soon(&world, "second").await, Value::Null);
+    delete(&world, "first").await;
+    assert_eq!(ranges_soon(&world, "second").await, json!(["10.245.0.0/24"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_gives_a_node_its_own_ipv6_range_and_no_other() {
+    for (is_only, ranges) in [(false, json!(["10.244.1.0/24", "fd00:0:0:1::/64"])), (true, json!(["fd00:0:0:1::/64"]))]
+    {
+        let world = World::bootstrapped(configured(|config| {
+            config.cluster.pod_network.cidr = "10.244.0.0/23".parse().unwrap();
+            (config.ipv6_pod_network, config.ipv6_only) = ("fd00::/56".parse().ok(), is_only);
+        }))
+        .await;
+        for name in ["first", "second", "late"] {
+            create(&world, name, None).await.expect(201);
+        }
+        world.merge(&format!("{NODES}/late"), &json!({"spec": {"podCIDR": "fd00::/64"}})).await.expect(403);
+        delete(&world, "second").await;
+        assert_eq!(ranges_soon(&world, "late").await, ranges);
+    }
+}
+
 async fn delete_ready(world: &World, name: &str) {
     let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     world.merge(&format!("{NODES}/{name}/status"), &ready).await.expect(200);

@@ -40,6 +40,11 @@ pub async fn backfill(storage: &Storage) -> Result<(), Status> {
     )))
 }
 
+/// The same once, and overlaps are no error.
+pub async fn record_existing(storage: &Storage) -> Result<(), Status> {
+    pass(storage).await.map(drop)
+}
+
 /// Returns the ranges that are still contested, each with its Nodes.
 async fn pass(storage: &Storage) -> Result<Vec<String>, Status> {
     let owners = records(storage, BY_RANGE).await?;
@@ -68,7 +73,7 @@ async fn records(storage: &Storage, area: &str) -> Result<BTreeMap<String, Strin
     Ok(all.iter().map(|record| (after(&prefix, &record.key), after(&[], &record.value))).collect())
 }
 
-fn after(prefix: &[u8], bytes: &Bytes) -> String {
+pub(super) fn after(prefix: &[u8], bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes.get(prefix.len()..).unwrap_or_default()).into_owned()
 }
 

@@ -533,7 +533,8 @@ impl<'a> Writer<'a> {
             return Ok(guards);
         }
         let Some(guards) = self.row.strategy.guards else { return Ok(Guards::default()) };
-        let ranges = Ipv6Ranges::of(self.call.server.settings()).filter(|_| old.is_none() && self.row.is("", "nodes"));
+        let ranges = Ipv6Ranges::of(self.call.server.settings())
+            .filter(|_| self.row.is("", "nodes") && old.is_none_or(Ipv6Ranges::is_open));
         if let Some((node, ranges)) = new.as_deref_mut().zip(ranges) {
             ranges.before_reserving(node)?;
         }
