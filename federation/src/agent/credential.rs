@@ -1,6 +1,7 @@
 //! The agent's key and certificate: how it gets them from the hub, and where it keeps them. The key never leaves the
 //! member.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use base64::Engine;
@@ -40,6 +41,12 @@ pub(super) struct Credential {
     /// Certificates and keys, newest first. They are revoked, but a hub that is restored from a backup knows only those.
     #[serde(default)]
     earlier: Vec<(String, String)>,
+    /// Higher in the credential whose token was used later.
+    #[serde(default)]
+    generation: u64,
+    /// The name of the Secret that holds it.
+    #[serde(skip)]
+    secret: String,
 }
 
 /// The stored credential, or a new one if the agent has an unused token.
@@ -51,6 +58,17 @@ pub(super) async fn obtain(config: &Options) -> Result<Credential, String> {
     let mut stored: Vec<Credential> = secrets.await?.items.iter().filter_map(Credential::of_secret).collect();
     let Some(token) = &config.token else {
         stored.retain(|credential| config.name.as_ref().is_none_or(|name| *name == credential.cluster));
+        stored.sort_by_key(|credential| (credential.cluster.clone(), Reverse(credential.generation)));
+        stored.dedup_by(|older, newer| {
+            if older.cluster == newer.cluster {
+                tracing::warn!(
+                    used = newer.secret,
+                    unused = older.secret,
+                    "two hubs know this cluster by one name: delete the Secret of a hub that is gone, or choose a hub with --token"
+                );
+            }
+            older.cluster == newer.cluster
+        });
         let names: Vec<&str> = stored.iter().map(|credential| credential.cluster.as_str()).collect();
         return match stored.as_slice() {
             [credential] => Ok(credential.clone()),
@@ -61,14 +79,19 @@ pub(super) async fn obtain(config: &Options) -> Result<Credential, String> {
         };
     };
     let token_digest = STANDARD.encode(Sha256::digest(&token.secret));
-    match stored.into_iter().find(|credential| credential.token_digest == token_digest) {
-        Some(credential) => Ok(credential),
-        None => Box::pin(redeem(config, token, token_digest)).await,
+    match stored.iter().find(|credential| credential.token_digest == token_digest) {
+        Some(credential) => Ok(credential.clone()),
+        None => Box::pin(redeem(config, token, token_digest, &stored)).await,
     }
 }
 
 /// Whatever can be checked is checked before the token is spent.
-async fn redeem(config: &Options, token: &Token, token_digest: String) -> Result<Credential, String> {
+async fn redeem(
+    config: &Options,
+    token: &Token,
+    token_digest: String,
+    stored: &[Credential],
+) -> Result<Credential, String> {
     let (member, env) = (&config.member, config.member.env());
     if retry(env, "read the cluster's identity", || Box::pin(cluster::read_identity(member))).await? == token.hub.id {
         return Err("the agent's kubeconfig is the hub's, and a hub cannot be its own member: \
@@ -78,7 +101,11 @@ async fn redeem(config: &Options, token: &Token, token_digest: String) -> Result
     retry(env, "create the agent's namespace", || Box::pin(cluster::create_namespace(member))).await?;
     let (cluster, hub) = (token.cluster.clone(), token.hub.clone());
     let (certificate, key, members, earlier) = Default::default();
-    let blank = &Credential { cluster, hub, issued: 0, certificate, key, token_digest, members, earlier };
+    let generation = stored.iter().map(|other| other.generation.saturating_add(1)).max().unwrap_or(0);
+    let former = stored.iter().find(|former| former.cluster == cluster && former.hub.id == hub.id);
+    let secret = former.map_or_else(|| format!("agent-{cluster}"), |former| former.secret.clone());
+    let blank =
+        &Credential { cluster, hub, issued: 0, certificate, key, token_digest, members, earlier, generation, secret };
     let mut attempt = 0;
     let issued = retry(env, "exchange the token for a certificate", || {
         let url = config.hub_url(&token.hub.urls, attempt);
@@ -93,8 +120,7 @@ async fn redeem(config: &Options, token: &Token, token_digest: String) -> Result
     });
     let next_step = |error| format!("{error}; get a new one with `quorate federation token {}`", token.cluster);
     let credential = issued.await.map_err(next_step)?;
-    retry(env, "store the agent's credential", || Box::pin(credential.save(member))).await?;
-    Ok(credential)
+    retry(env, "store the agent's credential", || Box::pin(credential.clone().save_first(member))).await
 }
 
 impl Credential {
@@ -144,19 +170,37 @@ impl Credential {
         Ok(Self { certificate, key, earlier, issued: hub.env().clock.wall().as_second().max(1), ..self.clone() })
     }
 
+    /// Takes another Secret if the usual one holds the credential for another hub.
+    async fn save_first(mut self, member: &Client) -> Result<Self, Error> {
+        match member.create(&SECRETS.path(NAMESPACE, ""), &self.to_secret()).await {
+            Err(error) if error.code() == Some(409) => {}
+            created => return created.map(|_| self),
+        }
+        let present = member.get(&SECRETS.path(NAMESPACE, &self.secret)).await?;
+        if present.as_ref().and_then(Self::of_secret).is_some_and(|present| present.hub.id != self.hub.id) {
+            self.secret = format!("agent-{}.{}", self.cluster, self.hub.id);
+        }
+        self.save(member).await?;
+        Ok(self)
+    }
+
     pub(super) async fn save(&self, member: &Client) -> Result<(), Error> {
-        let name = format!("agent-{}", self.cluster);
-        let secret = json!({
-            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": {LABEL: self.cluster}},
+        member.apply(&SECRETS.path(NAMESPACE, &self.secret), FIELD_MANAGER, &self.to_secret()).await.map(drop)
+    }
+
+    fn to_secret(&self) -> Value {
+        json!({
+            "apiVersion": "v1", "kind": "Secret", "metadata": {"name": self.secret, "labels": {LABEL: self.cluster}},
             "data": {"credential": STANDARD.encode(json!(self).to_string())},
-        });
-        member.apply(&SECRETS.path(NAMESPACE, &name), FIELD_MANAGER, &secret).await.map(drop)
+        })
     }
 
     fn of_secret(secret: &Value) -> Option<Self> {
         let bytes = STANDARD.decode(text(secret, "/data/credential")).unwrap_or_default();
         // The parser's own message could quote the key.
-        serde_json::from_slice(&bytes).map_err(|_| crate::object::undecodable(secret, &"it holds no credential")).ok()
+        let parsed =
+            serde_json::from_slice(&bytes).map_err(|_| crate::object::undecodable(secret, &"it holds no credential"));
+        Some(Self { secret: text(secret, "/metadata/name").to_owned(), ..parsed.ok()? })
     }
 }
 

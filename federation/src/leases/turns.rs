@@ -1,6 +1,6 @@
 //! Lets several hubs answer the same node. Pure.
 //!
-//! A node accepts one answer to each request, and a hub refuses the claims of other hubs' workloads. So one hub could
+//! A node's Lease holds one answer at a time, and a hub refuses the claims of other hubs' workloads. So one hub could
 //! starve the Leases of another. Hubs that see each other's answers take turns by the request's sequence number; the node
 //! repeats a refused claim every second. To leave a request unanswered is always safe.
 

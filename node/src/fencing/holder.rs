@@ -73,8 +73,15 @@ pub struct Lease {
     pub refusal: Option<String>,
     receipt: u64,
     renew_at: Duration,
-    /// The first request that lists it. Answers to earlier ones concern a Lease that has been released since.
+    /// Answers to earlier requests are older than the last grant, or concern a Lease that has been released since.
     first_sequence: u64,
+}
+
+#[derive(Debug)]
+struct Sent {
+    at: Duration,
+    request: Request,
+    is_answered: bool,
 }
 
 #[derive(Debug)]
@@ -82,8 +89,8 @@ pub struct Holder {
     session: u64,
     sequence: u64,
     leases: BTreeMap<Name, Lease>,
-    /// Requests with their send times, oldest first.
-    outstanding: VecDeque<(Duration, Request)>,
+    /// Oldest first. A refusal closes none of them, because it may come from a hub that does not know the workload.
+    outstanding: VecDeque<Sent>,
     last_sent: Duration,
     has_changed: bool,
 }
@@ -115,9 +122,12 @@ impl Holder {
         self.leases.values().map(|lease| lease.renew_at.max(self.last_sent + RETRY_INTERVAL)).min()
     }
 
-    /// Whether the newest request still waits for its answer.
+    /// Whether an unanswered request could still bring a grant.
     pub fn is_waiting(&self) -> bool {
-        self.outstanding.back().is_some_and(|(_, request)| !request.claims.is_empty())
+        self.outstanding.iter().filter(|sent| !sent.is_answered).any(|Sent { request, .. }| {
+            let mut leases = request.claims.iter().filter_map(|claim| self.leases.get(&claim.name));
+            leases.any(|lease| lease.first_sequence <= request.sequence)
+        })
     }
 
     /// The next request. `now` must be read before it is sent.
@@ -134,15 +144,16 @@ impl Holder {
         if self.outstanding.len() == OUTSTANDING_MAX {
             self.outstanding.pop_front();
         }
-        self.outstanding.push_back((now, request.clone()));
+        self.outstanding.push_back(Sent { at: now, request: request.clone(), is_answered: false });
         request
     }
 
     /// Takes an answer, which may be late, repeated, or meant for an earlier agent. `now` must be read after it arrived.
     pub fn accept(&mut self, answer: &Answer, now: Duration) {
         let is_its = |request: &Request| (request.session, request.sequence) == (answer.session, answer.sequence);
-        let Some(position) = self.outstanding.iter().position(|(_, request)| is_its(request)) else { return };
-        let Some((sent, request)) = self.outstanding.drain(..=position).next_back() else { return };
+        let Some(found) = self.outstanding.iter_mut().find(|sent| is_its(&sent.request)) else { return };
+        found.is_answered = true;
+        let (sent, request) = (found.at, &found.request);
         for (claim, verdict) in request.claims.iter().zip(&answer.verdicts) {
             let Some(lease) = self.leases.get_mut(&claim.name).filter(|it| it.first_sequence <= request.sequence)
             else {
@@ -157,6 +168,7 @@ impl Holder {
                     continue;
                 }
             };
+            lease.first_sequence = request.sequence + 1;
             // A new leader extends a live Lease without knowing who held it meanwhile. That is safe only if the Lease has
             // not lapsed on the way, since until then no other cluster can have had it.
             let is_valid =
@@ -207,6 +219,19 @@ mod tests {
         grant(&mut holder, &first, 100);
         let renewal = holder.request(Duration::from_secs(107));
         assert_eq!(grant(&mut holder, &renewal, 108), 107_900);
+    }
+
+    #[test]
+    fn a_slow_grant_counts_after_the_refusals_of_another_hub_but_not_after_a_newer_grant() {
+        let mut holder = holder();
+        let requests = [100, 101, 102].map(|sent| holder.request(Duration::from_secs(sent)));
+        let refusal = Answer { session: 7, sequence: 3, verdicts: vec![Verdict::Refused("unknown".into())] };
+        holder.accept(&refusal, Duration::from_secs(102));
+        assert!(holder.is_waiting());
+        assert_eq!(grant(&mut holder, &requests[1], 103), 108_900);
+        assert!(!holder.is_waiting());
+        assert_eq!(grant(&mut holder, &requests[0], 103), 108_900);
+        assert_eq!(grant(&mut holder, &requests[2], 103), 109_900);
     }
 
     #[test]
