@@ -26,6 +26,8 @@ mod released;
 mod resources;
 #[path = "simulated/throttling.rs"]
 mod throttling;
+#[path = "simulated/unanswered.rs"]
+mod unanswered;
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::SeqCst;

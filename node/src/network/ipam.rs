@@ -5,7 +5,7 @@
 //!
 //! The files are not synced: they must outlive the agent, not the machine, since no pod outlives the machine either.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
@@ -77,6 +77,8 @@ pub struct Ipam {
     has_ipv4: bool,
     by_address: BTreeMap<Ipv4Addr, Allocation>,
     ipv6: BTreeMap<Ipv4Addr, Ipv6Allocation>,
+    /// Pods that are being connected or disconnected, or for which that has failed.
+    changing: BTreeSet<Ipv4Addr>,
     /// Offset after the last address given out: a freed address rests for as long as possible.
     next: u32,
 }
@@ -92,6 +94,7 @@ impl Ipam {
             has_ipv4: true,
             by_address: BTreeMap::new(),
             ipv6: BTreeMap::new(),
+            changing: BTreeSet::new(),
             next: 0,
         };
         let entries = std::fs::read_dir(dir).map_err(|source| file_error(dir, "listed", source))?;
@@ -175,6 +178,19 @@ impl Ipam {
         self.by_address.values()
     }
 
+    /// Those that should have a route.
+    pub(super) fn connected(&self) -> impl Iterator<Item = &Allocation> {
+        self.allocations().filter(|found| !self.changing.contains(&found.address))
+    }
+
+    pub(super) fn begin_change(&mut self, sandbox: &str, interface: &str) {
+        self.changing.extend(self.find(sandbox, interface).map(|found| found.address));
+    }
+
+    pub(super) fn set_connected(&mut self, address: Ipv4Addr) {
+        self.changing.remove(&address);
+    }
+
     pub fn find(&self, sandbox: &str, interface: &str) -> Option<&Allocation> {
         self.by_address.values().find(|found| found.sandbox == sandbox && found.interface == interface)
     }
@@ -211,6 +227,7 @@ impl Ipam {
         let Some(address) = self.find(sandbox, interface).map(|found| found.address) else { return Ok(None) };
         remove(&self.path(address))?;
         self.ipv6.remove(&address);
+        self.changing.remove(&address);
         Ok(self.by_address.remove(&address))
     }
 
@@ -299,6 +316,18 @@ mod tests {
         assert_eq!((ipam.ipv6_of(&old), ipam.ipv6_of(&new)), (None, "fd00:0:0:1::3".parse().ok()));
         let file = std::fs::read(dir.path().join("10.244.1.3")).unwrap();
         assert_eq!(serde_json::from_slice::<Allocation>(&file).unwrap(), new, "earlier versions read it");
+    }
+
+    #[test]
+    fn a_pod_counts_as_connected_between_its_changes_and_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut ipam = ranged(dir.path(), "10.244.1.0/24");
+        let pod = ipam.allocate(ask("a", dir.path())).unwrap();
+        ipam.begin_change("a", "eth0");
+        assert_eq!(ipam.connected().count(), 0);
+        ipam.set_connected(pod.address);
+        assert!(ipam.connected().eq([&pod]));
+        assert!(Ipam::open(dir.path()).unwrap().connected().eq([&pod]));
     }
 
     #[test]

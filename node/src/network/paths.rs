@@ -217,7 +217,7 @@ impl Paths {
             Some(IpAddr::V4(own)) => Some(own),
             Some(IpAddr::V6(_)) | None => None,
         };
-        for found in ipam.allocations() {
+        for found in ipam.connected() {
             let ipv6 = ipam.ipv6_of(found).filter(|_| self.wanted.ipv6.is_some());
             let lacks_ipv4 = has_ipv4 && !present.contains_key(&found.address.into());
             if lacks_ipv4 || ipv6.is_some_and(|it| !present_ipv6.contains(&it.into())) {
@@ -227,7 +227,7 @@ impl Paths {
             }
         }
         drop(ipam);
-        // A pod that is being connected or disconnected has no route either, but not in two passes in a row.
+        // A pod may have been connected since the table was read, so its route must be missing in two passes in a row.
         let before = std::mem::replace(&mut self.unrouted, unrouted.iter().map(|(pod, _)| pod.address).collect());
         for (pod, ipv6) in unrouted.iter().filter(|(pod, _)| before.contains(&pod.address)) {
             let mut outcome = if has_ipv4 { link::configure_host_end(&self.netlink, pod).await } else { Ok(()) };

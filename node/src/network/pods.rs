@@ -52,6 +52,7 @@ impl PodNetwork {
         };
         let allocate = move |ipam: &mut Ipam| {
             let allocation = ipam.allocate_with(wanted, ipv6_ports)?;
+            ipam.begin_change(&allocation.sandbox, &allocation.interface);
             Ok((
                 ipam.ipv6_of(&allocation),
                 ipam.ports_of(&allocation),
@@ -82,6 +83,7 @@ impl PodNetwork {
             let namespace = open(&allocation.namespace_path)?.into();
             ipv6::connect_pod(&self.netlink, namespace, &link, address).await.map_err(|error| failed(chain(&error)))?;
         }
+        self.ipam.lock().await.set_connected(allocation.address);
         self.publish(&allocation.sandbox, ports).await?;
         if self.has_ipv4
             && !allocation.host_ports.is_empty()
@@ -102,7 +104,8 @@ impl PodNetwork {
 
     pub async fn delete(&self, sandbox: &str, interface: &str) -> Result<(), CniError> {
         let had_ports = {
-            let ipam = self.ipam.lock().await;
+            let mut ipam = self.ipam.lock().await;
+            ipam.begin_change(sandbox, interface);
             ipam.find(sandbox, interface).is_some_and(|found| !ipam.ports_of(found).is_empty())
         };
         if had_ports {

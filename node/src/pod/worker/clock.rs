@@ -47,7 +47,12 @@ impl Worker {
     pub(super) fn now(&mut self) -> Timestamp {
         let (now, step) = self.steps.read(&self.runner.env.clock);
         if let Some(step) = step {
-            let others = [self.measure_due.as_mut(), self.drift.repaired_at.as_mut(), self.resize.retry_at()];
+            let others = [
+                self.measure_due.as_mut(),
+                self.drift.repaired_at.as_mut(),
+                self.drift.unanswered_at.as_mut(),
+                self.resize.retry_at(),
+            ];
             for time in times(&mut self.memory).chain(others.into_iter().flatten()) {
                 *time = time.checked_add(step).unwrap_or(now);
             }

@@ -14,6 +14,8 @@ use crate::pod::memory::after;
 
 /// The shortest time between two repairs, so that the node and a controller that disagree do not spin.
 const REPAIR_PERIOD: Duration = Duration::from_secs(2);
+/// The API server's request timeout: for this long, a write that got no answer may still be applied.
+const LATE_WRITE: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Drift {
@@ -23,6 +25,8 @@ pub(super) struct Drift {
     /// The API holds something else, so the next report is written even if nothing has changed on the node.
     pub needs_write: bool,
     pub repaired_at: Option<Timestamp>,
+    /// Of the last write with an unknown outcome.
+    pub unanswered_at: Option<Timestamp>,
 }
 
 impl Drift {
@@ -32,7 +36,7 @@ impl Drift {
 
     /// Records the API's response to a status write.
     pub(super) fn written(&mut self, pod: &Pod) {
-        *self = Self { repaired_at: self.repaired_at, ..Self::of(pod) };
+        *self = Self { repaired_at: self.repaired_at, unanswered_at: self.unanswered_at, ..Self::of(pod) };
     }
 
     /// Whether the watch has shown the node's last write.
@@ -64,9 +68,14 @@ impl Worker {
                 reported.phase.clone_from(&seen.phase);
             }
         }
-        tracing::info!("the pod's status was changed by another client; writing the node's status again");
-        self.shared.pods.counters().status_repairs.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        self.drift = Drift { needs_write: true, repaired_at: Some(now), ..Drift::of(watched) };
+        let unanswered_at = self.drift.unanswered_at.filter(|at| now < after(*at, LATE_WRITE));
+        if unanswered_at.is_some() {
+            tracing::debug!("a status write that got no answer may have been applied; writing the status again");
+        } else {
+            tracing::info!("the pod's status was changed by another client; writing the node's status again");
+            self.shared.pods.counters().status_repairs.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        }
+        self.drift = Drift { needs_write: true, repaired_at: Some(now), unanswered_at, ..Drift::of(watched) };
         None
     }
 }

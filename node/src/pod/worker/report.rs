@@ -80,6 +80,7 @@ impl Worker {
         let written = patch_status(&self.runner.client, api.resource_url(), &self.key.name, patch);
         let Ok(written) = self.runner.env.clock.timeout(REPORT_LIMIT, Box::pin(written)).await else {
             tracing::debug!(pod = %self.key.described(), "the API does not take the status");
+            self.drift.unanswered_at = Some(self.runner.env.clock.wall());
             return Err(self.retry_delay());
         };
         match written {
@@ -103,6 +104,9 @@ impl Worker {
                 Ok(())
             }
             Err(error) => {
+                if !matches!(&error, kube::Error::Api(answer) if answer.code < 500) {
+                    self.drift.unanswered_at = Some(self.runner.env.clock.wall());
+                }
                 // The Node authorizer refuses the status of a pod that has just been deleted.
                 let is_deleted = matches!(&error, kube::Error::Api(answer) if answer.is_forbidden())
                     && desired.pod.metadata.deletion_timestamp.is_some();
