@@ -263,7 +263,7 @@ async fn clusters_that_share_a_prefix_are_neither_pruned_nor_guessed_between() {
 /// `QUORATE_WRITE_GOLDEN=1` writes the backups of a new format, into a folder that does not exist yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_golden_backups_restore() {
-    let (golden, lab) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/format-1"), Lab::new().await);
+    let (golden, lab) = (std::path::absolute("golden/format-1").unwrap(), Lab::new().await);
     let (local, bucket) = (golden.join(crate::DIRECTORY), golden.join("bucket"));
     if std::env::var_os("QUORATE_WRITE_GOLDEN").is_some() && !golden.exists() {
         lab.put("a", MARK).await;

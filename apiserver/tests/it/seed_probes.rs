@@ -156,8 +156,7 @@ async fn answers(files: Vec<String>) -> String {
     world.post("/api/v1/namespaces/seeds/serviceaccounts", &account).await.expect(201);
     let mut lines = Vec::new();
     for file in files {
-        let text =
-            std::fs::read_to_string(format!("{}/../tests/seeds/{file}.yaml", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let text = std::fs::read_to_string(format!("../tests/seeds/{file}.yaml")).unwrap();
         let mut transcript = Transcript::default();
         for document in text.split("\n---\n") {
             let seed = yaml::decode(document.as_bytes(), None, FieldValidation::Strict).unwrap().value;

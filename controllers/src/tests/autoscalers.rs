@@ -238,7 +238,7 @@ async fn a_window_ignores_a_spike_and_a_policy_paces_growth() {
 
 #[tokio::test(start_paused = true)]
 async fn the_example_waits_three_minutes_up_and_five_down() {
-    let example = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/hpa-behavior.yaml")).unwrap();
+    let example = std::fs::read("../examples/hpa-behavior.yaml").unwrap();
     let scene = Scene::start(3);
     scene.cpu(&[50, 50, 50]);
     scene.autoscale("web", yaml::decode(&example, None, FieldValidation::Ignore).unwrap().value["spec"].take()).await;

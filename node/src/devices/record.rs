@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn the_records_of_version_1_open_whole() {
-        let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/devices-1");
+        let golden = std::path::absolute("tests/golden/devices-1").unwrap();
         let stored = load(&golden);
         assert_eq!((stored.resources.len(), stored.pods.len(), stored.unreadable.len()), (1, 2, 0));
         let copy = tempfile::tempdir().unwrap();

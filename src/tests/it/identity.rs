@@ -1,15 +1,13 @@
 //! Who gets in and may do what, by the flags and files of the binary.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::Command;
 
 use crate::process::{free_address, quorate, refusal, said};
 
 #[test]
 fn good_and_hostile_clients_are_told_what_upstream_tells_them() {
-    let (home, scenes) =
-        (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/identity"));
+    let (home, scenes) = (tempfile::tempdir().unwrap(), std::path::absolute("../tests/identity").unwrap());
     let mut play = Command::new("python3");
     play.current_dir(&home).arg("-B").arg(scenes.join("play.py")).arg(quorate("").get_program());
     let (ours, theirs) = (said(play), std::fs::read_to_string(scenes.join("transcript.txt")).unwrap());

@@ -23,7 +23,7 @@ fn assert_refused(text: &str, mode: Mode, beginning: &str) {
 
 #[test]
 fn the_ready_scenarios_are_valid() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples/chaos");
+    let folder = std::path::absolute("../../examples/chaos").unwrap();
     for name in ["leader-loss", "zone-loss", "node-loss", "split-brain", "cluster-loss", "rolling-upgrade", "redis"] {
         let text = read_text(&folder.join(format!("{name}.yaml"))).unwrap();
         assert_eq!(checked(&text, Mode::Own { has_upgrade_binary: true }).unwrap().name, name);

@@ -185,7 +185,7 @@ mod tests {
 
     /// `node/tests/golden` has the records that an agent of each format wrote, in `/var/lib/quorate/node`.
     fn golden(format: &str, volume: &str) -> (PathBuf, String, Record) {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format);
+        let root = std::path::absolute("tests/golden").unwrap().join(format);
         let ((uid, _), record) = load(&root).into_iter().find(|((_, name), _)| name == volume).unwrap();
         (root, uid, record)
     }
