@@ -209,11 +209,13 @@ async fn one_member_grows_to_three_and_a_learner_waits_for_its_vote() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_witness_keeps_what_only_it_has_and_lets_another_lead() {
     let mut group = Group::configured(&["a", "b", "c"], |config| config.witness = config.name == "c").await;
+    // The witness can win the founding election too, and leads until it has handed over.
+    let mut leader = String::new();
     eventually("a full member leads", async || {
-        ["a", "b"].iter().any(|name| group.stores[*name].leadership().borrow().is_self)
+        leader = group.settled_leader().await;
+        leader != "c"
     })
     .await;
-    let leader = group.leader().await;
     let behind = if leader == "a" { "b" } else { "a" };
     group.stores[&leader].commit(create("before", "x")).await.unwrap();
     group.kill(behind).await;
