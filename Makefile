@@ -112,6 +112,10 @@ clippy: format
 root:
 	@[ "$$(id -u)" = 0 ] || { echo 'make test: needs root, for containers and network namespaces; make lint does not' >&2; exit 1; }
 
+# Not a part of `setup`, since Debian starts unbound as a service when it is installed.
+dns-tools:
+	@[ -x /usr/sbin/unbound ] && command -v dig >/dev/null || { echo 'make: the tests of global names need unbound and dig; apt-get install unbound bind9-dnsutils' >&2; exit 1; }
+
 test: root format programs ## What must pass before a change lands: lint and every target of the next group
 	$(call steps,$(UNIT_TESTS) $(CLUSTER_TESTS))
 
@@ -251,7 +255,7 @@ peer-node: root build ## Of these: the same pods on the kubelet and on our node;
 	tests/node/run migration $(BUILT)/quorate
 	tests/node/run monitoring $(BUILT)/quorate
 
-peer-federation: root build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite
+peer-federation: root dns-tools build ## Of these: an upstream member cluster, and the Multi-Cluster Services conformance suite (needs unbound and dig)
 	$(TEST_OPTIMISED) --test federation -- --peers
 
 diff-api: tools ## The same generated requests to kube-apiserver and to ours; writes docs/compatibility.md (needs Go)
@@ -306,7 +310,7 @@ bench-node: root build ## Pod start and exit beside the kubelet; memory and the 
 bench-store: root tools ## `quorate store` beside etcd (needs Go; compiles etcd once)
 	CARGO="$(CARGO)" bench/store $(TARGET)/bench-store.md
 
-bench-federation: root build ## The figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs openssl)
+bench-federation: root dns-tools build ## The figures of federation: placement, 1,000 simulated clusters, services, at-most-one (needs unbound and dig)
 	$(TEST_OPTIMISED) --test federation -- --bench
 
 ALL_ROUND_TRIPS := 0,2,20,40,80
