@@ -26,9 +26,13 @@ const CONDITION: &str = "quorate.io/NodeAddresses";
 const EXCLUDED_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 /// Addresses of one Service in each family. Every node programs each of them for each port.
 const MAX_ADDRESSES: usize = 100;
-/// Ports of the machines themselves: SSH, the store, the API server, the node's server, VXLAN and WireGuard.
-const RESERVED: [(&str, i32); 7] =
-    [("TCP", 22), ("TCP", 2379), ("TCP", 2380), ("TCP", 6443), ("TCP", 10250), ("UDP", 8472), ("UDP", 51871)];
+/// Ports of the machines themselves: SSH, the store, the API server, the node's server and VXLAN.
+const RESERVED: [(&str, i32); 6] =
+    [("TCP", 22), ("TCP", 2379), ("TCP", 2380), ("TCP", 6443), ("TCP", 10250), ("UDP", 8472)];
+/// Reserved only while a node uses it, because Services of earlier releases may have this port.
+const WIREGUARD_PORT: (&str, i32) = ("UDP", 51871);
+/// On a Node that has WireGuard tunnels, to its own cluster or to others.
+const WIREGUARD_KEYS_ANNOTATION: &str = "quorate.io/wireguard-keys";
 /// On a Node: the UDP port of its VXLAN device, if that is not the default.
 const VXLAN_PORT_LABEL: &str = "quorate.io/vxlan-port";
 const NODE_PORTS: std::ops::RangeInclusive<i32> = 30_000..=32_767;
@@ -58,11 +62,7 @@ fn wakes(cache: &Cache, change: &Change) -> Vec<ObjectKey> {
         Change::Node(delta) if delta.old.as_deref().map(addresses_of) != delta.new.as_deref().map(addresses_of) => {
             all()
         }
-        Change::Node(delta)
-            if delta.old.as_deref().and_then(vxlan_port) != delta.new.as_deref().and_then(vxlan_port) =>
-        {
-            all()
-        }
+        Change::Node(delta) if tunnel_ports(delta.old.as_deref()) != tunnel_ports(delta.new.as_deref()) => all(),
         Change::EndpointSlice(delta) => {
             let services = delta
                 .states()
@@ -111,6 +111,14 @@ fn vxlan_port(node: &Node) -> Option<(&'static str, i32)> {
     Some(("UDP", node.labels().get(VXLAN_PORT_LABEL)?.parse().ok().filter(|port| *port >= 1024)?))
 }
 
+fn wireguard_port(node: &Node) -> Option<(&'static str, i32)> {
+    node.annotations().contains_key(WIREGUARD_KEYS_ANNOTATION).then_some(WIREGUARD_PORT)
+}
+
+fn tunnel_ports(node: Option<&Node>) -> [Option<(&'static str, i32)>; 2] {
+    [node.and_then(vxlan_port), node.and_then(wireguard_port)]
+}
+
 fn has_family(service: &Service, address: IpAddr) -> bool {
     let (families, family) = (&service.spec.ip_families, if address.is_ipv4() { "IPv4" } else { "IPv6" });
     families.iter().any(|own| own == family) || (families.is_empty() && address.is_ipv4())
@@ -131,7 +139,7 @@ fn check_ports(cache: &Cache, service: &Service) -> Result<(), Refusal> {
         _ => None,
     });
     let nodes = cache.nodes.all();
-    let tunnels = nodes.iter().filter_map(|node| vxlan_port(node));
+    let tunnels = nodes.iter().flat_map(|node| tunnel_ports(Some(node.as_ref()))).flatten();
     let reserved: BTreeSet<(&str, i32)> = RESERVED.into_iter().chain(api_port).chain(tunnels).collect();
     let mut all = served_here(cache);
     all.sort_by_key(|other| (!has_addresses(other), other.created()));
@@ -303,6 +311,23 @@ mod tests {
         let node = json!({"metadata": {"name": "n9", "labels": {VXLAN_PORT_LABEL: "4789"}}});
         cache.nodes.put(from_value(node).unwrap());
         assert_eq!(on(), "port 4789/UDP is reserved on nodes; choose another");
+    }
+
+    #[test]
+    fn the_port_of_wireguard_is_reserved_only_while_a_node_has_a_key() {
+        let cache = cluster();
+        let on = || settle(&cache, "vpn", json!({"ports": [{"port": 51871, "protocol": "UDP"}]}), json!({})).unwrap();
+        let woken_by = |annotations: Value| {
+            let node = json!({"metadata": {"name": "n9", "annotations": annotations}});
+            wakes(&cache, &Change::Node(cache.nodes.put(from_value(node).unwrap())))
+        };
+        assert_eq!(woken_by(json!({})), []);
+        assert_eq!(on(), "served on 192.0.2.1, 192.0.2.2");
+        assert_eq!(woken_by(json!({WIREGUARD_KEYS_ANNOTATION: "first"})), [ObjectKey::namespaced("a", "vpn")]);
+        assert_eq!(on(), "port 51871/UDP is reserved on nodes; choose another");
+        assert_eq!(woken_by(json!({WIREGUARD_KEYS_ANNOTATION: "first,next"})), []);
+        assert_eq!(woken_by(json!({})), [ObjectKey::namespaced("a", "vpn")]);
+        assert_eq!(on(), "served on 192.0.2.1, 192.0.2.2");
     }
 
     #[test]
