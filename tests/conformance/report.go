@@ -17,7 +17,7 @@ const e2ePreface = "Written by `make e2e`: tests of the e2e suite of Kubernetes 
 	"nodes (six for autoscalers) with real containers and, unless noted beside the binary, three members. Each counts with its last result.\n" +
 	"[How it is run](../tests/conformance/README.md), and how to add an area. The list has the suites `PersistentVolumes-local` and\n" +
 	"`PersistentVolumes-expansion` for local volumes, but not the generic storage suites (`In-tree Volumes [Driver: local]`).\n" +
-	"Of the six SIGs it has every test that needs no cloud, no SSH and no feature gate that upstream turns off.\n"
+	"Of the six `sig-` areas below it has every test that needs no cloud, no SSH and no feature gate that upstream turns off.\n"
 
 // Of an area; more tests that were left out are only counted.
 const maxUnfocused = 20

@@ -127,12 +127,13 @@ impl Metrics {
             storage: StorageMetrics::register(registry)?,
             retries: own.counters("transaction_retries_total", "Writes that lost a race and ran again.", &["verb"])?,
             batched_renewals: own
-                .counter("batched_renewals_total", "Renewals of node Leases that took the short path.")?,
+                .counter("batched_renewals_total", "Renewals of node Leases that were committed in batches.")?,
             shed_events: own.counter("shed_events_total", "Writes of Events that a busy member refused.")?,
-            unheard: own.counter("view_waits_refused_total", "Requests judged by a view with too many waiting.")?,
+            unheard: own
+                .counter("view_waits_refused_total", "Requests that could not wait for a cache to catch up.")?,
             ledger_differences: own.counter(
                 "ledger_differences_total",
-                "Amounts in which a node's ledger differed from its pods, and was put right. Should stay 0.",
+                "Corrections of a node's ledger that disagreed with its pods. Should stay 0.",
             )?,
             guard_violations: own.counters("binding_violations_total", "Bindings that break a rule.", VIOLATION)?,
             build: Maker { registry, prefix: "kubernetes_" }.gauges(
