@@ -17,6 +17,7 @@
 //! - what gets into the log can be read from it (`propose`, `state::etcd::check`);
 //! - apply is a pure function of (state, entry); any history reads as a plain model's (`tests/it/mvcc.rs`);
 //! - what was acknowledged is neither lost nor applied twice, whichever leader dies (`tests/it/group.rs`);
+//! - a deposed leader confirms no read (`election::confirmations`, `tests/it/distance.rs`);
 //! - a watcher sees every event of its range once, in order, across leader changes and restarts (`mvcc.rs`, `group.rs`);
 //! - a reply follows durability on a quorum, visibility here and the watchers' ring, in this order (`engine::apply`);
 //! - the log is cut only up to a flushed state (`machine::build_snapshot`, `tests/it/rocks.rs`);

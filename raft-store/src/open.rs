@@ -396,7 +396,7 @@ impl Opening {
         let request = (&self.env.random, deadline);
         let committer = Committer::new(proposer.clone(), leader.clone(), machine.clone(), metrics.clone(), request);
         self.watch_space(&room, &metrics);
-        let read_indexer = ReadIndexer::new(raft.clone(), metrics.clone(), elections.timing.clone());
+        let read_indexer = ReadIndexer::new(raft.clone(), metrics.clone(), elections.clone(), clock.clone());
         let lessor = Lessor::new(leader.clone(), read_indexer.clone(), machine.clone(), reader.clone());
         let changer = Changer {
             group: group.clone(),

@@ -5,6 +5,7 @@
 //! safety: openraft still checks every vote against its log and term, and no read relies on the lease.
 
 pub(crate) mod campaign;
+mod confirmations;
 pub(crate) mod heartbeat;
 mod lease;
 mod tails;
@@ -24,6 +25,7 @@ use crate::raft::timers::Timers;
 use crate::raft::timing::{Limits, Timing};
 use crate::raft::{StoredMembership, TypeConfig, Vote};
 use crate::status::MemberId;
+use confirmations::Confirmations;
 use lease::Lease;
 use tails::Tails;
 
@@ -55,6 +57,7 @@ pub(crate) struct Elections {
     timers: Timers,
     pub(crate) timing: Arc<Timing>,
     pub(crate) acknowledged: Acknowledged,
+    pub(crate) confirmations: Confirmations,
     pub(crate) tails: Mutex<Tails>,
     log: LogStore,
     lease: Mutex<Lease>,
@@ -72,8 +75,8 @@ impl Elections {
         clock: Clock,
     ) -> Arc<Self> {
         let lease = Mutex::new(Lease::new(log.position().0, clock.now()));
-        let (tails, wake) = (Mutex::default(), Notify::new());
-        Arc::new(Self { own, timers, timing, acknowledged, tails, log, lease, wake, clock })
+        let (confirmations, tails, wake) = (Confirmations::default(), Mutex::default(), Notify::new());
+        Arc::new(Self { own, timers, timing, acknowledged, confirmations, tails, log, lease, wake, clock })
     }
 
     pub(crate) fn limits(&self) -> Limits {

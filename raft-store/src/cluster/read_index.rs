@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::cluster::election::Elections;
 use crate::cluster::leader::LeaderLink;
 use crate::error::ReadError;
 use crate::metrics::Metrics;
 use crate::raft::Raft;
-use crate::raft::timing::Timing;
 
 /// So many reads may wait for a confirmation; further ones wait for a place.
 const WAITING_READS: usize = 8192;
@@ -30,20 +31,26 @@ pub(crate) struct ReadIndexer {
     waiting: mpsc::Sender<Waiting>,
     receiver: Arc<Mutex<Option<mpsc::Receiver<Waiting>>>>,
     metrics: Arc<Metrics>,
-    timing: Arc<Timing>,
+    elections: Arc<Elections>,
+    clock: Clock,
 }
 
 impl ReadIndexer {
-    pub(crate) fn new(raft: Raft, metrics: Arc<Metrics>, timing: Arc<Timing>) -> Self {
+    pub(crate) fn new(raft: Raft, metrics: Arc<Metrics>, elections: Arc<Elections>, clock: Clock) -> Self {
         let (waiting, receiver) = mpsc::channel(WAITING_READS);
-        Self { raft, waiting, receiver: Arc::new(Mutex::new(Some(receiver))), metrics, timing }
+        Self { raft, waiting, receiver: Arc::new(Mutex::new(Some(receiver))), metrics, elections, clock }
     }
 
     /// Confirm with the quorum that this member leads; `None` if it does not.
     pub(crate) async fn local(&self) -> Option<u64> {
-        let round = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(self.timing.stretch(ROUND_LIMIT));
-        let linearizer = self.raft.get_read_linearizer(round).await.ok()?;
-        Some(linearizer.read_log_id().index())
+        let (confirmations, limit) = (&self.elections.confirmations, self.elections.timing.stretch(ROUND_LIMIT));
+        let round = confirmations.begin_round();
+        let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(limit);
+        let read_at = *self.raft.get_read_linearizer(option).await.ok()?.read_log_id().log_id();
+        // openraft can return before a quorum has answered the heartbeats that it has just sent.
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        self.clock.timeout(limit, confirmations.confirmed(read_at.leader_id, round, &membership)).await.ok()?;
+        Some(read_at.index)
     }
 
     /// Answer waiting reads, all that wait with one round, until the scope ends.
@@ -69,7 +76,7 @@ impl ReadIndexer {
     }
 
     async fn round(&self, leader: &LeaderLink) -> Option<u64> {
-        let limit = self.timing.stretch(ROUND_LIMIT);
+        let limit = self.elections.timing.stretch(ROUND_LIMIT);
         if leader.is_self() {
             return leader.clock().timeout(limit, self.local()).await.ok().flatten();
         }

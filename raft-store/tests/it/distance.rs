@@ -115,6 +115,43 @@ async fn a_leader_that_reaches_only_a_minority_is_replaced() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn late_answers_to_a_write_confirm_no_read_of_a_deposed_leader() {
+    // At some moments the member's own periodic reads and writes would hide a stale read.
+    for after in (0..10).map(|tenth| tenth * 100 * MS) {
+        assert!(deposed_leader_reads_a_newer_write(after).await, "a stale read, with the partition after {after:?}");
+    }
+}
+
+async fn deposed_leader_reads_a_newer_write(after: Duration) -> bool {
+    let (group, clock) = (apart(&NAMES, 20 * MS).await, Clock::real());
+    let (leader, others) = settled(&group).await;
+    clock.sleep(after).await;
+    let (address, started) = (Group::address(&leader), clock.now());
+    let deposing = async {
+        // The write is on its way. The first answer commits it, and the second arrives after the leader has announced that.
+        clock.sleep(5 * MS).await;
+        for (other, way_back) in others.iter().map(|other| Group::address(other)).zip([800 * MS, 850 * MS]) {
+            group.network.set_round_trip(&address, &other, 2 * way_back);
+            group.network.disturb(&address, &other, LinkFaults { cut: true, ..LinkFaults::default() });
+        }
+        time_of_a_write(&group.stores[&others[0]], "new").await;
+        assert!(clock.now() < started + 700 * MS && group.stores[&leader].leadership().borrow().is_self);
+        clock.sleep_until(started + 700 * MS).await;
+        group.stores[&leader].get("new", Consistency::Linearizable).await.unwrap().0
+    };
+    let healing = async {
+        clock.sleep_until(started + 900 * MS).await;
+        for other in &others {
+            group.network.set_round_trip(&address, &Group::address(other), 20 * MS);
+        }
+        group.network.heal();
+    };
+    let (_took, read, ()) = tokio::join!(time_of_a_write(&group.stores[&leader], "old"), deposing, healing);
+    group.close().await;
+    read.is_some()
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rolled_back_member_is_dismissed_even_after_the_leaders_death() {
     let mut group = apart(&NAMES, 2 * MS).await;
     let (leader, others) = settled(&group).await;

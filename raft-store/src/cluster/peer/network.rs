@@ -1,5 +1,6 @@
 //! The consensus library's calls, sent over links.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +15,7 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
 use prometheus::IntCounter;
 use prost::Message;
 use quorate_env::Env;
@@ -138,9 +140,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, Error> {
-        let answer = self.append_one(rpc).await;
-        let answer = answer.map_err(|failure| self.error(failure, RPCTypes::AppendEntries))?;
-        Ok(convert::read_appended(answer).map_err(malformed)?.into())
+        Ok(self.append_one(rpc).await?.into())
     }
 
     fn stream_append<S>(&mut self, mut input: S, _option: RPCOption) -> BoxFuture<'_, Result<Appended<'_>, Error>>
@@ -153,7 +153,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         Box::pin(async move {
             let (admission, target, sent_bytes) = (self.admission.clone(), self.target, self.sent_bytes.clone());
             let elections = self.elections.clone();
-            let append = move |request| {
+            // Oldest first, and bounded by the stream's flow control.
+            let unanswered = Arc::new(Mutex::new(VecDeque::new()));
+            let sending = unanswered.clone();
+            let append = move |request: AppendEntriesRequest<TypeConfig>| {
+                sending.lock().push_back(elections.confirmations.sending(request.vote.leader_id));
                 let request = elections.complete(convert::append(request, admission.stamp(target)));
                 sent_bytes.inc_by(request.encoded_len() as u64);
                 request
@@ -173,7 +177,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             let this = &*self;
             let read = move |answer: Result<proto::AppendResponse, Failure>| {
                 let answer = answer.map_err(|failure| this.error(failure, RPCTypes::AppendEntries))?;
-                convert::read_appended(answer).map_err(malformed)
+                let answer = convert::read_appended(answer).map_err(malformed)?;
+                let sent = unanswered.lock().pop_front();
+                if let Some(sent) = sent {
+                    this.elections.confirmations.note(target, sent, &answer);
+                }
+                Ok(answer)
             };
             Ok(answers.map(read).boxed())
         })
@@ -249,9 +258,17 @@ impl RaftNetworkV2<TypeConfig> for Connection {
 }
 
 impl Connection {
-    async fn append_one(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<proto::AppendResponse, Failure> {
+    async fn append_one(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<StreamAppendResult<TypeConfig>, Error> {
+        let sent = self.elections.confirmations.sending(request.vote.leader_id);
         let request = self.elections.complete(convert::append(request, self.stamp()));
-        self.link(Purpose::Pulse)?.append_one(request, self.limit()).await
+        let answer = async { self.link(Purpose::Pulse)?.append_one(request, self.limit()).await };
+        let answer = answer.await.map_err(|failure| self.error(failure, RPCTypes::AppendEntries))?;
+        let answer = convert::read_appended(answer).map_err(malformed)?;
+        self.elections.confirmations.note(self.target, sent, &answer);
+        Ok(answer)
     }
 
     fn append_singly<S>(&mut self, input: S) -> Appended<'_>
@@ -261,9 +278,7 @@ impl Connection {
         let answers = futures::stream::unfold((self, input), move |(this, mut input)| async move {
             let request = input.next().await?;
             let answer = this.append_one(request).await;
-            let answer = answer.map_err(|failure| this.error(failure, RPCTypes::AppendEntries));
-            let read = answer.and_then(|answer| convert::read_appended(answer).map_err(malformed));
-            Some((read, (this, input)))
+            Some((answer, (this, input)))
         });
         answers.boxed()
     }
