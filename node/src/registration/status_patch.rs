@@ -7,6 +7,9 @@ use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeStatus};
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
+/// Controllers answer a new status with writes of their own, so the second patch often meets a conflict.
+const ADDRESS_ATTEMPTS: u32 = 5;
+
 /// Returns the Node as it is stored.
 pub(crate) async fn write(api: &Api<Node>, name: &str, status: &NodeStatus) -> kube::Result<Node> {
     let (params, wanted) = (PatchParams::default(), status.addresses.as_deref().unwrap_or_default());
@@ -14,12 +17,20 @@ pub(crate) async fn write(api: &Api<Node>, name: &str, status: &NodeStatus) -> k
     if let Some(fields) = patch["status"].as_object_mut().filter(|_| internal(wanted).len() > 1) {
         fields.remove("addresses");
     }
-    let node = api.patch_status(name, &params, &Patch::Strategic(patch)).await?;
-    let stored = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
-    let Some(addresses) = corrected(stored, wanted) else { return Ok(node) };
-    let metadata = json!({ "resourceVersion": node.metadata.resource_version });
-    let patch = json!({ "metadata": metadata, "status": { "addresses": addresses } });
-    api.patch_status(name, &params, &Patch::Merge(patch)).await
+    let mut node = api.patch_status(name, &params, &Patch::Strategic(patch)).await?;
+    let mut attempts = 0;
+    loop {
+        let stored = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
+        let Some(addresses) = corrected(stored, wanted) else { return Ok(node) };
+        let metadata = json!({ "resourceVersion": node.metadata.resource_version });
+        let patch = json!({ "metadata": metadata, "status": { "addresses": addresses } });
+        attempts += 1;
+        match api.patch_status(name, &params, &Patch::Merge(patch)).await {
+            Err(kube::Error::Api(refusal)) if refusal.is_conflict() && attempts < ADDRESS_ATTEMPTS => {}
+            written => return written,
+        }
+        node = api.get(name).await?;
+    }
 }
 
 fn internal(addresses: &[NodeAddress]) -> Vec<&str> {
@@ -36,7 +47,49 @@ fn corrected<'a>(stored: &'a [NodeAddress], wanted: &'a [NodeAddress]) -> Option
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicU32, Ordering};
+
+    use kube::client::Body;
+    use serde_json::Value;
+
     use super::*;
+
+    /// Another client changes the Node before each of the first `conflicts` writes of its addresses.
+    fn contended(conflicts: u32) -> Api<Node> {
+        let version = Arc::new(AtomicU32::new(0));
+        let service = tower::service_fn(move |request: http::Request<Body>| {
+            let version = version.clone();
+            async move {
+                let body = request.into_body().collect_bytes().await.unwrap();
+                let sent: Value = serde_json::from_slice(&body).unwrap_or_default();
+                let expected = sent["metadata"]["resourceVersion"].as_str();
+                if expected.is_some() && version.load(Ordering::Relaxed) < conflicts {
+                    version.fetch_add(1, Ordering::Relaxed);
+                }
+                let current = version.load(Ordering::Relaxed).to_string();
+                let (code, answer) = if expected.is_some_and(|expected| expected != current) {
+                    (409, json!({"kind": "Status", "status": "Failure", "reason": "Conflict", "code": 409}))
+                } else {
+                    (200, json!({"metadata": {"name": "n", "resourceVersion": current}, "status": sent["status"]}))
+                };
+                let body = Body::from(answer.to_string().into_bytes());
+                Ok::<_, Infallible>(http::Response::builder().status(code).body(body).unwrap())
+            }
+        });
+        Api::all(kube::Client::new(service, "default"))
+    }
+
+    #[tokio::test]
+    async fn a_conflict_does_not_leave_a_dual_stack_node_without_addresses() {
+        let addresses = ["192.0.2.1", "2001:db8::1"].map(|address| json!({"type": "InternalIP", "address": address}));
+        let status: NodeStatus = serde_json::from_value(json!({"addresses": addresses})).unwrap();
+        let stored = write(&contended(ADDRESS_ATTEMPTS - 1), "n", &status).await.unwrap();
+        assert_eq!(stored.status.unwrap().addresses, status.addresses);
+        let error = write(&contended(ADDRESS_ATTEMPTS), "n", &status).await.unwrap_err();
+        assert!(matches!(error, kube::Error::Api(refusal) if refusal.is_conflict()));
+    }
 
     #[test]
     fn an_ipv6_address_comes_and_goes_beside_those_that_others_have_added() {
