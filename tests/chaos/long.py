@@ -48,7 +48,8 @@ def redis_loses_writes_only_without_its_log():
         (folder / "redis.yaml").write_text((EXAMPLES / "redis.yaml").read_text())
         manifest = (EXAMPLES / "app/redis.yaml").read_text()
         (folder / "app/redis.yaml").write_text(manifest.replace(', --appendonly, "yes", --appendfsync, always', ""))
-        assert "FAIL  no acknowledged write" in scenario(folder / "redis.yaml", 1)
+        output = scenario(folder / "redis.yaml", 1)
+        assert "FAIL  no acknowledged write" in output, output
 
 
 def an_interrupted_run_cleans_up():
