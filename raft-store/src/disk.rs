@@ -12,6 +12,7 @@ mod compaction_steps;
 mod contract;
 pub(crate) mod directory;
 pub(crate) mod envelope;
+mod level_zero;
 pub(crate) mod log;
 pub(crate) mod memory_state;
 pub(crate) mod record;

@@ -117,6 +117,59 @@ async fn deleted_values_leave_the_disk_without_a_further_write() {
     });
 }
 
+/// Makes a state in which one more flush would slow writes down, and whose compaction rewrites all values.
+fn crowd_level_zero(root: &Path) {
+    const FILES: usize = 19;
+    let (state, random, mut puts) = (RocksState::open(root, true).unwrap(), Random::seeded(1), Batch::default());
+    (0..VALUES).for_each(|key| puts.put(Family::Current, vec![key], incompressible(&random)));
+    state.write(&puts).unwrap();
+    state.rewrite().unwrap();
+    drop(state);
+    let mut options = rocksdb::Options::default();
+    options.set_disable_auto_compactions(true);
+    let families = Family::ALL.map(|family| (family.name(), options.clone()));
+    let db = rocksdb::DB::open_cf_with_opts(&options, root.join("state-1"), families).unwrap();
+    let current = db.cf_handle(Family::Current.name()).unwrap();
+    for _file in 0..FILES {
+        // RocksDB would compact smaller files within level 0.
+        for key in [0, VALUES] {
+            db.put_cf(current, [key], incompressible(&random).slice(..192 << 10)).unwrap();
+        }
+        db.flush_cf(current).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn neither_a_flush_nor_closing_waits_for_a_compaction_that_does_not_fit() {
+    if is_done_elsewhere("disk::after_full::neither_a_flush_nor_closing_waits_for_a_compaction_that_does_not_fit")
+        .unwrap()
+    {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, root) = (SmallDisk::mount(directory.path(), DISK_MIB).unwrap(), directory.path().join("state"));
+    crowd_level_zero(&root);
+    leave(&disk, TIGHT);
+    let (clock, pool) = (Clock::real(), Pool::threads("flush", 1).unwrap());
+    for flushes in [false, true] {
+        let (state, mut put) = (RocksState::open(&root, false).unwrap(), Batch::default());
+        put.put(Family::Current, "key", "value");
+        let closed = pool.run(move || {
+            state.write(&put).unwrap();
+            // The compaction's error can fail a flush too, until RocksDB has recovered.
+            while flushes && let Err(error) = state.flush() {
+                assert!(matches!(error, DiskError::Full(_)), "{error}");
+                std::thread::sleep(Duration::from_millis(200));
+            }
+        });
+        assert!(clock.timeout(PATIENCE, closed).await.is_ok(), "it waits; flushes: {flushes}");
+    }
+    let state = RocksState::open(&root, false).unwrap();
+    state.view(&mut |view| assert_eq!(view.get(Family::Current, b"key").unwrap(), Some("value".into())));
+    pool.close();
+    pool.ended().await;
+}
+
 #[tokio::test]
 async fn compacted_history_is_swept_without_a_further_compaction() {
     if is_done_elsewhere("disk::after_full::compacted_history_is_swept_without_a_further_compaction").unwrap() {

@@ -273,9 +273,9 @@ fn open_log(path: &Path, memory: &WriteBufferManager, create: bool) -> Result<DB
     options.set_track_and_verify_wals_in_manifest(true);
     let merged = if space_guard::is_small(path)? { MERGED_FILES_ON_SMALL_DISKS } else { MERGED_FILES };
     options.set_level_zero_file_num_compaction_trigger(merged);
-    // Appending must not wait for a merge that is under way.
-    options.set_level_zero_slowdown_writes_trigger(8 * MERGED_FILES);
-    options.set_level_zero_stop_writes_trigger(8 * MERGED_FILES);
+    // Neither an append nor a flush may wait for a compaction, which may not fit on the disk.
+    options.set_level_zero_slowdown_writes_trigger(super::level_zero::NO_LIMIT);
+    options.set_level_zero_stop_writes_trigger(super::level_zero::NO_LIMIT);
     appended::check(path)?;
     DB::open(&options, path).map_err(disk_error)
 }

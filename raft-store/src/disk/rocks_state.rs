@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rocksdb::checkpoint::Checkpoint as RocksCheckpoint;
-use rocksdb::properties::{BACKGROUND_ERRORS, BASE_LEVEL, LIVE_SST_FILES_SIZE};
+use rocksdb::properties::{BACKGROUND_ERRORS, BASE_LEVEL, LIVE_SST_FILES_SIZE, num_files_at_level};
 use rocksdb::{
     BlockBasedOptions, BottommostLevelCompaction, Cache, ColumnFamilyDescriptor, CompactOptions, DB, DBCompressionType,
     DBRawIterator, FlushOptions, LogLevel, Options, ReadOptions, ReadTier, WriteBatch, WriteBufferManager,
@@ -19,6 +19,7 @@ use super::{
 };
 use crate::disk::buffers::{Buffers, Load};
 use crate::disk::compaction_steps::{self, FILE_BYTES, Steps};
+use crate::disk::level_zero::{self, Limits};
 use crate::disk::space_guard::{self, Space};
 
 /// The memtables may hold this much more where there is no room to flush them to.
@@ -64,6 +65,8 @@ struct Db {
     handle: DB,
     memory: WriteBufferManager,
     buffers: Mutex<Buffers>,
+    /// Locked after `buffers`.
+    limits: Mutex<Limits>,
     steps: Mutex<Steps>,
     path: PathBuf,
     replaced: AtomicBool,
@@ -100,15 +103,41 @@ impl Db {
         }
     }
 
-    fn set_memtable_bytes(&self, bytes: usize) {
+    fn adapt_limits(&self) {
+        let buffers = self.buffers.lock();
+        let is_crowded = |family: Family| {
+            let handle = family_of(&self.handle, family).ok()?;
+            let files = self.handle.property_int_value_cf(handle, num_files_at_level(0)).ok()??;
+            Some(files + 1 >= u64::try_from(merged_files(family, buffers.memtable) + SLOWING_FILES).ok()?)
+        };
+        let Ok(Some(errors)) = self.handle.property_int_value(BACKGROUND_ERRORS) else { return };
+        if self.limits.lock().update(errors, || Family::ALL.into_iter().any(|family| is_crowded(family) == Some(true)))
+        {
+            self.set_memtable_options(buffers.memtable);
+        }
+    }
+
+    /// For each call that makes RocksDB flush; see [`level_zero`].
+    fn flushing<T>(&self, call: impl FnOnce() -> Result<T, DiskError>) -> Result<T, DiskError> {
+        level_zero::watching(|| self.adapt_limits(), call).map_err(io_error)?
+    }
+
+    fn compact(&self, family: Family, options: &CompactOptions) -> Result<(), DiskError> {
+        self.flushing(|| {
+            self.handle.compact_range_cf_opt(family_of(&self.handle, family)?, ALL_KEYS, ALL_KEYS, options);
+            Ok(())
+        })
+    }
+
+    fn set_memtable_options(&self, bytes: usize) {
+        let limits = *self.limits.lock();
         for family in Family::ALL {
             let Ok(handle) = family_of(&self.handle, family) else { continue };
-            let is_busy_history = family == Family::Old && bytes > Buffers::LEAST.memtable;
-            let files = if is_busy_history { FLUSHED_HISTORY_FILES } else { FLUSHED_FILES };
-            let [merged, slowed, stopped] = [0, SLOWING_FILES, STOPPING_FILES].map(|more| (files + more).to_string());
+            let files = merged_files(family, bytes);
+            let [slowed, stopped] = [SLOWING_FILES, STOPPING_FILES].map(|more| limits.of(files + more).to_string());
             let options = [
                 ("write_buffer_size", &*bytes.to_string()),
-                ("level0_file_num_compaction_trigger", &merged),
+                ("level0_file_num_compaction_trigger", &files.to_string()),
                 ("level0_slowdown_writes_trigger", &slowed),
                 ("level0_stop_writes_trigger", &stopped),
             ];
@@ -120,9 +149,16 @@ impl Db {
     }
 }
 
+fn merged_files(family: Family, memtable_bytes: usize) -> i32 {
+    let is_busy_history = family == Family::Old && memtable_bytes > Buffers::LEAST.memtable;
+    if is_busy_history { FLUSHED_HISTORY_FILES } else { FLUSHED_FILES }
+}
+
 impl Drop for Db {
     fn drop(&mut self) {
-        self.handle.cancel_all_background_work(true);
+        // This flushes first.
+        let cancel = || self.handle.cancel_all_background_work(true);
+        level_zero::watching(|| self.adapt_limits(), cancel).unwrap_or_else(|_no_thread| cancel());
         if self.replaced.load(Ordering::Acquire) {
             drop(CheckpointDirectory::new(self.path.clone()));
         }
@@ -288,7 +324,7 @@ fn open_by(
     let memory = WriteBufferManager::new_write_buffer_manager(Buffers::LEAST.memtables, false);
     let handle = open(&state_options(create, &memory)).map_err(disk_error)?;
     let (buffers, steps) = (Mutex::new(Buffers::LEAST), Mutex::new(Steps::Large));
-    Ok(Db { handle, memory, buffers, steps, path: path.to_owned(), replaced: false.into() })
+    Ok(Db { handle, memory, buffers, limits: Mutex::default(), steps, path: path.to_owned(), replaced: false.into() })
 }
 
 fn state_options(create: bool, memory: &WriteBufferManager) -> Options {
@@ -480,7 +516,7 @@ impl StateDisk for RocksState {
         let families: Result<Vec<_>, _> = Family::ALL.iter().map(|family| family_of(&db.handle, *family)).collect();
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        db.handle.flush_cfs_opt(&families?, &options).map_err(disk_error)
+        db.flushing(|| db.handle.flush_cfs_opt(&families?, &options).map_err(disk_error))
     }
 
     fn checkpoint(&self) -> Result<Checkpoint, DiskError> {
@@ -489,7 +525,7 @@ impl StateDisk for RocksState {
         let path = self.fresh_directory();
         // Flushes first, which it must where there is no write-ahead log.
         let checkpoint = RocksCheckpoint::new(&db.handle).map_err(disk_error)?;
-        checkpoint.create_checkpoint(&path).map_err(disk_error)?;
+        db.flushing(|| checkpoint.create_checkpoint(&path).map_err(disk_error))?;
         Ok(Checkpoint::Directory(Arc::new(CheckpointDirectory::new(path))))
     }
 
@@ -528,7 +564,7 @@ impl StateDisk for RocksState {
         self.flush()?;
         let db = self.db();
         for family in Family::ALL {
-            db.handle.compact_range_cf_opt(family_of(&db.handle, family)?, ALL_KEYS, ALL_KEYS, &whole_rewrite());
+            db.compact(family, &whole_rewrite())?;
         }
         Ok(())
     }
@@ -538,12 +574,11 @@ impl StateDisk for RocksState {
         let db = self.db();
         for family in Family::ALL {
             // Where it finds too little room it changes nothing.
-            db.handle.compact_range_cf(family_of(&db.handle, family)?, ALL_KEYS, ALL_KEYS);
+            db.compact(family, &CompactOptions::default())?;
         }
         // After a failed compaction, RocksDB refuses large ones until as much is free as the latest one has read. So a small
         // one comes last.
-        db.handle.compact_range_cf_opt(family_of(&db.handle, Family::Meta)?, ALL_KEYS, ALL_KEYS, &whole_rewrite());
-        Ok(())
+        db.compact(Family::Meta, &whole_rewrite())
     }
 
     fn unflushed(&self) -> u64 {
@@ -573,13 +608,14 @@ impl StateDisk for RocksState {
         let load = self.load.lock().look(self.written.swap(0, Ordering::Relaxed));
         let table_bytes = db.table_bytes();
         db.adapt_steps(table_bytes as u64);
+        db.adapt_limits();
         let mut buffers = db.buffers.lock();
         // On a full disk they stay as they are: smaller ones would ask for a flush, for which there is no room.
         if !is_cramped {
             let wanted = if space == Space::Ample { Buffers::of(table_bytes, load, limit) } else { Buffers::LEAST };
             if std::mem::replace(&mut *buffers, wanted) != wanted {
                 self.cache.clone().set_capacity(wanted.cache);
-                db.set_memtable_bytes(wanted.memtable);
+                db.set_memtable_options(wanted.memtable);
             }
         }
         db.memory.set_buffer_size(buffers.memtables + if is_cramped { CRAMPED_EXTRA_BYTES } else { 0 });
