@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
 use quorate_env::{Clock, Scope};
@@ -48,9 +47,8 @@ impl ReadIndexer {
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(limit);
         let read_at = *self.raft.get_read_linearizer(option).await.ok()?.read_log_id().log_id();
         // openraft can return before a quorum has answered the heartbeats that it has just sent.
-        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        self.clock.timeout(limit, confirmations.confirmed(read_at.leader_id, round, &membership)).await.ok()?;
-        Some(read_at.index)
+        let confirmed = confirmations.confirmed(read_at.leader_id, round, self.raft.server_metrics());
+        self.clock.timeout(limit, confirmed).await.ok()?.then_some(read_at.index)
     }
 
     /// Answer waiting reads, all that wait with one round, until the scope ends.

@@ -7,12 +7,17 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::watch;
 
 use super::is_quorum;
 use crate::raft::{LeaderId, StoredMembership, TypeConfig};
 use crate::status::MemberId;
+
+type Server = WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>;
 
 /// Under which leadership a request was sent, and the last round of reads that had begun by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,8 +59,28 @@ impl Confirmations {
         });
     }
 
-    /// Returns once a quorum, with `leader` itself, has confirmed `round`. The caller limits the time.
-    pub(crate) async fn confirmed(&self, leader: LeaderId, round: u64, membership: &StoredMembership) {
+    /// Whether a quorum, with `leader` itself, confirms `round` before this member knows of a later vote. The caller limits the time.
+    pub(crate) async fn confirmed(&self, leader: LeaderId, round: u64, mut server: Server) -> bool {
+        loop {
+            let (latest, membership) = {
+                let now = server.borrow_and_update();
+                (now.vote.leader_id, now.membership_config.clone())
+            };
+            // A later leader's change of members shows before its vote is on the disk.
+            if latest > leader || membership.log_id().is_some_and(|changed| changed.leader_id > leader) {
+                return false;
+            }
+            tokio::select! {
+                biased;
+                () = self.confirmed_in(leader, round, &membership) => return true,
+                changed = server.changed() => if changed.is_err() {
+                    return false;
+                },
+            }
+        }
+    }
+
+    async fn confirmed_in(&self, leader: LeaderId, round: u64, membership: &StoredMembership) {
         let has_quorum = |accepted: &BTreeMap<MemberId, Sent>| {
             let confirms = |sent: &Sent| sent.leader == leader && sent.round >= round;
             is_quorum(membership, |member| member == leader.node_id || accepted.get(&member).is_some_and(confirms))
@@ -68,8 +93,13 @@ impl Confirmations {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+    use std::pin::pin;
+    use std::sync::Arc;
 
     use futures::FutureExt;
+    use openraft::ServerState;
+    use openraft::async_runtime::WatchSender;
+    use openraft::type_config::TypeConfigExt;
 
     use super::*;
     use crate::raft::{LogId, Membership, Vote};
@@ -78,10 +108,37 @@ mod tests {
         Vote::new(term, 1).leader_id
     }
 
-    fn is_confirmed(confirmations: &Confirmations, round: u64, configurations: &[&[MemberId]]) -> bool {
+    fn server(term: u64, configurations: &[&[MemberId]]) -> RaftServerMetrics<TypeConfig> {
         let voters = configurations.iter().map(|voters| voters.iter().copied().collect::<BTreeSet<_>>()).collect();
-        let membership = StoredMembership::new(None, Membership::new_with_defaults(voters, []));
-        confirmations.confirmed(leader(5), round, &membership).now_or_never().is_some()
+        let membership = Arc::new(StoredMembership::new(None, Membership::new_with_defaults(voters, [])));
+        RaftServerMetrics {
+            id: 1,
+            vote: Vote::new(term, 1),
+            state: ServerState::Leader,
+            current_leader: Some(1),
+            membership_config: Arc::clone(&membership),
+            committed_membership_config: membership,
+        }
+    }
+
+    fn is_confirmed(confirmations: &Confirmations, round: u64, configurations: &[&[MemberId]]) -> bool {
+        let (_raft, server) = TypeConfig::watch_channel(server(5, configurations));
+        confirmations.confirmed(leader(5), round, server).now_or_never() == Some(true)
+    }
+
+    #[test]
+    fn a_later_vote_or_a_change_of_members_ends_the_wait() {
+        let confirmations = Confirmations::default();
+        let mut by_another = server(5, &[&[1]]);
+        let members = by_another.membership_config.membership().clone();
+        by_another.membership_config = Arc::new(StoredMembership::new(Some(LogId::new(leader(6), 9)), members));
+        for (change, wanted) in [(server(6, &[&[1, 2]]), false), (server(5, &[&[1]]), true), (by_another, false)] {
+            let (raft, watched) = TypeConfig::watch_channel(server(5, &[&[1, 2]]));
+            let mut confirmed = pin!(confirmations.confirmed(leader(5), confirmations.begin_round(), watched));
+            assert_eq!(confirmed.as_mut().now_or_never(), None);
+            raft.send(change).unwrap();
+            assert_eq!(confirmed.now_or_never(), Some(wanted));
+        }
     }
 
     #[test]
