@@ -5,6 +5,7 @@
 //! gives waiting pods their reason.
 
 mod devices;
+mod foreign;
 mod limits;
 mod memory;
 mod model;
@@ -54,6 +55,8 @@ const WRITES_AT_ONCE: usize = 64;
 
 struct Controller {
     client: Client,
+    /// The names of the built-in scheduler.
+    schedulers: Vec<String>,
     wake: Arc<Notify>,
     pods: Mirror<Pod>,
     budgets: Mirror<Budget>,
@@ -67,7 +70,7 @@ struct Controller {
 }
 
 /// Ends only by being dropped.
-pub(crate) async fn run(client: Client, link: Link, scope: Scope) {
+pub(crate) async fn run(client: Client, link: Link, schedulers: Vec<String>, scope: Scope) {
     let wake = Arc::default();
     let pools = Mirror::start(&client, &scope, (POOLS, None), |pool| Some(Pool::from_json(pool)), &wake);
     let (mut controller, mut is_settled) = (None, true);
@@ -86,6 +89,7 @@ pub(crate) async fn run(client: Client, link: Link, scope: Scope) {
             pods: Mirror::start(&client, &scope, (PODS, None), Pod::from_json, &wake),
             budgets: Mirror::start(&client, &scope, (BUDGETS, None), Budget::from_json, &wake),
             client: client.clone(),
+            schedulers: schedulers.clone(),
             wake: Arc::clone(&wake),
             groups: Mirror::start(&client, &scope, (POD_GROUPS, None), |group| Some(model::group(group)), &wake),
             started: client.env().clock.now(),
@@ -155,9 +159,11 @@ impl Controller {
         }
         let (groups, budgets) =
             (&self.groups(spec, &pods, now)?, &self.budgets.all()?.into_values().collect::<Vec<_>>());
-        let (client, pool, evicted) = (&self.client, &pool.key.1, Vec::new());
+        let (client, schedulers, pool, evicted) = (&self.client, &self.schedulers, &pool.key.1, Vec::new());
         let (plan, is_due) =
-            Round { client, link, pool, spec, pods: &pods, groups, budgets, memory, now, evicted }.run().await;
+            Round { client, link, schedulers, pool, spec, pods: &pods, groups, budgets, memory, now, evicted }
+                .run()
+                .await;
         memory.note_admitted(&plan, now);
         if is_due {
             self.wake.notify_one();

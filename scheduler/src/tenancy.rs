@@ -93,7 +93,7 @@ pub fn run(config: Config, env: Env, scope: Scope) -> BoxFuture<'static, ()> {
                         if names.is_empty() {
                             plan_without_scheduler(&config, client.env(), &part);
                         }
-                        Box::pin(crate::quota::run(client, link, part.clone()))
+                        Box::pin(crate::quota::run(client, link, names, part.clone()))
                     } else if resource == RESERVATIONS {
                         Box::pin(reservations::run(client, link, names, part.clone()))
                     } else {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::foreign::{Foreign, REST};
 use super::model::Pod;
 use super::plan::{Plan, RECLAIMING};
 use super::units::{Outlook, Pods, Unit};
@@ -25,6 +26,7 @@ pub(super) struct Memory {
     /// Until when, and why the eviction was refused.
     pub(super) protected: BTreeMap<String, (Instant, String)>,
     pub(super) outlooks: BTreeMap<String, Outlook>,
+    pub(super) foreign: Foreign,
     /// When the planner may be asked again.
     reviews: BTreeMap<String, Instant>,
     /// In a row.
@@ -38,10 +40,11 @@ pub(super) struct Memory {
 impl Memory {
     /// Forgets what the watch has overtaken, or what has expired.
     pub(super) fn refresh(&mut self, pods: &[Pods], now: Instant) {
-        if !self.evicted.is_empty() || !self.outlooks.is_empty() {
+        if !self.evicted.is_empty() || !self.outlooks.is_empty() || !self.foreign.is_empty() {
             let is_bound: BTreeMap<&String, bool> = pods.iter().flatten().map(|pod| (&pod.uid, pod.bound)).collect();
             self.evicted.retain(|uid| is_bound.contains_key(uid));
             self.outlooks.retain(|uid, _| is_bound.get(uid) == Some(&false));
+            self.foreign.refresh(&is_bound);
             self.refusals.retain(|uid, _| self.outlooks.contains_key(uid));
         }
         self.protected.retain(|_, (until, _)| now < *until);
@@ -96,6 +99,7 @@ impl Memory {
             let (own, other) = (&claimant.pods[0], &unit.pods[0]);
             is_refusal
                 && claimant.outlook == Outlook::Open
+                && self.foreign.may_evict(&own.uid)
                 && shape(unit) == shape(claimant)
                 && own.group == other.group
                 && own
@@ -109,6 +113,14 @@ impl Memory {
             self.outlooks.insert(pod.uid.clone(), outlook);
             self.refusals.insert(pod.uid.clone(), refusals);
             self.reviews.insert(pod.uid.clone(), now + REVIEW * (1 << refusals));
+        }
+    }
+
+    /// Ends the promise to a claimant that its scheduler has not bound.
+    pub(super) fn abandon(&mut self, claimant: &Unit, now: Instant) {
+        for pod in &claimant.pods {
+            self.outlooks.insert(pod.uid.clone(), Outlook::Unfit);
+            self.reviews.insert(pod.uid.clone(), now + REST);
         }
     }
 

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::WRITES_AT_ONCE;
+use super::foreign::{BIND_LIMIT, REST};
 use super::limits::{Budget, over_budget};
 use super::memory::Memory;
 use super::model::{DOOMED, Pod, Spec};
@@ -29,6 +30,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 pub(super) struct Round<'a> {
     pub(super) client: &'a Client,
     pub(super) link: &'a Link,
+    /// The names of the built-in scheduler.
+    pub(super) schedulers: &'a [String],
     pub(super) pool: &'a str,
     pub(super) spec: &'a Spec,
     pub(super) pods: &'a [Pods],
@@ -51,7 +54,11 @@ impl Round<'_> {
                 continue;
             }
             let Some(claimant) = self.memory.next_claimant(&plan, self.now) else { return (plan, false) };
-            let asked = self.link.ask(plan.reclaim(self.spec, claimant));
+            if self.is_overdue(&plan, claimant) {
+                self.abandon(claimant).await;
+                continue;
+            }
+            let asked = self.link.ask(self.memory.foreign.limit(plan.reclaim(self.spec, claimant)));
             let Ok(Some(verdict)) = self.client.env().clock.timeout(ANSWER_LIMIT, asked).await else {
                 return (plan, false);
             };
@@ -67,6 +74,37 @@ impl Round<'_> {
         let protected = &memory.protected.keys().cloned().collect();
         let observed = Observed { pods, groups, evicted: &memory.evicted, protected, outlooks: &memory.outlooks, now };
         plan::plan(self.pool, self.spec, &observed)
+    }
+
+    /// The name of the claimant's scheduler, unless that is the built-in one.
+    fn other_scheduler<'a>(&self, claimant: &'a Unit) -> Option<&'a String> {
+        let mut names = claimant.pods.iter().filter_map(|pod| Some(&pod.placement.as_ref()?.scheduler_name));
+        names.find(|name| !self.schedulers.contains(name))
+    }
+
+    fn is_overdue(&mut self, plan: &Plan, claimant: &Unit) -> bool {
+        let uid = &claimant.pods[0].uid;
+        claimant.outlook == Outlook::Promised
+            && !self.memory.foreign.is_empty()
+            && self.memory.foreign.is_overdue(uid, plan.admitted.iter().any(|pod| pod.uid == *uid), self.now)
+    }
+
+    async fn abandon(&mut self, claimant: &Unit) {
+        self.memory.abandon(claimant, self.now);
+        self.nominate(&claimant.pods, &BTreeMap::new()).await;
+        let (pod, scheduler) = (&claimant.pods[0], self.other_scheduler(claimant).map_or("", String::as_str));
+        let next = if self.memory.foreign.may_evict(&pod.uid) {
+            format!("tries again in {} minutes", REST.as_secs() / 60)
+        } else {
+            "evicts no more pods for this one".to_owned()
+        };
+        let (pool, seconds) = (self.pool, BIND_LIMIT.as_secs());
+        let why = format!(
+            "Scheduler {scheduler} has not bound the pod within {seconds} s of a reclaim, so QuotaPool {pool} lends the capacity \
+             again and {next}. Check that scheduler; a new pod can reclaim at once."
+        );
+        let event = Subject(PODS, &pod.key, &pod.uid).event(Severity::Warning, "ReclaimAbandoned", &why);
+        api::record(self.client, event).await;
     }
 
     /// None if the claimant must be planned again, without victims that have turned out to be protected.
@@ -93,7 +131,15 @@ impl Round<'_> {
         }
         let (namespace, name) = &claimant.pods[0].key;
         tracing::info!(pool = self.pool, namespace, pod = name, victims = victims.len(), "reclaiming");
-        self.evict(victims, &format!("pod {} has the better claim", claimant.pods[0].uid)).await;
+        let uid = &claimant.pods[0].uid;
+        self.evict(victims.clone(), &format!("pod {uid} has the better claim")).await;
+        if self.other_scheduler(claimant).is_some() {
+            let is_complete = victims.iter().all(|pod| self.memory.evicted.contains(&pod.uid));
+            let leaving =
+                self.pods.iter().flatten().filter(|pod| pod.deleting || self.memory.evicted.contains(&pod.uid));
+            let leaving = leaving.map(|pod| pod.uid.clone()).collect();
+            self.memory.foreign.note_reclaim(uid, is_complete, leaving);
+        }
         Some(Outlook::Promised)
     }
 

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
+use super::foreign::Foreign;
 use super::limits::{Budget, over_budget};
 use super::model::{Pod, Pool, Spec, in_force};
 use super::plan::{Plan, plan};
@@ -26,6 +27,7 @@ struct World {
     groups: Vec<BTreeMap<String, Rules>>,
     protected: BTreeSet<String>,
     outlooks: BTreeMap<String, Outlook>,
+    foreign: Foreign,
     created: usize,
     /// Bindings and evictions, in order.
     log: Vec<String>,
@@ -62,6 +64,7 @@ impl World {
             groups: vec![BTreeMap::new(); tenants.len()],
             protected: BTreeSet::new(),
             outlooks: BTreeMap::new(),
+            foreign: Foreign::default(),
             created: 0,
             log: Vec::new(),
         }
@@ -101,7 +104,7 @@ impl World {
     }
 
     fn prove(&mut self, plan: &Plan, claimant: &Unit) -> Result<planner::Plan, Verdict> {
-        let request = plan.reclaim(&self.spec, claimant);
+        let request = self.foreign.limit(plan.reclaim(&self.spec, claimant));
         reclaim::prove(&mut self.view, &request, &Claim::all_of(&request.members), &mut choose)
     }
 
@@ -212,6 +215,20 @@ fn nothing_is_evicted_for_room_that_a_protected_pod_keeps_incomplete() {
     world.submit(0, "a", 1, 4, 0);
     assert_eq!(world.settle(), [0, 4]);
     assert!(world.plan().is_blocked && world.evictions().is_empty());
+}
+
+#[test]
+fn a_pod_that_has_had_its_reclaims_evicts_nothing_and_takes_idle_capacity() {
+    let mut world = World::new(2, &[(1, 1), (1, 0)]);
+    world.submit(1, "b", 2, 1, 0);
+    world.settle();
+    world.submit(0, "a", 1, 1, 0);
+    for _reclaim in 0..2 {
+        world.foreign.note_reclaim(&world.pods[0][0].uid, true, BTreeSet::new());
+    }
+    assert_eq!((world.settle(), world.evictions().len()), (vec![0, 2], 0));
+    world.end(1, "b");
+    assert_eq!(world.settle(), [1, 0]);
 }
 
 fn gang(name: &str, min_count: usize, leaves_together: bool) -> (String, Rules) {

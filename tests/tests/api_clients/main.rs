@@ -130,6 +130,10 @@ fn compiled() -> Vec<Suite> {
                     "two schedulers race for devices".into(),
                     Body::Script("device-race", || Ok(vec![peer::programs(&["kube-scheduler"])?])),
                 ),
+                (
+                    "a pool reclaims for another scheduler".into(),
+                    Body::Script("quota-other-scheduler", || Ok(vec![peer::programs(&["kube-scheduler"])?])),
+                ),
                 ("60 gangs arrive interleaved".into(), Body::Script("gang-stream", || Ok(Vec::new()))),
             ],
         },
