@@ -70,6 +70,16 @@ impl Stage for Nodes<'_> {
                 nodes.iter_mut().try_for_each(|node| node.process.stop_well())
             }
             "start each node" => self.start(),
+            "restore the default shutdown grace period" => {
+                for words in &mut self.commands {
+                    let flag = words
+                        .iter()
+                        .position(|word| word == "--shutdown-grace-period")
+                        .context(directive.to_owned())?;
+                    words.drain(flag..flag + 2);
+                }
+                Ok(())
+            }
             "start the release on node-1" => self.start_release(),
             other => self.cluster.direct(other),
         }
