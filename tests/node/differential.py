@@ -48,6 +48,12 @@ def sorted_options(line):
     return " ".join([first, *sorted(rest)]) if first == "options" else line
 
 
+def settled(pod):
+    """The pod, unless it has finished and its sandbox is still reported as ready; the kubelet can report the phase first."""
+    ready = {own["type"] for own in pod["status"].get("conditions", []) if own["status"] == "True"}
+    return None if pod["status"]["phase"] in ("Succeeded", "Failed") and "PodReadyToStartContainers" in ready else pod
+
+
 def observe(rig, name):
     """The annotations say what to wait for: `until` for kubectl wait, `event` for a reason, and `delete` for the pod's end."""
     notes = rig.ask("GET", f"{PODS}/{name}")["metadata"]["annotations"]
@@ -55,6 +61,7 @@ def observe(rig, name):
         until(f"{notes['event']} on {name}", lambda: any(f" {notes['event']} " in own for own in events(rig, name)))
     command = ["kubectl", "wait", f"pod/{name}", f"--for={notes['until']}", f"--timeout={DEADLINE}s", "-o", "json"]
     pod = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+    pod = settled(pod) or until(f"the sandbox of {name} is stopped", lambda: settled(rig.ask("GET", f"{PODS}/{name}")))
     facts = list(status_facts(pod["status"]))
     for query in LOG_QUERIES if "logs" in notes else []:
         with rig.send("GET", f"{PODS}/{name}/log?container=c&{query}") as response:
