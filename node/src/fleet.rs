@@ -24,7 +24,6 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tower::BoxError;
 
 pub use self::access::Access;
-use self::access::limited;
 pub use self::likeness::stand_in_for;
 use self::watches::{Deliveries, Route};
 use crate::agent::AgentError;
@@ -45,6 +44,7 @@ use crate::pod::run::PodRunner;
 use crate::pod::shared::Shared;
 use crate::registration::Registration;
 use crate::runtime::{Runtime, RuntimeHealth, SimulatedRuntime};
+use crate::seats::limited;
 
 /// Nodes that register at once.
 const REGISTRATIONS_IN_FLIGHT: usize = 64;
@@ -90,10 +90,10 @@ pub fn run_agents(
             } else {
                 watches::route_nodes(&client, publishers, &parts);
             }
-            let pod_client = limited(&client, POD_REQUESTS_IN_FLIGHT);
+            let pod_client = limited(&client, POD_REQUESTS_IN_FLIGHT, &env.clock);
             let fleet = Fleet {
                 objects: Objects::start(pod_client.clone(), &parts),
-                heartbeat_client: limited(&client, HEARTBEATS_IN_FLIGHT),
+                heartbeat_client: limited(&client, HEARTBEATS_IN_FLIGHT, &env.clock),
                 deliveries: Arc::default(),
                 turns: Arc::new(Semaphore::new(PODS_STARTING)),
                 scope: parts.clone(),

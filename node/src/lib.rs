@@ -78,6 +78,7 @@ pub mod proxy;
 pub mod registration;
 pub mod reset;
 pub mod runtime;
+mod seats;
 pub mod server;
 mod stats;
 mod thresholds;

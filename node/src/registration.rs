@@ -27,6 +27,7 @@ use crate::outage::lease_delay;
 use crate::own_node::OwnNode;
 use crate::runtime::cni_config;
 use crate::runtime::{Runtime, RuntimeError, RuntimeHealth, RuntimeVersion};
+use crate::seats;
 use crate::volumes::persistent::node_object;
 
 mod extended;
@@ -322,7 +323,7 @@ impl Registration {
         let mut listings = self.devices.as_ref().map(|devices| devices.listings());
         self.events.record(node_reference(&self.config.name), Level::Normal, "Starting", "Starting kubelet.".into());
         loop {
-            let outcome = self.env.clock.timeout(REPORT_LIMIT, Box::pin(self.report(&mut reported))).await;
+            let outcome = seats::timeout(&self.env.clock, REPORT_LIMIT, Box::pin(self.report(&mut reported))).await;
             let has_failed = !matches!(outcome, Ok(Ok(())));
             match outcome {
                 Ok(Ok(())) => {}

@@ -3,6 +3,8 @@
 
 #[path = "support/api.rs"]
 mod api;
+#[path = "simulated/backlog.rs"]
+mod backlog;
 #[path = "support/certificates.rs"]
 mod certificates;
 #[path = "simulated/clocks.rs"]

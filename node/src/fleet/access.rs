@@ -13,7 +13,7 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tower::BoxError;
 
 use crate::balancer::pool::Pool;
@@ -45,19 +45,6 @@ pub enum Access {
         /// The CAs of the server's certificate, in DER.
         roots: Vec<Vec<u8>>,
     },
-}
-
-/// The same client with at most `in_flight` requests that wait for the head of their response.
-pub(super) fn limited(client: &kube::Client, in_flight: usize) -> kube::Client {
-    let (client, seats) = (client.clone(), Arc::new(Semaphore::new(in_flight)));
-    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
-        let (client, seats) = (client.clone(), seats.clone());
-        async move {
-            let _seat = seats.acquire().await;
-            client.send(request).await
-        }
-    });
-    kube::Client::new(service, "default")
 }
 
 pub(super) fn impersonating(client: &kube::Client, node: &str) -> Result<kube::Client, BoxError> {

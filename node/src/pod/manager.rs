@@ -33,6 +33,7 @@ use crate::instruments::KUBELET;
 use crate::machine;
 use crate::own_node::OwnNode;
 use crate::runtime::{ContainerState, PodObservation, RuntimeError};
+use crate::seats;
 
 /// How often the runtime is asked for everything; events only make it sooner.
 const RELIST_PERIOD: Duration = Duration::from_secs(1);
@@ -330,7 +331,7 @@ impl Manager {
         }
         let api: Api<Node> = Api::all(self.runner.client.clone());
         let asked = Box::pin(api.get(&self.runner.config.name));
-        match self.runner.env.clock.timeout(NODE_LIMIT, asked).await {
+        match seats::timeout(&self.runner.env.clock, NODE_LIMIT, asked).await {
             Ok(Ok(node)) => self.node = Some(node),
             Ok(Err(error)) => tracing::debug!(%error, uid, "admitting the pod against the last known node state"),
             Err(_elapsed) => tracing::debug!(uid, "admitting the pod against the last known node state"),

@@ -18,6 +18,7 @@ use quorate_reflector::client::typed;
 use self::stream::Stream;
 use super::{RETRY_INITIAL, RETRY_MAX, Registration};
 use crate::outage::lease_delay;
+use crate::seats;
 
 const LEASE_PERIOD: Duration = Duration::from_secs(10);
 const LEASE_SECONDS: i32 = 40;
@@ -64,7 +65,7 @@ impl Registration {
                 if self.is_in_large_cluster.load(Ordering::Relaxed) { CROWDED_LEASE_LIMIT } else { LEASE_LIMIT };
             let renewed = match self.repeat(&mut repetition).await {
                 Some(()) => Ok(Ok(())),
-                None => clock.timeout(limit, Box::pin(self.renew(&mut repetition))).await,
+                None => seats::timeout(clock, limit, Box::pin(self.renew(&mut repetition))).await,
             };
             if !matches!(renewed, Ok(Ok(()))) {
                 tracing::debug!(?renewed, "the node's lease is not renewed");
@@ -113,7 +114,7 @@ impl Registration {
                 }
             }
         };
-        let Ok(Some(stream)) = clock.timeout(CROWDED_LEASE_LIMIT, renewed).await else {
+        let Ok(Some(stream)) = seats::timeout(clock, CROWDED_LEASE_LIMIT, renewed).await else {
             repetition.pause = STREAM_PAUSE;
             return None;
         };

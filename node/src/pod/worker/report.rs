@@ -14,6 +14,7 @@ use super::{Desired, Worker};
 use crate::events::Level;
 use crate::pod::status::CRASH_LOOP_BACK_OFF;
 use crate::pod::{field_path, status};
+use crate::seats;
 
 /// How long the API may take to be told.
 const REPORT_LIMIT: Duration = Duration::from_secs(5);
@@ -78,7 +79,7 @@ impl Worker {
         let patch = self.patch(&shown);
         // The pod's work waits for it.
         let written = patch_status(&self.runner.client, api.resource_url(), &self.key.name, patch);
-        let Ok(written) = self.runner.env.clock.timeout(REPORT_LIMIT, Box::pin(written)).await else {
+        let Ok(written) = seats::timeout(&self.runner.env.clock, REPORT_LIMIT, Box::pin(written)).await else {
             tracing::debug!(pod = %self.key.described(), "the API does not take the status");
             self.drift.unanswered_at = Some(self.runner.env.clock.wall());
             return Err(self.retry_delay());
