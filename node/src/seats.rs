@@ -25,6 +25,22 @@ tokio::task_local! {
     static WAIT: Arc<Mutex<Wait>>;
 }
 
+/// Ends the wait also if its request is dropped.
+struct Waiting<'a>(&'a Clock);
+
+impl<'a> Waiting<'a> {
+    fn begin(clock: &'a Clock) -> Self {
+        note(Wait::Ongoing);
+        Self(clock)
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        note(Wait::EndedAt(self.0.now()));
+    }
+}
+
 fn note(wait: Wait) {
     let _has_no_limit = WAIT.try_with(|last| *last.lock() = wait);
 }
@@ -37,9 +53,8 @@ pub(crate) fn limited(client: &kube::Client, in_flight: usize, clock: &Clock) ->
         async move {
             let mut seat = seats.try_acquire().ok();
             if seat.is_none() {
-                note(Wait::Ongoing);
+                let _waiting = Waiting::begin(&clock);
                 seat = seats.acquire().await.ok();
-                note(Wait::EndedAt(clock.now()));
             }
             let response = client.send(request).await;
             drop(seat);
