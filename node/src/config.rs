@@ -17,6 +17,7 @@ pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 /// Name of the CNI plugin's file below [`Config::cni_bin_dir`]; a link to the `quorate` binary, which acts as the plugin
 /// when it is called by this name (or as `loopback`).
 pub const CNI_PLUGIN: &str = "quorate-cni";
+pub(crate) const CONTAINERD_SOCKET: &str = "c.sock";
 
 /// How many pods have an address in a node's range, beside the network's own, the gateway's and the broadcast address.
 pub fn pods_that_fit(range: IpNet) -> u32 {
@@ -149,7 +150,7 @@ impl Config {
     }
 
     pub(crate) fn containerd_socket(&self) -> PathBuf {
-        self.containerd_dir().join("c.sock")
+        self.containerd_dir().join(CONTAINERD_SOCKET)
     }
 
     /// Directory of the CNI plugins that containerd calls.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_env::{Clock, Scope, blocking};
 use tokio::process::{Child, Command};
 
-use crate::config::Config;
+use crate::config::{CONTAINERD_SOCKET, Config};
 use crate::runtime::CriRuntime;
 use crate::runtime::cri::CniPlaces;
 
@@ -23,6 +23,7 @@ mod import;
 mod pause;
 mod registries;
 pub(crate) mod state;
+pub(crate) mod strays;
 
 pub(crate) use archive::archive_image_names;
 pub use handler::RuntimeHandler;
@@ -44,6 +45,7 @@ const PAUSE_IMAGE_CHECK: Duration = Duration::from_secs(5);
 const SOCKET_PATH_MAX: usize = 100;
 /// The registry mirrors and their settings are read from below this directory.
 const CERTS_DIR: &str = "certs.d";
+const CONFIGURATION_FILE: &str = "config.toml";
 
 #[derive(Debug, thiserror::Error)]
 pub enum ContainerdError {
@@ -280,13 +282,13 @@ impl Containerd {
     }
 
     fn configuration_path(&self) -> PathBuf {
-        self.directory.join("config.toml")
+        self.directory.join(CONFIGURATION_FILE)
     }
 
     /// End the process. To be called when nothing supervises it any more and no pod runs.
     pub async fn stop(self) {
         self.end_process().await;
-        for name in ["pid", "c.sock", "c.sock.ttrpc"] {
+        for name in ["pid", CONTAINERD_SOCKET, "c.sock.ttrpc"] {
             if let Err(error) = remove_if_there(&self.directory.join(name)) {
                 tracing::debug!(%error, "file of containerd not removed");
             }
@@ -338,7 +340,7 @@ fn write_files(config: &Config, cni: &CniPlaces, handlers: &str) -> Result<(&'st
     }
     registries::link(&registries, &registries::OF_MACHINE.map(Path::new))
         .map_err(|source| file(&registries, source))?;
-    let path = directory.join("config.toml");
+    let path = directory.join(CONFIGURATION_FILE);
     let snapshotter = snapshotter(&directory);
     let text = configuration(config, cni, snapshotter, state::prepare(&directory)) + handlers;
     let is_changed = std::fs::read_to_string(&path).is_ok_and(|before| before != text);

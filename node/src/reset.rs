@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::cgroup::Cgroups;
 use crate::cni::protocol::Response;
 use crate::config::Config;
-use crate::containerd::{self, Containerd};
+use crate::containerd::{self, Containerd, strays};
 use crate::footprint::{FOOTPRINT_FILE, Footprint};
 use crate::logs::links;
 use crate::network::{self, Network, cni_server};
@@ -68,7 +68,9 @@ impl Reset {
         let footprint = Footprint::load(root).await;
         // The rules and routes of another node on this machine have the same names.
         let network = footprint.as_ref().map(|_| agent::take_network()).transpose().map_err(failed("cannot reset"))?;
-        if footprint.is_none() && root.join("network").exists() {
+        if footprint.is_none()
+            && (root.join("network").exists() || !strays::find(&root.join("containerd")).await.is_empty())
+        {
             let cure = "start the node once with this release and stop it, then reset it";
             return Err(failed(format!("{} is missing", root.join(FOOTPRINT_FILE).display()))(cure));
         }
@@ -122,6 +124,7 @@ impl Reset {
             let mut logs = logs.into_iter().filter(|path| path.exists());
             blocking(move || logs.try_for_each(|path| remove(&path).map_err(failed(path.display())))).await?;
             Box::pin(remove_pods(footprint, &config, env, &scope)).await?;
+            strays::end(&config.containerd_dir(), &env.clock).await.map_err(failed("the node's containers"))?;
             // A sandbox whose creation was cut off is unknown to the runtime, and keeps its interface.
             let netlink = netlink::open(&scope).map_err(failed("netlink"))?;
             let removed = netlink::delete_links_with_prefix(&netlink, network::link::HOST_PREFIX).await;
