@@ -1,7 +1,8 @@
 //! `quorate member token` and `quorate member join`: a new member gets the PKI and the shared flags by one token.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String
     let server = flags::address("--server", server.trim_end_matches('/'))?;
     flags::zone(&flags.zone)?;
     flags::told_address("--peer", flags.peer.ip())?;
+    own_address("--peer", flags.peer)?;
+    flags.listen.map_or(Ok(()), |listen| own_address("--listen", listen))?;
     let data_dir = std::path::absolute(default_paths::data_dir(flags.data_dir.as_deref())?)?;
     let out = flags.out.clone().unwrap_or_else(|| data_dir.join("server.yaml"));
     for taken in [data_dir.join("store"), data_dir.join("pki"), out.clone()] {
@@ -52,6 +55,10 @@ pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String
         JoinError::Refused(why) if why.contains("Unauthorized") => {
             anyhow!("the token is used up or has expired; create one with `quorate member token`")
         }
+        JoinError::Refused(why) if why.contains("another member has this") => anyhow!(
+            "the cluster refuses the member: {why}; choose another, or free it with `quorate member remove` if that \
+             member is no longer needed"
+        ),
         JoinError::Refused(why) => anyhow!("the cluster refuses the member: {why}"),
         JoinError::ForeignToken { .. } => anyhow!("the token belongs to another cluster than {server}"),
         JoinError::Unreachable(_, why) => anyhow!("--server {server}: no answer: {why}"),
@@ -73,6 +80,15 @@ pub(super) async fn join(flags: &MemberJoin, env: &Env) -> anyhow::Result<String
         format!("{server} also has {}; add what applies here\n", others.join(", "))
     };
     Ok(format!("{others}member {name} is added; start it with\n  quorate server --config {}\n", out.display()))
+}
+
+/// Checked before the token is spent on a member that could never start.
+fn own_address(flag: &str, address: SocketAddr) -> anyhow::Result<()> {
+    let mut any_port = address;
+    any_port.set_port(0);
+    let is_foreign = TcpListener::bind(any_port).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable);
+    ensure!(!is_foreign, "{flag} {address}: this machine does not have that address; use one of its own");
+    Ok(())
 }
 
 fn save(answer: &Value, own: &Value, pki_dir: &Path, out: &Path, env: &Env) -> anyhow::Result<()> {

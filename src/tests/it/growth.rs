@@ -69,7 +69,10 @@ fn one_member_grows_to_three_by_tokens() {
     assert!(
         refusal(join("b", &token.replace(token.split('.').nth(2).unwrap(), &other_ca))).contains("another cluster")
     );
-    assert!(refusal(join("a", token)).contains("refuses the member"));
+    assert!(refusal(join("a", token)).contains("another member has this name; choose another, or free it"));
+    let mistyped =
+        format!("member join --server {api} --token {token} --name b --data-dir b-dir --peer 203.0.113.7:2380");
+    assert!(refusal(place.run(&mistyped)).contains("--peer 203.0.113.7:2380: this machine does not have that address"));
     assert!(said(join("b", token)).contains("also has --log-level, --without;"));
     let invitation = token.rsplit('.').next().unwrap();
     assert!(refusal(join("c", &format!("{of_node}.{invitation}"))).contains("used up"));
