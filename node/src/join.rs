@@ -65,7 +65,7 @@ pub enum JoinError {
         #[source]
         source: std::io::Error,
     },
-    #[error("{0} holds no membership: remove it, and start with a token of `quorate token create`")]
+    #[error("{0} holds no membership: remove it, and start again; `quorate node` needs a new join token")]
     Corrupt(String),
     #[error("keys and requests cannot be made")]
     Keys(#[from] rcgen::Error),

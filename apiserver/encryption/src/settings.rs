@@ -70,7 +70,9 @@ pub(crate) fn read(called: &str, path: &Path) -> anyhow::Result<Vec<SealKey>> {
     });
     let keys: Vec<SealKey> = keys.collect::<anyhow::Result<_>>()?;
     if keys.is_empty() {
-        bail!("{called} {place}: there is no key in it; make one with `head -c 32 /dev/urandom | base64 > {place}`");
+        let first = format!("; for a new cluster, make one with `head -c 32 /dev/urandom | base64 > {place}`");
+        let first = if called == FLAG { first.as_str() } else { "" };
+        bail!("{called} {place}: there is no key in it; restore it, since no new key decrypts the stored data{first}");
     }
     Ok(keys)
 }
@@ -97,7 +99,7 @@ mod tests {
         assert_eq!((sealing.retired.len(), &sealing.rules[0].prefix[..]), (1, &[][..]));
         for (text, mode, refusal) in [
             (KEY, 0o640, "--seal-key-file /keys: others than its owner may use it; run `chmod 600 /keys`"),
-            ("#\n", 0o600, "--seal-key-file /keys: there is no key in it; make one with `head -c 32"),
+            ("#\n", 0o600, "--seal-key-file /keys: there is no key in it; restore it, since no new key"),
             ("\nsecret", 0o600, "--seal-key-file /keys: line 2 is not a valid key: expected 32 random bytes in base64"),
         ] {
             let error = load(text, mode).unwrap_err();

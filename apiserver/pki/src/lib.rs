@@ -81,7 +81,7 @@ pub enum PkiError {
     Exposed { path: PathBuf, mode: u32 },
     #[error("{} cannot be written", path.display())]
     Write { path: PathBuf, source: std::io::Error },
-    #[error("{} is not usable: {reason}", path.display())]
+    #[error("{} is not usable: {reason}; if it is damaged, restore it from another member or a backup", path.display())]
     Malformed { path: PathBuf, reason: String },
     #[error("{} and {} do not belong together: restore both from the same copy", certificate.display(), key.display())]
     Mismatch { certificate: PathBuf, key: PathBuf },
