@@ -21,7 +21,7 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `hex`, `instruments`, `proto`, `outage`, `events`, `thresholds`, `pod_spec`, `netlink`, `catalog`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`
+//! 1. `hex`, `instruments`, `proto`, `outage`, `events`, `thresholds`, `pod_spec`, `netlink`, `catalog`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
 //! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `proxy`, `own_node`, `uplink`
 //! 3. `runtime`, `join`, `cni`, `dns`, `policy`, `csi`
 //! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`
