@@ -29,8 +29,6 @@ const DEADLINE: Duration = Duration::from_secs(3600);
 const SETTLE: Duration = Duration::from_secs(15);
 /// An idle time longer than this is also judged by its busiest part, which an average would hide.
 const IDLE_PART: Duration = Duration::from_mins(10);
-/// A member whose heartbeats are late may refuse new nodes for minutes, and then take them again.
-const JOIN_STALL_LIMIT: Duration = Duration::from_mins(5);
 const POLL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
@@ -92,7 +90,7 @@ async fn measure(flags: &Flags, pool: &Pool, nodes: &Nodes, report: &mut Report)
         if nodes.ready.get() > most {
             (most, progress) = (nodes.ready.get(), Instant::now());
         }
-        ensure!(progress.elapsed() < JOIN_STALL_LIMIT, "only {most} of {} nodes are Ready", flags.nodes);
+        ensure!(progress.elapsed() < ANSWER_DEADLINE, "only {most} of {} nodes are Ready", flags.nodes);
         tokio::time::sleep(POLL).await;
     }
     report.add("all nodes Ready", started.elapsed().as_secs_f64(), "s");
