@@ -105,6 +105,7 @@ mod tests {
             let error = load(text, mode).unwrap_err();
             assert!(error.starts_with(refusal), "{error}");
         }
+        assert!(load("#\n", 0o600).unwrap_err().ends_with("make one with `head -c 32 /dev/urandom | base64 > /keys`"));
         assert!(Settings::default().key_file_only(vec!["a".into()]).unwrap().is_empty());
     }
 
