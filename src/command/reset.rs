@@ -30,7 +30,12 @@ pub(crate) struct Reset {
 pub(crate) fn run(flags: &Reset) -> anyhow::Result<()> {
     let data_dir = default_paths::data_dir(flags.data_dir.as_deref())?;
     let root = data_dir.join("node");
-    ensure!(root.is_dir(), "{} holds no node; name the node's directory with --data-dir", data_dir.display());
+    ensure!(
+        root.is_dir(),
+        "{} holds no node; name the node's directory with --data-dir. If it was deleted while pods ran, start the \
+         node once and stop it, then reset it",
+        data_dir.display()
+    );
     // `quorate node` keeps its certificates in the first place, `quorate up` in the second.
     let memberships = [&data_dir, &root].map(|folder| folder.join("membership.json"));
     let memberships: Vec<PathBuf> = memberships.into_iter().filter(|path| path.exists()).collect();
