@@ -22,7 +22,7 @@ from rust.modules import Crate, Definition, Workspace
 from rust.surface import Fact, Surface
 
 #: Oldest first.
-RELEASES = ("4ed1652", "f5889dea")
+RELEASES = ("4ed1652", "f5889dea", "5646ebbe")
 LISTS = "tests/lint/public-api"
 
 

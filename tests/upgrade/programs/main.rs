@@ -6,4 +6,5 @@
 
 mod at_4ed1652;
 mod at_4ed1652_node;
+mod at_5646ebbe;
 mod at_f5889dea;
