@@ -12,6 +12,8 @@ quick = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) $(1) --release --config .cargo/
 config = $(if $(1),--config '$(1)')
 # Property tests draw the same cases in every run; `make unit PROPTEST_RNG_SEED=N` draws others.
 export PROPTEST_RNG_SEED ?= 16
+# Otherwise a test looks for its snapshots in the clone that compiled it, which may be another one with the same target directory.
+export INSTA_WORKSPACE_ROOT := $(CURDIR)
 # Selected beside other packages, this one keeps cargo from compiling the dependencies again with fewer features.
 FEATURES = -p quorate-features
 # Tests whose clusters run the programs of the folder named.

@@ -1,6 +1,5 @@
 //! What version 0.2.0 added: entry points with settings, federation's new client, backups and configuration files.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -80,7 +79,7 @@ async fn the_client_of_federation_lists_in_pages_and_classifies_errors() -> Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_listed_and_prepared_for_a_restore() -> Result<()> {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../backup/golden/format-1/backups");
+    let golden = std::path::absolute("../backup/golden/format-1/backups")?;
     let keys = Keys::of_directory(&golden, &Sealing::default(), &Env::real().random)?;
     let (repository, scratch) = (Repository::directory(golden), tempfile::tempdir()?);
     let listed = repository.list().await?;
