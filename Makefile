@@ -6,10 +6,12 @@ unexport CARGO
 TARGET = $(or $(CARGO_TARGET_DIR),target)
 # Optimised programs: for users, figures and long runs.
 BUILT = $(TARGET)/release
-# Tests and edits: our own crates with little or no optimisation, on the same compiled dependencies.
-QUICK = $(TARGET)/quick/release
-quick = CARGO_BUILD_BUILD_DIR=$(TARGET) $(CARGO) $(1) --release --config .cargo/quick.toml $(call config,$(shell .cargo/prebuilt-rocksdb)) --target-dir $(TARGET)/quick
-config = $(if $(1),--config '$(1)')
+# The demo, tests and edits: what plain `cargo build` makes.
+QUICK = $(TARGET)/debug
+cargo = $(CARGO) $(1) --locked
+ifeq ($(QUORATE_ROCKSDB)$(ROCKSDB_LIB_DIR),source)
+export ROCKSDB_COMPILE = 1
+endif
 # Property tests draw the same cases in every run; `make unit PROPTEST_RNG_SEED=N` draws others.
 export PROPTEST_RNG_SEED ?= 16
 # Otherwise a test looks for its snapshots in the clone that compiled it, which may be another one with the same target directory.
@@ -17,15 +19,15 @@ export INSTA_WORKSPACE_ROOT := $(CURDIR)
 # Selected beside other packages, this one keeps cargo from compiling the dependencies again with fewer features.
 FEATURES = -p quorate-features
 # Tests whose clusters run the programs of the folder named.
-tests_on = QUORATE_BIN=$(abspath $(1))/quorate $(call quick,test) --no-fail-fast
+tests_on = QUORATE_BIN=$(abspath $(1))/quorate $(call cargo,test) --no-fail-fast
 TEST = $(call tests_on,$(QUICK)) --workspace
 TEST_OPTIMISED = $(call tests_on,$(BUILT)) --workspace
 UNIT_TESTS = --lib --bins --test it --test simulated --test containerd --test architecture --test released
 CLUSTER_TESTS = --test demo --test clients --test api_clients --test cluster --test federation
 # Compiles the tests of $(1), and runs them by tests/make/steps.py with the words of $(2).
 define steps
-$(call quick,test) --workspace --no-run --message-format json-render-diagnostics $(1) >$(TARGET)/quick/$@.json
-QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARGET)/quick/$@.json $(2)
+$(call cargo,test) --workspace --no-run --message-format json-render-diagnostics $(1) >$(TARGET)/$@.json
+QUORATE_BIN=$(abspath $(QUICK))/quorate python3 -B tests/make/steps.py $@ $(TARGET)/$@.json $(2)
 endef
 PEER_TIERS = peer-servers peer-clients peer-node peer-federation
 SLOW_TIERS = cluster-tests-long simulation-long simulation-control-plane-long seeded-bugs fuzz deny test-install test-upgrade \
@@ -45,7 +47,7 @@ setup: ## Install the Debian packages that building, demo and tests need (as roo
 	@tests/setup
 
 build: setup ## Build what users run, optimised: quorate and quorate-chaos
-	$(CARGO) build --release $(FEATURES) -p quorate -p quorate-chaos --bins
+	$(call cargo,build) --release $(FEATURES) -p quorate -p quorate-chaos --bins
 
 # Other builds export ARCH too, so only the command line's counts.
 CROSS = $(if $(findstring command,$(origin ARCH)),$(filter-out $(shell dpkg --print-architecture),$(ARCH)))
@@ -53,7 +55,7 @@ dist: $(if $(CROSS),setup,build) ## Pack a tarball and a Debian package into dis
 ifeq ($(CROSS),)
 	src/package $(BUILT) $(TARGET)/dist
 else ifeq ($(CROSS),arm64)
-	src/cross $(CARGO) build --release $(FEATURES) -p quorate -p quorate-chaos --bins
+	src/cross $(call cargo,build) --release $(FEATURES) -p quorate -p quorate-chaos --bins
 	src/package $(TARGET)/aarch64-unknown-linux-gnu/release $(TARGET)/dist
 else
 	$(error ARCH=$(ARCH): only arm64 can be cross-built)
@@ -63,40 +65,43 @@ image: build ## Pack quorate as a container image, for the federation agent, int
 	src/image $(BUILT)/quorate $(TARGET)/dist/quorate-image.tar
 
 tools: setup ## Build all programs optimised, those of benchmarks and long tests too
-	$(CARGO) build --release --workspace --bins --examples
+	$(call cargo,build) --release --workspace --bins --examples
 
-programs: setup ## Build all programs quickly, for the demo and the tests
-	$(call quick,build) --workspace --bins
+programs: setup ## Build all programs quickly, for the tests
+	$(call cargo,build) --bins
+
+demo-programs: setup
+	$(call cargo,build) --bin quorate --bin quorate-demo
 
 # `make verify` runs every tier on the optimised programs.
 ifdef OPTIMISED
 QUICK = $(BUILT)
-programs: tools
+programs demo-programs: tools
 endif
 
 flags: ## Generate docs/flags.md from the code
-	QUORATE_WRITE_FLAGS=1 $(call quick,test) $(FEATURES) -p quorate --bins --quiet -- the_flag_reference
+	QUORATE_WRITE_FLAGS=1 $(call cargo,test) $(FEATURES) -p quorate --bins --quiet -- the_flag_reference
 
 clean: ## Remove what was built
 	$(CARGO) clean
 
 ##@ Try
 
-demo: programs ## Bring up a cluster, run the main job end to end, clean up
+demo: demo-programs ## Bring up a cluster, run the main job end to end, clean up
 	$(QUICK)/quorate-demo
 	$(QUICK)/quorate-demo federation
 
-demo-federation: programs ## The demo's second act alone: a hub, three clusters, and one of them killed under load
+demo-federation: demo-programs ## The demo's second act alone: a hub, three clusters, and one of them killed under load
 	$(QUICK)/quorate-demo federation
 
 ##@ Test
 
 check: PACKAGE = $(if $(filter src quorate,$(CRATE)),quorate,quorate-$(CRATE:quorate-%=%))
 # The cluster harnesses of the crate `tests` need the programs, and each fails if the filter selects none of its tests.
-check: CHECK_TESTS = $(if $(FILTER),make cluster-tests,$(call quick,test) $(FEATURES) -p $(PACKAGE) --lib --bins --test architecture --test released --quiet)
+check: CHECK_TESTS = $(if $(FILTER),make cluster-tests,$(call cargo,test) $(FEATURES) -p $(PACKAGE) --lib --bins --test architecture --test released --quiet)
 check: ## Lint and test one crate: CRATE=controllers, optionally FILTER=part_of_a_test_name
 	@[ -n "$(CRATE)" ] || { echo 'make check: name a crate, as in CRATE=controllers' >&2; exit 1; }
-	$(call quick,clippy) $(FEATURES) -p $(PACKAGE) --all-targets --quiet -- -D warnings
+	$(call cargo,clippy) $(FEATURES) -p $(PACKAGE) --all-targets --quiet -- -D warnings
 	$(if $(filter quorate-tests,$(PACKAGE)),$(CHECK_TESTS),$(call tests_on,$(QUICK)) $(FEATURES) -p $(PACKAGE) --quiet -- $(FILTER))
 
 lint: clippy lint-scripts ## Formatting and Clippy; the public surface; shellcheck, go vet, ruff and mypy
@@ -109,7 +114,7 @@ format: setup ## Check the formatting
 	$(CARGO) fmt --manifest-path tests/fuzz/Cargo.toml --check
 
 clippy: format
-	$(call quick,clippy) --workspace --all-targets --quiet -- -D warnings
+	$(call cargo,clippy) --workspace --all-targets --quiet -- -D warnings
 
 root:
 	@[ "$$(id -u)" = 0 ] || { echo 'make test: needs root, for containers and network namespaces; make lint does not' >&2; exit 1; }
@@ -164,7 +169,7 @@ simulation-control-plane-long: build ## The same, optimised, with SEEDS=N (2,000
 
 # The bugs are a cargo feature, so this compiles our crates once more, but none of their dependencies.
 seeded-bugs: setup ## Bugs seeded on purpose, which the checks of the simulations must find
-	$(CARGO) test --release $(FEATURES) -p quorate-chaos --features quorate-chaos/seeded-bugs --test seeded_bugs
+	$(call cargo,test) --release $(FEATURES) -p quorate-chaos --features quorate-chaos/seeded-bugs --test seeded_bugs
 
 chaos_for = $(BUILT)/quorate-chaos run --minutes $(if $(HOURS),$$(( $(HOURS) * 60 )),$(or $(MINUTES),$(1))) --seed $(or $(SEED),$$RANDOM)
 chaos: root build seeded-bugs scenarios ## The ready scenarios, then the same for MINUTES=N or HOURS=N, drawn from SEED=N
