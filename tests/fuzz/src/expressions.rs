@@ -8,16 +8,16 @@ use serde_json::Value as Json;
 use crate::Input;
 
 const CASES: &str = concat!(
-    include_str!("../../../apiserver/cel/cases/language.txt"),
-    include_str!("../../../apiserver/cel/cases/libraries.txt"),
-    include_str!("../../../apiserver/cel/cases/faults.txt"),
+    include_str!("../../../cel/cases/language.txt"),
+    include_str!("../../../cel/cases/libraries.txt"),
+    include_str!("../../../cel/cases/faults.txt"),
 );
 const WORDS: &str = r#"( ) [ ] { } , . .? ? : ! - + * / % == < && || ' " \ ` é 0 -1 9223372036854775807 -9223372036854775808 1e308 1u null '' [] {} dyn( object self .map(x,[x,x]) .all(k,v, Object{a: %.9e \\p{ {9}"#;
 
 /// Nothing succeeds beyond the budget, and an expression gives the same for the same cost each time.
 pub fn cel(input: &mut Input<'_>) {
     static SUBJECT: LazyLock<Json> =
-        LazyLock::new(|| include_str!("../../../apiserver/cel/cases/subject.json").parse().expect("JSON"));
+        LazyLock::new(|| include_str!("../../../cel/cases/subject.json").parse().expect("JSON"));
     let cases: Vec<_> = CASES.lines().filter(|line| !line.starts_with(' ')).collect();
     let words: Vec<_> = WORDS.split(' ').collect();
     let pieces =

@@ -1,4 +1,4 @@
-// Writes what upstream makes of each expression of a case file of the crate cel: apiserver/cel/cases/README.md.
+// Writes what upstream makes of each expression of a case file of the crate cel: cel/cases/README.md.
 package main
 
 import (
