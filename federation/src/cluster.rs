@@ -24,7 +24,7 @@ pub const ALL: &str = "all";
 /// Keeps a Cluster whose `deletionPolicy` is `Delete` until its copies are deleted.
 pub const COPIES_FINALIZER: &str = "federation.quorate.io/delete-copies";
 /// A node sets this label to `true` if it enforces at-most-one Leases.
-pub const FENCING_LABEL: &str = "federation.quorate.io/fencing";
+pub const FENCING_LABEL: &str = quorate_api::fencing::FENCING_LABEL;
 pub(crate) const IDENTITY_PATH: &str = "/api/v1/namespaces/kube-system";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

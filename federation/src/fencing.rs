@@ -14,9 +14,9 @@ pub use crate::compat::service;
 
 /// On a pod: the workload, as `KIND/NAME`, whose Lease it needs. The Lease belongs to the workload rather than to the
 /// decision, so that it also holds when one Placement replaces another.
-pub const WORKLOAD_ANNOTATION: &str = "federation.quorate.io/at-most-one";
+pub const WORKLOAD_ANNOTATION: &str = quorate_api::fencing::WORKLOAD_ANNOTATION;
 /// On a pod: the `PlacementDecision` that says which cluster may hold the Lease.
-pub const DECISION_ANNOTATION: &str = "federation.quorate.io/lease-decision";
+pub const DECISION_ANNOTATION: &str = quorate_api::fencing::DECISION_ANNOTATION;
 /// On a custom resource, set to "true": its operator runs no pods for it, so there is nothing to fence.
 pub const NO_PODS_ANNOTATION: &str = "federation.quorate.io/runs-no-pods";
 /// Where the built-in kinds, and custom resources that follow them, keep a pod template.

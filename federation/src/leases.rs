@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use parking_lot::Mutex;
+use quorate_api::fencing::{ANSWER_ANNOTATION, REQUEST_ANNOTATION};
 use quorate_env::Scope;
 use quorate_env::clock::Instant;
 use serde::Deserialize;
@@ -32,8 +33,6 @@ use crate::watcher::{self, Cache, Event, Source};
 
 const LEASES: Resource = Resource::new("coordination.k8s.io/v1", "leases", "Lease");
 const NODE_LEASES: &str = "kube-node-lease";
-const REQUEST_ANNOTATION: &str = "federation.quorate.io/lease-request";
-const ANSWER_ANNOTATION: &str = "federation.quorate.io/lease-answer";
 const EPOCH_ANNOTATION: &str = "federation.quorate.io/epoch";
 /// Where the hub keeps its records.
 const NAMESPACE: &str = "kube-system";

@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, Patch, PatchParams};
+use quorate_api::fencing::{ANSWER_ANNOTATION, REQUEST_ANNOTATION};
 use serde_json::json;
 
 use super::{NODE_LABEL, Shared};
 
 const NAMESPACE: &str = "kube-node-lease";
-const REQUEST_ANNOTATION: &str = "federation.quorate.io/lease-request";
-const ANSWER_ANNOTATION: &str = "federation.quorate.io/lease-answer";
 /// A call that hangs on a dead API server must leave time for another one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_FIRST: Duration = Duration::from_millis(40);
