@@ -1,4 +1,4 @@
-//! Seams to the world: clock, seeded randomness, owned tasks, threads for what blocks, back-off, standard output.
+//! Seams to the world: clock, seeded randomness, owned tasks, threads for what blocks, back-off, durable files, standard output.
 //!
 //! The two others are where their one user is: what members say to each other and what they keep passes through
 //! `raft_store`'s `Network` and `Disk`, each real or simulated. Sockets of the API, of nodes and of the balancer, and files
@@ -18,6 +18,7 @@
 //! - a simulated clock moves only with tokio's paused time (`clock::tests::simulated_wall_follows_paused_time`);
 //! - what a stopped simulated process has spawned stops with it (`pause::tests`);
 //! - a stall does not count towards a grace period (`grace::tests`);
+//! - a replaced file has its old or its new content, also with concurrent writers or a full disk (`durable::tests`);
 //! - closing a scope cancels and joins all its tasks (`scope::tests::close_joins_children`);
 //! - a panic ends its task alone, is logged and counted, and told to the owner of its part
 //!   (`scope::tests::{a_panic_ends_its_task_alone_and_is_counted, a_failure_is_told_to_the_whole_part_and_not_beyond}`).
@@ -29,7 +30,11 @@ pub mod backoff;
 pub mod blocking;
 pub mod bugs;
 pub mod clock;
+#[doc(hidden)]
+pub mod durable;
 pub mod grace;
+#[doc(hidden)]
+pub mod home;
 pub mod pause;
 pub mod random;
 pub mod scope;
