@@ -214,7 +214,6 @@ pub struct Handle {
 
 impl Network {
     /// For tests, which cannot wait for the rotation of a key with the usual lifetime.
-    #[doc(hidden)]
     pub async fn with_key_lifetime(
         config: Config,
         key_lifetime: std::time::Duration,

@@ -6,6 +6,9 @@
 
 It fails if a line of a release no longer holds, if unreleased.txt is out of date, if a new item has no user in another
 crate, and if a new type is exhaustive. A user is found by name, so a common name may hide an unused item.
+
+Left out are `#[doc(hidden)]` items, and crates whose docs have a line that starts with `//! Internal:`. What another crate
+re-exports from an internal one is checked at that path.
 """
 
 import argparse

@@ -92,6 +92,7 @@ macro_rules! table { ($($name:ident),+ $(,)?) => { pub enum Kind { $($name,)+ } 
 table! { Pod, Node, }
 pub mod proto { tonic::include_proto!("p.v1"); }
 """
+INTERNAL = "//! A part of `a`.\n//!\n//! Internal: not offered to programs.\n"
 PROTO = "package p.v1;\nmessage DNSConfig { repeated string servers = 1; enum Mode { MODE_FAST = 0; } }"
 
 
@@ -162,6 +163,64 @@ class PublicApi(Fixture):
             self.assertEqual(self.check(RELEASED + exhaustive), expected)
             self.assertEqual(self.check(f"{RELEASED} #[non_exhaustive] {exhaustive}"), [])
         self.assertEqual(self.check(RELEASED + "pub struct N { pub x: u8, y: u8 }"), [])
+
+    def make_b_internal(self, source: str) -> None:
+        public_api.write(self.folder / public_api.LISTS / "v1.txt", self.released.keys() - {"b mod"})
+        self.write("b/src/lib.rs", INTERNAL + source)
+
+    def test_a_released_crate_cannot_become_internal(self) -> None:
+        self.write("b/src/lib.rs", INTERNAL)
+        self.assertEqual(self.check(RELEASED), ["released in v1, but removed or changed: b mod"])
+
+    def test_an_internal_crate_is_left_out(self) -> None:
+        self.make_b_internal("pub struct Seam { pub x: u8 } pub trait Ext {} impl Ext for a::m::S {}")
+        self.assertEqual(self.check(RELEASED + "impl From<b::Seam> for m::S {}", rewrite=False), [])
+
+    def test_a_released_item_is_still_checked_in_an_internal_crate(self) -> None:
+        module, _, rest = RELEASED.partition("macro_rules!")
+        facade = f"pub use b::m; macro_rules!{rest}"
+        for old, new, expected in [
+            ("fn private", "#[doc(hidden)] pub fn seam", []),
+            ("(x: u8)", "(x: u16)", ["released in v1, but removed or changed: a::m::S::new fn(u8) -> a::m::S"]),
+            ("impl Default for S {}", "", ["released in v1, but removed or changed: a::m::S impl Default"]),
+            ("fn private", "pub fn seam", ["a new public item needs a user in another crate: a::m::S::seam"]),
+        ]:
+            self.make_b_internal(module.replace(old, new))
+            self.assertEqual(self.check(facade), expected)
+
+    def test_an_internal_type_that_is_handed_out_is_listed(self) -> None:
+        self.make_b_internal("pub struct Seam(u8);")
+        findings = self.check(RELEASED + "pub fn leak() -> b::Seam {}", rewrite=False)
+        self.assertIn("not in unreleased.txt (--write adds it): _::Seam struct", findings)
+
+    def test_hidden_items_are_left_out(self) -> None:
+        for item in (
+            "pub fn seam() {}",
+            "pub struct Seam; impl From<Seam> for m::S {}",
+            "pub mod seam { pub fn f() {} }",
+            "pub use m::S;",
+            "pub use m::*;",
+            "impl m::S { pub fn seam() {} }",
+            "#[macro_export] macro_rules! seam { () => {}; }",
+        ):
+            self.assertEqual(self.check(f"{RELEASED} #[doc(hidden)] {item}", rewrite=False), [], item)
+
+    def test_hidden_members_are_left_out(self) -> None:
+        source = """pub struct S { #[doc(hidden)] pub x: u8 }
+            #[non_exhaustive] pub enum E { #[doc(hidden)] A }
+            pub trait T { #[doc(hidden)] fn f() {} }"""
+        self.write("a/src/lib.rs", source)
+        expected = {"a mod", "b mod", "a::S struct", "a::E enum", "a::T trait", "a::T requires {}"}
+        self.assertEqual(set(Surface(Workspace(self.folder)).lines()), expected)
+
+    def test_hiding_excuses_no_change_to_a_release(self) -> None:
+        for old, new, line in [
+            ("pub const C", "#[doc(hidden)] pub const C", "a::m::C const: u8"),
+            ("Arc<u8> }", "Arc<u8>, #[doc(hidden)] pub y: u8 }", "a::m::S exhaustive {x}"),
+            ("A(u8),", "A(u8), #[doc(hidden)] C,", "a::m::E exhaustive {A, B}"),
+            ("fn provided", "#[doc(hidden)] fn seam(); fn provided", "a::m::T requires {required}"),
+        ]:
+            self.assertEqual(self.check(RELEASED.replace(old, new)), [f"released in v1, but removed or changed: {line}"])
 
 
 if __name__ == "__main__":

@@ -7,6 +7,8 @@ from .tokens import Group, Token, Tokens, at, is_group, is_name, path_at, split,
 
 ENDED_BY_SEMICOLON = ("use", "const", "static", "type", "let")
 QUALIFIERS = ("async", "unsafe", "const")
+#: Marks what is `pub` only for a sibling crate, and so counts as private.
+HIDDEN = "doc(hidden)"
 
 
 @dataclass(eq=False)
@@ -46,7 +48,7 @@ def prefix(tokens: Tokens, index: int = 0) -> tuple[list[str], bool, int]:
         return attributes, False, index
     scope = at(tokens, index + 1)
     restricted = is_group(scope, "(") and at(scope, 0) in ("crate", "super", "self", "in")
-    return attributes, not restricted, index + 1 + restricted
+    return attributes, not restricted and HIDDEN not in attributes, index + 1 + restricted
 
 
 def end_of(tokens: Tokens, index: int, braces: bool) -> int:

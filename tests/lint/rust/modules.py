@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TypeAlias
 
 from . import macros, protobuf
-from .items import Item, imports, items
+from .items import HIDDEN, Item, imports, items
 from .tokens import Tokens, text_of, tokenize
 
 #: The namespace of each kind of item: a module and a function may share a name.
@@ -57,6 +57,7 @@ class Crate:
         library: Path = folder / manifest.get("lib", {}).get("path", "src/lib.rs")
         self.is_library = library.exists()
         self.file: Path = library if self.is_library else folder / manifest["bin"][0]["path"]
+        self.is_internal = any(line.startswith("//! Internal:") for line in self.file.read_text().splitlines())
         self._root: Module | None = None
 
     @property
@@ -80,7 +81,7 @@ class Crate:
             elif item.kind in NAMESPACES:
                 module.definitions[item.name, NAMESPACES[item.kind]] = Definition(module, item)
             elif item.kind == "macro" and "macro_export" in item.attributes:
-                item.public = True
+                item.public = HIDDEN not in item.attributes
                 self.root.definitions[item.name, "macro"] = Definition(module, item)
 
     def _add_module(self, parent: Module, item: Item) -> None:

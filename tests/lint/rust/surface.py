@@ -1,15 +1,17 @@
 """The public surface of a workspace as facts, one a line, each of which a user's program may rely on.
 
 A type in a signature is written as one of its public paths, however the source spells it, and aliases are expanded.
+Hidden items are left out, and so is what an internal crate has, unless another crate re-exports it or hands it out.
 Not covered: auto traits such as `Send`, the values of constants, and the bounds of trait impls.
 """
 
 import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import filterfalse
 from typing import TypeAlias
 
-from .items import Item, is_for_tests, items, prefix
+from .items import HIDDEN, Item, is_for_tests, items, prefix
 from .modules import Definition, Module, Target, Workspace, lookup, resolve
 from .tokens import (
     CLOSING,
@@ -123,9 +125,10 @@ def derived(owner: Definition) -> Iterator[Fact]:
 
 
 def variants(owner: Definition, scope: Scope) -> Iterator[Fact]:
+    """An exhaustive enum cannot hide a variant, since a `match` must name it."""
     for variant in split(owner.item.body):
         attributes, _, start = prefix(variant)
-        if any(map(is_for_tests, attributes)):
+        if any(map(is_for_tests, attributes)) or (HIDDEN in attributes and "non_exhaustive" in owner.item.attributes):
             continue
         parts: Parts = ["non-exhaustive variant" if "non_exhaustive" in attributes else "variant"]
         if isinstance(data := at(variant, start + 1), Group):
@@ -153,7 +156,8 @@ def declared(owner: Definition) -> Iterator[Fact]:
     yield from derived(owner)
     if item.kind == "trait":
         members = list(items(item.body))
-        yield from (Fact(owner, member.name, signature(module, member, scope)) for member in members)
+        offered = (member for member in members if HIDDEN not in member.attributes)
+        yield from (Fact(owner, member.name, signature(module, member, scope)) for member in offered)
         required = (m.name for m in members if m.header == m.rest and (m.kind == "fn" or "=" not in m.rest))
         yield Fact(owner, "", [f"requires {{{', '.join(sorted(required))}}}"])
         return
@@ -176,7 +180,7 @@ def implemented(module: Module, item: Item) -> Iterator[Fact]:
     scope = {**scope, "Self": own}
     name = render(module, trait[0], scope) if trait else []
     named = [part for part in own + name if isinstance(part, Definition)]
-    if not named or not all(part.item.public for part in named) or name == ["Drop"]:
+    if not named or not all(part.item.public for part in named) or name == ["Drop"] or HIDDEN in item.attributes:
         return
     if trait:
         name = name[:1] if name[1:] == ["<", "'de", ">"] else name
@@ -218,7 +222,8 @@ class Surface:
         self.facts: dict[Definition, list[Fact]] = {}
         added: dict[Definition, list[Fact]] = {}
         for crate in (crate for crate in workspace.crates.values() if crate.is_library):
-            self._export(crate.root, crate.name, frozenset())
+            if not crate.is_internal:
+                self._export(crate.root, crate.name, frozenset())
             for module in crate.root.walk():
                 for item in (item for item in module.written + module.expanded if item.kind == "impl"):
                     for fact in implemented(module, item):
@@ -227,8 +232,13 @@ class Surface:
         pending = list(self.paths)
         while pending:
             if (owner := pending.pop()) not in self.facts:
-                self.facts[owner] = [*declared(owner), *added.get(owner, [])]
+                self.facts[owner] = [*declared(owner), *filterfalse(self._is_internal_impl, added.get(owner, []))]
                 pending += [part for fact in self.facts[owner] for part in fact.parts if isinstance(part, Definition)]
+
+    def _is_internal_impl(self, fact: Fact) -> bool:
+        """Whether it is a trait impl that a program could only use by naming an item of an internal crate."""
+        others = (part for part in fact.parts if isinstance(part, Definition) and part is not fact.owner)
+        return not fact.member and any(other.module.crate.is_internal and other not in self.paths for other in others)
 
     def _export(self, module: Module, path: str, above: frozenset[Module]) -> None:
         self.plain.add(f"{path} mod")
