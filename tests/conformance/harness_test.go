@@ -96,8 +96,8 @@ func TestATestOutsideConformanceIsFocusedByItsWholeName(t *testing.T) {
 }
 
 func TestTheSummarySaysThatNoTestFailed(t *testing.T) {
-	expect(t, tally{passed: 3}.summary(), "**All 3 tests passed, and none failed.**")
-	expect(t, tally{passed: 3, notRun: 2}.summary(), "**No test failed.** Of the 5 tests, 3 passed and 2 did not run.")
+	expect(t, tally{passed: 3}.summary(), "**All 3 tests passed on their last attempt.**")
+	expect(t, tally{passed: 3, notRun: 2}.summary(), "**No test failed on its last attempt.** Of the 5 tests, 3 passed and 2 did not run.")
 	expect(t, tally{notRun: 2}.summary(), "**None of the 2 tests ran.**")
 }
 

@@ -40,7 +40,7 @@ var isolate string
 var (
 	built       = flag.String("built", "target/release", "the folder of quorate and quorate-cluster; QUORATE_BIN names another quorate")
 	listName    = flag.String("list", "conformance", "conformance, or e2e for the tests of e2e.tsv")
-	label       = flag.String("label", "", "words about the binary for the report, such as its commit")
+	label       = flag.String("label", "", "words about the binary for the report, such as its build profile")
 	millicores  = flag.Int("millicores", 700*runtime.NumCPU(), "the CPU that the tests of burns.tsv may keep busy together")
 	focus       = flag.String("focus", "", "run the tests whose names match this pattern")
 	skip        = flag.String("skip", "^$", "but not those that match this one")

@@ -9,12 +9,16 @@ import (
 	"strings"
 )
 
+const secondAttempts = "A test that failed can be run again; [verification](verification.md#failures-and-second-attempts) lists those that were.\n"
+
 const conformancePreface = "Written by `make conformance`: the tests that the e2e suite of Kubernetes 1.37 lists as its conformance tests, unmodified, on two\n" +
 	"nodes with real containers and, unless noted beside the binary, three members. Each counts with its last result.\n" +
+	secondAttempts +
 	"[How it is run](../tests/conformance/README.md), and in what that differs from a certification.\n"
 
 const e2ePreface = "Written by `make e2e`: tests of the e2e suite of Kubernetes 1.37 that are not [conformance tests](conformance.md), unmodified, on three\n" +
 	"nodes (six for autoscalers) with real containers and, unless noted beside the binary, three members. Each counts with its last result.\n" +
+	secondAttempts +
 	"[How it is run](../tests/conformance/README.md), and how to add an area. The list has the suites `PersistentVolumes-local` and\n" +
 	"`PersistentVolumes-expansion` for local volumes, but not the generic storage suites (`In-tree Volumes [Driver: local]`).\n" +
 	"Of the six `sig-` areas below it has every test that needs no cloud, no SSH and no feature gate that upstream turns off.\n"
@@ -45,11 +49,11 @@ func (sum tally) summary() string {
 	total := sum.passed + sum.failed + sum.notRun
 	switch {
 	case sum.passed == total:
-		return fmt.Sprintf("**All %d tests passed, and none failed.**", total)
+		return fmt.Sprintf("**All %d tests passed on their last attempt.**", total)
 	case sum.notRun == total:
 		return fmt.Sprintf("**None of the %d tests ran.**", total)
 	case sum.failed == 0:
-		return fmt.Sprintf("**No test failed.** Of the %d tests, %d passed and %d did not run.", total, sum.passed, sum.notRun)
+		return fmt.Sprintf("**No test failed on its last attempt.** Of the %d tests, %d passed and %d did not run.", total, sum.passed, sum.notRun)
 	default:
 		return fmt.Sprintf("**%d of the %d tests failed**, %d passed and %d did not run.", sum.failed, total, sum.passed, sum.notRun)
 	}
