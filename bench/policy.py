@@ -6,15 +6,17 @@ Every policy selects a real pod on the one node and admits its own group of the 
 never run. A change moves the open port of one pod and names a new group; it is enforced when that port answers.
 """
 
-import http.client
-import json
 import select
 import socket
 import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
+
+from harness.api import Api
+from harness.commands import run
 
 NAMESPACES = 10
 PROBE_EVERY = 0.002
@@ -22,37 +24,19 @@ DEADLINE = 120
 POLICIES = "/apis/networking.k8s.io/v1/namespaces/{}/networkpolicies"
 PODS = "/api/v1/namespaces/{}/pods"
 
-
-class Api:
-    def __init__(self, port: int) -> None:
-        self.port = port
-
-    def ask(self, method: str, path: str, body: Any = None) -> Any:
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=DEADLINE)
-        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": kind})
-        response = connection.getresponse()
-        answer = json.load(response)
-        connection.close()
-        if response.status >= 300:
-            raise RuntimeError(f"{method} {path}: {answer['message']}")
-        return answer
-
-
-def kubectl(*words: str) -> None:
-    subprocess.run(["kubectl", *words], check=True, stdout=subprocess.DEVNULL)
+kubectl = partial(run, "kubectl", show_stderr=True)
 
 
 def add_pod(api: Api, namespace: str, name: str, labels: dict[str, str], **spec: Any) -> None:
     spec = {"containers": [{"name": "c", "image": "quorate/probe:1"}], "terminationGracePeriodSeconds": 0, **spec}
-    api.ask("POST", PODS.format(namespace), {"metadata": {"name": name, "labels": labels}, "spec": spec})
+    api.call("POST", PODS.format(namespace), {"metadata": {"name": name, "labels": labels}, "spec": spec})
 
 
 def add_peer(api: Api, number: int, groups: int) -> None:
     namespace, name = f"bench-{number % NAMESPACES}", f"peer-{number}"
     add_pod(api, namespace, name, {"group": str(number // NAMESPACES % groups)}, schedulerName="none")
     status = {"podIP": f"10.200.{number // 250}.{number % 250 + 1}"}
-    api.ask("PATCH", f"{PODS.format(namespace)}/{name}/status", {"status": status})
+    api.call("PATCH", f"{PODS.format(namespace)}/{name}/status", {"status": status})
 
 
 def policy_spec(group: int, port: int, *more_peers: Any) -> Any:
@@ -82,19 +66,19 @@ def measure(api: Api, policies: int, pods: int, changes: int) -> list[float]:
 
     def add_policy(number: int) -> None:
         body = {"metadata": {"name": f"p{number // NAMESPACES}"}, "spec": policy_spec(number // NAMESPACES, 80)}
-        api.ask("POST", POLICIES.format(f"bench-{number % NAMESPACES}"), body)
+        api.call("POST", POLICIES.format(f"bench-{number % NAMESPACES}"), body)
 
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda number: add_peer(api, number, groups), range(pods)))
         list(pool.map(add_policy, range(policies)))
-    address = api.ask("GET", PODS.format("bench-0") + "/server")["status"]["podIP"]
+    address = api.call("GET", PODS.format("bench-0") + "/server")["status"]["podIP"]
     times = []
     # The first change waits for the node to catch up, and does not count.
     for change in range(changes + 1):
         port = 1000 + change
         peers = [{"podSelector": {"matchLabels": {"change": str(change)}}}, {"ipBlock": {"cidr": "0.0.0.0/0"}}]
         began = time.monotonic()
-        api.ask("PATCH", POLICIES.format("bench-0") + "/p0", {"spec": policy_spec(change % groups, port, *peers)})
+        api.call("PATCH", POLICIES.format("bench-0") + "/p0", {"spec": policy_spec(change % groups, port, *peers)})
         await_answer(address, port)
         times.append((time.monotonic() - began) * 1000)
     return sorted(times[1:])
@@ -106,7 +90,8 @@ def main() -> None:
     with subprocess.Popen(["kubectl", "proxy", "--port=0"], stdout=subprocess.PIPE, text=True) as proxy:
         try:
             assert proxy.stdout
-            times = measure(Api(int(proxy.stdout.readline().rsplit(":", 1)[1])), policies, pods, changes)
+            port = int(proxy.stdout.readline().rsplit(":", 1)[1])
+            times = measure(Api(f"127.0.0.1:{port}", DEADLINE), policies, pods, changes)
         finally:
             proxy.terminate()
     p50, p99 = (times[(len(times) * share + 99) // 100 - 1] for share in (50, 99))

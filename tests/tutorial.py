@@ -18,13 +18,17 @@ import os
 import re
 import select
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
 import time
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
+
+from harness.commands import run
+from harness.namespaces import cgroups, remove_cgroups, run_isolated
+from harness.waiting import Waiter
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 PAGE = REPOSITORY / "docs/tutorial.md"
@@ -35,6 +39,8 @@ BLOCK_TIMEOUT = 180
 CLEANUP_TIMEOUT = 30
 LITERAL = {"none", "title", "h1"}
 JOB_NOTICE = re.compile(r".*: line \d+: +\d+ Killed .*")
+
+sh = partial(run, "sh", "-ec", show_stderr=True)
 
 
 @dataclass
@@ -79,13 +85,9 @@ def differences(expected: str, printed: str) -> list[str]:
     return missing + [f"unexpected: {line}" for line in left if "..." not in wanted]
 
 
-def run(script: str) -> str:
-    return subprocess.run(["sh", "-ec", script], check=True, stdout=subprocess.PIPE, text=True).stdout
-
-
 def prepare_machine(program: Path, images: Path) -> None:
     """Makes the namespaces look like a fresh machine with a clone. Its default route leads nowhere."""
-    run(f"""
+    sh(f"""
         for folder in /etc /usr/local; do
           mkdir -p upper$folder work$folder
           mount -t overlay overlay -o lowerdir=$folder,upperdir=$PWD/upper$folder,workdir=$PWD/work$folder $folder
@@ -124,19 +126,14 @@ def execute(shell: subprocess.Popen[bytes], block: Block) -> tuple[str, list[str
     return printed, differences(block.expected, printed)
 
 
-def cgroups() -> list[Path]:
-    top = Path("/sys/fs/cgroup")
-    return [*top.glob(CGROUP), *top.glob(f"*/{CGROUP}")]
-
-
 def leftovers() -> list[str]:
     """What the tutorial's last step should have removed. It says that the balancer stays."""
-    processes = run("ps -e -o stat=,args=").splitlines()
+    processes = sh("ps -e -o stat=,args=").splitlines()
     return [
         *(line for line in processes if re.match(r"[^Z]\S* +\S*(quorate(?! balancer)|containerd|nginx)[^/]*( |$)", line)),
-        *(line for line in run("findmnt --raw --noheadings --output TARGET").splitlines() if line.startswith(("/var/lib/", "/var/log/"))),
-        *run("nft list tables").splitlines(),
-        *(str(path) for path in [*cgroups(), DIRECTORY] if path.exists()),
+        *(line for line in sh("findmnt --raw --noheadings --output TARGET").splitlines() if line.startswith(("/var/lib/", "/var/log/"))),
+        *sh("nft list tables").splitlines(),
+        *(str(path) for path in [*cgroups(CGROUP), DIRECTORY] if path.exists()),
     ]
 
 
@@ -159,31 +156,15 @@ def follow(program: Path, images: Path) -> None:
         sys.exit("\n".join(["tutorial: left behind:", *left]))
 
 
-def remove_cgroups() -> None:
-    """After a failure they are busy until the kernel has killed the PID namespace's processes."""
-    deadline = time.monotonic() + CLEANUP_TIMEOUT
-    while roots := cgroups():
-        try:
-            for folder, _, _ in os.walk(roots[0], topdown=False):
-                Path(folder).rmdir()
-        except OSError:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
-
-
 def isolate(program: Path, images: Path) -> int:
     """Runs this program again in namespaces of its own, with which its processes, mounts and interfaces end."""
-    if found := cgroups():
+    if found := cgroups(CGROUP):
         sys.exit(f"tutorial: {found[0]} exists: a node named a is running on this machine, or was not reset")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
     work = tempfile.mkdtemp(prefix="quorate-tutorial-")
-    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
-    command = [*unshare, sys.executable, "-B", str(Path(__file__).resolve()), str(program), str(images)]
     try:
-        return subprocess.run(command, cwd=work, env=os.environ | {"TUTORIAL_ISOLATED": "1"}, check=False).returncode
+        return run_isolated(Path(__file__).resolve(), program, images, variables={"TUTORIAL_ISOLATED": "1"}, cwd=work)
     finally:
-        remove_cgroups()
+        Waiter(CLEANUP_TIMEOUT, tolerate=(OSError,))("the cgroups are removed", lambda: remove_cgroups(CGROUP))
         if os.environ.get("QUORATE_KEEP"):
             print(f"tutorial: kept {work}")
         else:

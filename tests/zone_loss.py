@@ -5,11 +5,13 @@
 
 import http.client
 import json
-import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+
+from harness.commands import run
+from harness.waiting import Waiter
 
 DEADLINE = 120
 NODE_PORT = 30080
@@ -17,11 +19,7 @@ NODE_PORT = 30080
 PAGE = "x" * 20_000
 ZONES = range(3)
 
-
-def run(*words, stdin=None):
-    done = subprocess.run(words, input=stdin, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
-    return done.stdout
+wait = Waiter(DEADLINE, pause=0.3, tolerate=(AssertionError,))
 
 
 def kubectl(zone, *words, stdin=None):
@@ -30,19 +28,6 @@ def kubectl(zone, *words, stdin=None):
 
 def items(zone, path):
     return json.loads(kubectl(zone, "get", "--raw", path))["items"]
-
-
-def wait(what, probe):
-    """Repeats a probe until it returns a true value."""
-    end, failure = time.monotonic() + DEADLINE, ""
-    while time.monotonic() < end:
-        try:
-            if found := probe():
-                return found
-        except AssertionError as error:
-            failure = error
-        time.sleep(0.3)
-    raise TimeoutError(f"waited in vain for {what}: {failure}")
 
 
 def condition(item, kind):

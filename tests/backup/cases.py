@@ -8,18 +8,21 @@ import json
 import os
 import re
 import shutil
-import ssl
 import subprocess
 import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import bucket
+from harness.api import client_tls, send
+from harness.commands import attempt, run
+from harness.namespaces import loopback_up
+from harness.waiting import Waiter
 
 QUORATE, WEED, *CHOSEN = sys.argv[1:]
 DEADLINE = 180
@@ -32,25 +35,12 @@ KEY = "--recovery-key-file=key"
 LOSS_LIMIT = 2
 members: list["Member"] = []
 
-
-def until(what: str, holds: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + DEADLINE
-    while True:
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            if found := holds():
-                return found
-        assert time.monotonic() < deadline, f"not within {DEADLINE} s: {what}"
-        time.sleep(0.1)
-
-
-def said(*words: str) -> str:
-    done = subprocess.run([QUORATE, *words], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{words}: {done.stderr}"
-    return done.stdout
+said = partial(run, QUORATE)
+until = Waiter(DEADLINE, tolerate=(OSError, http.client.HTTPException))
 
 
 def refused(wanted: str, *words: str) -> str:
-    done = subprocess.run([QUORATE, *words], capture_output=True, text=True, check=False, timeout=DEADLINE)
+    done = attempt(QUORATE, *words, timeout=DEADLINE)
     assert done.returncode != 0 and wanted in done.stderr, f"{words}: {done.stdout}{done.stderr}"
     assert bucket.SECRET not in done.stderr
     return done.stderr
@@ -86,9 +76,9 @@ class Member:
     def call(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
         try:
             if not hasattr(self.local, "connection"):
-                self.local.connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=client_tls(), timeout=30)
-            self.local.connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
-            response = self.local.connection.getresponse()
+                tls = client_tls(Path("kc").read_text(), strict=False)
+                self.local.connection = http.client.HTTPSConnection("127.0.0.1", self.port, context=tls, timeout=30)
+            response = send(self.local.connection, method, path, body, check=False)
             text = response.read().decode()
         except (OSError, http.client.HTTPException):
             vars(self.local).clear()
@@ -130,20 +120,6 @@ class Member:
 
     def await_health(self, kind: str = "s3://") -> None:
         until("verified backups", lambda: (report := self.report(kind)).get("verifiedAt") and not report["problem"])
-
-
-TLS_LOCK = threading.Lock()
-
-
-def client_tls() -> ssl.SSLContext:
-    fields = dict(re.findall(r'([a-z-]+)-data"?: *"?([A-Za-z0-9+/=]+)', Path("kc").read_text()))
-    pem = {name: base64.b64decode(value).decode() for name, value in fields.items()}
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(cadata=pem["certificate-authority"])
-    with TLS_LOCK:
-        private("client.pem", pem["client-certificate"] + pem["client-key"])
-        context.load_cert_chain("client.pem")
-    return context
 
 
 def up(url: str, *flags: str, directory: str = "data", port: int = 6443, s3: list[str] = S3) -> Member:
@@ -378,7 +354,7 @@ def small_disk() -> None:
 
 def bench(*words: str) -> str:
     program = Path(QUORATE).with_name("quorate-bench")
-    return subprocess.run([program, *words, "--kubeconfig=kc"], capture_output=True, text=True, check=True).stdout
+    return run(program, *words, "--kubeconfig=kc")
 
 
 def restore_figure() -> None:
@@ -442,7 +418,7 @@ CASES |= {case.__name__: case for case in (restore_figure, undo_figure, cost_fig
 assert set(CHOSEN) <= CASES.keys(), f"the cases are {list(CASES)}"
 for variable in [name for name in os.environ if name.startswith("AWS_")]:
     del os.environ[variable]
-subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+loopback_up()
 with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
     os.chdir(work)
     server, proxy = bucket.start_server(WEED), bucket.Proxy()

@@ -1,18 +1,17 @@
 """Control planes of real processes on loopback, and a client for their API."""
 
-import base64
-import http.client
 import itertools
 import json
-import re
-import ssl
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from processes import DEADLINE, Processes, run, wait
+from harness.api import Api, send
+from harness.commands import run
+from processes import DEADLINE, Processes, wait
 
 # The tests have a network namespace of their own, so these are free.
 PORTS = itertools.count(7001)
@@ -20,48 +19,21 @@ PORTS = itertools.count(7001)
 LANES = 16
 
 
-def exchange(connection: http.client.HTTPSConnection, method: str, path: str, body: Any) -> Any:
-    content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
-    connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": content_type})
-    response = connection.getresponse()
-    answer = response.read()
-    assert response.status < 300, f"{method} {path}: {answer!r}"
-    return json.loads(answer)
-
-
-class Api:
-    def __init__(self, kubeconfig: Path) -> None:
-        fields = dict(re.findall(r'([\w-]+)"?: "?([^\s"]+)', kubeconfig.read_text()))
-        authority, certificate, key = (
-            base64.b64decode(fields[f"{name}-data"]).decode() for name in ("certificate-authority", "client-certificate", "client-key")
-        )
-        identity = kubeconfig.with_suffix(".pem")
-        identity.write_text(certificate + key)
-        self.tls = ssl.create_default_context(cadata=authority)
-        self.tls.load_cert_chain(identity)
-        self.address = fields["server"].removeprefix("https://")
-
-    def request(self, method: str, path: str, body: Any = None, address: str = "") -> Any:
-        with closing(self.connect(address)) as connection:
-            return exchange(connection, method, path, body)
-
-    def connect(self, address: str = "") -> http.client.HTTPSConnection:
-        return http.client.HTTPSConnection(address or self.address, context=self.tls, timeout=DEADLINE)
-
+class Client(Api):
     def send_all(self, requests: list[tuple[str, str, Any]]) -> None:
-        def send(lane: int) -> None:
+        def send_lane(lane: int) -> None:
             with closing(self.connect()) as connection:
                 for request in requests[lane::LANES]:
-                    exchange(connection, *request)
+                    json.load(send(connection, *request))
 
         with ThreadPoolExecutor(LANES) as pool:
-            list(pool.map(send, range(LANES)))
+            list(pool.map(send_lane, range(LANES)))
 
     def create(self, api_version: str, kind: str, namespace: str, name: str, **fields: Any) -> Any:
         root = "/api/v1" if api_version == "v1" else f"/apis/{api_version}"
         scope = f"/namespaces/{namespace}" if namespace else ""
         body = {"apiVersion": api_version, "kind": kind, "metadata": {"name": name}, **fields}
-        return wait(f"{kind} {name} to be accepted", lambda: self.request("POST", f"{root}{scope}/{kind.lower()}s", body))
+        return wait(f"{kind} {name} to be accepted", lambda: self.call("POST", f"{root}{scope}/{kind.lower()}s", body))
 
     def workload(self, kind: str, namespace: str, name: str, replicas: int, cpu: int = 1) -> None:
         container = {"name": name, "image": f"{name}:1", "resources": {"requests": {"cpu": cpu, "memory": f"{cpu * 2}Gi"}}}
@@ -84,8 +56,8 @@ class Cluster:
         for member in self.zones:
             self.start(member)
         self.admin = self.kubeconfig(f"{name}1")
-        self.api = Api(self.admin)
-        wait("all members", lambda: all(self.api.request("GET", "/api/v1/namespaces/default", address=at) for at in self.addresses.values()))
+        self.api = Client.from_kubeconfig(self.admin.read_text(), DEADLINE)
+        wait("all members", lambda: all(replace(self.api, address=at).call("GET", "/api/v1/namespaces/default") for at in self.addresses.values()))
 
     def start(self, member: str) -> None:
         initial = ",".join(f"{name}={peer}" for name, peer in self.peers.items())
@@ -106,7 +78,7 @@ class Cluster:
         return path
 
     def status(self) -> Any:
-        return self.api.request("GET", "/quorate/v1/status")
+        return self.api.call("GET", "/quorate/v1/status")
 
     def simulate_nodes(self, count: int) -> None:
         zones = ",".join(self.zones.values())
@@ -114,6 +86,6 @@ class Cluster:
         self.processes.start(f"{self.name}-nodes", self.quorate, "node", *flags)
 
         def usable() -> int:
-            return sum(not node["spec"].get("taints") for node in self.api.request("GET", "/api/v1/nodes")["items"])
+            return sum(not node["spec"].get("taints") for node in self.api.call("GET", "/api/v1/nodes")["items"])
 
         wait(f"{count} nodes without a taint", lambda: usable() == count)

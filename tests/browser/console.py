@@ -18,8 +18,9 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from clusters import Api, Cluster
-from processes import Processes, run, wait
+from clusters import Client, Cluster
+from harness.commands import run
+from processes import DEADLINE, Processes, wait
 from webdriver import DOWN, END, ENTER, ESCAPE, TAB, Browser
 
 QUORATE = sys.argv[1]
@@ -96,7 +97,7 @@ def objects(processes: Processes, browser: Browser) -> None:
     browser.press(DOWN + "j" + ENTER)
     browser.shows("#pods", r"^Pods \(12\)")
     browser.shows("#events", "ScalingReplicaSet deployment/web")
-    api.request("PATCH", "/apis/apps/v1/namespaces/shop/deployments/web", {"spec": {"replicas": 5}})
+    api.call("PATCH", "/apis/apps/v1/namespaces/shop/deployments/web", {"spec": {"replicas": 5}})
     browser.shows("#pods", r"^Pods \(5\)")
     browser.press(TAB + TAB + ENTER)
     browser.shows("#panel", "^Pod web-.* Controlled by deployment/web")
@@ -151,7 +152,7 @@ def warnings(processes: Processes, browser: Browser) -> None:
     assert browser.script(f"return [...document.querySelectorAll('.notice')].every({is_whole})")
     browser.resize(1280, 900)
     run(QUORATE, "upgrade", "--finish", "--kubeconfig", cluster.admin)
-    api.request("DELETE", "/api/v1/nodes/old")
+    api.call("DELETE", "/api/v1/nodes/old")
     browser.shows("#verdict.good", "^Quorum is healthy$")
 
     api.create("v1", "Service", "default", "web", spec={"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]})
@@ -267,7 +268,7 @@ def hub(processes: Processes, browser: Browser) -> None:
     browser.shows("[data-from=us]", "^us → eu 4 unused us 2 endpoints$")
     stages = [{"name": "canary", "clusters": {"names": ["eu"]}}, {"name": "world", "approval": True}]
     placement = "/apis/federation.quorate.io/v1alpha1/namespaces/shop/placements/shop"
-    centre.api.request("PATCH", placement, {"spec": {"rollout": {"stages": stages}}})
+    centre.api.call("PATCH", placement, {"spec": {"rollout": {"stages": stages}}})
     browser.shows("#rollouts", "shop shop 1 canary 1 cluster Complete → world 1 cluster Complete")
     centre.api.create("v1", "ConfigMap", "shop", "settings")
     browser.shows("#rollouts", "shop shop 2 canary 1 cluster Complete → world 1 cluster AwaitingApproval")
@@ -277,7 +278,7 @@ def hub(processes: Processes, browser: Browser) -> None:
     centre.kill(lost)
     centre.api.address = next(address for name, address in centre.addresses.items() if name != lost)
     browser.shows("#link", f"Member {lost} is")
-    centre.api.request("PATCH", "/apis/apps/v1/namespaces/shop/deployments/web", {"spec": {"replicas": 9}})
+    centre.api.call("PATCH", "/apis/apps/v1/namespaces/shop/deployments/web", {"spec": {"replicas": 9}})
     browser.shows("[data-from=asia]", "^asia → eu 6 endpoints us 3 endpoints$")
 
     members["us"].kill("us1")
@@ -291,7 +292,7 @@ def hub(processes: Processes, browser: Browser) -> None:
     browser.shows("#copies", "eu 6/6 ready Applied")
 
 
-def fill(api: Api, count: int) -> None:
+def fill(api: Client, count: int) -> None:
     """Nodes with a running pod each. They are objects only: so many agents would leave the browser no CPU."""
     ready = [{"type": "Ready", "status": "True"}]
     pods, numbers = "/api/v1/namespaces/default/pods", range(count)
@@ -320,7 +321,7 @@ def scale(processes: Processes, browser: Browser) -> None:
 
     def churn() -> None:
         for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
-            cluster.api.request("PATCH", f"/api/v1/nodes/node-{100 + number // 2 % 100}", {"spec": {"unschedulable": number % 2 == 0}})
+            cluster.api.call("PATCH", f"/api/v1/nodes/node-{100 + number // 2 % 100}", {"spec": {"unschedulable": number % 2 == 0}})
             done.wait(CHURN_PERIOD)
 
     changing = threading.Thread(target=churn, daemon=True)
@@ -359,7 +360,7 @@ def containers(processes: Processes, browser: Browser) -> None:
     pod = {"terminationGracePeriodSeconds": 1, "containers": [talker, crasher]}
     template = {"metadata": {"labels": {"app": "talk"}}, "spec": pod}
     spec = {"selector": {"matchLabels": {"app": "talk"}}, "template": template}
-    Api(kubeconfig).create("apps/v1", "Deployment", "default", "talk", spec=spec)
+    Client.from_kubeconfig(kubeconfig.read_text(), DEADLINE).create("apps/v1", "Deployment", "default", "talk", spec=spec)
     url = open_console(processes, browser, kubeconfig)
     browser.open(f"{url}#workloads?open=Deployment/default/talk")
     browser.shows("#log", f"^{re.escape(MARKUP)} line 1 ")

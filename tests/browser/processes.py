@@ -2,32 +2,15 @@
 
 import os
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+
+from harness.commands import spawn
+from harness.waiting import Waiter
 
 DEADLINE = float(os.environ.get("QUORATE_AWAIT_SECONDS", "60"))
-T = TypeVar("T")
 
-
-def wait(what: str, probe: Callable[[], T | None], deadline: float = DEADLINE) -> T:
-    """Repeats a probe until it returns a true value. It may fail an assertion or a connection meanwhile."""
-    end, last = time.monotonic() + deadline, ""
-    while time.monotonic() < end:
-        try:
-            if found := probe():
-                return found
-        except (AssertionError, OSError) as error:
-            last = f": {error}"
-        time.sleep(0.05)
-    raise TimeoutError(f"timed out waiting for {what}{last}")
-
-
-def run(*words: Any) -> str:
-    done = subprocess.run([str(word) for word in words], capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{' '.join(map(str, words))}: {done.stderr}"
-    return done.stdout
+wait = Waiter(DEADLINE, pause=0.05, tolerate=(AssertionError, OSError))
 
 
 class Processes:
@@ -38,8 +21,7 @@ class Processes:
         self.children: list[subprocess.Popen[bytes]] = []
 
     def start(self, name: str, *words: Any) -> subprocess.Popen[bytes]:
-        with (self.home / f"{name}.log").open("wb") as log:
-            child = subprocess.Popen([str(word) for word in words], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        child = spawn(self.home / f"{name}.log", *words, stdin=subprocess.DEVNULL)
         self.children.append(child)
         return child
 

@@ -6,6 +6,7 @@ import json
 import os
 import re
 import shutil
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -76,7 +77,7 @@ class Browser:
             assert any(re.search(pattern, text) for text in texts), f"it shows {texts}"
             return True
 
-        wait(f"{pattern!r} in {selector}", probe, deadline)
+        replace(wait, deadline=deadline)(f"{pattern!r} in {selector}", probe)
 
     def press(self, keys: str) -> None:
         strokes = [{"type": kind, "value": key} for key in keys for kind in ("keyDown", "keyUp")]

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from harness import DEADLINE, HERE, run_tests, scenario
+from scenarios import DEADLINE, HERE, run_tests, scenario
 
 FLAGS = "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking --disable-component-update --disable-sync"
 # The report runs no script, so a page around it measures what Chromium has laid out.

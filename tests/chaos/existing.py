@@ -3,17 +3,16 @@
 import json
 import os
 import signal
-import subprocess
+from functools import partial
 from pathlib import Path
 
-from harness import EXAMPLES, finish, read_until, run_tests, start, wait
+from harness.commands import attempt, run
+from scenarios import EXAMPLES, finish, read_until, run_tests, start, wait
 
 KUBECONFIG = Path(os.environ["KUBECONFIG"])
 LABEL = "chaos.quorate.io/run"
 
-
-def kubectl(*words, stdin=None):
-    return subprocess.run(["kubectl", *words], input=stdin, capture_output=True, text=True, check=True).stdout
+kubectl = partial(run, "kubectl")
 
 
 def pods(namespace):
@@ -108,7 +107,7 @@ def leadership_moves():
     first, move = status()["leader"], [{"moveLeader": "follower"}]
     follower = next(member for member in status()["members"] if member["name"] != first)
     words = ["kubectl", f"--server=https://{follower['apiAddress']}", "create", "--raw", "/quorate/v1/members", "-f", "-"]
-    refused = subprocess.run(words, input=json.dumps({"action": "transfer", "name": follower["name"]}), capture_output=True, text=True, check=False)
+    refused = attempt(*words, stdin=json.dumps({"action": "transfer", "name": follower["name"]}))
     assert "is not the leader" in refused.stderr, refused
     assert "--allow-cluster-faults" in finish(begin(move, "--yes"), 1)
     output = finish(begin(move, "--allow-cluster-faults", "--yes", load=[{"apiWrites": "failover"}], expect=["noAcknowledgedWriteLost"]), 0)

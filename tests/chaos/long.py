@@ -5,7 +5,7 @@ import signal
 import tempfile
 from pathlib import Path
 
-from harness import (
+from scenarios import (
     EXAMPLES,
     HERE,
     build_images,

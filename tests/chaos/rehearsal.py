@@ -4,9 +4,12 @@ import json
 import subprocess
 import tempfile
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
-from harness import CHAOS, EXAMPLES, run_tests, scenario, wait
+from harness.commands import run, succeeds
+from harness.namespaces import loopback_up
+from scenarios import CHAOS, EXAMPLES, run_tests, scenario, wait
 
 QUORATE = CHAOS.with_name("quorate")
 OBJECTS = """---
@@ -38,9 +41,7 @@ webhooks:
 def save_snapshot(folder):
     """Of six nodes with one pod each, which have room for no second one."""
     kubeconfig = f"--kubeconfig={folder}/kubeconfig"
-
-    def kubectl(*words, text=None):
-        return subprocess.run(["kubectl", kubeconfig, *words], input=text, capture_output=True, text=True, check=False)
+    kubectl = partial(run, "kubectl", kubeconfig)
 
     with ExitStack() as processes:
 
@@ -50,17 +51,17 @@ def save_snapshot(folder):
             processes.callback(process.kill)
 
         start("up", "--runtime=none", "--name=m", f"--data-dir={folder}/data", "--listen=127.0.0.1:6443")
-        wait("the member", lambda: kubectl("apply", "-f-", text=OBJECTS).returncode == 0)
+        wait("the member", lambda: succeeds("kubectl", kubeconfig, "apply", "-f-", stdin=OBJECTS))
         start("node", "--simulated-nodes=6", "--name=worker", "--zone=a,b,c", "--system-reserved=cpu=61")
-        assert kubectl("rollout", "status", "--namespace=shop", "deployment/web", "--timeout=2m").returncode == 0
-        assert kubectl("label", "nodes", "--all", "node-restriction.kubernetes.io/pool=web").returncode == 0
-        assert kubectl("apply", "-f-", text=WEBHOOK).returncode == 0
+        kubectl("rollout", "status", "--namespace=shop", "deployment/web", "--timeout=2m")
+        kubectl("label", "nodes", "--all", "node-restriction.kubernetes.io/pool=web")
+        kubectl("apply", "-f-", stdin=WEBHOOK)
         subprocess.run([QUORATE, "snapshot", "save", folder / "snapshot", kubeconfig], check=True)
     return f"--from-snapshot={folder}/snapshot"
 
 
 def a_copy_has_the_capacity_of_its_cluster():
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    loopback_up()
     with tempfile.TemporaryDirectory() as name:
         folder, example = Path(name), (EXAMPLES / "rehearsal.yaml").read_text()
         snapshot, changed = save_snapshot(folder), folder / "changed.yaml"

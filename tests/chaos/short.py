@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 from xml.etree import ElementTree
 
-from harness import CHAOS, EXAMPLES, HERE, build_images, run_tests, scenario
+from scenarios import CHAOS, EXAMPLES, HERE, build_images, run_tests, scenario
 
 NOBODY = 65534
 

@@ -12,24 +12,21 @@ import socket
 import ssl
 import subprocess
 import threading
-import time
+from functools import partial
+
+from harness.commands import spawn
+from harness.waiting import Waiter
 
 DEADLINE = 60
 # By algorithm: the bytes of a coordinate, and the curve.
 CURVES = {"ES256": (32, "P-256"), "ES384": (48, "P-384"), "ES512": (66, "P-521")}
 
+until = partial(Waiter(DEADLINE, pause=0.05), "the scene's condition")
+
 
 def say(what, outcome):
     text = outcome if isinstance(outcome, str) else json.dumps(outcome, sort_keys=True)
     print(f"{what}: " + re.sub(r"[0-9a-f]{64}|[0-9a-f-]{36}|(?<=127\.0\.0\.1:)\d+", "…", text.strip()), flush=True)
-
-
-def until(condition):
-    end = time.monotonic() + DEADLINE
-    while not (found := condition()):
-        assert time.monotonic() < end, "it has not come about"
-        time.sleep(0.05)
-    return found
 
 
 def openssl(*words, given=b""):
@@ -171,9 +168,8 @@ class Api:
             command = [pathlib.Path(__file__).parent / "../peers/serve", "data"]
             flags = [*flags, "--enable-bootstrap-token-auth", "--enable-admission-plugins=NodeRestriction"]
             variables = {"API_PORT": self.port, "ETCD_PORT": free_port(), "ETCD_PEER_PORT": free_port(), "ALL_PARTS": 1, "FLAGS": " ".join(flags)}
-        with open("log", "w") as log:
-            variables = {**os.environ, **{name: str(value) for name, value in variables.items()}}
-            self.process = subprocess.Popen(command, env=variables, stdout=log, stderr=log)
+        variables = {**os.environ, **{name: str(value) for name, value in variables.items()}}
+        self.process = spawn("log", *command, env=variables)
 
     def close(self):
         self.process.terminate()

@@ -1,10 +1,8 @@
 """An IPv4 cluster is upgraded under running pods, then gets IPv6: add_ipv6.py QUORATE IMAGES [OLDER PROGRAM] (as root)"""
 
 import signal
-import sys
-from pathlib import Path
 
-from lan import API, Machine, apply, eventually, get, isolate, kubectl, lan
+from lan import API, Machine, apply, eventually, get, kubectl, lan
 
 RANGES = ["--cluster-cidr=10.244.0.0/16,fd00:10:244::/56", "--service-cidr=10.96.0.0/16,fd00:10:96::/112"]
 
@@ -52,7 +50,5 @@ def main(quorate: str, older: str) -> None:
 
 
 if __name__ == "__main__":
-    isolate(Path(sys.argv[2]))
-    programs = [str(Path(path).resolve()) for path in [sys.argv[1], *sys.argv[3:]]]
-    with lan():
+    with lan() as (_, programs):
         main(programs[0], programs[-1])

@@ -2,8 +2,6 @@
 
 import re
 import signal
-import sys
-from pathlib import Path
 
 from lan import (
     API,
@@ -13,7 +11,6 @@ from lan import (
     condition,
     eventually,
     get,
-    isolate,
     kubectl,
     lan,
 )
@@ -31,7 +28,7 @@ def filter_port(machine: Machine, rules: str) -> None:
     """Replaces the rules of the machine's port, which the machine's own firewall cannot undo."""
     chain = f"chain port {{ type filter hook ingress device eth0 priority 0; {rules}; }}"
     table = "table netdev fabric"
-    machine.run("nft -f -", given=f"{table}\ndelete {table}\n{table} {{\n{chain}\n}}\n")
+    machine.run("nft -f -", stdin=f"{table}\ndelete {table}\n{table} {{\n{chain}\n}}\n")
 
 
 def await_probes(machine: Machine, what: str) -> None:
@@ -107,7 +104,5 @@ def narrow_network(one: Machine, two: Machine, a: Host) -> None:
 
 
 if __name__ == "__main__":
-    isolate(Path(sys.argv[2]))
-    programs = [str(Path(path).resolve()) for path in [sys.argv[1], *sys.argv[3:]]]
-    with lan():
+    with lan() as (_, programs):
         main(programs[0], programs[-1])

@@ -6,13 +6,11 @@ Beyond upstream's [Feature:IPv6DualStack] tests, which `make e2e` runs, it cover
 import ipaddress
 import itertools
 import signal
-import sys
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Any
 
-from lan import Host, Machine, apply, condition, eventually, get, isolate, kubectl, lan
+from lan import Host, Machine, apply, condition, eventually, get, kubectl, lan
 
 MEMBER_FLAGS = [
     "--cluster-cidr=10.244.0.0/16,fd00:10:244::/56",
@@ -248,7 +246,5 @@ def main(outside: Host, quorate: str, older: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    isolate(Path(sys.argv[2]))
-    programs = [str(Path(path).resolve()) for path in [sys.argv[1], *sys.argv[3:]]]
-    with lan() as router:
+    with lan() as (router, programs):
         main(router, programs[0], programs[1:])

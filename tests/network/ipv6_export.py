@@ -1,11 +1,10 @@
 """An IPv6 Service is exported from one dual-stack cluster to another: ipv6_export.py QUORATE IMAGES (as root)"""
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
+from harness.commands import spawn
 from lan import (
     Host,
     Machine,
@@ -13,7 +12,6 @@ from lan import (
     condition,
     eventually,
     get,
-    isolate,
     kubectl,
     lan,
     run,
@@ -29,8 +27,7 @@ def use(cluster: str) -> None:
 
 def start_hub(quorate: str, outside: Host) -> None:
     words = f"up --hub --data-dir hub --listen {outside.addresses[0]}:7000 --kubeconfig hub.kc".split()
-    with Path("hub.log").open("ab") as log:
-        subprocess.Popen([quorate, *words], stderr=log, stdout=log, env={"PATH": os.environ["PATH"]})
+    spawn("hub.log", quorate, *words, append=True, env={"PATH": os.environ["PATH"]})
     use("hub")
     eventually("the hub is ready", lambda: kubectl("get", "--raw", "/readyz"))
 
@@ -78,7 +75,5 @@ def main(outside: Host, quorate: str) -> None:
 
 
 if __name__ == "__main__":
-    isolate(Path(sys.argv[2]))
-    program = str(Path(sys.argv[1]).resolve())
-    with lan() as router:
-        main(router, program)
+    with lan() as (router, programs):
+        main(router, programs[0])

@@ -3,7 +3,6 @@
 import os
 import signal
 import subprocess
-import sys
 from functools import partial
 from pathlib import Path
 
@@ -15,7 +14,6 @@ from lan import (
     condition,
     eventually,
     get,
-    isolate,
     kubectl,
     lan,
     run,
@@ -136,7 +134,5 @@ def main(outside: Host, quorate: str) -> None:
 
 
 if __name__ == "__main__":
-    isolate(Path(sys.argv[2]))
-    program = str(Path(sys.argv[1]).resolve())
-    with lan() as router:
-        main(router, program)
+    with lan() as (router, programs):
+        main(router, programs[0])

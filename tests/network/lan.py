@@ -1,7 +1,6 @@
 """A LAN of machines in network namespaces, each with a node and real containers. Tests open sockets inside of pods."""
 
 import contextlib
-import ctypes
 import json
 import os
 import signal
@@ -10,42 +9,30 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+from harness import commands
+from harness.namespaces import in_network, remove_cgroups, run_isolated
+from harness.waiting import Waiter
+
 T = TypeVar("T")
-CLONE_NEWNET = 0x40000000
 PATIENCE = 120.0
 #: An attempt without an answer is over after this.
 SILENCE = 2.0
 API = "172.30.0.11:6443"
 
-
-def run(*words: str, given: str | None = None) -> str:
-    done = subprocess.run(words, input=given, capture_output=True, text=True, check=False, timeout=PATIENCE)
-    if done.returncode:
-        raise OSError(f"{' '.join(words)}: {done.stderr.strip()}")
-    return done.stdout
+run = partial(commands.run, timeout=PATIENCE)
+kubectl = partial(run, "kubectl", "--request-timeout=30s")
+until = Waiter(PATIENCE, pause=0.3, tolerate=(OSError, LookupError, commands.CommandFailed))
 
 
 def eventually(what: str, look: Callable[[], T | None]) -> T:
-    deadline = time.monotonic() + PATIENCE
-    while True:
-        try:
-            if found := look():
-                print(f"ok: {what}", flush=True)
-                return found
-            last = repr(found)
-        except (OSError, LookupError) as error:
-            last = repr(error)
-        assert time.monotonic() < deadline, f"{what}: last seen {last}"
-        time.sleep(0.3)
-
-
-def kubectl(*words: str, given: str | None = None) -> str:
-    return run("kubectl", "--request-timeout=30s", *words, given=given)
+    found = until(what, look)
+    print(f"ok: {what}", flush=True)
+    return found
 
 
 def get(name: str) -> Any:
@@ -55,7 +42,7 @@ def get(name: str) -> Any:
 def apply(kind: str, name: str, spec: dict[str, Any], **metadata: Any) -> Any:
     version = {"NetworkPolicy": "networking.k8s.io/v1", "ServiceExport": "multicluster.x-k8s.io/v1beta1"}.get(kind, "v1")
     manifest = {"apiVersion": version, "kind": kind, "metadata": {"name": name, **metadata}, "spec": spec}
-    return json.loads(kubectl("apply", "-f", "-", "-o", "json", given=json.dumps(manifest)))
+    return json.loads(kubectl("apply", "-f", "-", "-o", "json", stdin=json.dumps(manifest)))
 
 
 def condition(name: str, kind: str) -> dict[str, str]:
@@ -68,17 +55,12 @@ class Host:
     def __init__(self, name: str, namespace: str, addresses: list[str]) -> None:
         self.name, self.namespace, self.addresses = name, namespace, addresses
 
-    def run(self, command: str, given: str | None = None) -> str:
-        return run("nsenter", f"--net={self.namespace}", "sh", "-ec", command, given=given)
+    def run(self, command: str, stdin: str | None = None) -> str:
+        return run("nsenter", f"--net={self.namespace}", "sh", "-ec", command, stdin=stdin)
 
     def open(self, address: str, kind: int) -> socket.socket:
-        libc = ctypes.CDLL(None)
-        with Path("/proc/thread-self/ns/net").open() as home, Path(self.namespace).open() as there:
-            assert libc.setns(there.fileno(), CLONE_NEWNET) == 0
-            try:
-                return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind)
-            finally:
-                libc.setns(home.fileno(), CLONE_NEWNET)
+        with in_network(self.namespace):
+            return socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, kind)
 
     def serve(self, port: int) -> None:
         """Answers over TCP and UDP with its name, the client's address and the request."""
@@ -177,8 +159,7 @@ class Machine(Host):
 
     def spawn(self, *words: str) -> None:
         command = ["nsenter", f"--net={self.namespace}", self.program, *words]
-        with Path(f"{self.name}.log").open("ab") as log:
-            self.process = subprocess.Popen(command, stderr=log, stdout=log, env={"PATH": os.environ["PATH"]})
+        self.process = commands.spawn(f"{self.name}.log", *command, append=True, env={"PATH": os.environ["PATH"]})
 
     def stop(self, how: signal.Signals) -> None:
         assert self.process
@@ -204,26 +185,19 @@ def isolate(images: Path) -> None:
         return
     cgroup = f"quorate-lan-{os.getpid()}"
     with tempfile.TemporaryDirectory() as folder:
-        environment = os.environ | {"LAN_CGROUP": cgroup, "LAN_IMAGES": str(images.resolve()), "LAN_FOLDER": folder}
-        namespaces = ["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
-        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        variables = {"LAN_CGROUP": cgroup, "LAN_IMAGES": str(images.resolve()), "LAN_FOLDER": folder}
         try:
-            done = subprocess.run(["unshare", *namespaces, sys.executable, "-B", *sys.argv], env=environment, check=False)
+            sys.exit(run_isolated(*sys.argv, variables=variables))
         finally:
             eventually("the cgroups are removed", lambda: remove_cgroups(cgroup))
-    sys.exit(done.returncode)
-
-
-def remove_cgroups(name: str) -> bool:
-    for root in [*Path("/sys/fs/cgroup").glob(name), *Path("/sys/fs/cgroup").glob(f"*/{name}")]:
-        for folder, _, _ in os.walk(root, topdown=False):
-            Path(folder).rmdir()
-    return True
 
 
 @contextlib.contextmanager
-def lan() -> Iterator[Host]:
-    """Yields a client outside of the cluster, which is also the machines' router."""
+def lan() -> Iterator[tuple[Host, list[str]]]:
+    """For `SCRIPT QUORATE IMAGES [QUORATE...]`. Yields the router, which is a client outside of the cluster, and the programs."""
+    isolate(Path(sys.argv[2]))
+    programs = [str(Path(path).resolve()) for path in [sys.argv[1], *sys.argv[3:]]]
+
     os.chdir(os.environ["LAN_FOLDER"])
     os.environ |= {"KUBECONFIG": str(Path("kubeconfig").resolve()), "KUBECACHEDIR": str(Path("cache").resolve())}
     Path("resolv.conf").touch()
@@ -236,7 +210,7 @@ def lan() -> Iterator[Host]:
         "ip address add 172.30.0.1/24 dev lan; ip address add fd00:30::1/64 dev lan nodad"
     )
     try:
-        yield outside
+        yield outside, programs
     except BaseException:
         for log in sorted(Path().glob("*.log")):
             print(f"--- {log}", *log.read_text().splitlines()[-25:], sep="\n", flush=True)

@@ -2,12 +2,11 @@
 
 import json
 import signal
-import sys
 from pathlib import Path
 from typing import Any
 
 from dual_stack import dropped, reaches, resolves, service
-from lan import Host, Machine, apply, eventually, get, isolate, kubectl, lan, run
+from lan import Host, Machine, apply, eventually, get, kubectl, lan, run
 
 
 def start(machine: Machine, number: int, *flags: str) -> None:
@@ -77,7 +76,5 @@ def main(quorate: str) -> None:
 
 
 if __name__ == "__main__":
-    isolate(Path(sys.argv[2]))
-    program = str(Path(sys.argv[1]).resolve())
-    with lan():
-        main(program)
+    with lan() as (_, programs):
+        main(programs[0])

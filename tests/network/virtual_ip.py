@@ -3,11 +3,10 @@
 import json
 import signal
 import socket
-import sys
 import time
 from pathlib import Path
 
-from lan import PATIENCE, Machine, eventually, isolate, kubectl, lan, run
+from lan import PATIENCE, Machine, eventually, kubectl, lan, run
 
 ADDRESS = "172.30.0.100"
 
@@ -76,7 +75,5 @@ def main(quorate: str) -> None:
 
 
 if __name__ == "__main__":
-    program = str(Path(sys.argv[1]).resolve())
-    isolate(Path(sys.argv[2]))
-    with lan():
-        main(program)
+    with lan() as (_, programs):
+        main(programs[0])

@@ -6,7 +6,6 @@ probes all others.
 
 import json
 import re
-import sys
 import time
 from pathlib import Path
 
@@ -17,7 +16,6 @@ from lan import (
     condition,
     eventually,
     get,
-    isolate,
     kubectl,
     lan,
     run,
@@ -39,13 +37,13 @@ def add_crowd() -> None:
     endpoints = [{"addresses": [f"192.0.2.{number + 1}"], "nodeName": f"absent-{number}"} for number in range(PROBED_MAX)]
     metadata = {"name": "crowd", "labels": {"kubernetes.io/service-name": "crowd"}}
     crowd = {"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": metadata, "addressType": "IPv4"}
-    kubectl("apply", "-f", "-", given=json.dumps(crowd | {"endpoints": endpoints, "ports": [{"port": 80}]}))
+    kubectl("apply", "-f", "-", stdin=json.dumps(crowd | {"endpoints": endpoints, "ports": [{"port": 80}]}))
 
 
 def await_probes(victim: Machine) -> None:
     """A witness judges only a node that has answered it."""
     rule = f"ip daddr {victim.addresses[0]} tcp dport 10250 tcp flags syn counter"
-    victim.run("nft -f -", given=f"table ip probes {{\nchain in {{ type filter hook input priority 0; {rule}; }}\n}}\n")
+    victim.run("nft -f -", stdin=f"table ip probes {{\nchain in {{ type filter hook input priority 0; {rule}; }}\n}}\n")
     eventually(
         "its witnesses probe it",
         lambda: int(re.findall(r"packets (\d+)", victim.run("nft list table ip probes"))[0]) >= 3 * WITNESSES,
@@ -88,7 +86,5 @@ def main(quorate: str) -> None:
 
 
 if __name__ == "__main__":
-    isolate(Path(sys.argv[2]))
-    program = str(Path(sys.argv[1]).resolve())
-    with lan():
-        main(program)
+    with lan() as (_, programs):
+        main(programs[0])

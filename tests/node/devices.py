@@ -11,8 +11,9 @@ import sys
 from pathlib import Path
 
 from driver import Message
+from harness.commands import succeeds
 from plugins import CDI, KUBELET, Driver, Plugin, ask, each
-from rig import WORK, sh, succeeds, until
+from rig import WORK, sh, until
 from settings import (
     MIB,
     Machine,

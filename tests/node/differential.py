@@ -2,12 +2,12 @@
 
 import json
 import re
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from rig import DEADLINE, PODS, TRACE, Rig, sh, succeeds, until
+from harness.commands import succeeds
+from rig import DEADLINE, PODS, TRACE, Rig, sh, until
 
 # What differs between any two runs.
 NOISE = [
@@ -60,7 +60,7 @@ def observe(rig, name):
     if "event" in notes:
         until(f"{notes['event']} on {name}", lambda: any(f" {notes['event']} " in own for own in events(rig, name)))
     command = ["kubectl", "wait", f"pod/{name}", f"--for={notes['until']}", f"--timeout={DEADLINE}s", "-o", "json"]
-    pod = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
+    pod = json.loads(sh(*command))
     pod = settled(pod) or until(f"the sandbox of {name} is stopped", lambda: settled(rig.ask("GET", f"{PODS}/{name}")))
     facts = list(status_facts(pod["status"]))
     for query in LOG_QUERIES if "logs" in notes else []:
@@ -80,7 +80,7 @@ def observe(rig, name):
 def observe_or_say(rig, name):
     try:
         return observe(rig, name)
-    except (AssertionError, subprocess.CalledProcessError):
+    except AssertionError:
         return ["NEVER got there", *status_facts(rig.ask("GET", f"{PODS}/{name}")["status"])]
 
 

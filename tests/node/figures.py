@@ -9,7 +9,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from rig import ADDRESS, PODS, TRACE, Rig, sh, succeeds, until
+from harness.commands import succeeds
+from rig import ADDRESS, PODS, TRACE, Rig, sh, until
 
 SAMPLES = 30
 CHANGES = 200

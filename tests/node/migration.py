@@ -9,7 +9,8 @@ import shutil
 import sys
 from pathlib import Path
 
-from rig import WORK, Rig, sh, succeeds, until
+from harness.commands import succeeds
+from rig import WORK, Rig, sh, until
 
 PEERS = Path(__file__).parent.parent / "peers"
 OLD, PKI, DATA = Path("/var/lib/old"), WORK / "pki", Path("/var/lib/member")

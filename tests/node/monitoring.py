@@ -5,14 +5,14 @@ The jobs are those of the shipped values file, and the API server's and the kube
 
 import json
 import os
-import subprocess
 import sys
 import urllib.parse
 import urllib.request
 from pathlib import Path
 
 import yaml
-from rig import ADDRESS, WORK, Rig, sh, succeeds, until
+from harness.commands import succeeds
+from rig import ADDRESS, WORK, Rig, sh, until
 
 ROOT = Path(__file__).resolve().parents[2]
 SHIPPED = ROOT / "docs/manifests/monitoring"
@@ -92,7 +92,7 @@ class Monitored(Rig):
 
 
 def apply(text, *flags):
-    subprocess.run(["kubectl", *flags, "apply", "-f", "-"], input=text, text=True, check=True, stdout=subprocess.DEVNULL)
+    sh("kubectl", *flags, "apply", "-f", "-", stdin=text)
 
 
 def account(*flags):

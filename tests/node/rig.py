@@ -3,17 +3,19 @@
 To be used inside network, mount and PID namespaces of its own: see `run`.
 """
 
-import contextlib
-import http.client
 import json
 import os
-import subprocess
-import time
+from functools import partial
 from pathlib import Path
+
+from harness.api import Api, send
+from harness.commands import run, spawn, succeeds
+from harness.waiting import Waiter
 
 ADDRESS = "172.30.0.10"
 PODS = "/api/v1/namespaces/default/pods"
 DEADLINE = 60
+PROXY = Api("127.0.0.1:8001", DEADLINE)
 WORK = Path("/run/rig")
 # Pods mount it as a hostPath.
 TRACE = WORK / "trace"
@@ -43,21 +45,8 @@ KERNEL = {
     "kernel/keys/root_maxbytes": 25000000,
 }
 
-
-def sh(*words):
-    return subprocess.run(words, check=True, stdout=subprocess.PIPE, text=True).stdout
-
-
-def until(what, look, pause=0.1):
-    deadline = time.monotonic() + DEADLINE
-    while not (seen := look()):
-        assert time.monotonic() < deadline, f"not within {DEADLINE} s: {what}"
-        time.sleep(pause)
-    return seen
-
-
-def succeeds(*words):
-    return subprocess.run(words, capture_output=True, check=False).returncode == 0
+sh = partial(run, show_stderr=True)
+until = Waiter(DEADLINE)
 
 
 class Rig:
@@ -108,8 +97,7 @@ class Rig:
             sh("ip", *command.split())
 
     def start(self, name, *words):
-        with open(self.logs / f"{name}.log", "w") as log:
-            self.processes.append(subprocess.Popen(words, stdout=log, stderr=log))
+        self.processes.append(spawn(self.logs / f"{name}.log", *words))
         return self.processes[-1]
 
     def start_control_plane(self, quorate):
@@ -154,13 +142,7 @@ class Rig:
         return succeeds("kubectl", "get", "--raw", "/api/v1/nodes/one/proxy/healthz")
 
     def send(self, method, path, body=None):
-        connection = http.client.HTTPConnection("127.0.0.1", 8001, timeout=DEADLINE)
-        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        connection.request(method, path, None if body is None else json.dumps(body), {"Content-Type": kind})
-        return connection.getresponse()
+        return send(PROXY.connect(), method, path, body, check=False)
 
     def ask(self, method, path, body=None):
-        with contextlib.closing(self.send(method, path, body)) as response:
-            answer = json.load(response)
-        assert response.status < 300, f"{method} {path}: {answer['message']}"
-        return answer
+        return PROXY.call(method, path, body)

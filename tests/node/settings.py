@@ -11,7 +11,8 @@ import sys
 from pathlib import Path
 
 import registry
-from rig import ADDRESS, CONTAINERD, SOCKET, WORK, Rig, sh, succeeds, until
+from harness.commands import attempt, succeeds
+from rig import ADDRESS, CONTAINERD, SOCKET, WORK, Rig, sh, until
 
 DATA = "/var/lib/node"
 DOMAIN = "corp.example"
@@ -71,13 +72,12 @@ class Machine(Rig):
                    "--proxy-mode=nftables", "--cluster-cidr=10.244.0.0/16", "--conntrack-max-per-core=0", "--oom-score-adj=0")
 
     def doctor(self, *flags):
-        words = [self.quorate, "doctor", "--data-dir", DATA, *flags]
-        return subprocess.run(words, capture_output=True, text=True, check=False).stdout
+        return attempt(self.quorate, "doctor", "--data-dir", DATA, *flags).stdout
 
 
 def apply(kind, name, api="v1", annotations=None, **fields):
     body = {"apiVersion": api, "kind": kind, "metadata": {"name": name, "labels": {"app": name}, "annotations": annotations}}
-    subprocess.run(["kubectl", "apply", "-f", "-"], input=json.dumps(body | fields), text=True, check=True, stdout=subprocess.DEVNULL)
+    sh("kubectl", "apply", "-f", "-", stdin=json.dumps(body | fields))
 
 
 def pod_spec(script, container=None, **spec):
@@ -90,7 +90,7 @@ def pod(name, script="exec sleep 1000", container=None, **spec):
 
 
 def field(name, path):
-    return subprocess.run(["kubectl", "get", name, "-o", f"jsonpath={{{path}}}"], capture_output=True, text=True, check=False).stdout
+    return attempt("kubectl", "get", name, "-o", f"jsonpath={{{path}}}").stdout
 
 
 def await_field(name, path, text):

@@ -8,12 +8,12 @@ import json
 import random
 import subprocess
 import sys
-import urllib.error
 import uuid
 from collections import Counter
 from contextlib import ExitStack
 
-from feasible import Api, Json, serve
+from feasible import Json, serve
+from harness.api import Api, RequestFailed
 
 NODES, HOLDERS, PROBES = 12, 25, 100
 GROUP = "/apis/resource.k8s.io/v1"
@@ -110,21 +110,21 @@ def hold(api: Api, draw: random.Random, name: str, spec: Json) -> None:
     api.call("POST", CLAIMS, {"metadata": {"name": name}, "spec": {"devices": {"requests": requests}}})
     try:
         api.call("PATCH", f"{CLAIMS}/{name}/status", {"status": {"allocation": {"devices": {"results": [result]}}}})
-    except urllib.error.HTTPError as error:
-        if error.code != 409:
+    except RequestFailed as error:
+        if error.status != 409:
             raise
 
 
 def populate(api: Api, draw: random.Random) -> dict[str, list[Json]]:
     """Returns the claims of each pending pod."""
-    api.call("PATCH", "namespaces/default", {"metadata": {"labels": {"resource.kubernetes.io/admin-access": "true"}}})
-    api.call("POST", "namespaces/default/serviceaccounts", {"metadata": {"name": "default"}})
+    api.call("PATCH", "/api/v1/namespaces/default", {"metadata": {"labels": {"resource.kubernetes.io/admin-access": "true"}}})
+    api.call("POST", "/api/v1/namespaces/default/serviceaccounts", {"metadata": {"name": "default"}})
     for name, expression in [*((name, f"device.driver == '{driver}'") for name, driver in DRIVERS.items()), ("any", "true")]:
         api.call("POST", f"{GROUP}/deviceclasses", {"metadata": {"name": name}, "spec": {"selectors": [{"cel": {"expression": expression}}]}})
     specs = pool(draw, DRIVERS["nic"], "fabric", {"perDeviceNodeSelection": True}) + pool(draw, DRIVERS["nic"], "rack", reach(draw))
     for name in (f"n{number}" for number in range(NODES)):
-        api.call("POST", "nodes", {"metadata": {"name": name, "labels": {"rack": draw.choice("abc")}}, "status": {"allocatable": {"pods": "9"}}})
-        api.call("PATCH", f"nodes/{name}", {"spec": {"taints": None}})
+        api.call("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": {"rack": draw.choice("abc")}}, "status": {"allocatable": {"pods": "9"}}})
+        api.call("PATCH", f"/api/v1/nodes/{name}", {"spec": {"taints": None}})
         for driver in draw.sample(list(DRIVERS.values()), draw.randint(1, 2)):
             specs += pool(draw, driver, name, {"nodeName": name})
     for number, spec in enumerate(specs):
@@ -136,7 +136,7 @@ def populate(api: Api, draw: random.Random) -> dict[str, list[Json]]:
         names = [f"{name}-{number}" for number in range(draw.choice([1, 1, 2]))]
         pods[name] = [api.call("POST", CLAIMS, {"metadata": {"name": own}, "spec": {"devices": devices_of_claim(draw)}}) for own in names]
         spec = {"containers": [{"name": "c", "image": "web:1"}], "resourceClaims": [{"name": own, "resourceClaimName": own} for own in names]}
-        api.call("POST", "namespaces/default/pods", {"metadata": {"name": name}, "spec": spec})
+        api.call("POST", "/api/v1/namespaces/default/pods", {"metadata": {"name": name}, "spec": spec})
     return pods
 
 
@@ -144,7 +144,7 @@ def compare(stack: ExitStack, quorate: str, oracle: str, seed: int) -> int:
     api, kubeconfig = serve(stack, quorate)
     pods = populate(api, random.Random(seed))
     cluster = {
-        "nodes": api.call("GET", "nodes")["items"],
+        "nodes": api.call("GET", "/api/v1/nodes")["items"],
         "classes": api.call("GET", f"{GROUP}/deviceclasses")["items"],
         "slices": api.call("GET", f"{GROUP}/resourceslices")["items"],
         "allocated": [claim for claim in api.call("GET", CLAIMS)["items"] if "allocation" in claim.get("status", {})],

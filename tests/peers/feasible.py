@@ -4,23 +4,20 @@ kube-scheduler runs on Quorate's API without sampling. An extender records the n
 all, so nothing is ever bound. `quorate why --nodes` gives ours.
 """
 
-import base64
 import http.server
 import json
 import random
-import re
 import socket
-import ssl
 import subprocess
 import sys
 import tempfile
 import threading
-import time
-import urllib.request
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
+
+from harness.api import Api, RequestFailed
+from harness.waiting import Waiter
 
 Json = dict[str, Any]
 NODES, PLACED, PROBES = 24, 50, 80
@@ -28,6 +25,8 @@ DEADLINE_SECONDS = 180
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 APPS, NAMESPACES = ["web", "db", "cache"], ["red", "blue"]
+
+until = Waiter(DEADLINE_SECONDS, pause=0.2, tolerate=(OSError, RequestFailed))
 
 
 def node(draw: random.Random, name: str) -> Json:
@@ -95,36 +94,6 @@ def pod(draw: random.Random, name: str, node_name: str | None) -> Json:
     return {"metadata": {"name": name, "namespace": draw.choice(NAMESPACES), "labels": {"app": draw.choice(APPS)}}, "spec": spec}
 
 
-class Api:
-    def __init__(self, kubeconfig: Path) -> None:
-        fields = dict(re.findall(r"([a-z-]+)\"?: \"?([^\s\",]+)", kubeconfig.read_text()))
-        identity = kubeconfig.with_name("identity.pem")
-        identity.write_bytes(b"\n".join(base64.b64decode(fields[f"client-{part}-data"]) for part in ("certificate", "key")))
-        tls = ssl.create_default_context(cadata=base64.b64decode(fields["certificate-authority-data"]).decode())
-        tls.load_cert_chain(identity)
-        self.server = fields["server"]
-        self.opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
-
-    def call(self, method: str, path: str, body: Json | None = None) -> Any:
-        kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        data = None if body is None else json.dumps(body).encode()
-        request = urllib.request.Request(self.server + (path if path.startswith("/") else f"/api/v1/{path}"), data, {"Content-Type": kind}, method=method)
-        with self.opener.open(request, timeout=DEADLINE_SECONDS) as response:
-            return json.load(response)
-
-
-def await_true(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except OSError:
-            pass
-        time.sleep(0.2)
-    sys.exit(f"feasible: timed out waiting for {what}")
-
-
 def start(stack: ExitStack, log: Path, *words: object) -> None:
     process = stack.enter_context(subprocess.Popen([str(word) for word in words], stderr=stack.enter_context(log.open("w"))))
     stack.callback(process.terminate)
@@ -133,17 +102,17 @@ def start(stack: ExitStack, log: Path, *words: object) -> None:
 def populate(api: Api, draw: random.Random) -> list[Json]:
     """Returns the metadata of the pending pods."""
     for name in NAMESPACES:
-        api.call("POST", "namespaces", {"metadata": {"name": name, "labels": {"team": name}}})
-        api.call("POST", f"namespaces/{name}/serviceaccounts", {"metadata": {"name": "default"}})
+        api.call("POST", "/api/v1/namespaces", {"metadata": {"name": name, "labels": {"team": name}}})
+        api.call("POST", f"/api/v1/namespaces/{name}/serviceaccounts", {"metadata": {"name": "default"}})
     for number in range(NODES):
         one = node(draw, f"n{number}")
-        api.call("POST", "nodes", one)
+        api.call("POST", "/api/v1/nodes", one)
         # Without the taint that admission gives a new node.
-        api.call("PATCH", f"nodes/n{number}", {"spec": one["spec"]})
+        api.call("PATCH", f"/api/v1/nodes/n{number}", {"spec": one["spec"]})
     placed = [pod(draw, f"placed-{number}", f"n{draw.randrange(NODES)}") for number in range(PLACED)]
     probes = [pod(draw, f"probe-{number}", None) for number in range(PROBES)]
     for one in placed + probes:
-        api.call("POST", f"namespaces/{one['metadata']['namespace']}/pods", one)
+        api.call("POST", f"/api/v1/namespaces/{one['metadata']['namespace']}/pods", one)
     return [one["metadata"] for one in probes]
 
 
@@ -173,9 +142,9 @@ def serve(stack: ExitStack, quorate: str) -> tuple[Api, Path]:
         listen = f"127.0.0.1:{free.getsockname()[1]}"
     flags = ["--data-dir", home / "data", "--kubeconfig", kubeconfig, "--listen", listen, "--name", "alone"]
     start(stack, home / "quorate.log", quorate, "up", "--runtime", "none", "--without", "scheduler,controllers", *flags)
-    await_true("the kubeconfig", kubeconfig.read_text)
-    api = Api(kubeconfig)
-    await_true("the API", lambda: api.call("GET", "namespaces/default"))
+    until("the kubeconfig", kubeconfig.read_text)
+    api = Api.from_kubeconfig(kubeconfig.read_text(), DEADLINE_SECONDS)
+    until("the API", lambda: api.call("GET", "/api/v1/namespaces/default"))
     return api, kubeconfig
 
 
@@ -199,10 +168,10 @@ def compare(stack: ExitStack, quorate: str, scheduler: str, seed: int) -> int:
     start(stack, home / "kube-scheduler.log", scheduler, "--config", home / "scheduler.json", "--secure-port", 0)
 
     def all_tried() -> bool:
-        conditions = [own for one in api.call("GET", "pods")["items"] for own in one["status"].get("conditions", [])]
+        conditions = [own for one in api.call("GET", "/api/v1/pods")["items"] for own in one["status"].get("conditions", [])]
         return sum(own.get("reason") == "Unschedulable" for own in conditions) == PROBES
 
-    await_true("kube-scheduler to try every pod", all_tried)
+    until("kube-scheduler to try every pod", all_tried)
     differences = 0
     for probe in probes:
         name = probe["name"]

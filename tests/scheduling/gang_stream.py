@@ -7,20 +7,19 @@ been seen bound: its pods are deleted.
 
 import json
 import random
-import subprocess
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import objects
+from harness.commands import run
 
 POOL, CPUS, DEADLINE = "stream", 16, 100
 # Nothing starts for so long although a gang fits: the scheduler has stalled.
 STALL = 5
 
-
-def kubectl(*words, stdin=None):
-    return subprocess.run(["kubectl", *words], input=stdin, check=True, stdout=subprocess.PIPE, text=True).stdout
+kubectl = partial(run, "kubectl", show_stderr=True)
 
 
 def create(items):

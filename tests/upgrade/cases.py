@@ -7,7 +7,10 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
+
+from harness.commands import run, succeeds
+from harness.namespaces import loopback_up
+from harness.waiting import Waiter
 
 RELEASE, OLD, NEW, NEW_LEVEL = sys.argv[1:]
 DEADLINE = 120
@@ -50,22 +53,7 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 """
 
-
-def run(*words, text=None):
-    return subprocess.run(words, input=text, capture_output=True, text=True, check=False)
-
-
-def sh(*words, text=None):
-    done = run(*words, text=text)
-    assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
-    return done.stdout
-
-
-def until(what, holds):
-    deadline = time.monotonic() + DEADLINE
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {DEADLINE} s: {what}"
-        time.sleep(0.1)
+until = Waiter(DEADLINE)
 
 
 class Member:
@@ -82,7 +70,7 @@ class Member:
         return self
 
     def await_ready(self):
-        until("readiness", lambda: self.process.poll() is None and run("kubectl", self.server, "get", "--raw=/readyz").returncode == 0)
+        until("readiness", lambda: self.process.poll() is None and succeeds("kubectl", self.server, "get", "--raw=/readyz"))
         return self
 
     def stop(self):
@@ -100,15 +88,15 @@ class Cluster:
     def start(self, binary):
         with open("log", "a") as log:
             self.process = subprocess.Popen([binary, "up", *self.flags], stderr=log)
-        until("readiness", lambda: self.process.poll() is None and run("kubectl", self.kubeconfig, "get", "--raw=/readyz").returncode == 0)
+        until("readiness", lambda: self.process.poll() is None and succeeds("kubectl", self.kubeconfig, "get", "--raw=/readyz"))
         return self
 
     def kill(self):
         self.process.kill()
         self.process.wait()
 
-    def kubectl(self, *words, text=None):
-        return sh("kubectl", self.kubeconfig, *words, text=text)
+    def kubectl(self, *words, stdin=None):
+        return run("kubectl", self.kubeconfig, *words, stdin=stdin)
 
     def items(self, kinds):
         return json.loads(self.kubectl("get", kinds, "--all-namespaces", "-o", "json"))["items"]
@@ -118,23 +106,23 @@ class Cluster:
 
 
 def fill():
-    until("the namespace", lambda: run("kubectl", "get", "configmap", "kube-root-ca.crt").returncode == 0)
-    sh("kubectl", "apply", "-f-", text=OBJECTS)
+    until("the namespace", lambda: succeeds("kubectl", "get", "configmap", "kube-root-ca.crt"))
+    run("kubectl", "apply", "-f-", stdin=OBJECTS)
     widget = "---\n{apiVersion: example.com/v1, kind: Widget, metadata: {name: w}, size: 3}"
-    until("the CRD", lambda: run("kubectl", "apply", "-f-", text=widget).returncode == 0)
-    until("the Deployment's pod", lambda: sh("kubectl", "get", "pods", "-o", "name"))
+    until("the CRD", lambda: succeeds("kubectl", "apply", "-f-", stdin=widget))
+    until("the Deployment's pod", lambda: run("kubectl", "get", "pods", "-o", "name"))
 
 
 def stored():
     """Without what controllers write, and without versions, which a restore raises."""
-    items = json.loads(sh("kubectl", "get", f"{KINDS},pods", "-o", "json"))["items"]
+    items = json.loads(run("kubectl", "get", f"{KINDS},pods", "-o", "json"))["items"]
     kept = {item["metadata"]["uid"]: {key: item[key] for key in item.keys() - {"metadata", "status"}} for item in items}
     assert {item["kind"] for item in items} >= {"Secret", "Widget", "Pod"}
     return kept
 
 
 def feature_level():
-    return json.loads(sh(NEW, "status", "-o", "json"))["featureLevel"]
+    return json.loads(run(NEW, "status", "-o", "json"))["featureLevel"]
 
 
 def data_directory(*flags):
@@ -145,10 +133,10 @@ def data_directory(*flags):
     member.process.wait()
     member.start(NEW).await_ready()
     assert stored() == before
-    until("a default backup", lambda: json.loads(sh(NEW, "snapshot", "list", member.directory, "-o", "json")))
+    until("a default backup", lambda: json.loads(run(NEW, "snapshot", "list", member.directory, "-o", "json")))
     member.stop()
     restored = Member(0, 1, *flags)
-    sh(NEW, "snapshot", "restore", member.directory, *restored.identity)
+    run(NEW, "snapshot", "restore", member.directory, *restored.identity)
     restored.start(NEW).await_ready()
     assert stored() == before
     restored.stop()
@@ -158,16 +146,16 @@ def snapshot_and_archive():
     os.mkdir("archive")
     old = Member(0, 1, "--archive-dir=archive").start(OLD).await_ready()
     fill()
-    sh(OLD, "snapshot", "save", "backup")
+    run(OLD, "snapshot", "save", "backup")
     at_snapshot = stored()
-    sh("kubectl", "create", "configmap", "later", "--from-literal=a=b")
+    run("kubectl", "create", "configmap", "later", "--from-literal=a=b")
     at_end = stored()
     # 4ed1652 archives twice a second, and not at its exit.
-    until("the archive", lambda: run("grep", "--recursive", "later", "archive").returncode == 0)
+    until("the archive", lambda: succeeds("grep", "--recursive", "later", "archive"))
     old.stop()
     for flags, wanted in (([], at_snapshot), (["--archive=archive"], at_end)):
         new = Member(0, 1)
-        sh(NEW, "snapshot", "restore", "backup", *new.identity, *flags)
+        run(NEW, "snapshot", "restore", "backup", *new.identity, *flags)
         new.start(NEW).await_ready()
         assert stored() == wanted
         new.stop()
@@ -181,7 +169,7 @@ def rolling_upgrade():
 
     def write():
         for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
-            if run("kubectl", members[number % 3].server, "create", "configmap", f"c{number}").returncode == 0:
+            if succeeds("kubectl", members[number % 3].server, "create", "configmap", f"c{number}"):
                 acknowledged.add(f"configmap/c{number}")
 
     def await_writes():
@@ -200,7 +188,7 @@ def rolling_upgrade():
     done.set()
     writer.join()
     for member in members:
-        assert acknowledged <= set(sh("kubectl", member.server, "get", "configmaps", "-o", "name").split())
+        assert acknowledged <= set(run("kubectl", member.server, "get", "configmaps", "-o", "name").split())
     for member in members:
         member.process.kill()
 
@@ -215,7 +203,7 @@ def node_with_a_local_volume():
         return {pod["metadata"]["uid"] for pod in pods if pod["status"].get("phase") == "Running"}
 
     until("the default StorageClass", lambda: cluster.items("storageclasses"))
-    cluster.kubectl("apply", "-f-", text=CLAIMED)
+    cluster.kubectl("apply", "-f-", stdin=CLAIMED)
     until("the pod", running)
     pods, before, [volume] = running(), cluster.uids(kinds), cluster.items("persistentvolumes")
     cluster.kill()
@@ -239,11 +227,11 @@ def hub_with_a_placement():
     def uids():
         return [hub.uids("clusters,placements,deployments"), *(member.uids("deployments") for member in members.values())]
 
-    until("the hub's kinds", lambda: run("kubectl", hub.kubeconfig, "get", "clusters,placements").returncode == 0)
+    until("the hub's kinds", lambda: succeeds("kubectl", hub.kubeconfig, "get", "clusters,placements"))
     for name in members:
-        sh(OLD, "federation", "join", name, f"--member-kubeconfig={name}.kc", f"--timeout={DEADLINE}s", hub.kubeconfig)
+        run(OLD, "federation", "join", name, f"--member-kubeconfig={name}.kc", f"--timeout={DEADLINE}s", hub.kubeconfig)
     hub.kubectl("create", "namespace", "shop")
-    sh(OLD, "federation", "place", "shop", "--divide=eu=2,us=1", hub.kubeconfig)
+    run(OLD, "federation", "place", "shop", "--divide=eu=2,us=1", hub.kubeconfig)
     hub.kubectl("--namespace=shop", "create", "deployment", "web", "--image=nginx", "--replicas=3")
     until("the copies", lambda: replicas() == [2, 1])
     before = uids()
@@ -266,16 +254,16 @@ CASES = {
 if RELEASE != "4ed1652":
     CASES |= {"a node with a local volume": node_with_a_local_volume, "a hub with a Placement": hub_with_a_placement}
 
-sh("ip", "link", "set", "lo", "up")
+loopback_up()
 with tempfile.TemporaryDirectory() as home:
     os.chdir(home)
     os.environ.update(KUBECONFIG="kubeconfig", KUBECACHEDIR="cache")
-    sh(OLD, "pki", "create", "--dir=pki")
-    sh(OLD, "kubeconfig", "--pki-dir=pki", "--server=https://127.0.0.1:6443", "--out=kubeconfig")
+    run(OLD, "pki", "create", "--dir=pki")
+    run(OLD, "kubeconfig", "--pki-dir=pki", "--server=https://127.0.0.1:6443", "--out=kubeconfig")
     for name, case in CASES.items():
         try:
             case()
         except AssertionError:
-            print(sh("tail", "-n", "30", "log"))
+            print(run("tail", "-n", "30", "log"))
             raise
         print(f"upgrade: {name}: ok", flush=True)

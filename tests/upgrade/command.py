@@ -1,6 +1,5 @@
 """`command.py DIRECTORY`, beside a cluster whose machines all run DIRECTORY/quorate. See `command`."""
 
-import base64
 import hashlib
 import http.client
 import itertools
@@ -9,13 +8,16 @@ import os
 import re
 import shutil
 import signal
-import ssl
 import struct
 import subprocess
 import sys
 import threading
 import time
 from pathlib import Path
+
+from harness.api import client_tls, send
+from harness.commands import run, succeeds
+from harness.waiting import Waiter
 
 os.chdir(sys.argv[1])
 DEADLINE = 180
@@ -66,18 +68,7 @@ spec:
 # cap_net_raw+ep
 CAPABILITY = struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0)
 
-
-def sh(*words, text=None):
-    done = subprocess.run(words, input=text, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
-    return done.stdout
-
-
-def until(what, holds):
-    deadline = time.monotonic() + DEADLINE
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {DEADLINE} s: {what}"
-        time.sleep(0.1)
+until = Waiter(DEADLINE)
 
 
 def digest(path):
@@ -88,18 +79,13 @@ class Client:
     """Keeps one connection, and changes members after a failure."""
 
     def __init__(self):
-        fields = dict(re.findall(r'([a-z-]+)-data"?: *"?([A-Za-z0-9+/=]+)', Path(os.environ["KUBECONFIG"]).read_text()))
-        pem = {name: base64.b64decode(value).decode() for name, value in fields.items()}
-        Path("client.pem").write_text(pem["client-certificate"] + pem["client-key"])
-        self.tls = ssl.create_default_context(cadata=pem["certificate-authority"])
-        self.tls.load_cert_chain("client.pem")
+        self.tls = client_tls(Path(os.environ["KUBECONFIG"]).read_text())
         self.members, self.connection = itertools.cycle(MEMBERS), None
 
     def call(self, method, path, body=None):
         try:
             self.connection = self.connection or http.client.HTTPSConnection(next(self.members), 6443, context=self.tls, timeout=5)
-            self.connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
-            response = self.connection.getresponse()
+            response = send(self.connection, method, path, body, check=False)
             text = response.read()
             if response.status < 300:
                 return json.loads(text)
@@ -154,7 +140,7 @@ def ends(process, code, *wanted):
 
 
 def nodes():
-    return json.loads(sh("kubectl", "get", "nodes", "-o", "json"))["items"]
+    return json.loads(run("kubectl", "get", "nodes", "-o", "json"))["items"]
 
 
 def node_digests():
@@ -168,8 +154,8 @@ def main():
     with open("new", "ab") as new:
         new.write(b"newer")
     Path("broken").write_text(f'#!/bin/sh\n[ "$1" = version ] && exec {os.getcwd()}/old version\nexit 4\n')
-    sh("kubectl", "create", "-f-", text=APPLICATION)
-    sh("kubectl", "rollout", "status", "deployment/web", f"--timeout={DEADLINE}s")
+    run("kubectl", "create", "-f-", stdin=APPLICATION)
+    run("kubectl", "rollout", "status", "deployment/web", f"--timeout={DEADLINE}s")
     until("the nodes' states", lambda: node_digests() == {digest("old")})
     load = Load()
     until("the Service", lambda: load.answers[-20:] == [None] * 20)
@@ -180,18 +166,18 @@ def main():
     next(line for line in interrupted.stdout if "is upgraded" in line)
     interrupted.kill()
     interrupted.wait()
-    until("three ready members", lambda: subprocess.run(["./old", "status", "--can-lose=member/a"], capture_output=True, check=False).returncode == 0)
+    until("three ready members", lambda: succeeds("./old", "status", "--can-lose=member/a"))
     output = ends(upgrade("new", "--timeout=15s"), 1, "cannot be evicted", "disruption budget")
     assert len(re.findall("member . is upgraded", output)) < 3, output
     assert not any(node["spec"].get("unschedulable") for node in nodes())
 
-    sh("kubectl", "patch", "pdb/web", '--patch={"spec": {"minAvailable": 2}}')
+    run("kubectl", "patch", "pdb/web", '--patch={"spec": {"minAvailable": 2}}')
     ends(upgrade("broken", "--machines=node-1"), 1, "node node-1: it runs its old binary")
     Path("text").write_text("no program")
     ends(upgrade("text", "--machines=node-2"), 1, "node node-2: it runs its old binary: the new binary does not start")
 
-    sh("kubectl", "create", "-f-", text=UNMOVABLE)
-    sh("kubectl", "rollout", "status", "deployment/pair", f"--timeout={DEADLINE}s")
+    run("kubectl", "create", "-f-", stdin=UNMOVABLE)
+    run("kubectl", "rollout", "status", "deployment/pair", f"--timeout={DEADLINE}s")
     waiting = upgrade("new", "--machines=node-1")
     next(line for line in waiting.stdout if "waiting for pod default/once to end" in line)
     waiting.send_signal(signal.SIGINT)
@@ -207,8 +193,8 @@ def main():
     assert os.getxattr("quorate", "security.capability") == os.getxattr("quorate.previous", "security.capability") == CAPABILITY
     assert node_digests() == {digest("new")} == {digest("quorate")}
     assert not any(node["spec"].get("unschedulable") for node in nodes())
-    until("the warning", lambda: "quorate upgrade --finish" in sh("./old", "status"))
-    sh("./old", "upgrade", "--finish")
+    until("the warning", lambda: "quorate upgrade --finish" in run("./old", "status"))
+    run("./old", "upgrade", "--finish")
     load.end()
 
     stored = {item["metadata"]["name"] for item in Client().call("GET", MAPS)["items"]}

@@ -9,20 +9,23 @@ A list has lines of the form `subject: item item ...`. Among a command's items, 
 Needs root, because the servers run in network and PID namespaces of their own.
 """
 
-import base64
 import contextlib
-import http.client
 import json
 import os
 import re
 import ssl
-import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
+
+from harness.api import Api, client_tls, send
+from harness.commands import attempt, run, running
+from harness.namespaces import loopback_up
+from harness.waiting import Waiter
 
 # A subject and one of its items, such as ("command quorate up", "--hub").
 Fact = tuple[str, str]
@@ -72,22 +75,9 @@ spec:
 {apiVersion: v1, kind: Pod, metadata: {name: pending}, spec: {nodeSelector: {no-such: node}, containers: [{name: c, image: nginx}]}}
 """
 
-
-def run(*words: str, text: str = "") -> subprocess.CompletedProcess[str]:
-    return subprocess.run(words, input=text, capture_output=True, text=True, check=False, timeout=2 * DEADLINE)
-
-
-def sh(*words: str, text: str = "") -> str:
-    done = run(*words, text=text)
-    assert done.returncode == 0, f"{' '.join(words)}: {done.stderr}"
-    return done.stdout
-
-
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + DEADLINE
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {DEADLINE} s: {what}"
-        time.sleep(0.2)
+sh = partial(run, stdin="", timeout=2 * DEADLINE)
+try_sh = partial(attempt, stdin="", timeout=2 * DEADLINE)
+until = Waiter(DEADLINE, pause=0.2)
 
 
 def documented_flags(text: str) -> Iterator[str]:
@@ -134,7 +124,7 @@ def accepts(binary: str, fact: Fact) -> bool:
     subject, flag = fact
     takes_any = flag.endswith("=")
     # A flag that wants a value may take the next word for it. Then `--version` is what stops the parser.
-    done = run(binary, *subject.split()[2:], flag + "1" * takes_any, "--help", "--version")
+    done = try_sh(binary, *subject.split()[2:], flag + "1" * takes_any, "--help", "--version")
     return "Usage:" in done.stdout or (takes_any and done.stderr.startswith("error: invalid value '1'"))
 
 
@@ -143,13 +133,8 @@ class Server:
         self.name, self.port, self.tls = name, port, tls
 
     def request(self, method: str, path: str) -> tuple[int, str]:
-        if self.tls:
-            connection: http.client.HTTPConnection = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=DEADLINE, context=self.tls)
-        else:
-            connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=DEADLINE)
-        with contextlib.closing(connection):
-            connection.request(method, path, "{}" if method == "POST" else None, {"Content-Type": "application/json"})
-            response = connection.getresponse()
+        with contextlib.closing(Api(f"127.0.0.1:{self.port}", DEADLINE, self.tls).connect()) as connection:
+            response = send(connection, method, path, {} if method == "POST" else None, check=False)
             return response.status, response.read().decode(errors="replace")
 
     def get(self, path: str) -> Any:
@@ -185,33 +170,18 @@ class Server:
         yield from self.metrics("/metrics/slis")
 
 
-@contextlib.contextmanager
-def running(*words: str) -> Iterator[None]:
-    with open("log", "a") as log:
-        process = subprocess.Popen(words, stdout=log, stderr=log)
-    try:
-        yield
-    finally:
-        process.kill()
-        process.wait()
-
-
 def credentials(kubeconfig: str) -> ssl.SSLContext:
-    config = json.loads(sh("kubectl", kubeconfig, "config", "view", "--raw", "--minify", "--output=json"))
-    tls = ssl.create_default_context(cadata=base64.b64decode(config["clusters"][0]["cluster"]["certificate-authority-data"]).decode())
+    tls = client_tls(sh("kubectl", kubeconfig, "config", "view", "--raw", "--minify", "--output=json"))
     # A node's certificate is from the same CA, but names no loopback address.
     tls.check_hostname = False
-    user = config["users"][0]["user"]
-    Path("client.pem").write_bytes(b"\n".join(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
-    tls.load_cert_chain("client.pem")
     return tls
 
 
 @contextlib.contextmanager
 def up(binary: str, name: str, port: int, flag: str) -> Iterator[Server]:
     kubeconfig = f"--kubeconfig={name}.kc"
-    with running(binary, "up", f"--name={name}", f"--data-dir={name}", f"--listen=127.0.0.1:{port}", kubeconfig, flag):
-        until(f"the {name}", lambda: os.path.exists(f"{name}.kc") and run("kubectl", kubeconfig, "get", "--raw=/readyz").returncode == 0)
+    with running("log", binary, "up", f"--name={name}", f"--data-dir={name}", f"--listen=127.0.0.1:{port}", kubeconfig, flag, append=True):
+        until(f"the {name}", lambda: os.path.exists(f"{name}.kc") and try_sh("kubectl", kubeconfig, "get", "--raw=/readyz").returncode == 0)
         # Its metric appears only after one, and an older kubectl sends none.
         streamed_list = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true&timeoutSeconds=1"
         sh("kubectl", kubeconfig, "get", f"--raw=/api/v1/namespaces?{streamed_list}")
@@ -220,11 +190,11 @@ def up(binary: str, name: str, port: int, flag: str) -> Iterator[Server]:
 
 def start_workload(binary: str, subjects: set[str]) -> None:
     kubectl = ("kubectl", "--kubeconfig=cluster.kc")
-    until("the ServiceAccount", lambda: run(*kubectl, "get", "serviceaccount", "default").returncode == 0)
+    until("the ServiceAccount", lambda: try_sh(*kubectl, "get", "serviceaccount", "default").returncode == 0)
     if "command quorate install" in subjects:
         for api in ("quota-pools", "rescheduler"):
             sh(binary, "install", api, kubectl[1])
-    sh(*kubectl, "apply", "-f-", text=WORKLOAD)
+    sh(*kubectl, "apply", "-f-", stdin=WORKLOAD)
     sh(*kubectl, "rollout", "status", "deployment/web", f"--timeout={DEADLINE}s")
     sh(*kubectl, "rollout", "restart", "deployment/web")
     sh(*kubectl, "rollout", "status", "deployment/web", f"--timeout={DEADLINE}s")
@@ -232,7 +202,7 @@ def start_workload(binary: str, subjects: set[str]) -> None:
 
 def federate(binary: str) -> None:
     hub = "--kubeconfig=hub.kc"
-    until("the hub's kinds", lambda: run("kubectl", hub, "get", "clusters,placements").returncode == 0)
+    until("the hub's kinds", lambda: try_sh("kubectl", hub, "get", "clusters,placements").returncode == 0)
     sh(binary, "federation", "join", "cluster", "--member-kubeconfig=cluster.kc", f"--timeout={DEADLINE}s", hub)
     sh("kubectl", hub, "create", "namespace", "shop")
     sh(binary, "federation", "place", "shop", hub)
@@ -249,7 +219,7 @@ def servers(binary: str, subjects: set[str]) -> Iterator[Callable[[], set[Fact]]
         os.environ.update(HOME=home, KUBECACHEDIR=f"{home}/cache")
         try:
             urls = ("--listen-client-urls=http://127.0.0.1:7002", "--listen-peer-urls=http://127.0.0.1:7003")
-            stack.enter_context(running(binary, "store", "--data-dir=store", *urls))
+            stack.enter_context(running("log", binary, "store", "--data-dir=store", *urls, append=True))
             store = Server("store", 7002)
             apis = [stack.enter_context(up(binary, "cluster", 7001, "--runtime=simulated"))]
             node = Server("node", 10250, apis[0].tls)
@@ -317,10 +287,10 @@ def main() -> None:
         case ["record", _] | ["check", _, _, *_] if os.getpid() != 1:
             os.execvp("unshare", ["unshare", "--net", "--pid", "--fork", "--kill-child", sys.executable, "-B", *sys.argv])
         case ["record", binary]:
-            sh("ip", "link", "set", "lo", "up")
+            loopback_up()
             record(os.path.abspath(binary))
         case ["check", binary, *lists] if lists:
-            sh("ip", "link", "set", "lo", "up")
+            loopback_up()
             check(os.path.abspath(binary), [Path(name) for name in lists])
         case _:
             sys.exit(__doc__)

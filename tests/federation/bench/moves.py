@@ -5,33 +5,19 @@ Usage: moves.py dead_nodes ROUNDS | autoscaled_drain RATE
 
 import json
 import os
-import subprocess
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from placement import Api, run, wait_for
+from harness.commands import attempt, running, succeeds
+from placement import Connection, run, wait_for
 
 FAILOVER_SECONDS = 10
 REPLICAS = 6
 PODS = "/api/v1/namespaces/shop/pods"
-
-
-@contextmanager
-def running(log: str, *words: str) -> Iterator[None]:
-    with Path(log).open("w") as output, subprocess.Popen(words, stdout=output, stderr=subprocess.STDOUT) as process:
-        try:
-            yield
-        finally:
-            process.kill()
-
-
-def succeeds(*words: str) -> bool:
-    return subprocess.run(words, capture_output=True, check=False).returncode == 0
 
 
 def is_ready(item: Any) -> bool:
@@ -49,7 +35,7 @@ class Census:
         self.history: list[tuple[float, int]] = []
         self.lock = threading.Lock()
         for name in clusters:
-            events = Api(name, timeout=None).open("GET", f"{path}?watch=true")
+            events = Connection(name, timeout=None).open("GET", f"{path}?watch=true")
             threading.Thread(target=self.follow, args=[name, events], daemon=True).start()
 
     def follow(self, cluster: str, events: Iterator[bytes]) -> None:
@@ -101,8 +87,8 @@ def autoscaled_drain(rate: int) -> None:
     pods.reaches(REPLICAS, 0)
 
     def is_served_by(clusters: str) -> bool:
-        answer = subprocess.run(["load", "settled", "load.log", "step", str(2 * rate)], capture_output=True, check=False)
-        return answer.stdout.decode().strip() == f"served by {clusters}"
+        answer = attempt("load", "settled", "load.log", "step", str(2 * rate))
+        return answer.stdout.strip() == f"served by {clusters}"
 
     with running("load.log", "inside", "client", "load", "run", "web.shop.svc.clusterset.local", str(rate)):
         run("load", "mark", "step")

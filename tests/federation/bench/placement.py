@@ -14,9 +14,13 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
+
+from harness import commands
+from harness.api import Api, send
+from harness.waiting import Waiter
 
 GROUP = "/apis/federation.quorate.io/v1alpha1"
 DEADLINE_SECONDS = 900
@@ -25,31 +29,19 @@ SIMULATED_PORT = 6443
 JOINS_AT_ONCE = 4
 JOIN_ATTEMPTS = 5
 
+run = partial(commands.run, show_stderr=True)
+wait_for = Waiter(DEADLINE_SECONDS, pause=0.25)
 
-def run(*words: str, text: str | None = None) -> str:
-    return subprocess.run(words, input=text, check=True, stdout=subprocess.PIPE, text=True).stdout
 
-
-class Api:
+class Connection:
     """One connection to the cluster of NAME.kc."""
 
     def __init__(self, name: str, timeout: float | None = 120) -> None:
-        config = json.loads(run("on", name, "config", "view", "--raw", "--flatten", "--minify", "-o", "json"))
-        cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
-        identity = Path(f"{name}.pem")
-        identity.write_bytes(b"".join(base64.b64decode(user[f"client-{it}-data"]) for it in ("certificate", "key")))
-        tls = ssl.create_default_context(cadata=base64.b64decode(cluster["certificate-authority-data"]).decode())
-        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        tls.load_cert_chain(identity)
-        self.connection = http.client.HTTPSConnection(urlsplit(cluster["server"]).netloc, context=tls, timeout=timeout)
+        kubeconfig = run("on", name, "config", "view", "--raw", "--flatten", "--minify", "-o", "json")
+        self.connection = Api.from_kubeconfig(kubeconfig, timeout, strict=False).connect()
 
     def open(self, method: str, path: str, body: Any = None) -> http.client.HTTPResponse:
-        media_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        self.connection.request(method, path, body and json.dumps(body).encode(), {"content-type": media_type})
-        response = self.connection.getresponse()
-        if response.status >= 300:
-            sys.exit(f"{method} {path}: {response.read().decode()}")
-        return response
+        return send(self.connection, method, path, body)
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
         return json.load(self.open(method, path, body))
@@ -59,21 +51,13 @@ class Api:
         return status.get("observedGeneration") == generation and status["conditions"][2]["status"] == "True"
 
 
-def wait_for(what: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + DEADLINE_SECONDS
-    while not condition():
-        if time.monotonic() > deadline:
-            sys.exit(f"timed out waiting for {what}")
-        time.sleep(0.25)
-
-
 def config_map(index: int) -> dict[str, Any]:
     return {"metadata": {"name": f"object-{index}"}, "data": {"text": "x" * 200}}
 
 
 def propagation(namespace: str, count: int) -> str:
     """From the start of a create on the hub to the watch event in the last of a, b and c, at 20 creates a second."""
-    hub, path = Api("hub"), f"/api/v1/namespaces/{namespace}/configmaps"
+    hub, path = Connection("hub"), f"/api/v1/namespaces/{namespace}/configmaps"
     run("kubectl", "create", "namespace", namespace)
     run("quorate", "federation", "place", namespace, "--duplicate")
     wait_for("the namespace", lambda: hub.is_ready(f"{GROUP}/namespaces/{namespace}/placements/{namespace}"))
@@ -86,7 +70,7 @@ def propagation(namespace: str, count: int) -> str:
                 seen.get(event["object"]["metadata"]["name"], []).append(time.monotonic())
 
     for name in "abc":
-        threading.Thread(target=follow, args=[Api(name).open("GET", f"{path}?watch=true")], daemon=True).start()
+        threading.Thread(target=follow, args=[Connection(name).open("GET", f"{path}?watch=true")], daemon=True).start()
     for index in range(count):
         sent[f"object-{index}"] = time.monotonic()
         hub.call("POST", path, config_map(index))
@@ -116,8 +100,8 @@ def slow_member(count: int) -> None:
 
 def drift(count: int) -> None:
     """From the start of a change to a copy in its member to the watch event of its repair. Runs after `latency`."""
-    member, path = Api("a"), "/api/v1/namespaces/latency/configmaps"
-    events = map(json.loads, Api("a").open("GET", f"{path}?watch=true&fieldSelector=metadata.name=object-0"))
+    member, path = Connection("a"), "/api/v1/namespaces/latency/configmaps"
+    events = map(json.loads, Connection("a").open("GET", f"{path}?watch=true&fieldSelector=metadata.name=object-0"))
     next(events)
     delays = []
     for _ in range(count):
@@ -134,7 +118,7 @@ def drift(count: int) -> None:
 
 def partial_view() -> None:
     """Lists in the context `all`, from the moment that d falls silent until the hub has long noticed."""
-    hub, delays = Api("hub"), []
+    hub, delays = Connection("hub"), []
     for _ in range(20):
         started = time.monotonic()
         response = hub.open("GET", f"{GROUP}/clusters/all/proxy/api/v1/nodes")
@@ -146,14 +130,14 @@ def partial_view() -> None:
 
 def rebalance(count: int) -> None:
     """Hashed namespaces over a, b and c, as the members have them; then d joins."""
-    hub, placement = Api("hub"), f"{GROUP}/clusterplacements/tenants"
+    hub, placement = Connection("hub"), f"{GROUP}/clusterplacements/tenants"
     for index in range(count):
         hub.call("POST", "/api/v1/namespaces", {"metadata": {"name": f"tenant-{index}", "labels": {"tenant": ""}}})
         hub.call("POST", f"/api/v1/namespaces/tenant-{index}/configmaps", config_map(0) | {"data": {}})
     spec = {"strategy": "Hashed", "namespaces": {"selector": {"matchLabels": {"tenant": ""}}}}
     kind = {"apiVersion": GROUP.removeprefix("/apis/"), "kind": "ClusterPlacement"}
     hub.call("POST", f"{GROUP}/clusterplacements", kind | {"metadata": {"name": "tenants"}, "spec": spec})
-    members = {name: Api(name) for name in "abcd"}
+    members = {name: Connection(name) for name in "abcd"}
 
     def homes() -> list[tuple[str, str]]:
         path = "/api/v1/configmaps?fieldSelector=metadata.name=object-0,metadata.namespace!=latency"
@@ -200,7 +184,7 @@ def fill(clusters: int, objects: int) -> None:
         words = ["quorate", "federation", "join", name, "--member-kubeconfig", f"{name}.kc", "--keep-credential"]
         # A burst of joins can delay the first probe beyond its timeout.
         for _ in range(JOIN_ATTEMPTS):
-            if (joined := subprocess.run(words, capture_output=True, text=True, check=False)).returncode == 0:
+            if (joined := commands.attempt(*words)).returncode == 0:
                 return
         sys.exit(joined.stderr)
 
@@ -208,7 +192,7 @@ def fill(clusters: int, objects: int) -> None:
         list(pool.map(join, (f"simulated-{index}" for index in range(clusters))))
     run("kubectl", "create", "namespace", "scale")
     run("quorate", "federation", "place", "scale", "--duplicate", "--clusters", "simulated-0")
-    hub, placement = Api("hub"), f"{GROUP}/namespaces/scale/placements/scale"
+    hub, placement = Connection("hub"), f"{GROUP}/namespaces/scale/placements/scale"
     for index in range(objects):
         hub.call("POST", "/api/v1/namespaces/scale/configmaps", config_map(index))
     wait_for("the first copies", lambda: simulated("/totals")["objects"] == objects)
@@ -222,7 +206,7 @@ def fill(clusters: int, objects: int) -> None:
 
 def verified(clusters: int, objects: int) -> None:
     """Runs after a restart of the hub. A new generation is reported Ready only once every copy is verified."""
-    hub, placement = Api("hub"), f"{GROUP}/namespaces/scale/placements/scale"
+    hub, placement = Connection("hub"), f"{GROUP}/namespaces/scale/placements/scale"
     process = Path("/proc") / Path("hub.pid").read_text().strip()
 
     def seconds(*fields: int) -> float:

@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 
-from placement import Api, run, wait_for
+from placement import Connection, run, wait_for
 
 CLUSTERS = ["a", "b", "c"]
 DEADLINE_SECONDS = 10
@@ -24,7 +24,7 @@ class Images:
             threading.Thread(target=self.follow, args=[name], daemon=True).start()
 
     def follow(self, cluster: str) -> None:
-        events = Api(cluster, timeout=None).open("GET", "/apis/apps/v1/namespaces/shop/deployments?watch=true")
+        events = Connection(cluster, timeout=None).open("GET", "/apis/apps/v1/namespaces/shop/deployments?watch=true")
         for event in map(json.loads, events):
             image = event["object"]["spec"]["template"]["spec"]["containers"][0]["image"]
             self.seen.append((time.monotonic(), cluster, image))

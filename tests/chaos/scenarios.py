@@ -6,11 +6,17 @@ import sys
 import time
 from pathlib import Path
 
+from harness.commands import attempt
+from harness.namespaces import cgroups
+from harness.waiting import Waiter
+
 ROOT = Path(__file__).resolve().parents[2]
 HERE = ROOT / "tests/chaos"
 EXAMPLES = ROOT / "examples/chaos"
 CHAOS = Path(sys.argv[1]).resolve() / "quorate-chaos"
 DEADLINE = 180
+
+wait = Waiter(DEADLINE, pause=0.2)
 
 
 def start(*words, **options):
@@ -35,19 +41,11 @@ def read_until(process, text):
     raise AssertionError(f"{process.args} never printed {text!r}:\n{seen}")
 
 
-def wait(what, probe):
-    end = time.monotonic() + DEADLINE
-    while not (found := probe()):
-        assert time.monotonic() < end, f"timed out waiting for {what}"
-        time.sleep(0.2)
-    return found
-
-
 def leftovers(pid):
     """The files, cgroups and processes of the run with this process id."""
     name = f"quorate-lab-{pid}"
-    files = [*Path(os.environ.get("TMPDIR", "/tmp")).glob(name), *Path("/sys/fs/cgroup").glob(f"{name}-*"), *Path("/sys/fs/cgroup").glob(f"*/{name}-*")]
-    return files + subprocess.run(["pgrep", "-af", f"{name}/"], capture_output=True, text=True, check=False).stdout.splitlines()
+    files = [*Path(os.environ.get("TMPDIR", "/tmp")).glob(name), *cgroups(f"{name}-*")]
+    return files + attempt("pgrep", "-af", f"{name}/").stdout.splitlines()
 
 
 def scenario(file, code, *flags):
