@@ -1,13 +1,14 @@
 //! Backups in a folder of the data directory, within a share of its disk. Every function blocks its thread.
 
 use std::fs;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::io::ErrorKind;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use jiff::Timestamp;
 use nix::sys::statvfs::statvfs;
+use quorate_env::durable::{self, Access};
 
 use crate::catalog::File;
 
@@ -85,7 +86,7 @@ pub(crate) fn list(folder: &Path) -> anyhow::Result<Vec<File>> {
 }
 
 pub(crate) fn create_folder(folder: &Path) -> anyhow::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder).with_context(|| folder.display().to_string())
+    durable::create_dir_all(folder, Access::Private).with_context(|| folder.display().to_string())
 }
 
 /// An empty private file, with the folders above it.
@@ -97,13 +98,8 @@ pub(crate) fn create(path: &Path) -> anyhow::Result<fs::File> {
 
 /// The file is durable and whole, or unchanged.
 pub(crate) fn write_whole(path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    let (part, folder) = (path.with_added_extension("part"), path.parent().unwrap_or(path));
-    let mut file = create(&part)?;
-    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&part, path));
-    if written.is_err() {
-        remove(&part)?;
-    }
-    written.and_then(|()| fs::File::open(folder)?.sync_all()).with_context(|| path.display().to_string())
+    path.parent().map(create_folder).transpose()?;
+    durable::write(path, content, Access::Private).with_context(|| path.display().to_string())
 }
 
 /// A file or a whole folder, if it is there.

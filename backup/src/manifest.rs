@@ -42,7 +42,3 @@ pub(crate) struct Manifest {
     pub(crate) bytes: u64,
     pub(crate) setup: Setup,
 }
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
-}

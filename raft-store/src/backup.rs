@@ -99,7 +99,7 @@ pub fn inspect(path: &Path) -> Result<Summary, BackupError> {
         revision: Revision(header.revision),
         keys,
         bytes: file.bytes,
-        hash: file.checksum.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat(),
+        hash: hex::encode(file.checksum),
         version: header.version.clone(),
         cluster_id: header.cluster_id.clone(),
         taken_at: time_of(header.taken_at_ms),

@@ -1,35 +1,25 @@
 //! Private files that are either whole or absent, whatever happens while they are written.
 
-use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::fs;
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use quorate_env::Env;
+use quorate_env::durable::{self, Access};
 
 use super::PkiError;
 
-/// Only the owner may read keys and kubeconfigs.
-const PRIVATE: u32 = 0o600;
 const PRIVATE_DIR: u32 = 0o700;
 
 /// Writes `content` to `path` (mode 0600): durable when this returns, and never seen half-written.
-pub fn write_private(path: &Path, content: &[u8], env: &Env) -> Result<(), PkiError> {
-    let temporary = sibling(path, env);
-    let outcome =
-        write_new(&temporary, content).and_then(|()| fs::rename(&temporary, path)).and_then(|()| sync_parent(path));
-    outcome.map_err(|source| {
-        // The error that matters is the one above; a left-over is only untidy.
-        drop(fs::remove_file(&temporary));
-        PkiError::Write { path: path.to_owned(), source }
-    })
+pub fn write_private(path: &Path, content: &[u8], _env: &Env) -> Result<(), PkiError> {
+    durable::write(path, content, Access::Private).map_err(|source| PkiError::Write { path: path.to_owned(), source })
 }
 
 /// Durable when this returns.
 pub(super) fn rename(from: &Path, to: &Path) -> Result<(), PkiError> {
-    fs::rename(from, to)
-        .and_then(|()| sync_parent(to))
-        .map_err(|source| PkiError::Write { path: to.to_owned(), source })
+    durable::rename(from, to).map_err(|source| PkiError::Write { path: to.to_owned(), source })
 }
 
 /// Makes `dir` with all `files` at once; refuses when it exists and is not empty.
@@ -39,12 +29,12 @@ pub(super) fn create_dir_with(dir: &Path, files: &[(String, String)], env: &Env)
         return Err(PkiError::AlreadyExists { path: dir.to_owned() });
     }
     if let Some(parent) = dir.parent() {
-        fs::create_dir_all(parent).map_err(write_error)?;
+        durable::create_dir_all(parent, Access::Default).map_err(write_error)?;
     }
     let temporary = sibling(dir, env);
-    let outcome = fill(&temporary, files).and_then(|()| fs::rename(&temporary, dir)).and_then(|()| sync_parent(dir));
+    let outcome = fill(&temporary, files).and_then(|()| durable::rename(&temporary, dir));
     outcome.map_err(|source| {
-        // As above: the left-over is only untidy.
+        // A leftover is only untidy.
         drop(fs::remove_dir_all(&temporary));
         match source.kind() {
             ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists => PkiError::AlreadyExists { path: dir.to_owned() },
@@ -54,25 +44,8 @@ pub(super) fn create_dir_with(dir: &Path, files: &[(String, String)], env: &Env)
 }
 
 fn fill(dir: &Path, files: &[(String, String)]) -> std::io::Result<()> {
-    fs::create_dir(dir)?;
-    fs::set_permissions(dir, Permissions::from_mode(PRIVATE_DIR))?;
-    for (name, content) in files {
-        write_new(&dir.join(name), content.as_bytes())?;
-    }
-    File::open(dir)?.sync_all()
-}
-
-fn write_new(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(PRIVATE).open(path)?;
-    file.write_all(content)?;
-    file.sync_all()
-}
-
-fn sync_parent(path: &Path) -> std::io::Result<()> {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
-        _ => File::open(".")?.sync_all(),
-    }
+    fs::DirBuilder::new().mode(PRIVATE_DIR).create(dir)?;
+    files.iter().try_for_each(|(name, content)| durable::write(&dir.join(name), content.as_bytes(), Access::Private))
 }
 
 fn sibling(path: &Path, env: &Env) -> PathBuf {

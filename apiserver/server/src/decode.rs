@@ -165,7 +165,7 @@ fn summary(body: &[u8]) -> String {
     let begin = &body[..body.len().min(SHOWN_BYTES)];
     let text = match begin {
         [b'{', ..] => String::from_utf8_lossy(begin).into_owned(),
-        _ => begin.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat(),
+        _ => hex::encode(begin),
     };
     if begin.len() < body.len() { text + " ..." } else { text }
 }

@@ -16,7 +16,7 @@ use crate::Damaged;
 use crate::bucket::{Bucket, PART_BYTES};
 use crate::catalog::{self, Backup, MANIFEST, SNAPSHOT, Series, VERIFIED};
 use crate::directory::{self, Usage};
-use crate::manifest::{Manifest, hex};
+use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::scratch::{Job, ScratchDir};
 
@@ -427,5 +427,5 @@ async fn upload(bucket: &Bucket, name: &str, first: Bytes, mut snapshot: Snapsho
     }
     let bytes = (parts * PART_BYTES + buffer.len()) as u64;
     bucket.put(&format!("{name}.{parts}"), buffer.freeze()).await?;
-    Ok((bytes, hex(&last)))
+    Ok((bytes, hex::encode(last)))
 }

@@ -5,6 +5,8 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use quorate_env::durable;
+
 use super::{BackupError, Summary, inspect};
 
 /// There are secrets in a snapshot.
@@ -37,9 +39,7 @@ impl Landing {
     pub fn finish(self) -> Result<Summary, BackupError> {
         self.file.sync_all().map_err(BackupError::io(&self.part))?;
         let summary = inspect(&self.part)?;
-        std::fs::rename(&self.part, &self.path).map_err(BackupError::io(&self.path))?;
-        let directory = self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        File::open(directory).and_then(|directory| directory.sync_all()).map_err(BackupError::io(directory))?;
+        durable::rename(&self.part, &self.path).map_err(BackupError::io(&self.path))?;
         Ok(summary)
     }
 }

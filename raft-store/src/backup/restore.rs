@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_env::Random;
+use quorate_env::{Random, durable};
 use sha2::{Digest, Sha256};
 
 use super::digest::{self, StateDigest};
@@ -179,9 +179,7 @@ fn in_directory<E: From<BackupError>>(
     // Of a restore that was killed.
     remove(&aside)?;
     let made = fill_directory(&aside, restore, sealing, random, load).and_then(|restored| {
-        fs::rename(&aside, path).map_err(BackupError::io(path))?;
-        let parent = path.parent().unwrap_or(path);
-        directory::sync(parent).map_err(BackupError::disk(parent))?;
+        durable::rename(&aside, path).map_err(BackupError::io(path))?;
         Ok(restored)
     });
     if made.is_err() {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bincode::{Decode, Encode};
 use quorate_env::Random;
+use quorate_env::durable::{self, Access};
 
 use crate::disk::log::{LogDisk, LogOp};
 use crate::disk::rocks_state::io_error;
@@ -59,7 +60,7 @@ pub(crate) fn restoring(path: &Path) -> PathBuf {
 pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
     let disk = |error| OpenError::of_disk(path, io_error(error));
     expect_no_etcd_data(path)?;
-    std::fs::create_dir_all(path).map_err(disk)?;
+    durable::create_dir_all(path, Access::Default).map_err(disk)?;
     let file = File::options().create(true).truncate(false).write(true).open(path.join(LOCK_FILE)).map_err(disk)?;
     let lock = match file.try_lock() {
         Ok(()) => Lock(file),
@@ -175,16 +176,12 @@ pub(crate) fn size(path: &Path) -> u64 {
 
 /// Make the names in a directory durable.
 pub(crate) fn sync(path: &Path) -> Result<(), DiskError> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(io_error)
+    durable::sync(path).map_err(io_error)
 }
 
 /// Whole or not at all: a half-written number would look like damage ever after.
 fn write_format(path: &Path, format: u32) -> std::io::Result<()> {
-    let aside = path.join(format!("{FORMAT_FILE}.new"));
-    std::fs::write(&aside, format!("{format}\n"))?;
-    File::open(&aside)?.sync_all()?;
-    std::fs::rename(&aside, path.join(FORMAT_FILE))?;
-    File::open(path)?.sync_all()
+    durable::write(&path.join(FORMAT_FILE), format!("{format}\n").as_bytes(), Access::Default)
 }
 
 /// Read whose data the log is, or make it this member's.

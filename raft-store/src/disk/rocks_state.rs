@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use quorate_env::durable::{self, Access};
 use rocksdb::checkpoint::Checkpoint as RocksCheckpoint;
 use rocksdb::properties::{BACKGROUND_ERRORS, BASE_LEVEL, LIVE_SST_FILES_SIZE, num_files_at_level};
 use rocksdb::{
@@ -290,16 +291,8 @@ fn read_pointer(root: &Path) -> Result<Option<u64>, DiskError> {
     }
 }
 
-/// Replace the pointer durably: written aside, synced, renamed, directory synced.
 fn write_pointer(root: &Path, number: u64) -> Result<(), DiskError> {
-    let aside = root.join(format!("{POINTER}.new"));
-    let write = || {
-        std::fs::write(&aside, format!("{number}\n"))?;
-        std::fs::File::open(&aside)?.sync_all()?;
-        std::fs::rename(&aside, root.join(POINTER))?;
-        std::fs::File::open(root)?.sync_all()
-    };
-    write().map_err(io_error)
+    durable::write(&root.join(POINTER), format!("{number}\n").as_bytes(), Access::Default).map_err(io_error)
 }
 
 /// The numbers of the directories that there are.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use quorate_env::durable::{self, Access};
 
 use super::DiskError;
 use super::ahead::newest;
@@ -62,9 +63,8 @@ impl Synced {
         if state.noted.as_ref() == Some(&noted) {
             return Ok(());
         }
-        let aside = directory.join(format!("{NOTE}.new"));
-        std::fs::write(&aside, format!("{} {}\n", noted.name, noted.length)).map_err(io_error)?;
-        std::fs::rename(aside, directory.join(NOTE)).map_err(io_error)?;
+        let note = format!("{} {}\n", noted.name, noted.length);
+        durable::write_unsynced(&directory.join(NOTE), note.as_bytes(), Access::Default).map_err(io_error)?;
         state.noted = Some(noted);
         Ok(())
     }

@@ -44,18 +44,18 @@ impl Tokens {
 
     pub(super) fn make(&self, secret: &[u8], bearer: &Bearer) -> String {
         let Bearer { user, since } = bearer;
-        let said = format!("{}.{since}.{}", hex(user.as_bytes()), self.wall_ms());
+        let said = format!("{}.{since}.{}", hex::encode(user), self.wall_ms());
         let seal = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), said.as_bytes());
-        format!("{said}.{}", hex(seal.as_ref()))
+        format!("{said}.{}", hex::encode(seal))
     }
 
     /// Whose a token is, if it is good.
     pub(super) fn read(&self, secret: &[u8], token: &str) -> Option<Bearer> {
         let (said, seal) = token.rsplit_once('.')?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
-        hmac::verify(&key, said.as_bytes(), &unhex(seal)?).ok()?;
+        hmac::verify(&key, said.as_bytes(), &hex::decode(seal).ok()?).ok()?;
         let mut parts = said.split('.');
-        let user = String::from_utf8(unhex(parts.next()?)?).ok()?;
+        let user = String::from_utf8(hex::decode(parts.next()?).ok()?).ok()?;
         let since = parts.next()?.parse().ok()?;
         let made_ms: u64 = parts.next()?.parse().ok()?;
         let is_new = Duration::from_millis(self.wall_ms().saturating_sub(made_ms)) < self.good_for;
@@ -78,19 +78,6 @@ impl Tokens {
         }
         true
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.filter_map(|digit| char::from_digit(u32::from(digit), 16)).collect()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u8> = text
-        .chars()
-        .map(|digit| digit.to_digit(16).and_then(|digit| u8::try_from(digit).ok()))
-        .collect::<Option<_>>()?;
-    digits.chunks(2).map(|pair| Some(pair.first()? << 4 | pair.get(1)?)).collect()
 }
 
 #[cfg(test)]

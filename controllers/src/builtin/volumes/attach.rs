@@ -6,7 +6,6 @@
 //! A volume is a driver and a handle. Several PersistentVolumes may name the same one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -50,10 +49,7 @@ fn unique_name(csi: &CsiSource) -> String {
 /// Nodes compute the same name to find their attachment.
 fn attachment_name(csi: &CsiSource, node: &str) -> String {
     let digest = Sha256::digest(format!("{}{}{node}", csi.volume_handle, csi.driver));
-    digest.iter().fold("csi-".to_owned(), |mut name, byte| {
-        let _infallible = write!(name, "{byte:02x}");
-        name
-    })
+    format!("csi-{}", hex::encode(digest))
 }
 
 fn volume_key(attachment: &VolumeAttachment) -> ObjectKey {
