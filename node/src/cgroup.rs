@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
 use quorate_env::{Clock, blocking};
 
 use crate::instruments::{KUBELET, Timer};
+use crate::kubelet_paths::mountinfo::{self, Mount};
 use crate::pod_spec::resources::{Amounts, CPU_PERIOD_US, cpu_quota, cpu_shares};
 use crate::pod_spec::{ContainerKind, PodKey, Qos, containers, qos};
 
@@ -25,7 +26,6 @@ pub(crate) use allocatable::PodsLimits;
 pub(crate) use sample::{DiskIo, Sample, Sampler};
 pub(crate) use usage::Gauge;
 
-const MOUNTS: &str = "/proc/self/mountinfo";
 /// Name of the cgroup above all pods of the node.
 const PODS: &str = "kubepods";
 /// Tries to remove a cgroup whose last process is just ending.
@@ -65,11 +65,10 @@ struct Hierarchy {
 impl Cgroups {
     /// `root` is the node's own cgroup, so that nodes that share a machine do not share pods' cgroups.
     pub async fn find(root: &str, clock: Clock) -> Result<Self, CgroupError> {
-        // Pods choose some of the names in it.
-        let table = tokio::fs::read(MOUNTS).await.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let table = table.map_err(|source| CgroupError { path: format!("mounts in {MOUNTS}"), source })?;
+        let table = blocking(mountinfo::read).await;
+        let table = table.map_err(|source| CgroupError { path: format!("mounts in {}", mountinfo::PATH), source })?;
         let root = Path::new("/").join(root.trim_start_matches('/')).join(PODS);
-        let hierarchies: Vec<Hierarchy> = table.lines().filter_map(hierarchy).collect();
+        let hierarchies: Vec<Hierarchy> = table.into_iter().filter_map(hierarchy).collect();
         let ends_whole = match &hierarchies[..] {
             [only] if only.is_v2 => {
                 let counted = tokio::fs::read_to_string(only.mount.join("cgroup.controllers")).await;
@@ -249,17 +248,12 @@ fn remove_tree(directory: &Path) -> std::io::Result<()> {
 }
 
 /// One line of the mount table, if it is a cgroup file system.
-fn hierarchy(line: &str) -> Option<Hierarchy> {
-    let (left, right) = line.split_once(" - ")?;
-    let mount = PathBuf::from(left.split(' ').nth(4)?);
-    let mut right = right.split(' ');
-    let kind = right.next()?;
-    let options = right.nth(1).unwrap_or_default();
-    match kind {
+fn hierarchy(Mount { point: mount, fs_type, fs_options, .. }: Mount) -> Option<Hierarchy> {
+    match fs_type.as_str() {
         "cgroup2" => Some(Hierarchy { mount, is_v2: true, controllers: Vec::new() }),
         "cgroup" => {
             let is_controller = |option: &&str| !matches!(*option, "rw" | "ro" | "xattr") && !option.contains('=');
-            let controllers = options.split(',').filter(is_controller).map(str::to_owned).collect();
+            let controllers = fs_options.split(',').filter(is_controller).map(str::to_owned).collect();
             Some(Hierarchy { mount, is_v2: false, controllers })
         }
         _ => None,
@@ -414,6 +408,7 @@ mod tests {
         let v1 = "30 25 0:26 / /sys/fs/cgroup/cpu rw,relatime shared:9 - cgroup cgroup rw,cpu,cpuacct";
         let v2 = "31 25 0:27 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw,nsdelegate";
         let named = "32 25 0:28 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,name=systemd";
+        let hierarchy = |line: &str| hierarchy(mountinfo::parse(line.as_bytes()).pop()?);
         let found = hierarchy(v1).unwrap();
         assert_eq!(
             (found.mount.to_str(), found.controllers.as_slice()),

@@ -192,7 +192,7 @@ impl Enforcement {
         };
         let shared = Shared::new(env, None);
         let supervisor = supervise::Supervisor::new(shared.clone(), cgroups.clone(), config);
-        supervisor.fence_leftovers().await;
+        supervisor.fence_leftovers(&config.name, events).await;
         scope.spawn_lasting_until_cancelled("fencing-watchdog", supervisor.run());
         scope.spawn_lasting_until_cancelled("fencing-backstop", supervise::backstop(shared.clone(), events.clone()));
         let renewal = renew::run(shared.clone(), client.clone(), config.name.clone());

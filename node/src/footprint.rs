@@ -3,6 +3,8 @@
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use quorate_env::blocking;
+use quorate_env::durable::{self, Access};
 use serde::{Deserialize, Serialize};
 
 use crate::config::{ClusterNetwork, Config, RuntimeChoice, ServerConfig};
@@ -27,7 +29,7 @@ pub(crate) struct Footprint {
 }
 
 impl Footprint {
-    pub(crate) fn of(config: &Config, network: &network::Config) -> Self {
+    pub(crate) fn of(config: &Config, network: &network::Settings) -> Self {
         Self {
             node: config.name.clone(),
             containerd_address: match &config.runtime {
@@ -37,7 +39,7 @@ impl Footprint {
                 RuntimeChoice::Private | RuntimeChoice::Simulated => None,
             },
             cgroup_root: config.cgroup_root.clone(),
-            dns: network.dns.as_ref().map(|dns| dns.address),
+            dns: network.ipv4_dns(),
             cni_bin_dir: network.cni.bin_dir.clone(),
             cni_conf_dir: network.cni.conf_dir.clone(),
             is_cni_outside: network.cni.conf_dir != config.cni_conf_dir(),
@@ -45,15 +47,18 @@ impl Footprint {
     }
 
     pub(crate) async fn save(&self, root: &Path) {
-        if let Err(error) =
-            tokio::fs::write(root.join(FOOTPRINT_FILE), serde_json::to_vec(self).unwrap_or_default()).await
-        {
+        let path = root.join(FOOTPRINT_FILE);
+        let content = serde_json::to_vec(self);
+        if let Err(error) = blocking(move || durable::write(&path, &content?, Access::Default)).await {
             tracing::warn!(%error, "cannot write {FOOTPRINT_FILE}, which `quorate reset` needs");
         }
     }
 
-    pub(crate) async fn load(root: &Path) -> Option<Self> {
-        serde_json::from_slice(&tokio::fs::read(root.join(FOOTPRINT_FILE)).await.ok()?).ok()
+    pub(crate) async fn load(root: &Path) -> std::io::Result<Option<Self>> {
+        match tokio::fs::read(root.join(FOOTPRINT_FILE)).await {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+        }
     }
 
     /// Of the plugin that has connected the pods, and must release their addresses.
@@ -71,7 +76,11 @@ impl Footprint {
     }
 
     pub(crate) async fn remove_cni_files(root: &Path) {
-        for file in Self::load(root).await.iter().flat_map(Self::cni_files) {
+        let footprint = Self::load(root).await.unwrap_or_else(|error| {
+tracing::warn!(%error, "cannot read {FOOTPRINT_FILE}, so the CNI files stay; start and stop the node again");
+None
+});
+        for file in footprint.iter().flat_map(Self::cni_files) {
             if let Err(error) = tokio::fs::remove_file(&file).await {
                 tracing::warn!(%error, file = %file.display(), "a CNI file stays");
             }

@@ -58,7 +58,7 @@ struct Login {
 impl Login {
     fn of_secret(secret: &Secret, auth: AuthConfig) -> Self {
         let login = serde_json::json!([auth.username, auth.password, auth.identity_token]).to_string();
-        let digest = crate::hex::encode(&Sha256::digest(login));
+        let digest = hex::encode(Sha256::digest(login));
         Self {
             auth: Some(auth),
             secret: Some(SecretId { uid: secret.metadata.uid.clone().unwrap_or_default(), digest }),

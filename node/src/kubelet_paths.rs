@@ -5,6 +5,7 @@
 //! the agent as long as its pods do.
 
 mod driver;
+pub(crate) mod mountinfo;
 pub(crate) mod mounts;
 
 use std::fs::{File, Permissions, TryLockError};

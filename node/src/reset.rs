@@ -4,7 +4,7 @@ use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_env::{Env, Scope, blocking};
+use quorate_env::{Env, Scope, blocking, durable};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cgroup::Cgroups;
@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::containerd::{self, Containerd, strays};
 use crate::footprint::{FOOTPRINT_FILE, Footprint};
 use crate::logs::links;
-use crate::network::{self, Network, cni_server};
+use crate::network::{self, cni_server};
 use crate::runtime::CriRuntime;
 use crate::volumes::tmpfs;
 use crate::{agent, kubelet_paths, netlink};
@@ -65,14 +65,16 @@ impl Reset {
             agent::AgentError::InUse { .. } => failed("the node runs")("stop it, then reset it"),
             error => failed("cannot reset")(error),
         })?;
-        let footprint = Footprint::load(root).await;
+        let cure = "start the node once with this release and stop it, then reset it";
+        let file = root.join(FOOTPRINT_FILE);
+        let unreadable = |error| failed(format!("cannot read {} ({error})", file.display()))(cure);
+        let footprint = Footprint::load(root).await.map_err(unreadable)?;
         // The rules and routes of another node on this machine have the same names.
         let network = footprint.as_ref().map(|_| agent::take_network()).transpose().map_err(failed("cannot reset"))?;
         if footprint.is_none()
             && (root.join("network").exists() || !strays::find(&root.join("containerd")).await.is_empty())
         {
-            let cure = "start the node once with this release and stop it, then reset it";
-            return Err(failed(format!("{} is missing", root.join(FOOTPRINT_FILE).display()))(cure));
+            return Err(failed(format!("{} is missing", file.display()))(cure));
         }
         let names = OWN
             .into_iter()
@@ -129,7 +131,7 @@ impl Reset {
             let netlink = netlink::open(&scope).map_err(failed("netlink"))?;
             let removed = netlink::delete_links_with_prefix(&netlink, network::link::HOST_PREFIX).await;
             removed.map_err(failed("the pods' interfaces"))?;
-            Network::remove(&network::Config::of(&config), env, &scope).await.map_err(failed("rules and routes"))?;
+            network::remove(&network::settings(&config), env, &scope).await.map_err(failed("rules and routes"))?;
             Cgroups::find(&config.cgroup_root, env.clock.clone()).await.map_err(failed("cgroups"))?.remove_all().await;
             Footprint::remove_cni_files(&self.root).await;
         }
@@ -192,11 +194,50 @@ async fn approve_calls(listener: tokio::net::UnixListener) {
 /// Never removes through a mount: it may be a persistent volume.
 fn remove(path: &Path) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     if !path.is_dir() || path.is_symlink() {
-        return Ok(std::fs::remove_file(path)?);
+        return Ok(durable::remove(path)?);
     }
     tmpfs::unmount_below(path)?;
     if let Some(mount) = tmpfs::mounts_below(path)?.first() {
         return Err(format!("{} is still mounted; unmount it and reset again", mount.display()).into());
     }
     Ok(std::fs::remove_dir_all(path)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::ffi::OsStrExt;
+
+    use nix::mount::{MsFlags, mount};
+    use nix::sched::{CloneFlags, unshare};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_damaged_footprint_is_not_taken_for_a_node_without_containers() {
+        let root = tempfile::tempdir().unwrap();
+        std::fs::write(root.path().join(FOOTPRINT_FILE), "").unwrap();
+
+        let refusal = Reset::prepare(root.path(), false).await.unwrap_err().to_string();
+        assert!(refusal.starts_with("cannot read") && refusal.ends_with("then reset it"), "{refusal}");
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn mounted_data_survives_whatever_bytes_its_path_has() {
+        let root = tempfile::tempdir().unwrap();
+        let volume = root.path().join("volume");
+        let pods = root.path().join(std::ffi::OsStr::from_bytes(b"a \n\xff"));
+        std::fs::create_dir_all(volume.join("data")).unwrap();
+        std::fs::create_dir_all(pods.join("mount")).unwrap();
+
+        let in_mount_namespace = move || {
+            unshare(CloneFlags::CLONE_NEWNS).unwrap();
+            mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
+            mount(Some(&volume), &pods.join("mount"), None::<&str>, MsFlags::MS_BIND, None::<&str>).unwrap();
+
+            remove(&pods).unwrap();
+            assert_eq!([pods.exists(), volume.join("data").exists()], [false, true]);
+        };
+        std::thread::spawn(in_mount_namespace).join().unwrap();
+    }
 }

@@ -40,7 +40,7 @@ struct Verifier {
 }
 
 fn is_authority(certificate: &CertificateDer<'_>, hash: &str) -> bool {
-    crate::hex::encode(&Sha256::digest(certificate.as_ref())) == hash
+    hex::encode(Sha256::digest(certificate.as_ref())) == hash
 }
 
 impl ServerCertVerifier for Verifier {

@@ -9,7 +9,7 @@ use quorate_env::{Clock, Scope};
 
 use crate::csi;
 use crate::devices::Devices;
-use crate::footprint::Footprint;
+use crate::footprint::{FOOTPRINT_FILE, Footprint};
 use crate::kubelet_paths::{DEVICE_PLUGINS, KUBELET_DIR, POD_RESOURCES, SOCKET_NAME};
 use crate::plugins::registry::{self, Handler, Plugin};
 use crate::plugins::server;
@@ -35,9 +35,13 @@ impl Plugins {
         clock: &Clock,
     ) {
         let (devices, scope) = (self.devices.clone(), self.scope.clone());
-        if Footprint::load(root).await.is_none() {
-            let capacity = node.status.as_ref().and_then(|status| status.capacity.clone());
-            devices.adopt_resources(capacity.unwrap_or_default().into_keys()).await;
+        match Footprint::load(root).await {
+            Ok(Some(_)) => {}
+            Ok(None) => {
+                let capacity = node.status.as_ref().and_then(|status| status.capacity.clone());
+                devices.adopt_resources(capacity.unwrap_or_default().into_keys()).await;
+            }
+            Err(error) => tracing::warn!(%error, "cannot read {FOOTPRINT_FILE}; the node writes it again"),
         }
         let base = if has_kubelet_paths { Path::new(KUBELET_DIR) } else { root };
         let report = |directory: &str, error: std::io::Error| {

@@ -125,7 +125,7 @@ pub(super) fn archive() -> Vec<u8> {
 }
 
 fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{}", crate::hex::encode(&Sha256::digest(bytes)))
+    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
 }
 
 fn tar(files: &[(&str, &[u8], u32)]) -> Vec<u8> {

@@ -27,7 +27,7 @@ const PRIVATE: u32 = 0o700;
 /// Named after `directory`, which is containerd's, since a machine may have several nodes.
 fn shown(directory: &Path) -> PathBuf {
     let real = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
-    let name = crate::hex::encode(&Sha256::digest(real.as_os_str().as_encoded_bytes()));
+    let name = hex::encode(Sha256::digest(real.as_os_str().as_encoded_bytes()));
     Path::new(SHOWN_BELOW).join(name.chars().take(16).collect::<String>())
 }
 

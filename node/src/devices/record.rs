@@ -3,10 +3,10 @@
 //! A pod's record is in the pod's directory, so that the directory of a pod that was deleted meanwhile leads to its release.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use quorate_env::durable::{self, Access};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -129,10 +129,7 @@ pub(super) fn save(root: &Path, uid: &str, record: &Record) -> io::Result<()> {
     if *record != Record::default() {
         return write(&directory, POD_FILE, record);
     }
-    match std::fs::remove_file(directory.join(POD_FILE)) {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| File::open(&directory)?.sync_all()),
-    }
+    durable::remove(&directory.join(POD_FILE))
 }
 
 pub(super) fn save_resources(root: &Path, resources: &[String]) -> io::Result<()> {
@@ -152,13 +149,14 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
 
 /// Atomic and durable: a driver may keep a claim prepared across a power failure.
 fn write(directory: &Path, name: &str, data: impl Serialize) -> io::Result<()> {
-    std::fs::create_dir_all(directory)?;
-    let partial = directory.join(format!(".{name}"));
-    let mut file = File::create(&partial)?;
-    file.write_all(&serde_json::to_vec(&Versioned { version: VERSION, data })?)?;
-    file.sync_all()?;
-    std::fs::rename(partial, directory.join(name))?;
-    directory.ancestors().take(2).try_for_each(|directory| File::open(directory)?.sync_all())
+    durable::create_dir_all(directory, Access::Default)?;
+    durable::write(
+        &directory.join(name),
+        &serde_json::to_vec(&Versioned { version: VERSION, data })?,
+        Access::Default,
+    )?;
+    // A pod's directory may have been created without a sync.
+    directory.parent().map_or(Ok(()), durable::sync)
 }
 
 #[cfg(test)]

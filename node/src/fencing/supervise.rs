@@ -1,12 +1,13 @@
 //! The agent's side of the watchdog: starts it, feeds it deadlines, replaces it, and stands in for it meanwhile.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_env::blocking;
+use quorate_env::durable::{self, Access};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
@@ -14,7 +15,7 @@ use super::Shared;
 use super::watchdog::{self, TICK, Table, boottime};
 use crate::cgroup::Cgroups;
 use crate::config::Config;
-use crate::events::{Level, Recorder};
+use crate::events::{Level, Recorder, node_reference};
 
 /// Lists the cgroups of marked pods, for an agent that starts after both its predecessor and the watchdog were killed.
 const RECORD_FILE: &str = "fenced-cgroups.json";
@@ -53,14 +54,23 @@ impl Supervisor {
     }
 
     /// This agent holds no Lease, so no marked pod of an earlier one may run.
-    pub(super) async fn fence_leftovers(&self) {
+    pub(super) async fn fence_leftovers(&self, node: &str, events: &Recorder) {
         let record = self.record.clone();
-        let killed = blocking(move || {
-            let cgroups: Vec<PathBuf> = serde_json::from_slice(&std::fs::read(record).ok()?).ok()?;
-            Some(cgroups.iter().map(|cgroup| watchdog::fence(cgroup)).sum::<usize>())
-        });
-        if let Some(processes @ 1..) = killed.await {
-            tracing::warn!(processes, "killed at-most-one pods that an earlier agent left running");
+        match blocking(move || fence_recorded(&record)).await {
+            Ok(0) => {}
+            Ok(processes) => tracing::warn!(processes, "killed at-most-one pods that an earlier agent left running"),
+            Err(error) => {
+                let message = format!(
+                    "cannot read {}: {error}; unless the machine has just rebooted, its at-most-one pods may be \
+                     running without a Lease, so delete them",
+                    self.record.display()
+                );
+                tracing::warn!("{message}");
+                events.record(node_reference(node), Level::Warning, "UnreadableFencingRecord", message);
+                // A later start must not blame the pods of this one.
+                let record = self.record.clone();
+                let _reported_again = blocking(move || durable::remove(&record)).await;
+            }
         }
     }
 
@@ -104,9 +114,10 @@ impl Supervisor {
     async fn arm(&mut self, table: &Table) -> io::Result<()> {
         if !table.keys().eq(&self.recorded) {
             // No sync is needed: what a power failure takes from this file, it also takes from the cgroups.
-            let (cgroups, temporary) = (table.keys().cloned().collect::<Vec<_>>(), self.record.with_extension("new"));
-            tokio::fs::write(&temporary, serde_json::to_vec(&cgroups)?).await?;
-            tokio::fs::rename(&temporary, &self.record).await?;
+            let cgroups: Vec<PathBuf> = table.keys().cloned().collect();
+            let content = serde_json::to_vec(&cgroups)?;
+            let record = self.record.clone();
+            blocking(move || durable::write_unsynced(&record, &content, Access::Default)).await?;
             self.recorded = cgroups;
         }
         if table.is_empty() {
@@ -134,6 +145,15 @@ impl Supervisor {
         tracing::info!(pid = id, "started the fencing watchdog");
         Ok(Watchdog { child, input, output: BufReader::new(output) })
     }
+}
+
+/// Returns the number of processes that were killed.
+fn fence_recorded(record: &Path) -> io::Result<usize> {
+    let cgroups: Vec<PathBuf> = match std::fs::read(record) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        bytes => serde_json::from_slice(&bytes?)?,
+    };
+    Ok(cgroups.iter().map(|cgroup| watchdog::fence(cgroup)).sum())
 }
 
 /// Enforces the deadlines from inside the agent too, and reports each Lease that a pod gains or loses.

@@ -1,13 +1,13 @@
 //! Keeps the records of pulls in a file, and in step with the runtime's images.
 
 use std::collections::BTreeSet;
-use std::io::{ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_env::durable::{self, Access};
 use quorate_env::{Clock, Scope, blocking};
 use tokio::sync::Notify;
 
@@ -198,12 +198,7 @@ fn load(file: &Path) -> Records {
 }
 
 fn store(file: &Path, records: &Records) -> std::io::Result<()> {
-    let next = file.with_extension("next");
-    let mut out = std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
-    out.write_all(&serde_json::to_vec(records)?)?;
-    out.sync_all()?;
-    std::fs::rename(&next, file)?;
-    file.parent().map_or(Ok(()), |directory| std::fs::File::open(directory)?.sync_all())
+    durable::write(file, &serde_json::to_vec(records)?, Access::Private)
 }
 
 #[cfg(test)]

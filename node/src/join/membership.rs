@@ -1,7 +1,6 @@
 //! What a node has once it has joined: the file it is kept in, and the values others get from it.
 
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,6 +12,7 @@ use kube::config::{
     AuthInfo, Cluster, Context, KubeConfigOptions, Kubeconfig, NamedAuthInfo, NamedCluster, NamedContext,
 };
 use parking_lot::{Mutex, RwLock};
+use quorate_env::durable::{self, Access};
 use quorate_env::{Env, Random, Scope, blocking};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -75,7 +75,7 @@ impl Record {
     pub(super) fn is_of(&self, ca_hash: &str) -> bool {
         CertificateDer::pem_slice_iter(self.ca.as_bytes())
             .map_while(Result::ok)
-            .any(|ca| crate::hex::encode(&Sha256::digest(ca.as_ref())) == ca_hash)
+            .any(|ca| hex::encode(Sha256::digest(ca.as_ref())) == ca_hash)
     }
 
     pub(super) fn standing(&self, addresses: &[IpAddr], now: Timestamp) -> Standing {
@@ -249,15 +249,10 @@ pub(super) async fn store(path: &Path, record: &Record) -> Result<(), JoinError>
 fn store_durably(path: &Path, record: &Record) -> Result<(), JoinError> {
     let failed = |source| JoinError::File { path: path.display().to_string(), source };
     if let Some(parent) = path.parent() {
-        std::fs::create_dir_all(parent).map_err(failed)?;
+        durable::create_dir_all(parent, Access::Default).map_err(failed)?;
     }
     let bytes = serde_json::to_vec_pretty(record).map_err(|error| failed(error.into()))?;
-    let next = path.with_extension("next");
-    let mut file =
-        std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&next).map_err(failed)?;
-    std::io::Write::write_all(&mut file, &bytes).map_err(failed)?;
-    file.sync_all().map_err(failed)?;
-    std::fs::rename(&next, path).map_err(failed)
+    durable::write(path, &bytes, Access::Private).map_err(failed)
 }
 
 /// A client that was handed out: what it shows to the API is exchanged below its users.

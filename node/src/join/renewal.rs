@@ -69,7 +69,7 @@ async fn is_outdated(membership: &Membership, env: &Env) -> Result<bool, Box<dyn
         Err(kube::Error::Api(status)) if status.code == http::StatusCode::UNAUTHORIZED.as_u16() => return Ok(true),
         answer => answer?,
     };
-    let own = crate::hex::encode(&Sha256::digest(membership.record().ca));
+    let own = hex::encode(Sha256::digest(membership.record().ca));
     Ok(answer["roots"].as_str().is_some_and(|theirs| theirs != own))
 }
 

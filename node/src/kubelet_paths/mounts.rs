@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, umount2};
 
+use super::mountinfo;
+
 fn set(path: &Path, flags: MsFlags) -> nix::Result<()> {
     nix::mount::mount(None::<&str>, path, None::<&str>, flags, None::<&str>)
 }
@@ -42,22 +44,12 @@ pub(crate) fn detach(target: &Path) -> io::Result<()> {
 /// If `path` is a mount point: the mounted directory, as a path inside its file system.
 pub(super) fn origin(path: &Path) -> io::Result<Option<String>> {
     let real = path.canonicalize().unwrap_or_else(|_| PathBuf::from(path));
-    let table = std::fs::read("/proc/self/mountinfo")?;
-    Ok(listed_origin(&String::from_utf8_lossy(&table), &real))
+    Ok(mountinfo::top_at(&mountinfo::read()?, &real).map(|mount| mount.root.to_string_lossy().into_owned()))
 }
 
 /// The directory was deleted while it was mounted, as when the data directory of a killed node is removed.
 pub(super) fn is_deleted(origin: &str) -> bool {
     origin.ends_with("//deleted")
-}
-
-/// Of stacked mounts, the last is on top.
-fn listed_origin(table: &str, path: &Path) -> Option<String> {
-    table.lines().rev().find_map(|line| {
-        let mut columns = line.split(' ').skip(3).map(|column| column.replace("\\040", " "));
-        let (origin, mount_point) = (columns.next()?, columns.next()?);
-        (Path::new(&mount_point) == path).then_some(origin)
-    })
 }
 
 #[cfg(test)]
@@ -68,7 +60,8 @@ mod tests {
     fn the_origin_is_that_of_the_top_mount() {
         let table = "1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 8:1 /old /k/pods rw - ext4 /dev/a rw\n\
                      3 2 8:1 /my\\040data/node/pods /k/pods rw - ext4 /dev/a rw\n";
-        let origins = ["/k/pods", "/k"].map(|path| listed_origin(table, path.as_ref()));
-        assert_eq!(origins, [Some("/my data/node/pods".to_owned()), None]);
+        let mounts = mountinfo::parse(table.as_bytes());
+        let origins = ["/k/pods", "/k"].map(|path| mountinfo::top_at(&mounts, path.as_ref())?.root.to_str());
+        assert_eq!(origins, [Some("/my data/node/pods"), None]);
     }
 }

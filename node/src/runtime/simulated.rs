@@ -317,7 +317,7 @@ impl SimulatedRuntime {
     fn new_id(&self) -> String {
         let mut bytes = [0; 32];
         self.env.random.fill(&mut bytes);
-        crate::hex::encode(&bytes)
+        hex::encode(bytes)
     }
 }
 

@@ -8,20 +8,14 @@ use quorate_env::{Clock, blocking};
 
 use super::isolated::{self, ANSWER_LIMIT};
 use super::{VolumeError, tmpfs};
+use crate::kubelet_paths::mountinfo;
 
 /// If something is mounted at `path`: which directory of its file system. Of stacked mounts, the top one counts.
 pub(super) fn source_at(path: &Path) -> Result<Option<PathBuf>, VolumeError> {
     let (Some(Ok(parent)), Some(name)) = (path.parent().map(std::fs::canonicalize), path.file_name()) else {
         return Ok(None);
     };
-    let table = Path::new("/proc/self/mountinfo");
-    let bytes = std::fs::read(table).map_err(|source| VolumeError::io(table, source))?;
-    Ok(listed_at(&String::from_utf8_lossy(&bytes), &parent.join(name)))
-}
-
-fn listed_at(table: &str, path: &Path) -> Option<PathBuf> {
-    let line = table.lines().rfind(|line| tmpfs::mount_point(line).is_some_and(|own| own == path))?;
-    line.split(' ').nth(3).map(PathBuf::from)
+    Ok(mountinfo::top_at(&tmpfs::mounts()?, &parent.join(name)).map(|mount| mount.root.clone()))
 }
 
 pub(super) async fn is_mounted(path: &Path) -> Result<bool, VolumeError> {
@@ -53,15 +47,4 @@ pub(super) async fn detach_below(clock: &Clock, path: &Path) -> Result<(), Volum
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_top_mount_at_exactly_that_path_counts() {
-        let table = "1 0 8:1 /low /a\\040b rw - ext4 d rw\n2 1 8:1 /top /a\\040b rw - ext4 d rw\n3 0 0:9 / /c/d rw - tmpfs t rw\n";
-        assert_eq!(["/a b", "/c"].map(|path| listed_at(table, Path::new(path))), [Some(PathBuf::from("/top")), None]);
-    }
 }

@@ -14,11 +14,12 @@ use quorate_env::{Env, Scope, blocking};
 use quorate_reflector::client::{Client, Resource};
 
 use self::claim::Bound;
+use self::damaged::Damaged;
 pub(crate) use self::error::PersistentError;
 use self::monitor::Monitor;
 pub(crate) use self::monitor::VolumeUsage;
 pub(crate) use self::record::is_released_link;
-use self::record::{Key, Record};
+use self::record::{Key, Record, Stored};
 use super::{Failure, SetUpFailure, mount_table};
 use crate::config::{Config, RuntimeChoice};
 use crate::csi::Drivers;
@@ -30,6 +31,7 @@ use crate::pod_spec::PodKey;
 
 mod claim;
 mod csi;
+mod damaged;
 mod directories;
 mod error;
 mod expansion;
@@ -66,6 +68,7 @@ pub(crate) struct Persistent {
     scope: Scope,
     drivers: Arc<Drivers>,
     records: Mutex<BTreeMap<Key, Record>>,
+    damaged: Mutex<Damaged>,
     /// The directory names that the volumes of a pod have taken.
     names: Mutex<BTreeMap<Key, String>>,
     monitors: Mutex<BTreeMap<Key, Monitor>>,
@@ -142,7 +145,8 @@ impl Persistent {
     ) -> Arc<Self> {
         let root = std::path::absolute(&config.root_dir).unwrap_or_else(|_| config.root_dir.clone());
         let (is_simulated, stored) = (config.runtime == RuntimeChoice::Simulated, root.clone());
-        let records = if is_simulated { BTreeMap::new() } else { blocking(move || record::load(&stored)).await };
+        let Stored { records, damaged } =
+            if is_simulated { Stored::default() } else { blocking(move || record::load(&stored)).await };
         let released: Vec<Key> =
             records.iter().filter(|(_, own)| own.is_released).map(|(key, _)| key.clone()).collect();
         if !is_simulated {
@@ -163,6 +167,7 @@ impl Persistent {
             env: env.clone(),
             scope: scope.clone(),
             records: Mutex::new(records),
+            damaged: Mutex::new(Damaged { records: damaged, ..Damaged::default() }),
             names: Mutex::default(),
             monitors: Mutex::default(),
             locks: Locks::new(),
@@ -173,6 +178,11 @@ impl Persistent {
             let (limited, updates) = (Arc::clone(&drivers), scope.clone());
             scope.spawn_lasting_until_cancelled("csi-limits", async move { limited.follow_limits(&updates).await });
             scope.spawn_lasting_until_cancelled("csi-drivers", async move { drivers.run().await });
+        }
+        if !this.damage().is_empty() {
+            this.report_damage();
+            let follower = Arc::clone(&this);
+            scope.spawn_until_cancelled("volume-records", async move { follower.follow_damage().await });
         }
         for key in released {
             this.start_release(key);
@@ -221,6 +231,7 @@ impl Persistent {
     /// Memory comes first, so that a teardown finds the record even if the caller is cancelled here.
     async fn keep(&self, key: &Key, record: &Record) -> Result<(), PersistentError> {
         self.records.lock().insert(key.clone(), record.clone());
+        self.damaged.lock().records.remove(key);
         self.store(key, record).await
     }
 
@@ -310,8 +321,9 @@ impl Persistent {
     /// Mounts or republishes the volume, and returns its claim.
     async fn mount(&self, at: Use<'_>) -> Result<Option<Bound>, PersistentError> {
         let key = at.key();
+        let is_damaged = self.damaged.lock().records.contains_key(&key);
         // A node that shuts down forgets the disks of pods that have run.
-        let is_in_use = self.record(&key).is_some() || at.has_run();
+        let is_in_use = self.record(&key).is_some() || is_damaged || at.has_run();
         let bound = claim::resolve(&self.api, &self.node, (at.pod, at.volume), is_in_use).await?;
         let id = csi::id(at, bound.as_ref()).unwrap_or_else(|| {
             bound.as_ref().map_or_else(|| format!("{}/{}", key.0, key.1), |own| own.volume_name().to_owned())
@@ -322,6 +334,9 @@ impl Persistent {
             return Err(PersistentError::SinglePod);
         }
         let mut record = known.unwrap_or_else(|| Record::new(id, at, bound.as_ref()));
+        if is_damaged {
+            self.rebuild(at, bound.as_ref(), &mut record).await;
+        }
         (record.is_released, record.unpublish_until) = (false, None);
         let has = |kind: &str| bound.as_ref().is_some_and(|own| own.volume["spec"].get(kind).is_some());
         let takes_group = match &bound {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use nix::mount::{MntFlags, MsFlags};
 
 use super::VolumeError;
+use crate::kubelet_paths::mountinfo::{self, Mount};
 
 /// Mount a file system in memory at `path`, unless something is mounted there already. Returns whether it did.
 pub(super) fn mount(path: &Path, size: Option<i64>) -> Result<bool, VolumeError> {
@@ -58,20 +59,15 @@ pub(crate) fn mounts_below(path: &Path) -> Result<Vec<PathBuf>, VolumeError> {
 
 /// For a path without symlinks.
 pub(super) fn mounts_below_real(path: &Path) -> Result<Vec<PathBuf>, VolumeError> {
-    let table = Path::new("/proc/self/mountinfo");
-    let bytes = std::fs::read(table).map_err(|source| VolumeError::io(table, source))?;
-    Ok(listed_below(&bytes, path))
+    Ok(listed_below(mounts()?, path))
 }
 
-/// The table also names the directories that pods have as `subPath`, and those names are any bytes.
-fn listed_below(table: &[u8], path: &Path) -> Vec<PathBuf> {
-    String::from_utf8_lossy(table).lines().filter_map(mount_point).filter(|mount| mount.starts_with(path)).collect()
+pub(super) fn mounts() -> Result<Vec<Mount>, VolumeError> {
+    mountinfo::read().map_err(|source| VolumeError::io(Path::new(mountinfo::PATH), source))
 }
 
-/// The fifth column; the kernel writes white space in it as octal escapes.
-pub(super) fn mount_point(line: &str) -> Option<PathBuf> {
-    let text = line.split(' ').nth(4)?;
-    Some(PathBuf::from(text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")))
+fn listed_below(mounts: Vec<Mount>, path: &Path) -> Vec<PathBuf> {
+    mounts.into_iter().map(|mount| mount.point).filter(|point| point.starts_with(path)).collect()
 }
 
 #[cfg(test)]
@@ -81,7 +77,7 @@ mod tests {
     #[test]
     fn a_name_that_is_no_text_hides_no_mount() {
         let table = b"73 52 254:0 /a/v/\xff /a/0 rw - ext4 /dev/vda rw\n74 52 0:9 / /b/v rw - tmpfs tmpfs rw\n";
-        assert_eq!(listed_below(table, Path::new("/a")), [PathBuf::from("/a/0")]);
-        assert_eq!(listed_below(table, Path::new("/b")), [PathBuf::from("/b/v")]);
+        assert_eq!(listed_below(mountinfo::parse(table), Path::new("/a")), [PathBuf::from("/a/0")]);
+        assert_eq!(listed_below(mountinfo::parse(table), Path::new("/b")), [PathBuf::from("/b/v")]);
     }
 }

@@ -1,12 +1,13 @@
 //! The host ids of pods with `hostUsers: false`. A pod's range is recorded in its directory, in the kubelet's format, and
 //! is free again when that directory is removed.
 
-use std::io::{Error, ErrorKind, Write};
+use std::io::{Error, ErrorKind};
 use std::ops::Range;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use quorate_env::durable::{self, Access};
 use serde::{Deserialize, Serialize};
 
 use crate::proto::{ContainerConfig, IdMapping, NamespaceMode, PodSandboxConfig, UserNamespace};
@@ -61,7 +62,7 @@ pub(in crate::pod) fn allocate(pods_dir: &Path, pod_dir: &Path) -> std::io::Resu
     if recorded(pod_dir)?.is_some() {
         return Ok(());
     }
-    std::fs::create_dir_all(pod_dir)?;
+    durable::create_dir_all(pod_dir, Access::Default)?;
     let mut taken = Vec::new();
     for entry in std::fs::read_dir(pods_dir)? {
         let ids = recorded(&entry?.path())?.into_iter().flat_map(|namespace| namespace.uids);
@@ -71,12 +72,8 @@ pub(in crate::pod) fn allocate(pods_dir: &Path, pod_dir: &Path) -> std::io::Resu
     let host_id = first_free(&subordinate, taken)
         .ok_or_else(|| Error::other(format!("all ids are in use; give the user {OWNER} more in /etc/subuid")))?;
     let mapping = [Mapping { host_id, container_id: 0, length: IDS_PER_POD }];
-    let next = pod_dir.join(FILE).with_extension("next");
-    let mut file = std::fs::File::create(&next)?;
-    file.write_all(&serde_json::to_vec(&Record { uid_mappings: mapping, gid_mappings: mapping })?)?;
-    file.sync_all()?;
-    std::fs::rename(next, pod_dir.join(FILE))?;
-    std::fs::File::open(pod_dir)?.sync_all()
+    let record = Record { uid_mappings: mapping, gid_mappings: mapping };
+    durable::write(&pod_dir.join(FILE), &serde_json::to_vec(&record)?, Access::Default)
 }
 
 /// `subordinate` has lines `USER:FIRST:COUNT`. The ids of other users are theirs.
@@ -141,5 +138,17 @@ mod tests {
         std::fs::write(pods.path().join("b/userns"), format!(r#"{{"uidMappings":{ids},"gidMappings":{ids}}}"#))
             .unwrap();
         assert_eq!(host_id("b"), 131_072);
+    }
+
+    #[test]
+    fn a_damaged_record_frees_no_range_and_spares_the_pods_that_have_one() {
+        let pods = tempfile::tempdir().unwrap();
+        let allocated = |uid: &str| allocate(pods.path(), &pods.path().join(uid));
+        allocated("a").and(allocated("b")).unwrap();
+        std::fs::write(pods.path().join("a/userns"), "").unwrap();
+
+        allocated("b").unwrap();
+        let refusal = allocated("c").unwrap_err().to_string();
+        assert!(refusal.contains("a/userns") && refusal.ends_with("delete that pod"), "{refusal}");
     }
 }

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container as ContainerSpec, ImageVolumeSource};
 use nix::mount::{MsFlags, mount};
 use quorate_env::blocking;
+use quorate_env::durable::{self, Access};
 
 use super::{PodRunner, Situation};
 use crate::images::ImageError;
@@ -76,8 +77,14 @@ impl PodRunner {
         };
         let _turn = MOUNTING.lock().await;
         let records = self.config.pod_dir(&uid).join(RECORDS_DIR);
-        tokio::fs::create_dir_all(&records).await.map_err(|error| failed(&error))?;
-        tokio::fs::write(records.join(volume), b"").await.map_err(|error| failed(&error))?;
+        let record = records.join(volume);
+        // The name is the whole record, so there is no temporary file.
+        let recorded = blocking(move || {
+            durable::create_dir_all(&records, Access::Default)?;
+            std::fs::write(record, b"")?;
+            durable::sync(&records)
+        });
+        recorded.await.map_err(|error| failed(&error))?;
         let mounts = match runtime.find_view(&key).await.map_err(|error| failed(&error))? {
             Some(mounts) => mounts,
             None => runtime.create_view(&key, &image).await.map_err(|error| failed(&error))?,

@@ -212,6 +212,8 @@ impl Persistent {
         let mut publication = record.csi.take().unwrap_or_else(|| {
             let directory = self.directory_name(at, bound, record);
             record.path = paths::csi_target(&self.root, at.uid, &directory, record.is_block);
+            // The calls that a damaged record stood for may have taken effect.
+            let is_new = !self.damaged.lock().records.contains_key(&at.key());
             let records = self.records.lock();
             let shared = records.values().filter(|own| own.id == record.id).find_map(|own| own.csi.as_ref());
             Publication {
@@ -219,8 +221,8 @@ impl Persistent {
                 handle: text(source, "/volumeHandle").to_owned(),
                 staging: shared.and_then(|own| own.staging.clone()),
                 block_data: record.is_block.then(|| paths::block_data(&self.root, name)),
-                is_unpublished: true,
-                is_unstaged: true,
+                is_unpublished: is_new,
+                is_unstaged: is_new,
                 ..Publication::default()
             }
         });

@@ -2,11 +2,11 @@
 //! database start afresh. So each is marked outside `volumes`, which may be a disk that failed to mount.
 
 use std::fs::{self, Permissions};
-use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_env::durable::{self, Access};
 
 use super::PersistentError;
 use crate::volumes::{DIRECTORY_MODE, remove};
@@ -18,9 +18,27 @@ const SINCE: &str = ".since";
 const MAX_SKEW: SignedDuration = SignedDuration::from_mins(5);
 
 pub(super) fn begin(root: &Path, now: Timestamp) -> std::io::Result<()> {
+    mark(root, SINCE, &now.to_string())
+}
+
+/// An existing mark stays, so a full disk keeps no volume from being mounted again.
+fn mark(root: &Path, name: &str, content: &str) -> std::io::Result<()> {
     let marks = root.join(MARKS);
-    fs::create_dir_all(&marks)?;
-    if marks.join(SINCE).exists() { Ok(()) } else { fs::write(marks.join(SINCE), now.to_string()) }
+    if marks.join(name).try_exists()? {
+        return Ok(());
+    }
+
+    durable::create_dir_all(&marks, Access::Default)?;
+    durable::write(&marks.join(name), content.as_bytes(), Access::Default)
+}
+
+/// The file is written once, so its modification time can stand in for damaged content.
+fn first_start(file: &Path) -> Option<Timestamp> {
+    fs::read_to_string(file).ok().and_then(|text| text.trim().parse().ok()).or_else(|| {
+        let modified = Timestamp::try_from(fs::metadata(file).ok()?.modified().ok()?).ok()?;
+        tracing::warn!(file = %file.display(), "cannot read the time of the node's first start; assuming {modified}, which you may write into the file");
+        Some(modified)
+    })
 }
 
 /// `created` is the time of the PersistentVolume.
@@ -33,26 +51,27 @@ pub(super) fn provide(
     let (path, marks) = (root.join("volumes").join(name), root.join(MARKS));
     let described = |error| PersistentError::io(&path, error);
     if !path.try_exists().map_err(described)? {
-        let since = fs::read_to_string(marks.join(SINCE)).ok().and_then(|text| text.parse::<Timestamp>().ok());
+        let since = first_start(&marks.join(SINCE));
         // The clock was ahead at the first start: that time says nothing about a volume that was created just now.
         let is_new = created.is_some_and(|created| now.duration_since(created).abs() <= MAX_SKEW);
         let since = since.filter(|since| *since <= now || !is_new);
-        if marks.join(name).exists()
+        if marks.join(name).try_exists().map_err(described)?
             || since.zip(created).is_some_and(|(since, created)| since.duration_since(created) > MAX_SKEW)
         {
             return Err(PersistentError::DirectoryMissing(path));
         }
         create(&path).map_err(described)?;
     }
-    fs::create_dir_all(&marks).and_then(|()| fs::write(marks.join(name), "")).map_err(described)
+    mark(root, name, "").map_err(described)
 }
 
 /// The mode is set before the directory gets its name, so a crash cannot leave one that containers may not write to.
 fn create(path: &Path) -> std::io::Result<()> {
     let partial = path.with_extension("partial");
-    fs::create_dir_all(&partial)?;
+    durable::create_dir_all(&partial, Access::Default)?;
     fs::set_permissions(&partial, Permissions::from_mode(DIRECTORY_MODE))?;
-    fs::rename(partial, path)
+    durable::sync(&partial)?;
+    durable::rename(&partial, path)
 }
 
 /// The mark goes first, so that a deletion that was interrupted can be repeated.
@@ -61,9 +80,7 @@ pub(super) fn delete(root: &Path, name: &str) -> Result<(), PersistentError> {
     if mark.exists() && !path.exists() {
         return Err(PersistentError::DirectoryMissing(path));
     }
-    let unmarked =
-        fs::remove_file(mark).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) });
-    unmarked.and_then(|()| remove::tree(&path)).map_err(|error| PersistentError::io(&path, error))
+    durable::remove(&mark).and_then(|()| remove::tree(&path)).map_err(|error| PersistentError::io(&path, error))
 }
 
 #[cfg(test)]
@@ -113,6 +130,15 @@ mod tests {
         begin(root.path(), now + SignedDuration::from_hours(2)).unwrap();
         assert_eq!(provide(root.path(), "new", Some(now), now), Ok(()));
         let lost = provide(root.path(), "old", Some(Timestamp::UNIX_EPOCH), now);
+        assert_eq!(lost, Err(missing(&root.path().join("volumes/old"))));
+    }
+
+    #[test]
+    fn a_damaged_time_of_the_first_start_still_reveals_a_lost_volume() {
+        let root = tempfile::tempdir().unwrap();
+        mark(root.path(), SINCE, "").unwrap();
+
+        let lost = provide(root.path(), "old", Some(Timestamp::UNIX_EPOCH), Timestamp::MAX);
         assert_eq!(lost, Err(missing(&root.path().join("volumes/old"))));
     }
 }

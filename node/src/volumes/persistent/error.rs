@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_api::quantity::QuantityError;
 use quorate_reflector::client;
 
+use super::record::Damage;
 use crate::csi::CsiError;
 use crate::objects::ObjectError;
 use crate::volumes::{VolumeError, with_causes};
@@ -61,6 +62,13 @@ pub(crate) enum PersistentError {
     StillStaged(PathBuf),
     #[error("it is no longer mounted; the node mounts it again")]
     MountLost,
+    #[error(
+        "{damage}; {remains} may belong to that volume, so the pod's directory stays: drain and reboot the node if that \
+         is a mount, or else move its files away"
+    )]
+    Unaccounted { damage: Damage, remains: PathBuf },
+    #[error("{0}; its pod may be using this volume; see the node's event UnreadableVolumeRecord")]
+    MaybeInUse(Damage),
 
     #[error("invalid NFS server {0:?}: use a host name or an IP address")]
     NfsServer(String),

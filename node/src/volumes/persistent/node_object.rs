@@ -68,7 +68,7 @@ impl Persistent {
         if [VOLUMES_DIRECTORY, MANAGED].iter().any(|key| annotations[key] != wanted[key]) {
             self.api.patch(&self.node_path(), &json!({"metadata": {"annotations": wanted}})).await?;
         }
-        if !items(in_use, "").iter().map(|id| text(id, "")).eq(self.in_use().iter().map(String::as_str)) {
+        if !items(in_use, "").iter().map(|id| text(id, "")).eq(self.in_use(in_use).iter().map(String::as_str)) {
             self.report_in_use().await?;
         }
         for (key, state) in annotations.as_object().into_iter().flatten() {
@@ -93,9 +93,12 @@ impl Persistent {
         Ok(())
     }
 
-    async fn delete(&self, volume: &str) -> Result<(), PersistentError> {
+    pub(super) async fn delete(&self, volume: &str) -> Result<(), PersistentError> {
         let directory = self.volumes_dir().join(checked(volume)?);
         let _alone = self.locks.lock(volume).await;
+        if let Some((_, damage)) = self.damage().pop_first() {
+            return Err(PersistentError::MaybeInUse(damage));
+        }
         if self.records.lock().values().any(|record| record.id == volume || record.path == directory) {
             return Err(PersistentError::DirectoryInUse);
         }
@@ -107,16 +110,27 @@ impl Persistent {
         blocking(move || directories::delete(&root, &name)).await
     }
 
-    fn in_use(&self) -> BTreeSet<String> {
+    /// `listed` is the Node's current list. A damaged record may stand for any of its entries.
+    fn in_use(&self, listed: &Value) -> BTreeSet<String> {
+        let damaged = self.damaged.lock();
+        let listed = items(listed, "").iter().map(|id| text(id, "").to_owned());
+        let held = listed.filter(|id| !damaged.records.is_empty() && !damaged.unstaged.contains(id));
+
         let records = self.records.lock();
         let attached = records.values().filter(|record| record.csi.as_ref().is_some_and(|csi| csi.is_attached));
-        attached.map(|record| record.id.clone()).collect()
+        attached.map(|record| record.id.clone()).chain(held).collect()
     }
 
     /// Writes are serialised, so that an older list never overwrites a newer one.
     pub(super) async fn report_in_use(&self) -> Result<(), PersistentError> {
         let _alone = self.locks.lock("status/volumesInUse").await;
-        let patch = json!({"status": {"volumesInUse": self.in_use()}});
+        let node = if self.damage().is_empty() {
+            Value::Null
+        } else {
+            self.api.request(&Request::get(&self.node_path())).await?
+        };
+
+        let patch = json!({"status": {"volumesInUse": self.in_use(&node["status"]["volumesInUse"])}});
         self.api.patch(&format!("{}/status", self.node_path()), &patch).await?;
         Ok(())
     }

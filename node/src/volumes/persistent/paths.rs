@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use quorate_env::durable::{self, Access};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -11,12 +12,12 @@ use super::PersistentError;
 pub(super) const CSI: &str = "kubernetes.io~csi";
 pub(super) const LOCAL: &str = "kubernetes.io~local-volume";
 pub(super) const NFS: &str = "kubernetes.io~nfs";
-const CSI_PLUGIN: &str = "plugins/kubernetes.io/csi";
+pub(super) const CSI_PLUGIN: &str = "plugins/kubernetes.io/csi";
 const STAGING: &str = "globalmount";
 const DATA_FILE: &str = "vol_data.json";
 
 pub(super) fn digest(text: &str) -> String {
-    crate::hex::encode(&Sha256::digest(text))
+    hex::encode(Sha256::digest(text))
 }
 
 fn devices(root: &Path) -> PathBuf {
@@ -71,9 +72,10 @@ pub(super) fn make_mount_point(path: &Path) -> Result<(), PersistentError> {
 }
 
 pub(super) fn write_data(directory: &Path, data: &Value) -> Result<(), PersistentError> {
-    let (path, partial) = (directory.join(DATA_FILE), directory.join(".partial"));
-    let written = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&partial, format!("{data}\n")));
-    written.and_then(|()| std::fs::rename(&partial, &path)).map_err(|error| PersistentError::io(&path, error))
+    let path = directory.join(DATA_FILE);
+    durable::create_dir_all(directory, Access::Default)
+        .and_then(|()| durable::write(&path, format!("{data}\n").as_bytes(), Access::Default))
+        .map_err(|error| PersistentError::io(&path, error))
 }
 
 /// Links a block volume into the pod's directory.
@@ -97,7 +99,7 @@ pub(super) fn remove_empty(directory: &Path) {
 
 /// Removes a directory of [`write_data`], and its parent if that is a block volume's.
 pub(super) fn remove_data(directory: &Path) {
-    let _absent = std::fs::remove_file(directory.join(DATA_FILE));
+    let _absent = durable::remove(&directory.join(DATA_FILE));
     let levels = if directory.ends_with("data") { 2 } else { 1 };
     directory.ancestors().take(levels).for_each(remove_empty);
 }

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use quorate_env::clock::Instant;
+use quorate_env::durable::{self, Access};
 use serde::{Deserialize, Serialize};
 
 use super::claim::Bound;
@@ -129,52 +130,79 @@ impl Record {
 pub(super) fn store(pod_dir: &Path, volume: &str, record: &Record) -> Result<(), PersistentError> {
     let directory = pod_dir.join(RECORDS);
     let write = || -> std::io::Result<()> {
-        std::fs::create_dir_all(&directory)?;
-        let partial = directory.join(format!("{volume}.partial"));
-        std::fs::write(&partial, serde_json::to_vec(record)?)?;
-        std::fs::rename(&partial, directory.join(format!("{volume}.json")))
+        durable::create_dir_all(&directory, Access::Default)?;
+        durable::write(&directory.join(format!("{volume}.json")), &serde_json::to_vec(record)?, Access::Default)?;
+        // The pod's directory may have been created without a sync.
+        pod_dir.parent().map_or(Ok(()), durable::sync)
     };
     write().map_err(|error| PersistentError::io(&directory, error))
 }
 
 pub(super) fn remove(pod_dir: &Path, volume: &str) -> Result<(), PersistentError> {
     let path = pod_dir.join(RECORDS).join(format!("{volume}.json"));
-    match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(PersistentError::io(&path, error)),
-        _ => Ok(()),
-    }
+    durable::remove(&path).map_err(|error| PersistentError::io(&path, error))
+}
+
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("cannot read the volume record {path}: {cause}")]
+pub(crate) struct Damage {
+    pub(super) path: PathBuf,
+    cause: String,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Stored {
+    pub(super) records: BTreeMap<Key, Record>,
+    /// For a directory that cannot be listed, the names below it are empty in the key.
+    pub(super) damaged: BTreeMap<Key, Damage>,
 }
 
 /// A crash may leave a record in both places; the pod's one counts.
-pub(super) fn load(root: &Path) -> BTreeMap<Key, Record> {
-    let mut records = load_from(&released_dir(root));
-    for record in records.values_mut() {
-        record.is_released = true;
-    }
-    records.extend(load_from(&root.join("pods")));
-    for record in records.values_mut() {
-        record.rebase(root);
-    }
-    records
-}
+pub(super) fn load(root: &Path) -> Stored {
+    let released = released_dir(root);
+    let mut stored = Stored::default();
+    let mut list_or_report = |key: Key, path: PathBuf| {
+        list(&path).unwrap_or_else(|error| {
+            stored.damaged.insert(key, Damage { path, cause: error.to_string() });
+            Vec::new()
+        })
+    };
 
-/// A record is torn only by a power failure, which has removed the mounts too, so such a record is skipped.
-fn load_from(pods_dir: &Path) -> BTreeMap<Key, Record> {
-    let list = |directory: &Path| std::fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut records = BTreeMap::new();
-    for pod in list(pods_dir).filter(|pod| !is_released_link(&pod.path())) {
-        for file in list(&pod.path().join(RECORDS)) {
-            let name = file.file_name();
-            let Some(volume) = name.to_str().and_then(|name| name.strip_suffix(".json")) else { continue };
-            match std::fs::read(file.path()).and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?)) {
-                Ok(record) => {
-                    records.insert((pod.file_name().to_string_lossy().into_owned(), volume.to_owned()), record);
-                }
-                Err(error) => tracing::warn!(%error, path = %file.path().display(), "unreadable volume record skipped"),
+    let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    let pods = [released.clone(), root.join("pods")].map(|pods| list_or_report(Key::default(), pods)).concat();
+    let mut files = BTreeMap::new();
+    for pod in pods.iter().filter(|pod| !is_released_link(pod)) {
+        for file in list_or_report((name(pod), String::new()), pod.join(RECORDS)) {
+            if let Some(volume) = name(&file).strip_suffix(".json") {
+                files.insert((name(pod), volume.to_owned()), file);
             }
         }
     }
-    records
+
+    for (key, path) in files {
+        match read(&path) {
+            Ok(mut record) => {
+                record.is_released = path.starts_with(&released);
+                record.rebase(root);
+                stored.records.insert(key, record);
+            }
+            Err(error) => drop(stored.damaged.insert(key, Damage { path, cause: error.to_string() })),
+        }
+    }
+    stored
+}
+
+fn read(path: &Path) -> std::io::Result<Record> {
+    let record: Record = serde_json::from_slice(&std::fs::read(path)?)?;
+    if record.id.is_empty() { Err(std::io::Error::other("it names no volume")) } else { Ok(record) }
+}
+
+/// A missing directory is empty.
+pub(super) fn list(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    match std::fs::read_dir(directory) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(Vec::new()),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect(),
+    }
 }
 
 #[cfg(test)]
@@ -186,7 +214,7 @@ mod tests {
     /// `node/tests/golden` has the records that an agent of each format wrote, in `/var/lib/quorate/node`.
     fn golden(format: &str, volume: &str) -> (PathBuf, String, Record) {
         let root = std::path::absolute("tests/golden").unwrap().join(format);
-        let ((uid, _), record) = load(&root).into_iter().find(|((_, name), _)| name == volume).unwrap();
+        let ((uid, _), record) = load(&root).records.into_iter().find(|((_, name), _)| name == volume).unwrap();
         (root, uid, record)
     }
 
@@ -243,10 +271,10 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let (root, link) = (root.path(), root.path().join("pods/gone.released"));
         std::fs::create_dir(root.join("pods")).unwrap();
-        store(&released_dir(root).join("gone"), "disk", &Record::default()).unwrap();
+        store(&released_dir(root).join("gone"), "disk", &Record { id: "pv".into(), ..Record::default() }).unwrap();
         link_released(root, "gone").unwrap();
         assert!(link.join("persistent/disk.json").is_file());
-        let loaded: Vec<_> = load(root).into_iter().map(|(key, record)| (key.0, record.is_released)).collect();
+        let loaded: Vec<_> = load(root).records.into_iter().map(|(key, record)| (key.0, record.is_released)).collect();
         assert_eq!(loaded, [("gone".to_owned(), true)]);
         std::fs::remove_dir_all(released_dir(root).join("gone")).unwrap();
         link_released(root, "gone").unwrap();

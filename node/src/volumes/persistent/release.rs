@@ -65,7 +65,12 @@ impl Persistent {
         let undone = self.keys_of(uid).into_iter().map(|key| async move {
             self.tear_down_one(&key).await.map_err(|cause| Failure::Unmount { volume: key.1, cause })
         });
-        join_all(undone).await.into_iter().collect()
+        join_all(undone).await.into_iter().collect::<Result<(), Failure>>()?;
+
+        for (key, damage) in self.damage().into_iter().filter(|((pod, _), _)| pod == uid) {
+            self.drop_damaged(&key, damage).await.map_err(|cause| Failure::Unmount { volume: key.1, cause })?;
+        }
+        Ok(())
     }
 
     async fn tear_down_one(self: &Arc<Self>, key: &Key) -> Result<(), PersistentError> {
@@ -141,7 +146,15 @@ impl Persistent {
             self.records.lock().iter().find(|(other, own)| *other != key && own.id == id).map(|own| own.0.clone());
         match heir {
             Some(heir) => self.hand_over(publication, &heir).await?,
-            None => self.unstage(publication).await?,
+            None => {
+                self.expect_unshared(publication).await?;
+                self.unstage(publication).await?;
+
+                let mut damaged = self.damaged.lock();
+                if publication.is_attached && !damaged.records.is_empty() {
+                    damaged.unstaged.insert(id.clone());
+                }
+            }
         }
         self.forget(key).await?;
         if publication.is_attached
@@ -232,7 +245,7 @@ impl Persistent {
         Ok(())
     }
 
-    async fn forget(&self, key: &Key) -> Result<(), PersistentError> {
+    pub(super) async fn forget(&self, key: &Key) -> Result<(), PersistentError> {
         let (own, released, name) =
             (self.pod_dir(&key.0), record::released_dir(&self.root).join(&key.0), key.1.clone());
         let (root, uid) = (self.root.clone(), key.0.clone());
@@ -245,6 +258,7 @@ impl Persistent {
         })
         .await?;
         self.records.lock().remove(key);
+        self.damaged.lock().records.remove(key);
         Ok(())
     }
 }
