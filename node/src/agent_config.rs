@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::containerd::RuntimeHandler;
 use crate::images::VerificationPolicy;
 use crate::network::wireguard::{self, DEFAULT_KEY_LIFETIME};
+use crate::network::{Settings, Without};
 use crate::runtime::SimulatedRuntime;
 use crate::thresholds::EvictionOptions;
 
@@ -70,28 +71,23 @@ impl AgentConfig {
         }
     }
 
-    pub(crate) fn network(&self) -> crate::network::Options {
-        let (encrypt_pod_traffic, key_lifetime) = (self.encrypt_pod_traffic, self.wireguard_key_lifetime);
-        let encryption = wireguard::Settings { encrypt_pod_traffic, key_lifetime };
-        let fleet::FleetSettings { without_pod_network, without_proxy, without_policy, .. } = self.fleet;
-        let without =
-            crate::network::Without { pod_network: without_pod_network, proxy: without_proxy, policy: without_policy };
-        let ipv6_address = self.node.addresses.iter().find_map(|address| match address {
-            std::net::IpAddr::V6(address) => Some(*address),
-            std::net::IpAddr::V4(_) => None,
-        });
-        let cluster = &self.node.network;
-        let ipv6_only = cluster.pod_cidr.is_some_and(|range| range.addr().is_ipv6());
-        let dns = crate::dns::Settings { address: cluster.dns, domain: cluster.domain.clone(), upstreams: Vec::new() };
-        crate::network::Options {
-            ipv6_only,
-            ipv6_dns: (ipv6_only && self.node.run_dns && cluster.dns.is_ipv6()).then_some(dns),
-            sandboxes: Vec::new(),
+    pub(crate) fn network(&self) -> Settings {
+        let base = crate::network::settings(&self.node);
+
+        Settings {
             dns_standby: self.dns_standby,
-            encryption,
-            without,
-            mtu: self.network.pod_mtu,
-            ipv6_address,
+            encryption: wireguard::Settings {
+                encrypt_pod_traffic: self.encrypt_pod_traffic,
+                key_lifetime: self.wireguard_key_lifetime,
+            },
+            without: Without {
+                pod_network: self.fleet.without_pod_network,
+                proxy: base.without.proxy || self.fleet.without_proxy,
+                policy: self.fleet.without_policy,
+            },
+            pod_mtu: self.network.pod_mtu,
+            tunnel_mtu: self.network.pod_mtu,
+            ..base
         }
     }
 }

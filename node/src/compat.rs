@@ -6,6 +6,5 @@ pub(crate) mod agent;
 pub(crate) mod network;
 pub(crate) mod pod;
 pub(crate) mod probes;
-pub(crate) mod proxy;
 pub(crate) mod runtime;
 pub(crate) mod volumes;

@@ -6,17 +6,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
+pub use quorate_node_network::{CNI_PLUGIN, SERVER_PORT};
 use tokio::sync::watch;
 
 use crate::thresholds::Thresholds;
 
-/// The port of the node's own HTTPS server, as clients of the Kubernetes API expect it.
-pub const SERVER_PORT: u16 = 10250;
 /// Long enough for a server to finish its requests and its hooks, short enough to wait for at a terminal.
 pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
-/// Name of the CNI plugin's file below [`Config::cni_bin_dir`]; a link to the `quorate` binary, which acts as the plugin
-/// when it is called by this name (or as `loopback`).
-pub const CNI_PLUGIN: &str = "quorate-cni";
 pub(crate) const CONTAINERD_SOCKET: &str = "c.sock";
 
 /// How many pods have an address in a node's range, beside the network's own, the gateway's and the broadcast address.

@@ -8,15 +8,13 @@ use std::path::Path;
 use ipnet::Ipv4Net;
 use nix::sched::{CloneFlags, unshare};
 use quorate_env::{Env, Scope, blocking};
+use quorate_node_network::preflight;
 use rtnetlink::{LinkVeth, LinkVxlan};
 
 pub use self::dual_stack::dual_stack;
 pub use self::paths::paths;
 use crate::netlink::{self, Doing};
-use crate::network::{firewalld, host_firewall, routes};
-use crate::proxy::nft;
-use crate::proxy::ruleset::{self, Reload, Ruleset};
-use crate::proxy::shadow::Delta;
+use crate::network::{firewalld, host_firewall};
 use crate::runtime::CriRuntime;
 
 mod network;
@@ -83,10 +81,8 @@ async fn cgroups() -> Finding {
     }
 }
 
-/// Has the kernel check the Service rules, under another name and without applying them.
 async fn rules(env: &Env) -> Finding {
-    let rules = Ruleset::default().full_load(&Delta::default(), Reload::Keep);
-    match nft::check(&env.clock, &rules.replace(ruleset::TABLE, "ip quorate_doctor")).await {
+    match preflight::check_ipv4_rules(&env.clock).await {
         Ok(()) => Finding::good("nftables", "the kernel takes the Service rules"),
         Err(error) => Finding::bad(
             "nftables",
@@ -139,9 +135,8 @@ async fn firewall(env: &Env) -> Finding {
 
 /// Networks of this machine that pods or Services would hide.
 async fn overlap(ranges: &[Ipv4Net], scope: &Scope) -> Finding {
-    let table = async { routes::main_table(&netlink::open(scope)?).await };
-    let links = match table.await {
-        Ok(table) => routes::Links::of(&table).0,
+    let links = match preflight::ipv4_networks(scope).await {
+        Ok(links) => links,
         Err(error) => return Finding::bad("routes", error, "run as root"),
     };
     // Routes to single addresses are those to the node's own pods.

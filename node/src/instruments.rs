@@ -5,14 +5,12 @@
 
 use std::sync::LazyLock;
 
-use prometheus::core::Collector;
-use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
-use prometheus::{
-    DEFAULT_BUCKETS, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts, Registry,
-};
+use prometheus::{DEFAULT_BUCKETS, Histogram, HistogramVec, IntCounter, IntCounterVec, Registry};
 use quorate_env::Clock;
 use quorate_env::clock::Instant;
+use quorate_node_network::instruments::Maker;
+pub(crate) use quorate_node_network::instruments::PROXY;
 
 const OPERATION: &[&str] = &["operation_type"];
 const MOUNT: &[&str] = &["operation_name", "volume_plugin"];
@@ -24,11 +22,8 @@ const POD_START_SECONDS: &[f64] = &[
 ];
 /// Upstream's end at 10 s, so that no quantile could cross the standard alert's threshold of a minute.
 const POD_WORK_SECONDS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0];
-/// A subset of upstream's 80.
-const PROGRAMMING_SECONDS: &[f64] = &[0.25, 0.5, 1.0, 2.0, 3.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0];
 
 pub(crate) static KUBELET: LazyLock<Kubelet> = LazyLock::new(Kubelet::new);
-pub(crate) static PROXY: LazyLock<Proxy> = LazyLock::new(Proxy::new);
 
 pub(crate) struct Kubelet {
     registry: Registry,
@@ -49,7 +44,7 @@ pub(crate) struct Kubelet {
 
 impl Kubelet {
     fn new() -> Self {
-        let make = Maker(Registry::new());
+        let make = Maker::default();
         let by_operation = |name, help, buckets| make.histograms(name, help, OPERATION, buckets);
         let runtime_seconds: Vec<f64> = (0..14).map(|step| 0.005 * 2.5_f64.powi(step)).collect();
         Self {
@@ -154,42 +149,6 @@ impl DevicePlugins {
     }
 }
 
-pub(crate) struct Proxy {
-    registry: Registry,
-    pub sync: Histogram,
-    pub last_sync: IntGauge,
-    pub programming: Histogram,
-}
-
-impl Proxy {
-    fn new() -> Self {
-        let make = Maker(Registry::new());
-        let sync_seconds: Vec<f64> = (0..15).map(|step| 0.001 * 2.0_f64.powi(step)).collect();
-        Self {
-            sync: make.histogram(
-                "kubeproxy_sync_proxy_rules_duration_seconds",
-                "Time to plan and write one transaction of rules.",
-                &sync_seconds,
-            ),
-            last_sync: make.register(IntGauge::new(
-                "kubeproxy_sync_proxy_rules_last_timestamp_seconds",
-                "When rules were last written.",
-            )),
-            programming: make.histogram(
-                "kubeproxy_network_programming_duration_seconds",
-                "Time from the trigger time of an EndpointSlice to its rules being in force.",
-                PROGRAMMING_SECONDS,
-            ),
-            registry: make.finish(),
-        }
-    }
-
-    /// None until the proxy has written its rules, and so for ever on a node without it.
-    pub(crate) fn gather(&self) -> Option<Vec<MetricFamily>> {
-        (self.sync.get_sample_count() > 0).then(|| self.registry.gather())
-    }
-}
-
 /// Observes the time until it is dropped.
 pub(crate) struct Timer {
     histogram: Histogram,
@@ -207,37 +166,4 @@ impl Drop for Timer {
     fn drop(&mut self) {
         self.histogram.observe((self.clock.now() - self.began).as_secs_f64());
     }
-}
-
-struct Maker(Registry);
-
-impl Maker {
-    fn counters(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-        self.register(IntCounterVec::new(Opts::new(name, help), labels))
-    }
-
-    fn histogram(&self, name: &str, help: &str, buckets: &[f64]) -> Histogram {
-        self.register(Histogram::with_opts(HistogramOpts::new(name, help).buckets(buckets.to_vec())))
-    }
-
-    fn histograms(&self, name: &str, help: &str, labels: &[&str], buckets: &[f64]) -> HistogramVec {
-        self.register(HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets.to_vec()), labels))
-    }
-
-    fn register<M: Collector + Clone + 'static>(&self, metric: prometheus::Result<M>) -> M {
-        let metric = valid(metric);
-        valid(self.0.register(Box::new(metric.clone())));
-        metric
-    }
-
-    /// Adds the `process_*` metrics, which the dashboard of each component shows.
-    fn finish(&self) -> Registry {
-        valid(self.0.register(Box::new(ProcessCollector::for_self())));
-        self.0.clone()
-    }
-}
-
-#[expect(clippy::expect_used, reason = "names and buckets are constants, covered by every test that starts a node")]
-fn valid<T>(made: prometheus::Result<T>) -> T {
-    made.expect("metric names are valid and distinct")
 }

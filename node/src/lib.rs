@@ -1,7 +1,8 @@
 //! The node agent: runs the pods bound to one machine and gives them volumes, network, names and service addresses.
 //!
 //! Knows nothing of the scheduler, of controllers or of how the API server stores objects: it reads and writes through
-//! a [`kube::Client`] only, and reaches containers through the CRI only.
+//! a [`kube::Client`] only, and reaches containers through the CRI only. The pod network, Service proxy, NetworkPolicy, DNS
+//! and tunnels are the internal crate in `node/network/`, whose released paths are re-exported here.
 //!
 //! Start at [`run_agent`] (what is started, in which order), then `pod::step` (the pure heart: what a pod needs
 //! next), then `pod::worker` (who carries it out).
@@ -21,9 +22,9 @@
 //!
 //! # Module order
 //! A module imports only from the lines above its own.
-//! 1. `hex`, `instruments`, `proto`, `outage`, `events`, `thresholds`, `pod_spec`, `netlink`, `catalog`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
-//! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `proxy`, `own_node`, `uplink`
-//! 3. `runtime`, `join`, `cni`, `dns`, `policy`, `csi`
+//! 1. `hex`, `instruments`, `proto`, `thresholds`, `pod_spec`, `balancer`, `kubelet_paths`, `locks`, `huge_pages`, `seats`
+//! 2. `config`, `trust`, `objects`, `cgroup`, `plugins`, `own_node`, `uplink`
+//! 3. `runtime`, `join`, `csi`
 //! 4. `machine`, `logs`, `images`, `probes`, `volumes`, `network`, `devices`
 //! 5. `containerd`, `footprint`, `doctor`
 //! 6. `agent_config`
@@ -37,18 +38,14 @@
 pub mod agent;
 mod agent_config;
 pub mod balancer;
-mod catalog;
 pub mod cgroup;
 mod claim;
-pub mod cni;
 mod compat;
 pub mod config;
 pub mod containerd;
 mod csi;
 mod devices;
-pub mod dns;
 pub mod doctor;
-pub mod events;
 pub mod eviction;
 pub mod fencing;
 pub mod fleet;
@@ -62,19 +59,15 @@ mod kubelet_paths;
 mod locks;
 pub mod logs;
 pub mod machine;
-mod netlink;
 pub mod network;
 pub mod objects;
-mod outage;
 mod own_node;
 mod plugins;
 pub mod pod;
 mod pod_resources;
 mod pod_spec;
-mod policy;
 pub mod probes;
 mod proto;
-pub mod proxy;
 pub mod registration;
 pub mod reset;
 pub mod runtime;
@@ -94,3 +87,5 @@ pub use agent_config::paths::PathSettings;
 #[expect(deprecated, reason = "released path")]
 pub use compat::agent::{options, options::Options, run, run_with};
 pub use config::{Config, RuntimeChoice};
+pub use quorate_node_network::{cni, dns, events, proxy};
+use quorate_node_network::{netlink, outage};

@@ -11,13 +11,12 @@ use kube::api::{Api, PostParams};
 use kube::runtime::reflector::Store;
 use kube::runtime::{WatchStreamExt, reflector};
 use quorate_env::Scope;
+pub use quorate_node_network::plain_service::PlainService;
 use tokio::sync::Notify;
 
 use self::followed::{Followed, Interest};
-pub use self::service::PlainService;
 
 pub mod followed;
-mod service;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ObjectError {

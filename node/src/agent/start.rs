@@ -25,8 +25,8 @@ use crate::footprint::Footprint;
 use crate::images::{Images, Verifier};
 use crate::logs;
 use crate::machine::NodeResources;
+use crate::network;
 use crate::network::foreign::ForeignPods;
-use crate::network::{self, Network};
 use crate::objects::Objects;
 use crate::pod::fields::Allocatable;
 use crate::pod::run::{HostParts, MEASURES_MAX, PodRunner};
@@ -142,18 +142,17 @@ async fn with_credentials(
 
 async fn start_network(
     settings: &AgentConfig,
-    network: network::Config,
+    mut network: network::Settings,
     runtime: &CriRuntime,
     env: &Env,
     scopes: &Scopes,
     client: &kube::Client,
 ) -> Result<Option<ForeignPods>, AgentError> {
     Footprint::of(&settings.node, &network).save(&settings.node.root_dir).await;
-    let mut options = settings.network();
-    if options.without.pod_network && !options.without.policy {
-        options.sandboxes = running_sandboxes(runtime, env).await;
+    if network.without.pod_network && !network.without.policy {
+        network.sandboxes = running_sandboxes(runtime, env).await.into_iter().map(Into::into).collect();
     }
-    let handle = Network::launch(network, options, env, &scopes.network, client.clone()).await?;
+    let handle = network::start(network, env, &scopes.network, client.clone()).await?;
     if let Err(error) = handle.loaded().await {
         tracing::debug!(%error, "the network has stopped while it was loading");
     }
@@ -232,9 +231,9 @@ async fn network_config(
     runtime: &Runtime,
     health: &RuntimeHealth,
     env: &Env,
-) -> Result<network::Config, AgentError> {
+) -> Result<network::Settings, AgentError> {
     let config = &settings.node;
-    let mut network = network::Config::of(config);
+    let mut network = settings.network();
     if config.runtime == RuntimeChoice::Private {
         let places = settings.fleet.cni_places(config);
         (network.cni.bin_dir, network.cni.conf_dir) = (places.bin_dir, places.conf_dir);

@@ -7,7 +7,7 @@ use quorate_env::Scope;
 
 use super::{DRAIN_LIMIT, Held, Machine, PART_LIMIT, Scopes};
 use crate::footprint::Footprint;
-use crate::network::{self, Network};
+use crate::network;
 use crate::pod::manager;
 use crate::runtime::PodObservation;
 
@@ -103,8 +103,8 @@ async fn has_no_pods(machine: &Machine) -> bool {
 
 async fn remove_network(machine: &Machine) {
     let scope = Scope::root("network-removal");
-    let config = network::Config::of(&machine.config);
-    let removal = Network::remove(&config, &machine.env, &scope);
+    let config = network::settings(&machine.config);
+    let removal = network::remove(&config, &machine.env, &scope);
     match machine.env.clock.timeout(PART_LIMIT, removal).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "the node's rules and routes are not removed"),

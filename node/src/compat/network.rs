@@ -1,177 +1,105 @@
-//! The network's feed without source ranges, topology hints and node labels, and the paths of modules that have moved.
+//! The network by itself, with a configuration that has no place for IPv6, encryption or the parts that are left out.
 
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
 use kube::Client;
 use quorate_env::{Env, Scope};
-use tokio::sync::mpsc;
 
-use self::catalog::Change;
-use crate::catalog::{self as current, Catalog, ServiceKey};
-use crate::network::dataplane::{self, Dataplane, Parts};
-use crate::network::feed::{self, FEED_CAPACITY, Source, Update};
-use crate::network::nodes::{NodeChange, NodeEntry, VxlanSettings};
-use crate::network::routes::NodeAddress;
-use crate::network::{Config, Handle, Network, Options, StartError};
+use crate::dns;
+use crate::network::{self, CniConfig, Handle, RemoveError, Settings, StartError, Without, wireguard};
 
-/// What the node knows of Services and their endpoints: one store, read by the service proxy and by DNS.
-pub mod catalog {
-    pub use crate::catalog::{
-        Catalog, Endpoint, EndpointPort, Group, Kind, Protocol, Service, ServiceKey, ServicePort, SharedCatalog, Slice,
-        SliceSource, service_from, slice_from, slice_from_endpoints,
-    };
+/// What the network is told when it starts.
+#[deprecated(note = "`run_agent` configures the network from an `AgentConfig`")]
+#[derive(Debug, Clone)]
+pub struct Config {
+    pub node: String,
+    /// IPv4 addresses of this node; the first one is its main address.
+    pub addresses: Vec<Ipv4Addr>,
+    /// Addresses for pods. When absent, those of the Node object are waited for.
+    pub pod_cidr: Option<Ipv4Net>,
+    pub service_cidr: Option<Ipv4Net>,
+    /// Names are served at this address when present.
+    pub dns: Option<dns::Config>,
+    /// Services are programmed.
+    pub proxy: bool,
+    /// Allocations are kept here.
+    pub state_dir: PathBuf,
+    pub cni: CniConfig,
+    /// Of pod interfaces; that of the node's own interface when absent.
+    pub mtu: Option<u32>,
+}
 
-    /// One step of change, as the watches deliver it.
-    #[deprecated(note = "it cannot carry source ranges or topology hints")]
-    #[derive(Debug, Clone)]
-    pub enum Change {
-        Service(Service),
-        ServiceGone(ServiceKey),
-        /// The complete list after a (re-)list.
-        Services(Vec<Service>),
-        Slice(SliceSource, Slice),
-        SliceGone(SliceSource, ServiceKey),
-        Slices(SliceSource, Vec<Slice>),
+impl Config {
+    /// The network's part of the node's configuration.
+    pub fn of(node: &crate::config::Config) -> Self {
+        let settings = network::settings(node);
+        let dns = settings.ipv4_dns().zip(settings.dns);
+
+        Self {
+            node: settings.node,
+            addresses: settings.addresses,
+            pod_cidr: settings.pod_cidr,
+            service_cidr: settings.service_cidr,
+            dns: dns.map(|(address, dns)| dns::Config { address, domain: dns.domain, upstreams: dns.upstreams }),
+            proxy: !settings.without.proxy,
+            state_dir: settings.state_dir,
+            cni: settings.cni,
+            mtu: settings.pod_mtu,
+        }
+    }
+
+    fn into_settings(self) -> Settings {
+        Settings {
+            node: self.node,
+            addresses: self.addresses,
+            ipv6_address: None,
+            ipv6_only: false,
+            pod_cidr: self.pod_cidr,
+            service_cidr: self.service_cidr,
+            dns: self.dns.as_ref().map(dns::Settings::from),
+            dns_standby: false,
+            encryption: wireguard::Settings::default(),
+            without: Without { proxy: !self.proxy, ..Without::default() },
+            state_dir: self.state_dir,
+            cni: self.cni,
+            pod_mtu: self.mtu,
+            tunnel_mtu: None,
+            sandboxes: Vec::new(),
+        }
     }
 }
 
-/// Links and addresses of a network namespace.
-pub mod netlink {
-    pub use crate::netlink::{
-        Doing, NetlinkError, add_host_address, delete_link, index_of, inside, interface_of, open, remove_host_address,
-        set_up,
-    };
-}
-
-/// The agent's side of the CNI plugin's socket.
-pub mod server {
-    pub use crate::network::cni_server::{CALL_DEADLINE, MAX_CONCURRENT_CALLS, SocketError, bind, serve};
-}
-
-/// What the owner task is fed with.
-#[deprecated(note = "it cannot carry source ranges, topology hints or node labels")]
+/// The running network.
+#[deprecated(note = "`run_agent` starts the network, and `reset` removes it")]
 #[derive(Debug)]
-pub enum Event {
-    Catalog(Change),
-    Nodes(Vec<NodeAddress>),
-    Node(NodeAddress),
-    NodeGone(String),
-    /// A watch has delivered its first complete list, before this event.
-    Listed(Source),
-}
-
-fn current_change(change: Change) -> current::Change {
-    match change {
-        Change::Service(service) => current::Change::Service(service.into()),
-        Change::ServiceGone(key) => current::Change::ServiceGone(key),
-        Change::Services(all) => current::Change::Services(all.into_iter().map(Into::into).collect()),
-        Change::Slice(source, slice) => current::Change::Slice(source, slice.into()),
-        Change::SliceGone(source, key) => current::Change::SliceGone(source, key),
-        Change::Slices(source, all) => current::Change::Slices(source, all.into_iter().map(Into::into).collect()),
-    }
-}
-
-fn released_change(change: current::Change) -> Change {
-    match change {
-        current::Change::Service(entry) => Change::Service(entry.service),
-        current::Change::ServiceGone(key) => Change::ServiceGone(key),
-        current::Change::Services(all) => Change::Services(all.into_iter().map(|entry| entry.service).collect()),
-        current::Change::Slice(source, entry) => Change::Slice(source, entry.slice),
-        current::Change::SliceGone(source, key) => Change::SliceGone(source, key),
-        current::Change::Slices(source, all) => {
-            Change::Slices(source, all.into_iter().map(|entry| entry.slice).collect())
-        }
-    }
-}
-
-fn update_of(event: Event) -> Update {
-    let entry = |node| NodeEntry {
-        ipv6_address: None,
-        node,
-        zone: None,
-        vxlan: VxlanSettings::default(),
-        is_leaving: false,
-        ipv6_pods: None,
-        routes_ipv6: false,
-        keys: Vec::new(),
-        demands_encryption: false,
-        unreachable: None,
-    };
-    match event {
-        Event::Catalog(change) => Update::Catalog(current_change(change)),
-        Event::Nodes(all) => Update::Nodes(NodeChange::All(all.into_iter().map(entry).collect())),
-        Event::Node(node) => Update::Nodes(NodeChange::One(entry(node))),
-        Event::NodeGone(name) => Update::Nodes(NodeChange::Gone(name)),
-        Event::Listed(source) => Update::Listed(source),
-    }
-}
-
-fn event_of(update: Update) -> Option<Event> {
-    Some(match update {
-        Update::Catalog(change) => Event::Catalog(released_change(change)),
-        Update::Nodes(NodeChange::All(all)) => Event::Nodes(all.into_iter().map(|entry| entry.node).collect()),
-        Update::Nodes(NodeChange::One(entry)) => Event::Node(entry.node),
-        Update::Nodes(NodeChange::Gone(name)) => Event::NodeGone(name),
-        Update::Listed(source) => Event::Listed(source),
-        Update::Tunnels(_) => return None,
-    })
-}
-
-fn converted<A: Send + 'static, B: Send + 'static>(
-    mut from: mpsc::Receiver<A>,
-    convert: fn(A) -> Option<B>,
-    scope: &Scope,
-) -> mpsc::Receiver<B> {
-    let (sender, receiver) = mpsc::channel(FEED_CAPACITY);
-    scope.spawn_until_cancelled("feed", async move {
-        while let Some(item) = from.recv().await {
-            if let Some(item) = convert(item)
-                && sender.send(item).await.is_err()
-            {
-                return;
-            }
-        }
-    });
-    receiver
-}
-
-/// Starts all watches.
-#[deprecated(note = "`run_agent` starts the network with its watches")]
-pub fn start_feed(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
-    converted(feed::updates(&Source::ALL, client, env, scope), event_of, scope)
-}
-
-/// Starts the watch of nodes alone.
-#[deprecated(note = "`reach::start` has its own watch")]
-pub fn nodes(client: &Client, env: &Env, scope: &Scope) -> mpsc::Receiver<Event> {
-    converted(feed::updates(&[Source::Nodes], client, env, scope), event_of, scope)
-}
-
-/// Starts the owner task.
-#[deprecated(note = "`run_agent` starts the network")]
-pub fn start_dataplane(parts: Parts, feed: mpsc::Receiver<Event>, env: &Env, scope: &Scope) -> Dataplane {
-    dataplane::spawn(
-        parts,
-        converted(feed, |event| Some(update_of(event)), scope),
-        None,
-        &Options::default(),
-        env,
-        scope,
-    )
-    .0
-}
-
-impl Catalog {
-    /// Takes in a change; returns the services whose desired state may have changed.
-    #[deprecated(note = "`Change` cannot carry source ranges or topology hints")]
-    pub fn apply(&mut self, change: Change) -> std::collections::BTreeSet<ServiceKey> {
-        self.update(current_change(change))
-    }
-}
+pub struct Network;
 
 impl Network {
     /// Makes the node ready for pods, without a DNS standby. Rules follow when the watches have delivered
     /// ([`Handle::loaded`]).
-    #[deprecated(note = "`run_agent` starts the network")]
     pub async fn start(config: Config, env: &Env, scope: &Scope, client: Client) -> Result<Handle, StartError> {
-        Self::launch(config, Options::default(), env, scope, client).await
+        network::start(config.into_settings(), env, scope, client).await
+    }
+
+    /// For tests, which cannot wait for the rotation of a key with the usual lifetime.
+    pub async fn with_key_lifetime(
+        config: Config,
+        key_lifetime: Duration,
+        env: &Env,
+        scope: &Scope,
+        client: Client,
+    ) -> Result<Handle, StartError> {
+        let mut settings = config.into_settings();
+        settings.encryption.key_lifetime = key_lifetime;
+
+        network::start(settings, env, scope, client).await
+    }
+
+    /// Removes the rules, the routes to other nodes and the DNS address that a stopped network has left in the kernel.
+    pub async fn remove(config: &Config, env: &Env, scope: &Scope) -> Result<(), RemoveError> {
+        network::remove(&config.clone().into_settings(), env, scope).await
     }
 }

@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 
 use ipnet::Ipv6Net;
 use quorate_env::{Env, Scope};
+use quorate_node_network::preflight;
 
 use super::Finding;
-use crate::netlink;
-use crate::network::ipv6::{self, Table};
-use crate::proxy::nft;
-use crate::proxy::ruleset::{Neighbours, Reload, Ruleset, TABLE_IPV6};
-use crate::proxy::shadow::Delta;
+use crate::network::ipv6;
 
 const SUBJECT: &str = "IPv6";
 
@@ -20,12 +17,11 @@ pub async fn dual_stack(ranges: &[Ipv6Net], env: &Env, scope: &Scope) -> Finding
         let cure = "set net.ipv6.conf.default.disable_ipv6=0, and remove ipv6.disable from the kernel's command line";
         return Finding::bad(SUBJECT, format!("pods would get no IPv6 address: {error}"), cure);
     }
-    let rules = Ruleset::ipv6(None, Neighbours::default()).full_load(&Delta::default(), Reload::Keep);
-    if let Err(error) = nft::check(&env.clock, &rules.replace(TABLE_IPV6, "ip6 quorate_doctor")).await {
+    if let Err(error) = preflight::check_ipv6_rules(&env.clock).await {
         return Finding::bad(SUBJECT, error, "modprobe -a nft_fib_ipv6 nft_reject_ipv6");
     }
-    match async { Table::read(&netlink::open(scope)?).await }.await {
-        Ok(table) => overlap(ranges, &table.links()),
+    match preflight::ipv6_networks(scope).await {
+        Ok(links) => overlap(ranges, &links),
         Err(error) => Finding::bad(SUBJECT, error, "run as root"),
     }
 }

@@ -416,7 +416,7 @@ impl PodRunner {
     async fn await_policies(&self, at: &Situation, sandbox_id: &str) -> bool {
         let sandbox = at.observed.sandboxes.iter().find(|sandbox| sandbox.id == sandbox_id);
         let Some((pods, sandbox)) = self.foreign_pods.as_ref().zip(sandbox) else { return true };
-        matches!(at.ending.run_until_cancelled(pods.isolate(sandbox)).await, Some(Ok(())))
+        matches!(at.ending.run_until_cancelled(pods.isolate(&sandbox.clone().into())).await, Some(Ok(())))
     }
 
     async fn link_log(&self, at: &Situation, start: &Start<'_>, id: &str, field: &str) {

@@ -1,0 +1,150 @@
+//! Lets pod traffic through the machine's own firewall.
+//!
+//! In netfilter a drop in any table is final, so no rule in our tables helps against Docker's or ufw's default of
+//! dropping what is forwarded. Where an iptables chain drops by default, the exceptions below are added at its end, so
+//! rules that an administrator wrote still come first. NetworkPolicies are in a table of their own and stay in force.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use quorate_env::Clock;
+use tokio::process::Command;
+use tokio::sync::watch;
+
+use super::firewalld;
+use super::path_check::Targets;
+use crate::proxy::family::Family;
+use crate::proxy::ruleset::MASQUERADE_BIT;
+
+/// Docker may start, and ufw may reload, at any time.
+const CHECK_EVERY: Duration = Duration::from_secs(4);
+/// `firewall-cmd` is slow on a busy machine.
+const DEADLINE: Duration = Duration::from_secs(60);
+/// Marks our rules.
+const COMMENT: &str = "-m comment --comment quorate";
+
+/// Chain and rule, spelled as `iptables -S` prints them.
+fn exceptions(own_dns: Option<IpAddr>) -> Vec<(&'static str, String)> {
+    let mut all = vec![
+        ("FORWARD", "-i qpod+".to_owned()),
+        ("FORWARD", "-o qpod+".to_owned()),
+        // From a node port to a pod on another node, and back.
+        ("FORWARD", format!("-m connmark --mark {MASQUERADE_BIT:#x}/{MASQUERADE_BIT:#x}")),
+        // Services whose endpoint is this machine, such as the API server's.
+        ("INPUT", "-i qpod+ -m conntrack --ctstate DNAT".to_owned()),
+    ];
+    for protocol in ["udp", "tcp"] {
+        all.extend(
+            own_dns
+                .map(ipnet::IpNet::from)
+                .map(|dns| ("INPUT", format!("-d {dns} -i qpod+ -p {protocol} -m {protocol} --dport 53"))),
+        );
+    }
+    all.into_iter().map(|(chain, matches)| (chain, format!("{matches} {COMMENT} -j ACCEPT"))).collect()
+}
+
+/// The commands that add what `listing`, the output of `iptables -S`, needs and lacks. Pure.
+fn additions(listing: &str, exceptions: &[(&str, String)]) -> Vec<String> {
+    let has = |start: String| listing.lines().any(|line| line.starts_with(&start));
+    let missing = exceptions.iter().filter(|(chain, rule)| !has(format!("-A {chain} {rule}")));
+    missing
+        .filter_map(|(chain, rule)| {
+            // Nothing passes a rule that refuses everything, so there the end of the chain will not do.
+            if has(format!("-A {chain} -j REJECT")) || has(format!("-A {chain} -j DROP")) {
+                return Some(format!("-I {chain} {rule}"));
+            }
+            has(format!("-P {chain} DROP")).then(|| format!("-A {chain} {rule}"))
+        })
+        .collect()
+}
+
+async fn iptables(clock: &Clock, family: Family, arguments: &str) -> std::io::Result<String> {
+    run(clock, family.pick("iptables", "ip6tables"), &format!("-w {arguments}")).await
+}
+
+/// Returns the program's output.
+pub(super) async fn run(clock: &Clock, program: &str, arguments: &str) -> std::io::Result<String> {
+    let mut command = Command::new(program);
+    command.args(arguments.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
+    let timed_out = |elapsed| std::io::Error::new(std::io::ErrorKind::TimedOut, elapsed);
+    let output = clock.timeout(DEADLINE, command.output()).await.map_err(timed_out)??;
+    if !output.status.success() {
+        return Err(std::io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+async fn add_missing(clock: &Clock, family: Family, exceptions: &[(&str, String)]) -> std::io::Result<()> {
+    let listing = match iptables(clock, family, "-S").await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        listing => listing?,
+    };
+    for command in additions(&listing, exceptions) {
+        iptables(clock, family, &command).await?;
+        tracing::info!(command, "the machine's firewall drops pod traffic by default; added an iptables rule");
+    }
+    Ok(())
+}
+
+/// Never returns.
+pub(super) async fn keep_open(
+    own_dns: Option<IpAddr>,
+    state_dir: PathBuf,
+    paths: watch::Receiver<Targets>,
+    clock: Clock,
+) {
+    let [ipv4, ipv6] = Family::BOTH.map(|family| exceptions(own_dns.filter(|dns| family.has(*dns))));
+    let mut is_failing = false;
+    loop {
+        let mut outcome = add_missing(&clock, Family::V4, &ipv4).await.and(firewalld::open(&state_dir, &clock).await);
+        let has_ipv6 = paths.borrow().ipv6_source.is_some();
+        if has_ipv6 {
+            outcome = outcome.and(add_missing(&clock, Family::V6, &ipv6).await);
+        }
+        if let (Err(error), false) = (&outcome, is_failing) {
+            tracing::warn!(%error, "cannot check or change iptables or firewalld; a firewall may drop pod traffic");
+        }
+        is_failing = outcome.is_err();
+        clock.sleep(CHECK_EVERY).await;
+    }
+}
+
+pub async fn drops_input(clock: &Clock) -> bool {
+    let drops =
+        async |family| iptables(clock, family, "-S INPUT").await.is_ok_and(|it| it.starts_with("-P INPUT DROP"));
+    drops(Family::V4).await || drops(Family::V6).await
+}
+
+/// Deletes the rules that were added.
+pub(super) async fn remove(state_dir: &Path, clock: &Clock) {
+    firewalld::remove(state_dir, clock).await;
+    tokio::join!(remove_rules(Family::V4, clock), remove_rules(Family::V6, clock));
+}
+
+async fn remove_rules(family: Family, clock: &Clock) {
+    let listing = iptables(clock, family, "-S").await.unwrap_or_default();
+    for rule in
+        listing.lines().filter(|line| line.contains(&format!("{COMMENT} "))).filter_map(|line| line.strip_prefix("-A "))
+    {
+        if let Err(error) = iptables(clock, family, &format!("-D {rule}")).await {
+            tracing::warn!(rule, %error, "an iptables rule stays");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_chains_that_drop_by_default_get_exceptions_and_only_once() {
+        let exceptions = [("FORWARD", "-i qpod+ -j ACCEPT".to_owned()), ("INPUT", "-i qpod+ -j ACCEPT".to_owned())];
+        let added = |listing| additions(listing, &exceptions);
+        assert!(added("-P INPUT ACCEPT\n-P FORWARD ACCEPT\n-A INPUT -s 192.0.2.1/32 -j DROP\n").is_empty());
+        assert_eq!(added("-P INPUT ACCEPT\n-P FORWARD DROP\n"), ["-A FORWARD -i qpod+ -j ACCEPT"]);
+        assert!(added("-P FORWARD DROP\n-A FORWARD -i qpod+ -j ACCEPT\n").is_empty());
+        assert_eq!(added("-A INPUT -j REJECT --reject-with icmp-host-prohibited\n"), ["-I INPUT -i qpod+ -j ACCEPT"]);
+    }
+}

@@ -1,0 +1,95 @@
+//! Finds out whether packets with pod addresses reach another node, and come back.
+//!
+//! The peer takes no part, so it may run any version. The probe goes from this node's address in its pod range to an
+//! unused one in the peer's, with a TTL of 1. The peer answers with an ICMP error before any of its filters sees it.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use ipnet::{Ipv4Net, Ipv6Net};
+use nix::sys::socket::{setsockopt, sockopt};
+use quorate_env::Clock;
+use tokio::net::{TcpSocket, UdpSocket};
+
+use super::liveness::{DEADLINE, answers};
+use super::vxlan;
+use crate::SERVER_PORT;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Finding {
+    Works,
+    /// The peer answers packets with node addresses, but not the same kind with pod addresses.
+    Blocked,
+    /// The peer is down, or the probe could not be sent.
+    Unknown,
+}
+
+/// The direct route from `source`, an address of this node's pod range, to the node at `peer` with the range `pods`.
+pub(super) async fn direct(source: Ipv4Addr, peer: Ipv4Addr, pods: Ipv4Net, clock: &Clock) -> Finding {
+    // First, because a failure of ARP is reported like an ICMP error.
+    if !answers(peer, clock).await {
+        return Finding::Unknown;
+    }
+    match is_answered(source, pods.broadcast(), Some(1), clock).await {
+        Ok(true) => return Finding::Works,
+        Ok(false) => {}
+        Err(_unsent) => return Finding::Unknown,
+    }
+    // The silence may be that of a network without ICMP, or of a blackhole route in the peer. So only a failed connection
+    // from the pod address shows a block; a node behind an address check finds that itself.
+    match tokio::join!(passes_icmp(peer, clock), is_answered(source, peer, None, clock)) {
+        (_, Ok(false)) | (true, Err(_)) => Finding::Blocked,
+        (false, Ok(true)) => Finding::Works,
+        (true, Ok(true)) | (false, Err(_)) => Finding::Unknown,
+    }
+}
+
+/// The same for a peer that is reached through VXLAN, and so has an address in its range.
+pub(super) async fn tunnelled(source: Ipv4Addr, peer: Ipv4Addr, pods: Ipv4Net, clock: &Clock) -> Finding {
+    if answers(vxlan::node_address(pods), clock).await {
+        return Finding::Works;
+    }
+    if !answers(peer, clock).await {
+        return Finding::Unknown;
+    }
+    // The peer's firewall may admit only node addresses to its own ports.
+    match is_answered(source, pods.broadcast(), Some(1), clock).await {
+        Ok(true) => Finding::Works,
+        Ok(false) => Finding::Blocked,
+        Err(_unsent) => Finding::Unknown,
+    }
+}
+
+/// The same for IPv6, which is always tunnelled.
+pub(super) async fn ipv6(source: Ipv6Addr, peer: IpAddr, pods: Ipv6Net, clock: &Clock) -> Finding {
+    match is_answered(source, pods.broadcast(), Some(1), clock).await {
+        Ok(true) => Finding::Works,
+        Ok(false) if answers(peer, clock).await => Finding::Blocked,
+        Ok(false) | Err(_) => Finding::Unknown,
+    }
+}
+
+/// Whether a TCP handshake gets any answer, including a reset or an ICMP error.
+async fn is_answered<A: Into<IpAddr>>(source: A, target: A, ttl: Option<i32>, clock: &Clock) -> std::io::Result<bool> {
+    let (source, target): (IpAddr, IpAddr) = (source.into(), target.into());
+    let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.bind(SocketAddr::new(source, 0))?;
+    match ttl {
+        Some(ttl) if source.is_ipv4() => setsockopt(&socket, sockopt::Ipv4Ttl, &ttl)?,
+        Some(ttl) => setsockopt(&socket, sockopt::Ipv6Ttl, &ttl)?,
+        None => {}
+    }
+    Ok(clock.timeout(DEADLINE, socket.connect(SocketAddr::from((target, SERVER_PORT)))).await.is_ok())
+}
+
+/// Whether the peer's ICMP errors arrive at this node's own address. No node listens on this port for UDP.
+async fn passes_icmp(peer: Ipv4Addr, clock: &Clock) -> bool {
+    let attempt = async {
+        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).await?;
+        socket.connect((peer, SERVER_PORT)).await?;
+        socket.send(&[]).await?;
+        socket.ready(tokio::io::Interest::ERROR).await?;
+        socket.take_error()
+    };
+    matches!(clock.timeout(DEADLINE, attempt).await, Ok(Ok(Some(error))) if error.kind() == ErrorKind::ConnectionRefused)
+}
