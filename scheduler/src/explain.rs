@@ -7,17 +7,19 @@ use std::fmt::Write;
 
 use quorate_api::requests::{CPU, MEMORY, PODS};
 
-use crate::filter::{CycleState, Rule, Status};
-use crate::pod::PodInfo;
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::explain;
+use crate::filter::{CycleState, Filter, Status};
+use crate::pod::PodData;
 use crate::score::PLUGINS;
-use crate::view::{NodeRef, NodeState, View};
+use crate::view::{ClusterView, NodeEntry, NodeRef};
 use crate::{preemption, profile};
 
 /// How many nodes are named for one reason, and ranked by score.
 const SHOWN: usize = 5;
 
 /// `view` must not contain the pod itself.
-pub fn explain(view: &View, pod: &PodInfo) -> String {
+pub(crate) fn explain_pod(view: &ClusterView, pod: &PodData) -> String {
     let (namespace, name) = &pod.key;
     let mut lines = vec![if pod.node_name.is_empty() {
         format!("pod {namespace}/{name} is pending.")
@@ -34,7 +36,7 @@ pub fn explain(view: &View, pod: &PodInfo) -> String {
             pod.scheduler_name
         ));
     }
-    let unbound = PodInfo { node_name: String::new(), ..pod.clone() };
+    let unbound = PodData { node_name: String::new(), ..pod.clone() };
     let cycle = CycleState::new(view, &unbound);
     if let Some((_, obstacle)) = cycle.pre_filter() {
         lines.push(format!("No node can take it: {obstacle}."));
@@ -74,8 +76,8 @@ fn reasons(refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
 }
 
 /// For each rule that rejects a node, what to change on the node that is closest to passing it.
-fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
-    let mut closest: BTreeMap<u8, (&NodeState, Rule)> = BTreeMap::new();
+fn remedies(view: &ClusterView, pod: &PodData, refused: &[(NodeRef<'_>, Status)]) -> Vec<String> {
+    let mut closest: BTreeMap<u8, (&NodeEntry, Filter)> = BTreeMap::new();
     let mut for_devices = BTreeSet::new();
     for (state, status) in refused {
         if let Some(remedy) = status.reasons.iter().find_map(|reason| recorded::device_remedy(reason)) {
@@ -83,12 +85,12 @@ fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Ve
             continue;
         }
         let best = closest.entry(status.rule as u8).or_insert((state.state, status.rule));
-        if status.rule == Rule::Resources && missing_permille(pod, state) < missing_permille(pod, best.0) {
+        if status.rule == Filter::Resources && missing_permille(pod, state) < missing_permille(pod, best.0) {
             best.0 = state.state;
         }
     }
     let is_too_small =
-        |state: &NodeState| pod.requests.iter().any(|(name, wanted)| wanted > state.node.allocatable.get(name));
+        |state: &NodeEntry| pod.requests.iter().any(|(name, wanted)| wanted > state.node.allocatable.get(name));
     if view.nodes().all(is_too_small) && !refused.is_empty() && for_devices.is_empty() {
         return vec!["add a larger node, or request less: it exceeds every node, even an empty one".to_owned()];
     }
@@ -105,11 +107,11 @@ fn remedies(view: &View, pod: &PodInfo, refused: &[(NodeRef<'_>, Status)]) -> Ve
     remedies
 }
 
-fn remedy(pod: &PodInfo, state: &NodeState, rule: Rule) -> String {
+fn remedy(pod: &PodData, state: &NodeEntry, rule: Filter) -> String {
     let node = &state.node.name;
     match rule {
-        Rule::Unschedulable => format!("kubectl uncordon {node}"),
-        Rule::Taints => {
+        Filter::Unschedulable => format!("kubectl uncordon {node}"),
+        Filter::Taints => {
             let repelling = state.node.taints.iter().filter(|taint| taint.repels());
             let untolerated = repelling.filter(|taint| !taint.is_tolerated(pod.list(&["tolerations"])));
             let taints: Vec<String> = untolerated.map(|taint| format!("{}:{}", taint.key, taint.effect)).collect();
@@ -121,11 +123,11 @@ fn remedy(pod: &PodInfo, state: &NodeState, rule: Rule) -> String {
                 format!("tolerate {taints_text}, or remove that from node {node}")
             }
         }
-        Rule::NodeName | Rule::NodeAffinity => {
+        Filter::NodeName | Filter::NodeAffinity => {
             format!("label node {node} to match the pod's nodeSelector and node affinity, or relax those")
         }
-        Rule::NodePorts => format!("use other host ports, or move the pod that holds them off node {node}"),
-        Rule::Resources => {
+        Filter::NodePorts => format!("use other host ports, or move the pod that holds them off node {node}"),
+        Filter::Resources => {
             let short: Vec<String> =
                 shortfall(pod, state).map(|(resource, missing, _)| amount(resource, missing)).collect();
             if short.is_empty() {
@@ -133,25 +135,26 @@ fn remedy(pod: &PodInfo, state: &NodeState, rule: Rule) -> String {
             }
             format!("free {} on node {node}, or request that much less", short.join(" and "))
         }
-        Rule::Volumes => format!("provide volumes for its claims that node {node} can reach"),
-        Rule::TopologySpread => {
+        Filter::Volumes => format!("provide volumes for its claims that node {node} can reach"),
+        Filter::DeviceClaims => "create or correct its ResourceClaims".to_owned(),
+        Filter::TopologySpread => {
             "add a node to the emptiest domain, raise maxSkew, or use whenUnsatisfiable: ScheduleAnyway".to_owned()
         }
-        Rule::InterPod => {
+        Filter::InterPod => {
             "add a node in another domain, or make the pod (anti-)affinity preferred instead of required".to_owned()
         }
     }
 }
 
 /// Each resource that the node lacks, with the missing and the requested amount.
-fn shortfall<'a>(pod: &'a PodInfo, state: &'a NodeState) -> impl Iterator<Item = (&'a str, i64, i64)> {
+fn shortfall<'a>(pod: &'a PodData, state: &'a NodeEntry) -> impl Iterator<Item = (&'a str, i64, i64)> {
     let wanted = pod.requests.iter().chain([(PODS, 1)]).filter(|(_, wanted)| *wanted > 0);
     wanted
         .map(|(name, wanted)| (name, wanted.saturating_sub(state.free(name)), wanted))
         .filter(|(_, missing, _)| *missing > 0)
 }
 
-fn missing_permille(pod: &PodInfo, state: &NodeState) -> i128 {
+fn missing_permille(pod: &PodData, state: &NodeEntry) -> i128 {
     shortfall(pod, state).map(|(_, missing, wanted)| i128::from(missing) * 1000 / i128::from(wanted)).sum()
 }
 
@@ -164,7 +167,7 @@ fn amount(resource: &str, amount: i64) -> String {
 }
 
 /// The best nodes and the pod's own, each with the scores in which the nodes differ.
-fn ranking(view: &View, pod: &PodInfo, feasible: &[NodeRef<'_>], own: &str) -> Vec<String> {
+fn ranking(view: &ClusterView, pod: &PodData, feasible: &[NodeRef<'_>], own: &str) -> Vec<String> {
     let totals = profile::DEFAULT.score(view, pod, feasible);
     let mut rated: Vec<_> = PLUGINS.iter().map(|plugin| (plugin, (plugin.score)(view, pod, feasible))).collect();
     rated.retain(|(_, scores)| scores.iter().min() != scores.iter().max());

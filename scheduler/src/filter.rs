@@ -17,24 +17,27 @@ use std::collections::BTreeMap;
 
 pub(crate) use self::candidate::Candidate;
 #[expect(deprecated, reason = "a released path")]
-pub use crate::compat::filter::{Objection, Refusal, Situation};
+pub use crate::compat::filter::{Objection, Refusal, Rule, Situation};
 use crate::node::NodeInfo;
-use crate::pod::{PLACEHOLDER, PodInfo};
+use crate::pod::{PLACEHOLDER, PodData};
 use crate::view::selection::Selection;
-use crate::view::{NodeRef, View};
+use crate::view::{ClusterView, NodeRef};
 
 /// The rules, in the order in which they are asked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rule {
+pub(crate) enum Filter {
     Unschedulable,
     NodeName,
     Taints,
     NodeAffinity,
     NodePorts,
+    /// What a node has free, its devices included.
     Resources,
     Volumes,
     TopologySpread,
     InterPod,
+    /// A ResourceClaim or DeviceClass is missing or unusable, whatever the node.
+    DeviceClaims,
 }
 
 /// Some of the rules: those that kept a pod waiting, or those that a change may have turned.
@@ -44,7 +47,7 @@ pub struct RuleSet(u16);
 /// Why a rule rejects a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Status {
-    pub(crate) rule: Rule,
+    pub(crate) rule: Filter,
     pub(crate) reasons: Vec<String>,
     /// Whether preemption might help (else upstream's `UnschedulableAndUnresolvable`).
     pub(crate) is_resolvable: bool,
@@ -53,8 +56,8 @@ pub(crate) struct Status {
 /// The scheduling cycle of one pod: what the rules about other pods count is counted once, not once per node.
 #[derive(Clone, Debug)]
 pub(crate) struct CycleState<'a> {
-    pub(crate) view: &'a View,
-    pub(crate) pod: &'a PodInfo,
+    pub(crate) view: &'a ClusterView,
+    pub(crate) pod: &'a PodData,
     requests: resources_fit::Requests<'a>,
     selection: Option<Selection>,
     spread: Vec<topology_spread::Count<'a>>,
@@ -63,10 +66,10 @@ pub(crate) struct CycleState<'a> {
     devices: Option<devices::Needs<'a>>,
 }
 
-type Filter = fn(&CycleState<'_>, &Candidate<'_>) -> Option<Status>;
+type FilterFn = fn(&CycleState<'_>, &Candidate<'_>) -> Option<Status>;
 
 /// The first rule that rejects a node decides the reason, as upstream.
-const FILTERS: [Filter; 10] = [
+const FILTERS: [FilterFn; 10] = [
     unschedulable::filter,
     node_name::filter,
     taints::filter,
@@ -92,11 +95,12 @@ pub(crate) fn fit_error(nodes: usize, reasons: &BTreeMap<String, usize>) -> Stri
 impl RuleSet {
     pub const ALL: Self = Self(u16::MAX);
     /// The rules that look at pods which stand.
-    pub const NEIGHBOURS: Self = Self::of(&[Rule::TopologySpread, Rule::InterPod]);
+    pub const NEIGHBOURS: Self = Self::new(&[Filter::TopologySpread, Filter::InterPod]);
     /// What a pod that leaves a node, or asks for less, may free.
-    pub const FREED: Self = Self::of(&[Rule::NodePorts, Rule::Resources, Rule::TopologySpread, Rule::InterPod]);
+    pub const FREED: Self =
+        Self::new(&[Filter::NodePorts, Filter::Resources, Filter::TopologySpread, Filter::InterPod]);
 
-    pub const fn of(rules: &[Rule]) -> Self {
+    pub(crate) const fn new(rules: &[Filter]) -> Self {
         let (mut bits, mut at) = (0_u16, 0);
         while at < rules.len() {
             bits |= 1 << rules[at] as u16;
@@ -105,8 +109,8 @@ impl RuleSet {
         Self(bits)
     }
 
-    pub fn insert(&mut self, rule: Rule) {
-        self.0 |= Self::of(&[rule]).0;
+    pub(crate) const fn add(&mut self, rule: Filter) {
+        self.0 |= Self::new(&[rule]).0;
     }
 
     pub fn intersects(self, other: Self) -> bool {
@@ -117,11 +121,11 @@ impl RuleSet {
 // === impl Status ===
 
 impl Status {
-    fn unschedulable(rule: Rule, reason: &str) -> Self {
+    fn unschedulable(rule: Filter, reason: &str) -> Self {
         Self { rule, reasons: vec![reason.to_owned()], is_resolvable: true }
     }
 
-    fn unresolvable(rule: Rule, reason: &str) -> Self {
+    fn unresolvable(rule: Filter, reason: &str) -> Self {
         Self { rule, reasons: vec![reason.to_owned()], is_resolvable: false }
     }
 }
@@ -129,7 +133,7 @@ impl Status {
 // === impl CycleState ===
 
 impl<'a> CycleState<'a> {
-    pub(crate) fn new(view: &'a View, pod: &'a PodInfo) -> Self {
+    pub(crate) fn new(view: &'a ClusterView, pod: &'a PodData) -> Self {
         let spread = topology_spread::counts(view, pod);
         Self {
             view,
@@ -144,29 +148,30 @@ impl<'a> CycleState<'a> {
     }
 
     /// As if a pod that stands on `node` were not there.
-    pub(crate) fn remove_pod(&mut self, gone: &PodInfo, node: &NodeInfo) {
+    pub(crate) fn remove_pod(&mut self, gone: &PodData, node: &NodeInfo) {
         self.change(gone, node, -1);
         self.volumes.remove(gone);
     }
 
     /// Undoes [`Self::remove_pod`]; `original` is the state before any removal.
-    pub(crate) fn restore_pod(&mut self, original: &Self, pod: &PodInfo, node: &NodeInfo) {
+    pub(crate) fn restore_pod(&mut self, original: &Self, pod: &PodData, node: &NodeInfo) {
         self.change(pod, node, 1);
         self.volumes.restore(&original.volumes, pod);
     }
 
-    fn change(&mut self, other: &PodInfo, node: &NodeInfo, delta: i64) {
+    fn change(&mut self, other: &PodData, node: &NodeInfo, delta: i64) {
         for count in &mut self.spread {
             count.tally.change(self.view, other, node, delta);
         }
         self.neighbours.change(self.view, self.pod, other, node, delta);
     }
 
-    /// What keeps the pod off every node, whatever they are like, and the rule that says so. [`Rule`] is released and
-    /// cannot grow, so device claims count with volume claims here, and devices with resources on a node.
-    pub(crate) fn pre_filter(&self) -> Option<(Rule, String)> {
-        let of_devices = || self.devices.as_ref()?.demand.obstacle.clone();
-        Some((Rule::Volumes, volumes::missing(self.view, self.pod).or_else(of_devices)?))
+    /// What keeps the pod off every node, whatever they are like, and the rule that says so.
+    pub(crate) fn pre_filter(&self) -> Option<(Filter, String)> {
+        match volumes::missing(self.view, self.pod) {
+            Some(obstacle) => Some((Filter::Volumes, obstacle)),
+            None => Some((Filter::DeviceClaims, self.devices.as_ref()?.demand.obstacle.clone()?)),
+        }
     }
 
     /// What the filters have found so far that keeps the pod off every node.
@@ -187,7 +192,7 @@ impl<'a> CycleState<'a> {
     fn filter_with_nominees(&self, candidate: &Candidate<'_>) -> Option<Status> {
         let nominees = self.view.preemption.nominees(&candidate.node().name);
         // The binding of a group's pod takes no reservation, whatever its priority.
-        let holds = |other: &PodInfo| {
+        let holds = |other: &PodData| {
             other.priority >= self.pod.priority || (self.pod.is_in_group() && other.key.1.starts_with(PLACEHOLDER))
         };
         let mut nominees = nominees.filter(|other| holds(other) && other.key != self.pod.key).peekable();

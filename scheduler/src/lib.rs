@@ -1,11 +1,11 @@
-//! Chooses a node for each pending pod: `schedule_with(profile, view, pod) → decision`, the queue, and the loop that feeds both.
+//! Chooses a node for each pending pod: `schedule_pod(profile, view, pod) → decision`, the queue, and the loop that feeds both.
 //!
 //! Knows nothing of storage and of the API server's internals: it reads and writes through [`kube::Client`]s only, and
 //! trusts the store's guarded binding (409) rather than its own view to keep nodes from being over-committed.
 //!
-//! Start at [`schedule::schedule_with`] (the pure decision), then [`serve`] (the loop).
+//! Start at `schedule::schedule_pod` (the pure decision), then [`serve`] (the loop).
 //!
-//! Flow: watches ([`view::Source`]) → [`view::View`] and [`queue::Queue`] → [`schedule::schedule_with`] → [`filter`] →
+//! Flow: watches ([`view::Source`]) → `view::ClusterView` and [`queue::Queue`] → `schedule::schedule_pod` → [`filter`] →
 //! [`score`] → `pods/binding` → the watch brings the bound pod back into the view. What fits nowhere waits in the queue
 //! until something that could turn one of the rules against it has changed, and its event says what was in the way.
 //!

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::requests::{AmountError, HostPort, Resources, host_ports, pod_requests};
 use serde_json::{Map, Value};
 
-pub(crate) use self::devices::DEVICES;
+pub(crate) use self::devices::{ClaimReference, ContainerRequests, PodDevices};
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::pod::PodInfo;
 use crate::constraint::{PodAffinity, Spread, Term};
 use crate::resources::pod_assumed_requests;
 
@@ -38,36 +40,38 @@ pub struct Owner {
 
 /// The projection of a Pod.
 #[derive(Clone, Debug, PartialEq)]
-pub struct PodInfo {
-    pub key: PodKey,
-    pub uid: String,
-    pub resource_version: String,
-    pub labels: BTreeMap<String, String>,
-    pub scheduler_name: String,
+pub(crate) struct PodData {
+    pub(crate) key: PodKey,
+    pub(crate) uid: String,
+    pub(crate) resource_version: String,
+    pub(crate) labels: BTreeMap<String, String>,
+    pub(crate) scheduler_name: String,
     /// Empty until the pod is bound.
-    pub node_name: String,
-    pub requests: Resources,
-    pub assumed_requests: Resources,
-    pub host_ports: BTreeSet<HostPort>,
-    pub priority: i64,
-    pub gated: bool,
-    pub finished: bool,
-    pub deleting: bool,
-    pub images: BTreeSet<String>,
+    pub(crate) node_name: String,
+    pub(crate) requests: Resources,
+    pub(crate) assumed_requests: Resources,
+    pub(crate) host_ports: BTreeSet<HostPort>,
+    pub(crate) priority: i64,
+    pub(crate) gated: bool,
+    pub(crate) finished: bool,
+    pub(crate) deleting: bool,
+    pub(crate) images: BTreeSet<String>,
     /// By whose selector the pod is spread.
-    pub controller: Option<Owner>,
+    pub(crate) controller: Option<Owner>,
     /// `preemptionPolicy: Never`.
-    pub never_preempts: bool,
-    pub affinity: PodAffinity,
-    pub spread: Vec<Spread>,
+    pub(crate) never_preempts: bool,
+    pub(crate) affinity: PodAffinity,
+    pub(crate) spread: Vec<Spread>,
     /// The volume claims it uses; true for those that are to be made for it alone.
-    pub claims: BTreeMap<String, bool>,
+    pub(crate) claims: BTreeMap<String, bool>,
+    /// None for a pod with neither device claims nor extended resources.
+    pub(crate) devices: Option<Box<PodDevices>>,
     /// What the rules about single nodes read in place.
-    pub spec: Map<String, Value>,
+    pub(crate) spec: Map<String, Value>,
 }
 
-impl PodInfo {
-    pub fn from_json(pod: &Value) -> Result<Self, Unreadable> {
+impl PodData {
+    pub(crate) fn from_json(pod: &Value) -> Result<Self, Unreadable> {
         let whole = pod.as_object().ok_or(Unreadable::Lacks("fields"))?;
         let metadata = pod.get("metadata").ok_or(Unreadable::Lacks("metadata"))?;
         let text = |value: Option<&Value>| value.and_then(Value::as_str).unwrap_or_default().to_owned();
@@ -86,6 +90,7 @@ impl PodInfo {
             scheduler_name: text(spec.get("schedulerName")),
             node_name: text(spec.get("nodeName")),
             assumed_requests: pod_assumed_requests(whole, &requests)?,
+            devices: PodDevices::read(pod, &requests).map(Box::new),
             requests,
             host_ports: host_ports(whole),
             priority: spec.get("priority").and_then(Value::as_i64).unwrap_or(0),
@@ -98,16 +103,16 @@ impl PodInfo {
             spec: Map::new(),
         };
         let kept = ["nodeSelector", "affinity", "tolerations", "schedulingGroup"];
-        let kept = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone())));
-        let spec = kept.chain(devices::read(pod, &info.requests).map(|own| (DEVICES.to_owned(), own))).collect();
+        let spec = kept.into_iter().filter_map(|field| Some((field.to_owned(), spec.get(field)?.clone()))).collect();
         if info.key.1.is_empty() { Err(Unreadable::Lacks("name")) } else { Ok(Self { spec, ..info }) }
     }
 
     /// Whether `other` is another state of this pod that asks for the same: nothing new to decide on.
-    pub fn asks_as(&self, other: &Self) -> bool {
+    pub(crate) fn asks_as(&self, other: &Self) -> bool {
         self.uid == other.uid
             && self.labels == other.labels
             && self.spec == other.spec
+            && self.devices == other.devices
             && self.spread == other.spread
             && self.requests == other.requests
             && self.priority == other.priority
@@ -117,17 +122,17 @@ impl PodInfo {
         self.spec.contains_key("schedulingGroup")
     }
 
-    pub fn namespace(&self) -> &str {
+    pub(crate) fn namespace(&self) -> &str {
         &self.key.0
     }
 
     /// A list below the spec; empty if there is none.
-    pub fn list(&self, pointer: &[&str]) -> &[Value] {
+    pub(crate) fn list(&self, pointer: &[&str]) -> &[Value] {
         self.value(pointer).and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default()
     }
 
     /// A value below the spec.
-    pub fn value(&self, path: &[&str]) -> Option<&Value> {
+    pub(crate) fn value(&self, path: &[&str]) -> Option<&Value> {
         let (first, rest) = path.split_first()?;
         rest.iter().try_fold(self.spec.get(*first)?, |value, field| value.get(field))
     }
@@ -135,7 +140,7 @@ impl PodInfo {
 
 impl Term {
     /// Whether the term means `pod`, whose namespace has these labels.
-    pub fn selects(&self, pod: &PodInfo, namespace_labels: &BTreeMap<String, String>) -> bool {
+    pub(crate) fn matches(&self, pod: &PodData, namespace_labels: &BTreeMap<String, String>) -> bool {
         (self.namespaces.contains(pod.namespace()) || self.namespace_selector.matches(namespace_labels))
             && self.selector.matches(&pod.labels)
     }
@@ -181,7 +186,7 @@ mod tests {
     #[test]
     fn only_what_rules_read_is_kept() {
         let pod = json!({"metadata": {"name": "a", "namespace": "n"}, "spec": {"containers": [{"image": "i"}], "nodeSelector": {"k": "v"}}});
-        let info = PodInfo::from_json(&pod).unwrap();
+        let info = PodData::from_json(&pod).unwrap();
         assert_eq!(Value::Object(info.spec.clone()), json!({"nodeSelector": {"k": "v"}}));
         assert_eq!(info.images, BTreeSet::from(["i".to_owned()]));
     }

@@ -6,10 +6,10 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use crate::pod::PodInfo;
+use crate::pod::PodData;
 use crate::score::resources::{self, Fit};
 use crate::score::{PLUGINS, RESOURCES_FIT};
-use crate::view::{NodeRef, View};
+use crate::view::{ClusterView, NodeRef};
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -42,7 +42,7 @@ impl Profile {
     }
 
     /// The weighted sum of the scores of each node.
-    pub(crate) fn score(&self, view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+    pub(crate) fn score(&self, view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
         let mut totals = vec![0; nodes.len()];
         for (plugin, weight) in PLUGINS.iter().zip(self.weights).filter(|(_, weight)| *weight > 0) {
             let scores = match plugin.name {

@@ -184,7 +184,7 @@ fn backoff(attempts: u32) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::filter::Rule;
+    use crate::filter::Filter;
 
     fn key(name: &str) -> PodKey {
         ("default".to_owned(), name.to_owned())
@@ -244,8 +244,8 @@ mod tests {
     fn only_what_a_change_may_help_is_woken() {
         let (mut queue, start) = (Queue::default(), now());
         let later = start + MAX_BACKOFF;
-        queue.put_unschedulable(key("ports"), 0, 1, RuleSet::of(&[Rule::NodePorts]), start);
-        queue.put_unschedulable(key("affinity"), 0, 1, RuleSet::of(&[Rule::InterPod, Rule::Taints]), start);
+        queue.put_unschedulable(key("ports"), 0, 1, RuleSet::new(&[Filter::NodePorts]), start);
+        queue.put_unschedulable(key("affinity"), 0, 1, RuleSet::new(&[Filter::InterPod, Filter::Taints]), start);
         queue.wake(RuleSet::NEIGHBOURS, later);
         assert_eq!(queue.pop(), Some((key("affinity"), 2)));
         assert_eq!((queue.pop(), queue.lengths()), (None, (0, 0, 1)));
@@ -260,9 +260,9 @@ mod tests {
         queue.put(key("a"), 0);
         queue.put_backoff(key("b"), 0, 1, start);
         queue.put_unschedulable(key("c"), 0, 1, RuleSet::ALL, start);
-        queue.put_unschedulable(key("d"), 0, 1, RuleSet::of(&[Rule::NodePorts]), start);
+        queue.put_unschedulable(key("d"), 0, 1, RuleSet::new(&[Filter::NodePorts]), start);
         assert_eq!(queue.lengths(), (1, 1, 2));
-        queue.wake(RuleSet::of(&[Rule::Taints]), start);
+        queue.wake(RuleSet::new(&[Filter::Taints]), start);
         assert_eq!(queue.lengths(), (1, 2, 1));
         for name in ["a", "b", "c", "d"] {
             queue.forget(&key(name));

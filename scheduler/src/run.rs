@@ -11,17 +11,17 @@ use serde_json::Value;
 use tracing::Instrument;
 
 #[expect(deprecated, reason = "a released path")]
-pub use crate::compat::{Config, Options, run, run_with};
-use crate::filter::{Rule, RuleSet};
+pub use crate::compat::{Cause, Config, Options, run, run_with};
+use crate::filter::{Filter, RuleSet};
 use crate::link::Link;
 use crate::metrics::{Latencies, Metrics};
 use crate::node::NodeInfo;
-use crate::pod::{PodInfo, PodKey};
+use crate::pod::{PodData, PodKey};
 use crate::profile::{self, Profile};
 use crate::queue::{INITIAL_BACKOFF, Queue};
-use crate::schedule::{Decision, Diagnosis, schedule_with};
+use crate::schedule::{Decision, Diagnosis, schedule_pod};
 use crate::storage::Kind;
-use crate::view::{Claim, OwnerKind, Source, View};
+use crate::view::{Claim, ClusterView, OwnerKind, Source};
 
 mod bind;
 mod devices;
@@ -95,9 +95,9 @@ impl std::fmt::Debug for Settings {
 
 /// Everything that makes the loop turn.
 #[derive(Debug)]
-pub enum Cause {
+pub(crate) enum Change {
     Node(Box<NodeInfo>),
-    Pod(Box<PodInfo>),
+    Pod(Box<PodData>),
     Namespace(String, BTreeMap<String, String>),
     /// With its selector.
     Service(PodKey, Option<Value>),
@@ -112,7 +112,7 @@ pub enum Cause {
 
 /// How a binding ended.
 struct Bound {
-    pod: PodInfo,
+    pod: PodData,
     attempts: u32,
     node: String,
     outcome: Outcome,
@@ -200,10 +200,10 @@ struct Scheduler {
     timing: Timing,
     env: Env,
     reporter: Reporter,
-    view: View,
+    view: ClusterView,
     queue: Queue,
     /// Pending pods of ours, as last seen.
-    pending: BTreeMap<PodKey, PodInfo>,
+    pending: BTreeMap<PodKey, PodData>,
     /// Placed in the view ahead of the watch: key → uid. Such a placement stands until the watch shows the pod with a
     /// node, or gone, or the API has said that the binding was not carried out.
     assumed: BTreeMap<PodKey, String>,
@@ -236,7 +236,7 @@ impl Scheduler {
             metrics,
             timing: Timing::new(latencies, env.clock.clone()),
             env,
-            view: View::default(),
+            view: ClusterView::default(),
             queue: Queue::default(),
             pending: BTreeMap::new(),
             assumed: BTreeMap::new(),
@@ -260,16 +260,16 @@ impl Scheduler {
             && self.tenancy.is_listed()
     }
 
-    fn profile(&self, pod: &PodInfo) -> Option<&Profile> {
+    fn profile(&self, pod: &PodData) -> Option<&Profile> {
         self.profiles.iter().find(|profile| profile.name == pod.scheduler_name)
     }
 
-    fn is_ours(&self, pod: &PodInfo) -> bool {
+    fn is_ours(&self, pod: &PodData) -> bool {
         self.profile(pod).is_some()
     }
 
-    fn choose(&self, pod: &PodInfo) -> Decision {
-        schedule_with(self.profile(pod).unwrap_or(&profile::DEFAULT), &self.view, pod, self.sequence)
+    fn choose(&self, pod: &PodData) -> Decision {
+        schedule_pod(self.profile(pod).unwrap_or(&profile::DEFAULT), &self.view, pod, self.sequence)
     }
 
     fn await_lists(&mut self) {
@@ -288,35 +288,35 @@ impl Scheduler {
         self.queue.wake(rules, self.env.clock.now());
     }
 
-    fn learn(&mut self, cause: Cause) {
+    fn learn(&mut self, cause: Change) {
         match cause {
-            Cause::Node(node) => {
+            Change::Node(node) => {
                 let offers = self.view.node(&node.name).is_some_and(|state| state.node.offers_as(&node));
                 self.view.put_node(*node);
                 if !offers {
                     self.wake(RuleSet::ALL);
                 }
             }
-            Cause::Pod(pod) => self.learn_pod(*pod),
-            Cause::Namespace(name, labels) => {
+            Change::Pod(pod) => self.learn_pod(*pod),
+            Change::Namespace(name, labels) => {
                 if self.view.put_namespace(&name, labels) {
-                    self.wake(RuleSet::of(&[Rule::InterPod]));
+                    self.wake(RuleSet::new(&[Filter::InterPod]));
                 }
             }
-            Cause::Service(key, selector) => self.view.put_service(key, selector.as_ref()),
-            Cause::Owner(kind, key, selector) => self.view.put_owner(kind, key, selector.as_ref()),
-            Cause::Claim(key, claim) => {
+            Change::Service(key, selector) => self.view.put_service(key, selector.as_ref()),
+            Change::Owner(kind, key, selector) => self.view.put_owner(kind, key, selector.as_ref()),
+            Change::Claim(key, claim) => {
                 if self.view.put_claim(key, claim) {
-                    self.wake(RuleSet::of(&[Rule::Volumes]));
+                    self.wake(RuleSet::new(&[Filter::Volumes]));
                 }
             }
-            Cause::Class(name, waits) => {
+            Change::Class(name, waits) => {
                 if self.view.put_class(&name, waits) {
-                    self.wake(RuleSet::of(&[Rule::Volumes]));
+                    self.wake(RuleSet::new(&[Filter::Volumes]));
                 }
             }
-            Cause::Gone(source, key) => self.forget(source, &key),
-            Cause::Listed(source, keys) => {
+            Change::Gone(source, key) => self.forget(source, &key),
+            Change::Listed(source, keys) => {
                 let listed: BTreeSet<PodKey> = keys.into_iter().collect();
                 let mut known = self.view.keys(source);
                 if source == Source::Pods {
@@ -348,7 +348,7 @@ impl Scheduler {
         }
     }
 
-    fn learn_pod(&mut self, pod: PodInfo) {
+    fn learn_pod(&mut self, pod: PodData) {
         let known = self.view.placed(&pod.key).or_else(|| self.pending.get(&pod.key));
         // Another pod of the same name: what the old one held is free.
         if known.is_some_and(|known| known.uid != pod.uid) {
@@ -384,7 +384,7 @@ impl Scheduler {
         }
     }
 
-    fn learn_placed(&mut self, pod: PodInfo) {
+    fn learn_placed(&mut self, pod: PodData) {
         self.withdraw_nomination(&pod.key);
         let confirmed = self.assumed.remove(&pod.key).is_some();
         // The watch may confirm a binding before its response has come, which then still needs the times.
@@ -452,7 +452,7 @@ impl Scheduler {
         }
     }
 
-    fn assume(&mut self, pod: PodInfo, attempts: u32, node: String) -> Option<BoxFuture<'static, Done>> {
+    fn assume(&mut self, pod: PodData, attempts: u32, node: String) -> Option<BoxFuture<'static, Done>> {
         // On another node than the nominated one, the pod frees the room that was held for it.
         if self.view.preemption.nomination(&pod.key) == Some(&node) {
             self.view.preemption.withdraw(&pod.key);
@@ -460,14 +460,14 @@ impl Scheduler {
         self.withdraw_nomination(&pod.key);
         self.assumed.insert(pod.key.clone(), pod.uid.clone());
         self.timing.assumed(&pod.key);
-        self.view.put_pod(PodInfo { node_name: node.clone(), ..pod.clone() });
+        self.view.put_pod(PodData { node_name: node.clone(), ..pod.clone() });
         if self.must_wait(&pod) {
             return self.bind_claims(pod, attempts, node);
         }
         Some(self.bind(pod, attempts, node))
     }
 
-    fn bind(&self, pod: PodInfo, attempts: u32, node: String) -> BoxFuture<'static, Done> {
+    fn bind(&self, pod: PodData, attempts: u32, node: String) -> BoxFuture<'static, Done> {
         let (client, claims) = (self.client.clone(), self.view.devices.writes([&pod]));
         let span = tracing::info_span!("schedule", pod = %pod.key.1, namespace = %pod.key.0, node);
         let binding = async move {
@@ -477,7 +477,7 @@ impl Scheduler {
         Box::pin(binding.instrument(span))
     }
 
-    fn refuse(&mut self, pod: PodInfo, attempts: u32, diagnosis: &Diagnosis) {
+    fn refuse(&mut self, pod: PodData, attempts: u32, diagnosis: &Diagnosis) {
         self.metrics.attempts.with_label_values(&["unschedulable"]).inc();
         self.timing.unschedulable(&pod);
         self.suspect_claims_of(&pod, true);
@@ -520,7 +520,7 @@ impl Scheduler {
     }
 
     /// Takes the pod off the node it was assumed on; false if the watch has told otherwise since.
-    fn release_assumed(&mut self, pod: &PodInfo) -> bool {
+    fn release_assumed(&mut self, pod: &PodData) -> bool {
         if self.assumed.get(&pod.key) != Some(&pod.uid) {
             return false;
         }
@@ -543,13 +543,13 @@ impl Scheduler {
 }
 
 /// The rules that a standing pod's change from `old` may have turned.
-fn turned_by(old: &PodInfo, new: &PodInfo) -> RuleSet {
+fn turned_by(old: &PodData, new: &PodData) -> RuleSet {
     let mut turned = if old.labels == new.labels { RuleSet::default() } else { RuleSet::NEIGHBOURS };
     if old.requests != new.requests {
-        turned.insert(Rule::Resources);
+        turned.add(Filter::Resources);
     }
     if old.deleting != new.deleting {
-        turned.insert(Rule::TopologySpread);
+        turned.add(Filter::TopologySpread);
     }
     turned
 }

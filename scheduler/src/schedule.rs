@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 #[expect(deprecated, reason = "a released path")]
-pub use crate::compat::schedule;
-use crate::filter::{CycleState, Rule, RuleSet, Status, fit_error};
-use crate::pod::PodInfo;
+pub use crate::compat::{schedule, schedule_with};
+use crate::filter::{CycleState, Filter, RuleSet, Status, fit_error};
+use crate::pod::PodData;
 use crate::profile::Profile;
-use crate::view::{NodeRef, View};
+use crate::view::{ClusterView, NodeRef};
 use crate::{preemption, sample};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,10 +46,10 @@ impl std::fmt::Display for Diagnosis {
 }
 
 /// `sequence` takes the place of upstream's random choice among equals: it makes pods rotate over nodes of equal score.
-pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u64) -> Decision {
+pub(crate) fn schedule_pod(profile: &Profile, view: &ClusterView, pod: &PodData, sequence: u64) -> Decision {
     let cycle = CycleState::new(view, pod);
     if let Some((rule, obstacle)) = cycle.pre_filter() {
-        return blocked(view, pod, obstacle, RuleSet::of(&[rule]));
+        return blocked(view, pod, obstacle, RuleSet::new(&[rule]));
     }
     let expected = view.preemption.nomination(&pod.key).or_else(|| sample::named_node(pod));
     if let Some(state) = expected.and_then(|name| view.node_ref(name)).filter(|state| cycle.filter(*state).is_none()) {
@@ -67,7 +67,7 @@ pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u6
         }
     }
     if let Some(error) = cycle.error() {
-        return blocked(view, pod, error.clone(), RuleSet::of(&[Rule::Volumes]));
+        return blocked(view, pod, error.clone(), RuleSet::new(&[Filter::DeviceClaims]));
     }
     match best(&profile.score(view, pod, &feasible), &feasible, profile.fit.packs, sequence) {
         Some(state) => Decision::Bind { node: state.node.name.clone() },
@@ -75,7 +75,7 @@ pub fn schedule_with(profile: &Profile, view: &View, pod: &PodInfo, sequence: u6
     }
 }
 
-fn blocked(view: &View, pod: &PodInfo, obstacle: String, rules: RuleSet) -> Decision {
+fn blocked(view: &ClusterView, pod: &PodData, obstacle: String, rules: RuleSet) -> Decision {
     let nodes = view.nodes().len();
     Decision::Unschedulable(Diagnosis {
         nodes,
@@ -91,7 +91,7 @@ fn diagnose(cycle: &CycleState<'_>, refused: &[(NodeRef<'_>, Status)]) -> Diagno
     let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
     let mut rules = if refused.is_empty() { RuleSet::ALL } else { RuleSet::default() };
     for (_, status) in refused {
-        rules.insert(status.rule);
+        rules.add(status.rule);
         for reason in &status.reasons {
             match reasons.get_mut(reason) {
                 Some(count) => *count += 1,
@@ -118,8 +118,8 @@ fn best<'a>(totals: &[i64], feasible: &[NodeRef<'a>], packs: bool, sequence: u64
 }
 
 #[cfg(test)]
-fn decide(view: &View, pod: &PodInfo, sequence: u64) -> Decision {
-    schedule_with(&crate::profile::DEFAULT, view, pod, sequence)
+fn decide(view: &ClusterView, pod: &PodData, sequence: u64) -> Decision {
+    schedule_pod(&crate::profile::DEFAULT, view, pod, sequence)
 }
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ pub mod taints;
 
 #[expect(deprecated, reason = "a released path")]
 pub use crate::compat::score::{SCORES, Score, totals};
-use crate::pod::PodInfo;
-use crate::view::{NodeRef, View};
+use crate::pod::PodData;
+use crate::view::{ClusterView, NodeRef};
 
 pub const MAX_SCORE: i64 = 100;
 /// The rule whose strategy a profile chooses.
@@ -23,7 +23,7 @@ pub(crate) const RESOURCES_FIT: &str = "NodeResourcesFit";
 pub(crate) struct Plugin {
     pub(crate) name: &'static str,
     pub(crate) weight: i64,
-    pub(crate) score: fn(&View, &PodInfo, &[NodeRef<'_>]) -> Vec<i64>,
+    pub(crate) score: fn(&ClusterView, &PodData, &[NodeRef<'_>]) -> Vec<i64>,
 }
 
 pub(crate) const PLUGINS: [Plugin; 8] = [

@@ -16,10 +16,12 @@ use serde_json::Value;
 use self::row::{Names, Row, image_name};
 use self::selection::{Selection, Selections};
 use self::tally::{Held, Index, Place, Query, Tally};
+#[expect(deprecated, reason = "a released path")]
+pub use crate::compat::view::{NodeState, View};
 use crate::constraint::selector;
 use crate::devices::Devices;
 use crate::node::NodeInfo;
-use crate::pod::{DEVICES, Owner, PodInfo, PodKey, string_map};
+use crate::pod::{Owner, PodData, PodKey, string_map};
 use crate::preemption_state::PreemptionState;
 use crate::storage::{Storage, class_of};
 
@@ -29,35 +31,35 @@ static NO_LABELS: BTreeMap<String, String> = BTreeMap::new();
 
 /// A node and what stands on it.
 #[derive(Clone, Debug)]
-pub struct NodeState {
-    pub node: NodeInfo,
-    pub pods: BTreeMap<PodKey, PodInfo>,
-    pub requested: Resources,
-    pub assumed_requested: Resources,
+pub(crate) struct NodeEntry {
+    pub(crate) node: NodeInfo,
+    pub(crate) pods: BTreeMap<PodKey, PodData>,
+    pub(crate) requested: Resources,
+    pub(crate) assumed_requested: Resources,
 }
 
-impl NodeState {
+impl NodeEntry {
     fn new(node: NodeInfo) -> Self {
         let (requested, assumed_requested) = (Resources::default(), Resources::default());
         Self { node, pods: BTreeMap::new(), requested, assumed_requested }
     }
 
     /// What is left for another pod, per resource.
-    pub fn free(&self, resource: &str) -> i64 {
+    pub(crate) fn free(&self, resource: &str) -> i64 {
         if resource == PODS {
             return self.node.allocatable.get(PODS) - i64::try_from(self.pods.len()).unwrap_or(i64::MAX);
         }
         self.node.allocatable.get(resource) - self.requested.get(resource)
     }
 
-    pub(crate) fn put(&mut self, pod: PodInfo) {
+    pub(crate) fn put(&mut self, pod: PodData) {
         self.take(&pod.key);
         self.requested.add(&pod.requests);
         self.assumed_requested.add(&pod.assumed_requests);
         self.pods.insert(pod.key.clone(), pod);
     }
 
-    pub(crate) fn take(&mut self, key: &PodKey) -> Option<PodInfo> {
+    pub(crate) fn take(&mut self, key: &PodKey) -> Option<PodData> {
         let pod = self.pods.remove(key)?;
         self.requested.subtract(&pod.requests);
         self.assumed_requested.subtract(&pod.assumed_requests);
@@ -68,25 +70,25 @@ impl NodeState {
 /// A node with its row, as filters and scores take it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NodeRef<'a> {
-    pub(crate) state: &'a NodeState,
+    pub(crate) state: &'a NodeEntry,
     pub(crate) row: &'a Row,
     /// `None` for a node that is not the view's own.
     pub(crate) slot: Option<usize>,
 }
 
 impl std::ops::Deref for NodeRef<'_> {
-    type Target = NodeState;
+    type Target = NodeEntry;
 
-    fn deref(&self) -> &NodeState {
+    fn deref(&self) -> &NodeEntry {
         self.state
     }
 }
 
 /// All nodes by name, each with its pods.
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub(crate) struct ClusterView {
     /// Dense, so that a sample can start anywhere.
-    slots: Vec<NodeState>,
+    slots: Vec<NodeEntry>,
     /// One for each slot.
     rows: Vec<Row>,
     pub(crate) names: Names,
@@ -98,7 +100,7 @@ pub struct View {
     /// Where each occupying pod stands.
     places: BTreeMap<PodKey, String>,
     /// Pods on nodes that are not known (yet).
-    homeless: BTreeMap<String, BTreeMap<PodKey, PodInfo>>,
+    homeless: BTreeMap<String, BTreeMap<PodKey, PodData>>,
     /// Occupying pods that say something about other pods.
     affine: BTreeSet<PodKey>,
     /// The labels of each namespace.
@@ -185,16 +187,16 @@ impl OwnerKind {
     }
 }
 
-impl View {
-    pub fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeState> {
+impl ClusterView {
+    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = &NodeEntry> {
         self.nodes.values().map(|slot| &self.slots[*slot])
     }
 
-    pub(crate) fn slots(&self) -> &[NodeState] {
+    pub(crate) fn slots(&self) -> &[NodeEntry] {
         &self.slots
     }
 
-    pub fn node(&self, name: &str) -> Option<&NodeState> {
+    pub(crate) fn node(&self, name: &str) -> Option<&NodeEntry> {
         self.nodes.get(name).map(|slot| &self.slots[*slot])
     }
 
@@ -211,12 +213,12 @@ impl View {
         self.nodes.values().map(|slot| self.at(*slot))
     }
 
-    pub(crate) fn selection(&self, pod: &PodInfo) -> Option<Selection> {
+    pub(crate) fn selection(&self, pod: &PodData) -> Option<Selection> {
         self.selections.of(pod, self.slots.len())
     }
 
     /// Kept for as long as a node has the image.
-    pub fn put_image_size(&mut self, image: &str, bytes: i64) {
+    pub(crate) fn put_image_size(&mut self, image: &str, bytes: i64) {
         self.names.images.set(&image_name(image), bytes);
     }
 
@@ -228,11 +230,11 @@ impl View {
         self.index.held()
     }
 
-    pub fn put_node(&mut self, node: NodeInfo) {
+    pub(crate) fn put_node(&mut self, node: NodeInfo) {
         // Before the old node's strings are released, so that those that stay keep their symbols.
         self.names.count(&node, 1);
         let Some(slot) = self.nodes.get(&node.name).copied() else {
-            let mut state = NodeState::new(node);
+            let mut state = NodeEntry::new(node);
             for pod in self.homeless.remove(&state.node.name).unwrap_or_default().into_values() {
                 state.put(pod);
             }
@@ -254,7 +256,7 @@ impl View {
         }
     }
 
-    pub fn remove_node(&mut self, name: &str) {
+    pub(crate) fn remove_node(&mut self, name: &str) {
         let Some(slot) = self.nodes.remove(name) else { return };
         let last = self.slots.len() - 1;
         self.count_node(slot, -1);
@@ -286,10 +288,10 @@ impl View {
 
     /// Records what a pod occupies: nothing once it has finished or before it has a node. A pending pod that is
     /// given a node here also takes devices there.
-    pub fn put_pod(&mut self, pod: PodInfo) {
+    pub(crate) fn put_pod(&mut self, pod: PodData) {
         self.take_pod(&pod.key);
         let occupies = !pod.node_name.is_empty() && !pod.finished;
-        if occupies && pod.spec.contains_key(DEVICES) {
+        if occupies && pod.devices.is_some() {
             let nominees = self.preemption.nominees(&pod.node_name);
             let nominees: Vec<_> = nominees.filter(|own| own.priority >= pod.priority && own.key != pod.key).collect();
             let node = self.nodes.get(&pod.node_name).map(|slot| &self.slots[*slot].node);
@@ -318,12 +320,12 @@ impl View {
         }
     }
 
-    pub fn remove_pod(&mut self, key: &PodKey) -> Option<PodInfo> {
+    pub(crate) fn remove_pod(&mut self, key: &PodKey) -> Option<PodData> {
         self.devices.remove_pod(key);
         self.take_pod(key)
     }
 
-    fn take_pod(&mut self, key: &PodKey) -> Option<PodInfo> {
+    fn take_pod(&mut self, key: &PodKey) -> Option<PodData> {
         let place = self.places.remove(key)?;
         self.affine.remove(key);
         match self.nodes.get(&place) {
@@ -340,7 +342,7 @@ impl View {
     }
 
     /// Everything known of a source, by key; nodes and namespaces have none for a namespace.
-    pub fn keys(&self, source: Source) -> Vec<PodKey> {
+    pub(crate) fn keys(&self, source: Source) -> Vec<PodKey> {
         let cluster = |name: &String| (String::new(), name.clone());
         match source {
             Source::Nodes => self.nodes.keys().map(cluster).collect(),
@@ -356,7 +358,7 @@ impl View {
     }
 
     /// An occupying pod as last put.
-    pub fn placed(&self, key: &PodKey) -> Option<&PodInfo> {
+    pub(crate) fn placed(&self, key: &PodKey) -> Option<&PodData> {
         let place = self.places.get(key)?;
         match self.node(place) {
             Some(state) => state.pods.get(key),
@@ -365,19 +367,19 @@ impl View {
     }
 
     /// The occupying pods that say something about other pods, with their known nodes.
-    pub fn affine_pods(&self) -> impl Iterator<Item = (&PodInfo, &NodeInfo)> {
+    pub(crate) fn affine_pods(&self) -> impl Iterator<Item = (&PodData, &NodeInfo)> {
         self.affine.iter().filter_map(|key| {
             let state = self.node(self.places.get(key)?)?;
             Some((state.pods.get(key)?, &state.node))
         })
     }
 
-    pub fn namespace_labels(&self, namespace: &str) -> &BTreeMap<String, String> {
+    pub(crate) fn namespace_labels(&self, namespace: &str) -> &BTreeMap<String, String> {
         self.namespaces.get(namespace).unwrap_or(&NO_LABELS)
     }
 
     /// Returns whether the labels are new.
-    pub fn put_namespace(&mut self, name: &str, labels: BTreeMap<String, String>) -> bool {
+    pub(crate) fn put_namespace(&mut self, name: &str, labels: BTreeMap<String, String>) -> bool {
         let old = self.namespaces.insert(name.to_owned(), labels);
         let is_new = old.as_ref() != self.namespaces.get(name);
         if is_new {
@@ -386,49 +388,49 @@ impl View {
         is_new
     }
 
-    pub fn remove_namespace(&mut self, name: &str) {
+    pub(crate) fn remove_namespace(&mut self, name: &str) {
         self.namespaces.remove(name);
         self.index.forget_terms();
     }
 
     /// A service without a selector selects no pods.
-    pub fn put_service(&mut self, key: PodKey, selector: Option<&Value>) {
+    pub(crate) fn put_service(&mut self, key: PodKey, selector: Option<&Value>) {
         match selector.filter(|selector| selector.is_object()) {
             Some(selector) => drop(self.services.insert(key, string_map(Some(selector)))),
             None => self.remove_service(&key),
         }
     }
 
-    pub fn remove_service(&mut self, key: &PodKey) {
+    pub(crate) fn remove_service(&mut self, key: &PodKey) {
         self.services.remove(key);
     }
 
-    pub fn claim(&self, namespace: &str, name: &str) -> Option<&Claim> {
+    pub(crate) fn claim(&self, namespace: &str, name: &str) -> Option<&Claim> {
         self.claims.get(&(namespace.to_owned(), name.to_owned()))
     }
 
     /// Returns whether it differs from what was known.
-    pub fn put_claim(&mut self, key: PodKey, claim: Claim) -> bool {
+    pub(crate) fn put_claim(&mut self, key: PodKey, claim: Claim) -> bool {
         let old = self.claims.insert(key.clone(), claim);
         old.as_ref() != self.claims.get(&key)
     }
 
-    pub fn remove_claim(&mut self, key: &PodKey) {
+    pub(crate) fn remove_claim(&mut self, key: &PodKey) {
         self.claims.remove(key);
     }
 
     /// Whether the claim is bound only once a pod that uses it has got a node.
-    pub fn waits_for_pod(&self, claim: &Claim) -> bool {
+    pub(crate) fn waits_for_pod(&self, claim: &Claim) -> bool {
         claim.class.as_ref().is_some_and(|class| self.waiting_classes.contains(class))
     }
 
     /// Returns whether that is new.
-    pub fn put_class(&mut self, name: &str, waits: bool) -> bool {
+    pub(crate) fn put_class(&mut self, name: &str, waits: bool) -> bool {
         if waits { self.waiting_classes.insert(name.to_owned()) } else { self.waiting_classes.remove(name) }
     }
 
     /// `spec_selector` is a plain map for replication controllers, a LabelSelector for the others.
-    pub fn put_owner(&mut self, kind: OwnerKind, key: PodKey, spec_selector: Option<&Value>) {
+    pub(crate) fn put_owner(&mut self, kind: OwnerKind, key: PodKey, spec_selector: Option<&Value>) {
         let selector = match kind {
             OwnerKind::ReplicationController => LabelSelector::from_map(StringMap::new(spec_selector)),
             OwnerKind::ReplicaSet | OwnerKind::StatefulSet => selector(spec_selector),
@@ -436,13 +438,13 @@ impl View {
         self.owners.insert((kind, key), selector);
     }
 
-    pub fn remove_owner(&mut self, kind: OwnerKind, key: &PodKey) {
+    pub(crate) fn remove_owner(&mut self, kind: OwnerKind, key: &PodKey) {
         self.owners.remove(&(kind, key.clone()));
     }
 
     /// What pods of the pod's sort have in common: the selectors of the services that select it and of its owner
     /// (upstream's `DefaultSelector`). Selects everything if there are none.
-    pub fn default_selector(&self, pod: &PodInfo) -> LabelSelector {
+    pub(crate) fn default_selector(&self, pod: &PodData) -> LabelSelector {
         let first = (pod.namespace().to_owned(), String::new());
         let services = self.services.range(first..).take_while(|((namespace, _), _)| namespace == pod.namespace());
         let selecting = services.filter(|(_, own)| own.iter().all(|(key, value)| pod.labels.get(key) == Some(value)));
@@ -471,19 +473,19 @@ mod tests {
             .unwrap()
     }
 
-    fn pod(name: &str, node: &str, phase: &str) -> PodInfo {
+    fn pod(name: &str, node: &str, phase: &str) -> PodData {
         let containers = [json!({"resources": {"requests": {"cpu": "1"}}})];
         let pod = json!({"metadata": {"name": name}, "spec": {"nodeName": node, "containers": containers}, "status": {"phase": phase}});
-        PodInfo::from_json(&pod).unwrap()
+        PodData::from_json(&pod).unwrap()
     }
 
     #[test]
     fn pods_occupy_their_node_until_they_end() {
-        let mut view = View::default();
+        let mut view = ClusterView::default();
         view.put_pod(pod("early", "n", "Running"));
         view.put_node(node("n"));
         view.put_pod(pod("late", "n", "Pending"));
-        let free = |view: &View| (view.node("n").unwrap().free(CPU), view.node("n").unwrap().free(PODS));
+        let free = |view: &ClusterView| (view.node("n").unwrap().free(CPU), view.node("n").unwrap().free(PODS));
         assert_eq!(free(&view), (2000, 0));
         view.put_pod(pod("late", "n", "Succeeded"));
         assert_eq!(free(&view), (3000, 1));

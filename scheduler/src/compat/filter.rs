@@ -1,14 +1,77 @@
-//! The filters, for any `NodeState`. It may be a changed copy of one of the view's, so its row is made for each call.
+//! The released rules, and the filters for any `NodeState`.
 
-use crate::filter::{CycleState, Rule, Status};
+use super::pod::PodInfo;
+use super::view::{Detached, NodeState, View};
+use crate::filter::{CycleState, Filter, RuleSet, Status};
 use crate::node::NodeInfo;
-use crate::pod::PodInfo;
+use crate::pod::PodData;
 use crate::preemption;
-use crate::view::row::Row;
-use crate::view::{NodeRef, NodeState, View};
+
+/// The rules, in the order in which they are asked.
+#[deprecated(note = "internal to the scheduler; use `why` or `feasible_nodes`")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    Unschedulable,
+    NodeName,
+    Taints,
+    NodeAffinity,
+    NodePorts,
+    Resources,
+    Volumes,
+    TopologySpread,
+    InterPod,
+}
+
+impl Rule {
+    /// `Volumes` stands for claims of both kinds.
+    fn of(filter: Filter) -> Self {
+        match filter {
+            Filter::Unschedulable => Self::Unschedulable,
+            Filter::NodeName => Self::NodeName,
+            Filter::Taints => Self::Taints,
+            Filter::NodeAffinity => Self::NodeAffinity,
+            Filter::NodePorts => Self::NodePorts,
+            Filter::Resources => Self::Resources,
+            Filter::Volumes | Filter::DeviceClaims => Self::Volumes,
+            Filter::TopologySpread => Self::TopologySpread,
+            Filter::InterPod => Self::InterPod,
+        }
+    }
+
+    const fn successor(self) -> Filter {
+        match self {
+            Self::Unschedulable => Filter::Unschedulable,
+            Self::NodeName => Filter::NodeName,
+            Self::Taints => Filter::Taints,
+            Self::NodeAffinity => Filter::NodeAffinity,
+            Self::NodePorts => Filter::NodePorts,
+            Self::Resources => Filter::Resources,
+            Self::Volumes => Filter::Volumes,
+            Self::TopologySpread => Filter::TopologySpread,
+            Self::InterPod => Filter::InterPod,
+        }
+    }
+}
+
+impl RuleSet {
+    #[deprecated(note = "internal to the scheduler; use `why` or `feasible_nodes`")]
+    pub const fn of(mut rules: &[Rule]) -> Self {
+        let mut set = Self::new(&[]);
+        while let [rule, rest @ ..] = rules {
+            set.add(rule.successor());
+            rules = rest;
+        }
+        set
+    }
+
+    #[deprecated(note = "internal to the scheduler; use `why` or `feasible_nodes`")]
+    pub fn insert(&mut self, rule: Rule) {
+        self.add(rule.successor());
+    }
+}
 
 /// What a rule holds against a node.
-#[deprecated(note = "internal to the scheduler; `schedule_with` returns a `Diagnosis`")]
+#[deprecated(note = "internal to the scheduler; `why` gives the reasons")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub reasons: Vec<String>,
@@ -17,70 +80,89 @@ pub struct Refusal {
 }
 
 /// A refusal with its rule.
-#[deprecated(note = "internal to the scheduler; `schedule_with` returns a `Diagnosis`")]
+#[deprecated(note = "internal to the scheduler; `why` gives the reasons")]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Objection {
     pub rule: Rule,
     pub refusal: Refusal,
 }
 
-/// One pod before the whole view: what the rules about other pods count is counted once, not once per node.
-#[deprecated(note = "internal to the scheduler; use `schedule_with` or `feasible_nodes`")]
+/// One pod before the whole view.
+#[deprecated(note = "internal to the scheduler; use `why` or `feasible_nodes`")]
 #[derive(Clone, Debug)]
 pub struct Situation<'a> {
     pub view: &'a View,
     pub pod: &'a PodInfo,
-    cycle: CycleState<'a>,
+    /// What the counts were made for. The caller may since have assigned to the public fields.
+    first_view: &'a View,
+    first_pod: PodData,
+    removals: Vec<Removal<'a>>,
+}
+
+/// A call of [`Situation::remove`], with the public fields as they were then.
+#[derive(Clone, Debug)]
+struct Removal<'a> {
+    view: &'a View,
+    pod: PodData,
+    gone: PodData,
+    node: NodeInfo,
 }
 
 impl<'a> Situation<'a> {
     pub fn of(view: &'a View, pod: &'a PodInfo) -> Self {
-        Self { view, pod, cycle: CycleState::new(view, pod) }
+        Self { view, pod, first_view: view, first_pod: pod.successor(), removals: Vec::new() }
     }
 
     /// As if a pod that stands on `node` were not there.
     pub fn remove(&mut self, gone: &PodInfo, node: &NodeInfo) {
-        self.cycle = self.cycle();
-        self.cycle.remove_pod(gone, node);
+        let pod = self.pod.successor();
+        self.removals.push(Removal { view: self.view, pod, gone: gone.successor(), node: node.clone() });
     }
 
     /// What keeps the pod off every node, whatever they are like (upstream's `PreFilter`), and the rule that says so.
     pub fn obstacle(&self) -> Option<(Rule, String)> {
-        self.cycle().pre_filter()
+        let (filter, obstacle) = self.cycle(&self.pod.successor()).pre_filter()?;
+        Some((Rule::of(filter), obstacle))
     }
 
     /// What keeps the pod off the node, if anything.
     pub fn objection(&self, state: &NodeState) -> Option<Objection> {
         let Status { rule, reasons, is_resolvable } =
-            self.cycle().filter(detached(state, &self.view.names.row(state)))?;
-        Some(Objection { rule, refusal: Refusal { reasons, removable: is_resolvable } })
+            self.cycle(&self.pod.successor()).filter(Detached::new(self.view, state).node_ref())?;
+        Some(Objection { rule: Rule::of(rule), refusal: Refusal { reasons, removable: is_resolvable } })
     }
 
-    /// The caller may have assigned to the public fields.
-    fn cycle(&self) -> CycleState<'a> {
-        let mut cycle = self.cycle.clone();
-        (cycle.view, cycle.pod) = (self.view, self.pod);
+    /// A cycle borrows the converted pod, so it is rebuilt for each call.
+    fn cycle<'b>(&'b self, pod: &'b PodData) -> CycleState<'b> {
+        let mut cycle = CycleState::new(&self.first_view.inner, &self.first_pod);
+        for removal in &self.removals {
+            cycle.view = &removal.view.inner;
+            cycle.pod = &removal.pod;
+            cycle.remove_pod(&removal.gone, &removal.node);
+        }
+
+        cycle.view = &self.view.inner;
+        cycle.pod = pod;
         cycle
     }
-}
-
-pub(super) fn detached<'a>(state: &'a NodeState, row: &'a Row) -> NodeRef<'a> {
-    NodeRef { state, row, slot: None }
 }
 
 /// What preemption has to say where something is in the way on every one of so many nodes.
 #[deprecated(note = "use `Diagnosis::preemption`")]
 pub fn outlook_everywhere(situation: &Situation<'_>, nodes: usize) -> String {
-    preemption::unresolvable_message(situation.pod, nodes)
+    preemption::unresolvable_message(&situation.pod.successor(), nodes)
 }
 
 /// What preemption has to say; nothing where it would help.
 #[deprecated(note = "use `Diagnosis::preemption`")]
 pub fn outlook(situation: &Situation<'_>, refused: &[(&NodeState, Objection)]) -> Option<String> {
-    let rows: Vec<Row> = refused.iter().map(|(state, _)| situation.view.names.row(state)).collect();
-    let status =
-        |Objection { rule, refusal }| Status { rule, reasons: refusal.reasons, is_resolvable: refusal.removable };
-    let refused =
-        refused.iter().zip(&rows).map(|((state, objection), row)| (detached(state, row), status(objection.clone())));
-    preemption::failure_message(&situation.cycle(), &refused.collect::<Vec<_>>())
+    let nodes: Vec<_> = refused.iter().map(|(state, _)| Detached::new(situation.view, state)).collect();
+    let statuses = refused.iter().map(|(_, Objection { rule, refusal })| Status {
+        rule: rule.successor(),
+        reasons: refusal.reasons.clone(),
+        is_resolvable: refusal.removable,
+    });
+    let refused: Vec<_> = nodes.iter().map(Detached::node_ref).zip(statuses).collect();
+
+    preemption::failure_message(&situation.cycle(&situation.pod.successor()), &refused)
 }

@@ -1,15 +1,14 @@
 //! The score plugins, for any `NodeState`.
 
-use super::filter::detached;
-use crate::pod::PodInfo;
+use super::pod::PodInfo;
+use super::view::{Detached, NodeState, View};
 use crate::profile;
 use crate::score::PLUGINS;
-use crate::view::row::Row;
-use crate::view::{NodeRef, NodeState, View};
+use crate::view::NodeRef;
 
 /// A rule: its name upstream, its weight, and the raw scores of all feasible nodes at once, since some rules compare
 /// nodes with each other.
-#[deprecated(note = "internal to the scheduler; `explain::explain` shows the scores")]
+#[deprecated(note = "internal to the scheduler; `why` shows the scores")]
 #[derive(Clone, Copy, Debug)]
 pub struct Score {
     pub name: &'static str,
@@ -17,7 +16,7 @@ pub struct Score {
     pub rate: fn(&View, &PodInfo, &[&NodeState]) -> Vec<i64>,
 }
 
-#[deprecated(note = "internal to the scheduler; `explain::explain` shows the scores")]
+#[deprecated(note = "internal to the scheduler; `why` shows the scores")]
 pub const SCORES: [Score; 7] =
     [score::<0>(), score::<1>(), score::<2>(), score::<3>(), score::<4>(), score::<5>(), score::<6>()];
 
@@ -26,16 +25,16 @@ const fn score<const AT: usize>() -> Score {
 }
 
 fn rate<const AT: usize>(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
-    with_rows(view, nodes, |nodes| (PLUGINS[AT].score)(view, pod, nodes))
+    with_rows(view, nodes, |nodes| (PLUGINS[AT].score)(&view.inner, &pod.successor(), nodes))
 }
 
 /// The weighted sum for each node.
-#[deprecated(note = "internal to the scheduler; `explain::explain` shows the scores")]
+#[deprecated(note = "internal to the scheduler; `why` shows the scores")]
 pub fn totals(view: &View, pod: &PodInfo, nodes: &[&NodeState]) -> Vec<i64> {
-    with_rows(view, nodes, |nodes| profile::DEFAULT.score(view, pod, nodes))
+    with_rows(view, nodes, |nodes| profile::DEFAULT.score(&view.inner, &pod.successor(), nodes))
 }
 
 fn with_rows(view: &View, nodes: &[&NodeState], score: impl FnOnce(&[NodeRef<'_>]) -> Vec<i64>) -> Vec<i64> {
-    let rows: Vec<Row> = nodes.iter().map(|state| view.names.row(state)).collect();
-    score(&nodes.iter().zip(&rows).map(|(state, row)| detached(state, row)).collect::<Vec<_>>())
+    let nodes: Vec<_> = nodes.iter().map(|state| Detached::new(view, state)).collect();
+    score(&nodes.iter().map(Detached::node_ref).collect::<Vec<_>>())
 }

@@ -3,8 +3,7 @@ use serde_json::json;
 use super::filter::{Objection, Refusal, Situation, outlook, outlook_everywhere};
 use super::score::{SCORES, totals};
 use super::*;
-use crate::filter::Rule;
-use crate::node::NodeInfo;
+use crate::pod::PodData;
 use crate::score::PLUGINS;
 
 fn pod(name: &str, node: &str, cpu: &str, priority: i64) -> PodInfo {
@@ -57,12 +56,80 @@ fn a_plan_names_the_victims() {
 #[test]
 fn scores_are_those_of_the_plugins() {
     let (view, pod) = (view(), pod("p", "", "1", 0));
-    let (states, nodes): (Vec<_>, Vec<_>) = (view.nodes().collect(), view.node_refs().collect());
-    assert_eq!(totals(&view, &pod, &states), profile::DEFAULT.score(&view, &pod, &nodes));
+    let (states, nodes): (Vec<_>, Vec<_>) = (view.nodes().collect(), view.inner.node_refs().collect());
+    assert_eq!(totals(&view, &pod, &states), profile::DEFAULT.score(&view.inner, &pod.successor(), &nodes));
     assert_eq!(
         SCORES.map(|own| (own.name, own.weight, (own.rate)(&view, &pod, &states))),
-        PLUGINS.map(|own| (own.name, own.weight, (own.score)(&view, &pod, &nodes)))[..SCORES.len()]
+        PLUGINS.map(|own| (own.name, own.weight, (own.score)(&view.inner, &pod.successor(), &nodes)))[..SCORES.len()]
     );
+}
+
+#[test]
+fn the_view_lends_out_pods_as_they_were_put() {
+    let mut view = view();
+    let moved = pod("low", "b", "1", 0);
+    let free = |view: &View| view.nodes().map(|state| (state.free("cpu"), state.free("pods"))).collect::<Vec<_>>();
+    view.put_pod(moved.clone());
+    assert_eq!(free(&view), [(4000, 9), (1000, 8)]);
+
+    let node = view.node("b").unwrap().node.clone();
+    view.remove_node("b");
+    assert_eq!((view.nodes().len(), view.placed(&moved.key)), (1, Some(&moved)));
+    view.put_node(node);
+    assert_eq!(view.node("b").unwrap().pods[&moved.key], moved);
+    assert_eq!(free(&view), [(4000, 9), (1000, 8)]);
+
+    view.put_pod(PodInfo { finished: true, ..moved.clone() });
+    assert_eq!(free(&view), [(4000, 9), (2000, 9)]);
+    assert_eq!(view.remove_pod(&moved.key), None);
+}
+
+#[test]
+fn devices_are_in_the_spec_and_convert_without_loss() {
+    let object = json!({
+        "metadata": {"name": "p"},
+        "spec": {
+            "nodeName": "a",
+            "resourceClaims": [{"name": "shared", "resourceClaimName": "s"}, {"name": "made"}, {"name": "late"}, {"name": "unused"}],
+            "initContainers": [{"name": "init"}, {"name": "sidecar", "restartPolicy": "Always"}],
+            "containers": [{"name": "main", "resources": {"requests": {"example.com/gpu": "2"}}}],
+        },
+        "status": {
+            "resourceClaimStatuses": [{"name": "made", "resourceClaimName": "m"}, {"name": "unused"}],
+            "extendedResourceClaimStatus": {"resourceClaimName": "e"},
+        },
+    });
+    let expected = json!({
+        "claims": [
+            {"name": "shared", "claim": "s"},
+            {"name": "made", "claim": "m", "isGenerated": true},
+            {"name": "late", "claim": null, "isGenerated": true},
+            {"claim": "e", "isExtended": true},
+        ],
+        "containers": [
+            {"name": "init", "isInit": true, "requests": null},
+            {"name": "sidecar", "isInit": false, "requests": null},
+            {"name": "main", "isInit": false, "requests": {"example.com/gpu": "2"}},
+        ],
+        "isUnbound": false,
+    });
+
+    let pod = PodInfo::from_json(&object).unwrap();
+    assert_eq!(pod.value(&["devices"]), Some(&expected));
+    assert_eq!(pod.successor(), PodData::from_json(&object).unwrap());
+}
+
+#[test]
+fn a_missing_device_claim_counts_with_volumes() {
+    let view = view();
+    let spec = json!({"resourceClaims": [{"name": "gpu", "resourceClaimName": "absent"}]});
+    let pod = PodInfo::from_json(&json!({"metadata": {"name": "p"}, "spec": spec})).unwrap();
+    let obstacle = r#"resourceclaim "absent" not found"#;
+
+    let Decision::Unschedulable(diagnosis) = schedule(&view, &pod, 0) else { panic!("it fits") };
+    assert_eq!((diagnosis.rules, diagnosis.obstacle.as_deref()), (RuleSet::of(&[Rule::Volumes]), Some(obstacle)));
+    assert_eq!(Situation::of(&view, &pod).obstacle(), Some((Rule::Volumes, obstacle.to_owned())));
+    assert!(explain(&view, &pod).contains(obstacle));
 }
 
 #[tokio::test]

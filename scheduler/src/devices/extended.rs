@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use quorate_api::requests::Resources;
 use serde_json::{Value, json};
 
 use super::ClaimKey;
 use super::claim::{Class, Spec, field};
 use super::selector::Selectors;
-use crate::pod::{DEVICES, PodInfo};
+use crate::pod::{ContainerRequests, PodData};
 
 /// Before a class's name: the extended resource that every class is.
 pub(crate) const CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
@@ -35,8 +34,8 @@ pub(super) fn class_of<'a>(classes: &'a BTreeMap<String, Class>, resource: &str)
 
 impl ExtendedClaim {
     /// `resources` come with their classes.
-    pub(super) fn new(pod: &PodInfo, resources: &[(&str, &str)]) -> Self {
-        let containers = pod.list(&[DEVICES, "containers"]);
+    pub(super) fn new(pod: &PodData, resources: &[(&str, &str)]) -> Self {
+        let containers = pod.devices.as_ref().map(|devices| devices.containers.as_slice()).unwrap_or_default();
         let (mut requests, mut mappings) = (Vec::new(), Vec::new());
         for (resource, class) in resources {
             let counts = requests_of(containers, resource, &mut mappings);
@@ -55,7 +54,7 @@ impl ExtendedClaim {
         Self { key, spec: Spec::read(&devices, &mut Selectors::default()), devices, mappings }
     }
 
-    pub(super) fn object(&self, pod: &PodInfo) -> Value {
+    pub(super) fn object(&self, pod: &PodData) -> Value {
         json!({
             "apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim",
             "metadata": {
@@ -70,18 +69,17 @@ impl ExtendedClaim {
 
 /// The requests for one resource, with their counts. Each container that keeps running has its own. An init container
 /// borrows from those that start after it, and all init containers share one request for what they still lack.
-fn requests_of(containers: &[Value], resource: &str, mappings: &mut Vec<Value>) -> Vec<(String, i64)> {
-    let ask = |(at, container): (usize, &Value)| {
-        let requests = Resources::from_json(container.get("requests")).ok()?;
+fn requests_of(containers: &[ContainerRequests], resource: &str, mappings: &mut Vec<Value>) -> Vec<(String, i64)> {
+    let ask = |(at, container): (usize, &ContainerRequests)| {
+        let requests = &container.requests;
         let position = requests.iter().position(|(name, _)| name == resource)?;
         let count = Some(requests.get(resource)).filter(|count| *count > 0)?;
         Some((at, format!("container-{at}-request-{position}"), count))
     };
     let (init, lasting): (Vec<_>, Vec<_>) =
-        containers.iter().enumerate().filter_map(ask).partition(|(at, ..)| containers[*at]["isInit"] == true);
+        containers.iter().enumerate().filter_map(ask).partition(|(at, ..)| containers[*at].is_init);
     let mut map = |at: usize, request: &str| {
-        mappings
-            .push(json!({"containerName": containers[at]["name"], "resourceName": resource, "requestName": request}));
+        mappings.push(json!({"containerName": containers[at].name, "resourceName": resource, "requestName": request}));
     };
     let later = |at: usize| lasting.iter().filter(move |(own, ..)| *own > at);
     let lack = |(at, _, count): &(usize, String, i64)| later(*at).fold(*count, |left, own| left.saturating_sub(own.2));

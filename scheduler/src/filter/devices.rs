@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, OnceLock};
 
-use super::{Candidate, CycleState, Rule, Status};
+use super::{Candidate, CycleState, Filter, Status};
 use crate::devices::{Budget, Demand, Failure, WhatIf};
-use crate::pod::{DEVICES, PodInfo};
-use crate::view::View;
+use crate::pod::PodData;
+use crate::view::ClusterView;
 
 #[derive(Clone, Debug)]
 pub(super) struct Needs<'a> {
@@ -16,11 +16,9 @@ pub(super) struct Needs<'a> {
 }
 
 impl<'a> Needs<'a> {
-    pub(super) fn of(view: &'a View, pod: &'a PodInfo) -> Option<Self> {
+    pub(super) fn of(view: &'a ClusterView, pod: &'a PodData) -> Option<Self> {
         let mut demand = Demand::of(&view.devices, pod)?;
-        let holds = |other: &PodInfo| {
-            other.priority >= pod.priority && other.key != pod.key && other.spec.contains_key(DEVICES)
-        };
+        let holds = |other: &PodData| other.priority >= pod.priority && other.key != pod.key && other.devices.is_some();
         let nominees = view.preemption.all_nominated().filter(|(other, _)| holds(other));
         demand.nominees = nominees.filter_map(|(other, node)| Some((other, &view.node(node)?.node))).collect();
         if !demand.nominees.is_empty() && !view.devices.span_nodes() {
@@ -33,12 +31,12 @@ impl<'a> Needs<'a> {
 pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
     let Needs { demand, budget, error } = cycle.devices.as_ref()?;
     if let Some(why) = error.get() {
-        return Some(Status::unresolvable(Rule::Resources, why));
+        return Some(Status::unresolvable(Filter::Resources, why));
     }
     let what_if = WhatIf { removed: &candidate.removed, added: &candidate.added };
     Some(match demand.check(candidate.node(), what_if, budget).err()? {
-        Failure::Invalid(why) => Status::unresolvable(Rule::Resources, error.get_or_init(|| why)),
-        failure @ Failure::Taken(_) => Status::unschedulable(Rule::Resources, &failure.to_string()),
-        failure => Status::unresolvable(Rule::Resources, &failure.to_string()),
+        Failure::Invalid(why) => Status::unresolvable(Filter::Resources, error.get_or_init(|| why)),
+        failure @ Failure::Taken(_) => Status::unschedulable(Filter::Resources, &failure.to_string()),
+        failure => Status::unresolvable(Filter::Resources, &failure.to_string()),
     })
 }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Candidate, CycleState, Rule, Status};
+use super::{Candidate, CycleState, Filter, Status};
 use crate::node::NodeInfo;
-use crate::pod::PodInfo;
-use crate::view::View;
+use crate::pod::PodData;
+use crate::view::ClusterView;
 use crate::view::row::Row;
 use crate::view::symbol::Symbol;
 use crate::view::tally::{Held, Query, Tally};
@@ -26,36 +26,36 @@ pub(super) struct Neighbours<'a> {
 pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
     let (neighbours, node) = (&cycle.neighbours, candidate.row);
     if !neighbours.affinity_holds(cycle, node) {
-        return Some(Status::unresolvable(Rule::InterPod, "node(s) didn't match pod affinity rules"));
+        return Some(Status::unresolvable(Filter::InterPod, "node(s) didn't match pod affinity rules"));
     }
     if neighbours.avoided.iter().any(|tally| tally.at(node).is_some_and(|count| count > 0)) {
-        return Some(Status::unschedulable(Rule::InterPod, "node(s) didn't match pod anti-affinity rules"));
+        return Some(Status::unschedulable(Filter::InterPod, "node(s) didn't match pod anti-affinity rules"));
     }
     neighbours
         .is_repelled(node)
-        .then(|| Status::unschedulable(Rule::InterPod, "node(s) didn't satisfy existing pods anti-affinity rules"))
+        .then(|| Status::unschedulable(Filter::InterPod, "node(s) didn't satisfy existing pods anti-affinity rules"))
 }
 
 impl<'a> Neighbours<'a> {
-    pub(super) fn of(view: &'a View, pod: &PodInfo) -> Self {
+    pub(super) fn of(view: &'a ClusterView, pod: &PodData) -> Self {
         let (required, labels) = (&pod.affinity.required, view.namespace_labels(pod.namespace()));
         let wanted =
             required.iter().map(|term| Query::Terms { terms: required.clone(), key: term.topology_key.clone() });
         Self {
             wanted: wanted.map(|query| view.tally(query)).collect(),
             avoided: pod.affinity.required_anti.iter().map(|term| view.tally(Query::term(term))).collect(),
-            repelling: view.held().filter(|held| held.weight.is_none() && held.term.selects(pod, labels)).collect(),
+            repelling: view.held().filter(|held| held.weight.is_none() && held.term.matches(pod, labels)).collect(),
             repelling_changes: BTreeMap::new(),
         }
     }
 
     /// As if `other` were added to (1) or removed from (-1) `node`.
-    pub(super) fn change(&mut self, view: &View, pod: &PodInfo, other: &PodInfo, node: &NodeInfo, delta: i64) {
+    pub(super) fn change(&mut self, view: &ClusterView, pod: &PodData, other: &PodData, node: &NodeInfo, delta: i64) {
         for tally in self.wanted.iter_mut().chain(&mut self.avoided) {
             tally.change(view, other, node, delta);
         }
         let labels = view.namespace_labels(pod.namespace());
-        for term in other.affinity.required_anti.iter().filter(|term| term.selects(pod, labels)) {
+        for term in other.affinity.required_anti.iter().filter(|term| term.matches(pod, labels)) {
             if let Some(domain) = node.labels.get(&term.topology_key) {
                 let symbols = &view.names.labels;
                 *self.repelling_changes.entry((symbols.get(&term.topology_key), symbols.get(domain))).or_default() +=
@@ -78,6 +78,6 @@ impl<'a> Neighbours<'a> {
         }
         let (pod, labels) = (cycle.pod, cycle.view.namespace_labels(cycle.pod.namespace()));
         self.wanted.iter().all(|tally| tally.at(node).is_some() && tally.total() == 0)
-            && pod.affinity.required.iter().all(|term| term.selects(pod, labels))
+            && pod.affinity.required.iter().all(|term| term.matches(pod, labels))
     }
 }

@@ -1,6 +1,6 @@
 //! Host ports can be had once.
 
-use super::{Candidate, CycleState, Rule, Status};
+use super::{Candidate, CycleState, Filter, Status};
 
 pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
     if cycle.pod.host_ports.is_empty() {
@@ -9,5 +9,5 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
     let mut taken = candidate.pods().flat_map(|other| &other.host_ports);
     let conflict = taken.any(|taken| cycle.pod.host_ports.iter().any(|wanted| wanted.conflicts_with(taken)));
     conflict
-        .then(|| Status::unschedulable(Rule::NodePorts, "node(s) didn't have free ports for the requested pod ports"))
+        .then(|| Status::unschedulable(Filter::NodePorts, "node(s) didn't have free ports for the requested pod ports"))
 }

@@ -2,8 +2,8 @@
 
 use quorate_api::requests::{CPU, MEMORY};
 
-use super::{Candidate, CycleState, Rule, Status};
-use crate::pod::PodInfo;
+use super::{Candidate, CycleState, Filter, Status};
+use crate::pod::PodData;
 use crate::view::row::Amounts;
 
 /// A pod's requests, taken apart once for a decision.
@@ -14,7 +14,7 @@ pub(super) struct Requests<'a> {
 }
 
 impl<'a> Requests<'a> {
-    pub(super) fn of(pod: &'a PodInfo) -> Self {
+    pub(super) fn of(pod: &'a PodData) -> Self {
         let others = pod.requests.iter().filter(|(name, wanted)| *wanted > 0 && ![CPU, MEMORY].contains(name));
         Self { common: Amounts::of(&pod.requests), others: others.collect() }
     }
@@ -22,7 +22,7 @@ impl<'a> Requests<'a> {
 
 pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
     let (Requests { common, others }, whole) = (&cycle.requests, candidate.row.allocatable);
-    let mut status = Status { rule: Rule::Resources, reasons: Vec::new(), is_resolvable: true };
+    let mut status = Status { rule: Filter::Resources, reasons: Vec::new(), is_resolvable: true };
     if candidate.free_pods < 1 {
         status.reasons.push("Too many pods".to_owned());
     }

@@ -1,10 +1,10 @@
 //! Hard topology spread constraints (KEP-895): the difference between the fullest choice and the emptiest domain must
 //! stay within `maxSkew`.
 
-use super::{Candidate, CycleState, Rule, Status};
+use super::{Candidate, CycleState, Filter, Status};
 use crate::constraint::Spread;
-use crate::pod::PodInfo;
-use crate::view::View;
+use crate::pod::PodData;
+use crate::view::ClusterView;
 use crate::view::row::Row;
 use crate::view::tally::{Query, Tally};
 
@@ -21,7 +21,7 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
 }
 
 /// The counts of the pod's hard constraints, over all nodes that have every one of their topology keys.
-pub(super) fn counts<'a>(view: &View, pod: &'a PodInfo) -> Vec<Count<'a>> {
+pub(super) fn counts<'a>(view: &ClusterView, pod: &'a PodData) -> Vec<Count<'a>> {
     let hard = || pod.spread.iter().filter(|constraint| constraint.hard);
     let count = |constraint: &'a Spread| {
         let keys = hard().map(|each| each.topology_key.clone()).collect();
@@ -35,13 +35,13 @@ impl Count<'_> {
     fn filter(&self, node: &Row) -> Option<Status> {
         let Some(count) = self.tally.at(node) else {
             return Some(Status::unresolvable(
-                Rule::TopologySpread,
+                Filter::TopologySpread,
                 "node(s) didn't match pod topology spread constraints (missing required label)",
             ));
         };
         let least = if self.tally.domains() < self.constraint.min_domains { 0 } else { self.tally.min() };
         (count + i64::from(self.selects_itself) - least > self.constraint.max_skew).then(|| {
-            Status::unschedulable(Rule::TopologySpread, "node(s) didn't match pod topology spread constraints")
+            Status::unschedulable(Filter::TopologySpread, "node(s) didn't match pod topology spread constraints")
         })
     }
 }

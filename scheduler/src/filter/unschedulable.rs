@@ -1,6 +1,6 @@
 //! Cordoned nodes take only pods that tolerate it.
 
-use super::{Candidate, CycleState, Rule, Status};
+use super::{Candidate, CycleState, Filter, Status};
 use crate::node::Taint;
 
 pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Option<Status> {
@@ -13,5 +13,5 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
         effect: "NoSchedule".to_owned(),
     };
     let kept_off = !cordon.is_tolerated(cycle.pod.list(&["tolerations"]));
-    kept_off.then(|| Status::unresolvable(Rule::Unschedulable, "node(s) were unschedulable"))
+    kept_off.then(|| Status::unresolvable(Filter::Unschedulable, "node(s) were unschedulable"))
 }

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Candidate, CycleState, Rule, Status};
+use super::{Candidate, CycleState, Filter, Status};
 use crate::node::NodeInfo;
-use crate::pod::{PodInfo, PodKey};
+use crate::pod::{PodData, PodKey};
 use crate::storage::{Request, Volume};
-use crate::view::{Claim, View};
+use crate::view::{Claim, ClusterView};
 
 const BIND_CONFLICT: &str = "node(s) didn't find available persistent volumes to bind";
 const NODE_CONFLICT: &str = "node(s) didn't match PersistentVolume's node affinity";
@@ -39,7 +39,7 @@ pub(crate) enum Choice {
 }
 
 impl<'a> Needs<'a> {
-    pub(crate) fn of(view: &'a View, pod: &PodInfo) -> Self {
+    pub(crate) fn of(view: &'a ClusterView, pod: &PodData) -> Self {
         let (storage, mut needs) = (&view.storage, Self::default());
         for (name, claim) in claims(view, pod) {
             let key = (pod.namespace().to_owned(), name.clone());
@@ -70,17 +70,17 @@ impl<'a> Needs<'a> {
         needs
     }
 
-    pub(super) fn remove(&mut self, gone: &PodInfo) {
+    pub(super) fn remove(&mut self, gone: &PodData) {
         self.rivals.remove(&gone.key);
     }
 
     /// Undoes [`Self::remove`].
-    pub(super) fn restore(&mut self, original: &Self, pod: &PodInfo) {
+    pub(super) fn restore(&mut self, original: &Self, pod: &PodData) {
         self.rivals.extend(original.rivals.get(&pod.key));
     }
 
     /// A choice for each unbound claim, or why the node will not do.
-    pub(crate) fn choose(&self, view: &View, node: &NodeInfo) -> Result<Vec<(PodKey, Choice)>, &'static str> {
+    pub(crate) fn choose(&self, view: &ClusterView, node: &NodeInfo) -> Result<Vec<(PodKey, Choice)>, &'static str> {
         if let Some(refusal) = self.refusal {
             return Err(refusal);
         }
@@ -110,7 +110,7 @@ impl<'a> Needs<'a> {
         Ok(choices)
     }
 
-    fn exceeds_limit(&self, view: &View, candidate: &Candidate<'_>) -> bool {
+    fn exceeds_limit(&self, view: &ClusterView, candidate: &Candidate<'_>) -> bool {
         let storage = &view.storage;
         self.attachments.iter().any(|(driver, wanted)| {
             let Some(limit) = storage.attach_limit(&candidate.node().name, driver) else { return false };
@@ -131,22 +131,22 @@ pub(super) fn filter(cycle: &CycleState<'_>, candidate: &Candidate<'_>) -> Optio
     }
     let (view, needs) = (cycle.view, &cycle.volumes);
     if !needs.rivals.is_empty() {
-        return Some(Status::unschedulable(Rule::Volumes, IN_USE));
+        return Some(Status::unschedulable(Filter::Volumes, IN_USE));
     }
     if let Some(driver) = needs.attachments.keys().find(|own| view.storage.lacks_driver(&candidate.node().name, own)) {
         return Some(Status::unschedulable(
-            Rule::Volumes,
+            Filter::Volumes,
             &format!("{driver} CSI driver is not installed on the node"),
         ));
     }
     if needs.exceeds_limit(view, candidate) {
-        return Some(Status::unschedulable(Rule::Volumes, TOO_MANY));
+        return Some(Status::unschedulable(Filter::Volumes, TOO_MANY));
     }
-    needs.choose(view, candidate.node()).err().map(|reason| Status::unresolvable(Rule::Volumes, reason))
+    needs.choose(view, candidate.node()).err().map(|reason| Status::unresolvable(Filter::Volumes, reason))
 }
 
 /// What is wrong with the pod's claims whatever the node.
-pub(super) fn missing(view: &View, pod: &PodInfo) -> Option<String> {
+pub(super) fn missing(view: &ClusterView, pod: &PodData) -> Option<String> {
     let mut troubles = claims(view, pod).filter_map(|(name, claim)| match claim {
         None if pod.claims.get(name) == Some(&true) => {
             Some(format!("waiting for ephemeral volume controller to create the persistentvolumeclaim \"{name}\""))
@@ -177,7 +177,7 @@ pub(super) fn missing(view: &View, pod: &PodInfo) -> Option<String> {
     troubles.next().or_else(unbound)
 }
 
-fn claims<'a>(view: &'a View, pod: &'a PodInfo) -> impl Iterator<Item = (&'a String, Option<&'a Claim>)> {
+fn claims<'a>(view: &'a ClusterView, pod: &'a PodData) -> impl Iterator<Item = (&'a String, Option<&'a Claim>)> {
     pod.claims.keys().map(move |name| (name, view.claim(pod.namespace(), name)))
 }
 

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_api::requests::PODS;
 use serde_json::json;
 
-use crate::filter::{CycleState, Rule};
-use crate::pod::PodInfo;
-use crate::view::{NodeRef, View};
+use crate::filter::{CycleState, Filter};
+use crate::pod::PodData;
+use crate::view::{ClusterView, NodeRef};
 
 /// Domains that seem to have room and are tried for one plan.
 const MAX_DOMAINS: usize = 256;
@@ -27,7 +27,7 @@ pub(crate) struct Topology {
 
 impl Topology {
     /// The first member of such a gang fits anywhere, and may choose a domain that is too small for the rest.
-    pub(crate) fn implied_by(view: &View, members: &[PodInfo]) -> Option<Self> {
+    pub(crate) fn implied_by(view: &ClusterView, members: &[PodData]) -> Option<Self> {
         let mut seen = BTreeSet::new();
         let mut claims = members.iter().flat_map(|pod| pod.device_claims().filter_map(|claim| claim.key(pod)));
         let by_claim = claims.any(|key| !seen.insert(key)).then(|| HOST.to_owned());
@@ -35,16 +35,16 @@ impl Topology {
         Some(Self { key, domain: None, is_required: false })
     }
 
-    fn key_of_affinity(view: &View, members: &[PodInfo]) -> Option<String> {
+    fn key_of_affinity(view: &ClusterView, members: &[PodData]) -> Option<String> {
         let pod = members.iter().find(|pod| !pod.affinity.required.is_empty())?;
         let labels = view.namespace_labels(pod.namespace());
-        let term = pod.affinity.required.iter().find(|term| members.iter().any(|other| term.selects(other, labels)))?;
+        let term = pod.affinity.required.iter().find(|term| members.iter().any(|other| term.matches(other, labels)))?;
         Some(term.topology_key.clone())
     }
 }
 
 /// The pod with a node selector for the domain.
-pub(crate) fn confine(pod: &PodInfo, key: &str, domain: &str) -> PodInfo {
+pub(crate) fn confine(pod: &PodData, key: &str, domain: &str) -> PodData {
     let mut pod = pod.clone();
     let selector = pod.spec.entry("nodeSelector").or_insert_with(|| json!({}));
     // No label has a value with a space, so a pod that selects another domain fits nowhere.
@@ -55,8 +55,8 @@ pub(crate) fn confine(pod: &PodInfo, key: &str, domain: &str) -> PodInfo {
 /// The domains that may hold `needed` members, in the order to try them: the fullest that holds all members first, which
 /// keeps the large ones whole. If none may, the roomiest is returned, so that the shortfall has a cause.
 pub(super) fn worth_trying(
-    view: &View,
-    members: &[PodInfo],
+    view: &ClusterView,
+    members: &[PodData],
     needed: usize,
     topology: &Topology,
     evicts: bool,
@@ -64,7 +64,7 @@ pub(super) fn worth_trying(
     if let Some(domain) = &topology.domain {
         return vec![domain.clone()];
     }
-    let mut shapes: Vec<&PodInfo> = Vec::new();
+    let mut shapes: Vec<&PodData> = Vec::new();
     for pod in members {
         if shapes.len() <= MAX_SHAPES && !shapes.iter().any(|own| is_alike(own, pod)) {
             shapes.push(pod);
@@ -76,7 +76,7 @@ pub(super) fn worth_trying(
         cycles.len() > MAX_SHAPES
             || refusals.any(|refusal| {
                 refusal.is_none_or(|own| {
-                    (evicts && own.is_resolvable) || matches!(own.rule, Rule::InterPod | Rule::TopologySpread)
+                    (evicts && own.is_resolvable) || matches!(own.rule, Filter::InterPod | Filter::TopologySpread)
                 })
             })
     };
@@ -109,7 +109,7 @@ pub(super) fn worth_trying(
 }
 
 /// Whether both fit on the same nodes. Claims that are made from one template differ only in their names.
-fn is_alike(one: &PodInfo, other: &PodInfo) -> bool {
+fn is_alike(one: &PodData, other: &PodData) -> bool {
     let are_replicas = one.controller.is_some()
         && one.controller == other.controller
         && one.device_claims().all(|claim| claim.is_generated);
@@ -118,5 +118,5 @@ fn is_alike(one: &PodInfo, other: &PodInfo) -> bool {
             .iter()
             .all(|field| one.spec.get(*field) == other.spec.get(*field))
         && one.claims == other.claims
-        && (one.spec == other.spec || are_replicas)
+        && ((one.spec == other.spec && one.devices == other.devices) || are_replicas)
 }

@@ -1,74 +1,100 @@
-//! What a pod says of devices. `PodInfo` is released and cannot grow, so this is kept in its `spec`, under [`DEVICES`].
+//! What a pod asks of devices: its ResourceClaims, and its containers' requests for extended resources.
 
 use quorate_api::requests::Resources;
 use quorate_reflector::client::{items, text};
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{PodInfo, PodKey};
+use super::{PodData, PodKey};
 
-pub(crate) const DEVICES: &str = "devices";
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct PodDevices {
+    pub(crate) claims: Vec<ClaimReference>,
+    /// Init containers first. Empty unless the pod requests an extended resource.
+    pub(crate) containers: Vec<ContainerRequests>,
+    /// The pod had no node when it was read.
+    pub(crate) is_unbound: bool,
+}
 
 /// An item of `spec.resourceClaims`, or a bound pod's claim for its extended resources.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClaimReference<'a> {
-    pub(crate) name: &'a str,
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ClaimReference {
+    pub(crate) name: String,
     /// Absent until the claim has been created from its template.
-    claim: Option<&'a str>,
+    pub(crate) claim: Option<String>,
     pub(crate) is_generated: bool,
     pub(crate) is_extended: bool,
 }
 
-impl ClaimReference<'_> {
-    pub(crate) fn key(&self, pod: &PodInfo) -> Option<PodKey> {
-        Some((pod.key.0.clone(), self.claim?.to_owned()))
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ContainerRequests {
+    pub(crate) name: String,
+    /// It exits before the next container starts, which a sidecar does not.
+    pub(crate) is_init: bool,
+    pub(crate) requests: Resources,
+}
+
+impl PodDevices {
+    pub(super) fn read(pod: &Value, requests: &Resources) -> Option<Self> {
+        let has_extended = requests.iter().any(|(name, _)| name.contains('/'));
+        if pod["spec"].get("resourceClaims").is_none() && !has_extended {
+            return None;
+        }
+
+        let listed = items(pod, "/spec/resourceClaims");
+        let mut claims: Vec<_> = listed.iter().filter_map(|item| ClaimReference::read(pod, item)).collect();
+        let is_unbound = text(pod, "/spec/nodeName").is_empty();
+        if !is_unbound && let Some(claim) = pod.pointer("/status/extendedResourceClaimStatus/resourceClaimName") {
+            let claim = claim.as_str().map(str::to_owned);
+            claims.push(ClaimReference { claim, is_extended: true, ..ClaimReference::default() });
+        }
+
+        let mut containers = Vec::new();
+        for (list, is_init) in [("/spec/initContainers", true), ("/spec/containers", false)] {
+            containers.extend(items(pod, list).iter().filter(|_| has_extended).map(|container| ContainerRequests {
+                name: text(container, "/name").to_owned(),
+                is_init: is_init && container["restartPolicy"] != "Always",
+                requests: Resources::from_json(container.pointer("/resources/requests")).unwrap_or_default(),
+            }));
+        }
+
+        Some(Self { claims, containers, is_unbound })
     }
 }
 
-impl PodInfo {
-    pub(crate) fn device_claims(&self) -> impl Iterator<Item = ClaimReference<'_>> {
-        self.list(&[DEVICES, "claims"]).iter().map(|own| ClaimReference {
-            name: own["name"].as_str().unwrap_or_default(),
-            claim: own["claim"].as_str(),
-            is_generated: own["isGenerated"] == true,
-            is_extended: own["isExtended"] == true,
+impl ClaimReference {
+    /// None if the pod's status lists the item without a claim, which means that none is needed.
+    fn read(pod: &Value, item: &Value) -> Option<Self> {
+        let named = item.get("resourceClaimName");
+        let status = items(pod, "/status/resourceClaimStatuses").iter().find(|status| status["name"] == item["name"]);
+        let claim = match (named, status) {
+            (None, Some(status)) => Some(status.get("resourceClaimName")?),
+            _ => named,
+        };
+
+        Some(Self {
+            name: text(item, "/name").to_owned(),
+            claim: claim.and_then(Value::as_str).map(str::to_owned),
+            is_generated: named.is_none(),
+            is_extended: false,
         })
+    }
+
+    pub(crate) fn key(&self, pod: &PodData) -> Option<PodKey> {
+        Some((pod.key.0.clone(), self.claim.clone()?))
+    }
+}
+
+impl PodData {
+    pub(crate) fn device_claims(&self) -> impl Iterator<Item = &ClaimReference> {
+        self.devices.iter().flat_map(|devices| &devices.claims)
     }
 
     /// Whether it may need devices and was read without a node, so that any node that it has is only assumed.
     pub(crate) fn awaits_devices(&self) -> bool {
-        self.value(&[DEVICES, "isUnbound"]).is_some_and(|own| own == true)
+        self.devices.as_ref().is_some_and(|devices| devices.is_unbound)
     }
 
     pub(crate) fn awaits_generated_claims(&self) -> bool {
         self.device_claims().any(|reference| reference.claim.is_none())
     }
-}
-
-/// None for a pod with neither claims nor extended resources.
-pub(super) fn read(pod: &Value, requests: &Resources) -> Option<Value> {
-    let has_extended = requests.iter().any(|(name, _)| name.contains('/'));
-    if pod["spec"].get("resourceClaims").is_none() && !has_extended {
-        return None;
-    }
-    let reference = |own: &Value| {
-        if let Some(claim) = own.get("resourceClaimName") {
-            return Some(json!({"name": own["name"], "claim": claim}));
-        }
-        let status = items(pod, "/status/resourceClaimStatuses").iter().find(|status| status["name"] == own["name"]);
-        // A status without a claim says that none is needed.
-        let claim = status.map_or(Some(&Value::Null), |status| status.get("resourceClaimName"))?;
-        Some(json!({"name": own["name"], "claim": claim, "isGenerated": true}))
-    };
-    let mut claims: Vec<Value> = items(pod, "/spec/resourceClaims").iter().filter_map(reference).collect();
-    let is_unbound = text(pod, "/spec/nodeName").is_empty();
-    let extended = pod.pointer("/status/extendedResourceClaimStatus/resourceClaimName").filter(|_| !is_unbound);
-    claims.extend(extended.map(|claim| json!({"claim": claim, "isExtended": true})));
-    let mut containers = Vec::new();
-    for (list, is_init) in [("/spec/initContainers", true), ("/spec/containers", false)] {
-        containers.extend(items(pod, list).iter().filter(|_| has_extended).map(|own| {
-            let is_init = is_init && own["restartPolicy"] != "Always";
-            json!({"name": own["name"], "isInit": is_init, "requests": own["resources"]["requests"]})
-        }));
-    }
-    Some(json!({"claims": claims, "containers": containers, "isUnbound": is_unbound}))
 }

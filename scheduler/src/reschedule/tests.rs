@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::{Plan, Request, goals};
 use crate::node::NodeInfo;
-use crate::pod::PodInfo;
+use crate::pod::PodData;
 use crate::view::OwnerKind;
 
 #[derive(Default)]
@@ -62,7 +62,7 @@ impl World {
             for kind in ["ReplicaSet", "Job"] {
                 cluster.put(kind, &json!({"metadata": {"namespace": "a", "name": app}, "spec": {"template": {}}}));
             }
-            cluster.view.put_pod(PodInfo::from_json(pod).unwrap());
+            cluster.view.put_pod(PodData::from_json(pod).unwrap());
             cluster.put("Pod", pod);
         }
         cluster

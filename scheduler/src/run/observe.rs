@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-use super::Cause;
+use super::Change;
 use super::devices::Update as DeviceUpdate;
 use super::preempt::Observed;
 use crate::api::key;
 use crate::devices::Kind as DeviceKind;
 use crate::node::NodeInfo;
-use crate::pod::{PodInfo, PodKey, Unreadable, string_map};
+use crate::pod::{PodData, PodKey, Unreadable, string_map};
 use crate::preemption_state::Budget;
 use crate::storage::{Kind, Update};
 use crate::view::{Claim, OwnerKind, Source};
@@ -35,7 +35,7 @@ const AS_VALUE: Decoder<Value> = |json| serde_json::from_slice(json);
 /// One event of a watch. Claims and classes concern both the view and its storage, which must change together.
 #[derive(Debug, Default)]
 pub(super) struct Input {
-    pub(super) cause: Option<Cause>,
+    pub(super) cause: Option<Change>,
     pub(super) storage: Option<Update>,
     pub(super) preemption: Option<Observed>,
     pub(super) devices: Option<DeviceUpdate>,
@@ -168,19 +168,19 @@ fn resource(source: Source) -> ApiResource {
 }
 
 /// Only what the view keeps is taken out of an object.
-fn seen(source: Source, key: PodKey, object: &Value) -> Result<Cause, Unreadable> {
+fn seen(source: Source, key: PodKey, object: &Value) -> Result<Change, Unreadable> {
     let selector = || object.pointer("/spec/selector").cloned();
     Ok(match source {
-        Source::Nodes => Cause::Node(Box::new(NodeInfo::from_json(object)?)),
-        Source::Pods => Cause::Pod(Box::new(PodInfo::from_json(object)?)),
-        Source::Namespaces => Cause::Namespace(key.1, string_map(object.pointer("/metadata/labels"))),
-        Source::Services => Cause::Service(key, selector()),
-        Source::Claims => Cause::Claim(key, Claim::from_json(object)),
+        Source::Nodes => Change::Node(Box::new(NodeInfo::from_json(object)?)),
+        Source::Pods => Change::Pod(Box::new(PodData::from_json(object)?)),
+        Source::Namespaces => Change::Namespace(key.1, string_map(object.pointer("/metadata/labels"))),
+        Source::Services => Change::Service(key, selector()),
+        Source::Claims => Change::Claim(key, Claim::from_json(object)),
         Source::Classes => {
             let mode = object.get("volumeBindingMode").and_then(Value::as_str);
-            Cause::Class(key.1, mode == Some("WaitForFirstConsumer"))
+            Change::Class(key.1, mode == Some("WaitForFirstConsumer"))
         }
-        Source::Owners(kind) => Cause::Owner(kind, key, selector()),
+        Source::Owners(kind) => Change::Owner(kind, key, selector()),
     })
 }
 
@@ -234,14 +234,14 @@ fn translate(
         Event::InitDone => {
             let storage = kind.map(|kind| Update::Listed(kind, listed.iter().cloned().collect()));
             Some(Input {
-                cause: source.map(|source| Cause::Listed(source, std::mem::take(listed))),
+                cause: source.map(|source| Change::Listed(source, std::mem::take(listed))),
                 storage,
                 ..Input::default()
             })
         }
         Event::Apply(object) => applied(source, kind, object),
         Event::Delete(object) => Some(Input {
-            cause: source.map(|source| Cause::Gone(source, key(&object))),
+            cause: source.map(|source| Change::Gone(source, key(&object))),
             storage: kind.map(|kind| Update::Gone(kind, key(&object))),
             ..Input::default()
         }),

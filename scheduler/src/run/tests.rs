@@ -13,7 +13,7 @@ use crate::devices::ClaimWrites;
 
 type Answer = Response<UnsyncBoxBody<bytes::Bytes, Infallible>>;
 
-fn pod(name: &str, uid: &str, node: &str, version: &str) -> PodInfo {
+fn pod(name: &str, uid: &str, node: &str, version: &str) -> PodData {
     let pod = json!({
         "metadata": {"name": name, "namespace": "a", "uid": uid, "resourceVersion": version, "labels": {"app": name}},
         "spec": {
@@ -21,7 +21,7 @@ fn pod(name: &str, uid: &str, node: &str, version: &str) -> PodInfo {
             "containers": [{"resources": {"requests": {"cpu": "3"}}}],
         },
     });
-    PodInfo::from_json(&pod).unwrap()
+    PodData::from_json(&pod).unwrap()
 }
 
 fn node(name: &str) -> NodeInfo {
@@ -59,17 +59,17 @@ fn stage(client: kube::Client) -> Stage {
     let scope = Scope::root("test");
     let metrics = Metrics::register(&prometheus::Registry::new()).unwrap();
     let mut scheduler = Scheduler::new(Settings::new(client, metrics), env, &scope);
-    scheduler.learn(Cause::Node(Box::new(node("n"))));
+    scheduler.learn(Change::Node(Box::new(node("n"))));
     for source in Source::ALL {
         let keys = if source == Source::Nodes { vec![(String::new(), "n".to_owned())] } else { Vec::new() };
-        scheduler.learn(Cause::Listed(source, keys));
+        scheduler.learn(Change::Listed(source, keys));
     }
     Stage { scheduler, scope }
 }
 
 impl Stage {
-    fn learn(&mut self, pod: PodInfo) {
-        self.scheduler.learn(Cause::Pod(Box::new(pod)));
+    fn learn(&mut self, pod: PodData) {
+        self.scheduler.learn(Change::Pod(Box::new(pod)));
     }
 
     fn free(&self) -> i64 {
@@ -159,14 +159,33 @@ async fn what_frees_a_waiting_pod_wakes_it() {
         {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "wanted"}}}]}}});
     seeker.affinity = crate::constraint::PodAffinity::from_spec(wanted.as_object().unwrap(), "a");
     let zone = NodeInfo { labels: BTreeMap::from([("zone".to_owned(), "z".to_owned())]), ..node("n") };
-    stage.scheduler.learn(Cause::Node(Box::new(zone)));
+    stage.scheduler.learn(Change::Node(Box::new(zone)));
     stage.learn(seeker);
     assert_eq!(stage.decide(), 0);
     stage.pass(Duration::from_secs(20)).await;
     let relabelled =
-        PodInfo { labels: BTreeMap::from([("app".to_owned(), "wanted".to_owned())]), ..pod("x", "x", "n", "3") };
+        PodData { labels: BTreeMap::from([("app".to_owned(), "wanted".to_owned())]), ..pod("x", "x", "n", "3") };
     stage.learn(relabelled);
     assert_eq!(stage.decide(), 1);
+    stage.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_device_claim_wakes_the_pod_that_lacked_it() {
+    let mut stage = stage(client(|_| None));
+    let spec =
+        json!({"schedulerName": "default-scheduler", "resourceClaims": [{"name": "gpu", "resourceClaimName": "c"}]});
+    stage.learn(PodData::from_json(&json!({"metadata": {"namespace": "a", "name": "p"}, "spec": spec})).unwrap());
+    assert_eq!(stage.decide(), 0);
+    stage.pass(Duration::from_secs(20)).await;
+
+    let key = ("a".to_owned(), "c".to_owned());
+    stage.scheduler.learn(Change::Claim(key.clone(), Claim::default()));
+    assert!(!stage.scheduler.queue.has_active(), "a volume claim is of no use to it");
+
+    let claim = json!({"metadata": {"namespace": "a", "name": "c"}});
+    stage.scheduler.observe_devices(devices::Update::Put(crate::devices::Kind::Claims, key, claim));
+    assert!(stage.scheduler.queue.has_active());
     stage.close().await;
 }
 

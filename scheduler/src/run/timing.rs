@@ -6,7 +6,7 @@ use quorate_env::Clock;
 use quorate_env::clock::Instant;
 
 use crate::metrics::Latencies;
-use crate::pod::{PodInfo, PodKey};
+use crate::pod::{PodData, PodKey};
 
 /// From here on, upstream's label `attempts` counts no further.
 const ATTEMPTS_MAX: u32 = 15;
@@ -51,7 +51,7 @@ impl Timing {
         }
     }
 
-    pub(super) fn unschedulable(&self, pod: &PodInfo) {
+    pub(super) fn unschedulable(&self, pod: &PodData) {
         self.attempted(pod, "unschedulable", self.decision_began);
     }
 
@@ -61,20 +61,20 @@ impl Timing {
         }
     }
 
-    pub(super) fn refused(&self, pod: &PodInfo) {
+    pub(super) fn refused(&self, pod: &PodData) {
         if let Some(times) = self.pods.get(&pod.key) {
             self.attempted(pod, "error", times.attempt);
         }
     }
 
-    pub(super) fn bound(&mut self, pod: &PodInfo, attempts: u32) {
+    pub(super) fn bound(&mut self, pod: &PodData, attempts: u32) {
         let (Some(times), Some(latencies)) = (self.pods.remove(&pod.key), &self.latencies) else { return };
         self.attempted(pod, "scheduled", times.attempt);
         let label = if attempts < ATTEMPTS_MAX { attempts.to_string() } else { format!("{ATTEMPTS_MAX}+") };
         latencies.pods.with_label_values(&[label]).observe(self.seconds_since(times.queued));
     }
 
-    fn attempted(&self, pod: &PodInfo, result: &str, began: Instant) {
+    fn attempted(&self, pod: &PodData, result: &str, began: Instant) {
         if let Some(latencies) = &self.latencies {
             latencies.attempts.with_label_values(&[result, &pod.scheduler_name]).observe(self.seconds_since(began));
         }

@@ -1,16 +1,16 @@
 //! Preferred pod affinity and anti-affinity, in both directions, and the required affinity of placed pods.
 
 use super::MAX_SCORE;
-use crate::pod::PodInfo;
+use crate::pod::PodData;
 use crate::view::tally::{Held, Query, Tally};
-use crate::view::{NodeRef, View};
+use crate::view::{ClusterView, NodeRef};
 
-pub(super) fn score(view: &View, pod: &PodInfo, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+pub(super) fn score(view: &ClusterView, pod: &PodData, nodes: &[NodeRef<'_>]) -> Vec<i64> {
     let preferred = pod.affinity.preferred.iter().map(|(weight, term)| (*weight, term));
     let terms = preferred.chain(pod.affinity.preferred_anti.iter().map(|(weight, term)| (-weight, term)));
     let own: Vec<(i64, Tally)> = terms.map(|(weight, term)| (weight, view.tally(Query::term(term)))).collect();
     let labels = view.namespace_labels(pod.namespace());
-    let held: Vec<&Held> = view.held().filter(|held| held.weight.is_some() && held.term.selects(pod, labels)).collect();
+    let held: Vec<&Held> = view.held().filter(|held| held.weight.is_some() && held.term.matches(pod, labels)).collect();
     if own.is_empty() && held.is_empty() {
         return vec![0; nodes.len()];
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 
-use crate::pod::PodInfo;
+use crate::pod::PodData;
 
 /// The least recently used one goes.
 const MAX_CACHED: usize = 64;
@@ -43,7 +43,7 @@ impl Clone for Selections {
 
 impl Selections {
     /// `None` for a pod that takes any node.
-    pub(super) fn of(&self, pod: &PodInfo, slots: usize) -> Option<Selection> {
+    pub(super) fn of(&self, pod: &PodData, slots: usize) -> Option<Selection> {
         let terms = [pod.value(&["nodeSelector"]), pod.value(&["affinity", "nodeAffinity", REQUIRED])];
         if terms == [None, None] {
             return None;

@@ -12,7 +12,7 @@ use super::*;
 use crate::metrics::Metrics;
 use crate::node::NodeInfo;
 use crate::run::preempt::Observed;
-use crate::run::{Cause, Settings};
+use crate::run::{Change, Settings};
 use crate::view::Source;
 
 const START: &str = "2026-01-01T00:00:00Z";
@@ -31,13 +31,13 @@ impl Stage {
         let settings = Settings::new(kube::Client::new(silent, "a"), metrics);
         let mut scheduler = Scheduler::new(settings, Env::simulated(START.parse().unwrap(), 1), &Scope::root("test"));
         for source in Source::ALL {
-            scheduler.learn(Cause::Listed(source, Vec::new()));
+            scheduler.learn(Change::Listed(source, Vec::new()));
         }
         scheduler.observe_groups(Update::All(BTreeMap::new()));
         for number in 0..nodes {
             let node =
                 json!({"metadata": {"name": format!("n{number}")}, "status": {"allocatable": {"cpu": 4, "pods": 9}}});
-            scheduler.learn(Cause::Node(Box::new(NodeInfo::from_json(&node).unwrap())));
+            scheduler.learn(Change::Node(Box::new(NodeInfo::from_json(&node).unwrap())));
         }
         Self(scheduler)
     }
@@ -61,12 +61,12 @@ impl Stage {
         spec.as_object_mut().unwrap().entry("restartPolicy").or_insert("Never".into());
         let status = json!({"phase": phase, "startTime": spec.get("nodeName").map(|_| START)});
         let pod = json!({"metadata": {"namespace": "a", "name": name, "uid": name}, "spec": spec, "status": status});
-        self.0.learn(Cause::Pod(Box::new(PodInfo::from_json(&pod).unwrap())));
+        self.0.learn(Change::Pod(Box::new(PodData::from_json(&pod).unwrap())));
         self.0.observe_for_preemption(Observed::pod(key(name), &pod));
     }
 
     fn end(&mut self, name: &str) {
-        self.0.learn(Cause::Gone(Source::Pods, key(name)));
+        self.0.learn(Change::Gone(Source::Pods, key(name)));
     }
 
     /// The pods that have been assumed so far and are still there.
